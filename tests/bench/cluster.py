@@ -275,7 +275,7 @@ def measure_load(cluster, records):
     for name, key in [("median", "p50_ms"), ("99th percentile", "p99_ms")]:
         median = statistics.median(found[key] for found in latencies)
         figures[f"10,000 records/s of 1 KiB, acks=all: latency, {name}, ms"] = median
-    figures["highest resident memory until then, all brokers, MiB"] = cluster.highest_resident_mib()
+    figures["highest resident memory under load, all brokers, MiB"] = cluster.highest_resident_mib()
     return figures
 
 

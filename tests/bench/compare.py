@@ -192,7 +192,7 @@ def measure_load(broker, records):
     median, p99 = end_to_end(broker, "latency", END_TO_END_S)
     figures["end to end at 50,000 records/s of 100 B, linger 5 ms, median, ms"] = median
     figures["end to end at 50,000 records/s of 100 B, linger 5 ms, 99th percentile, ms"] = p99
-    figures["resident after that, MiB"] = broker.resident_mib()
+    figures["resident after producing and consuming, MiB"] = broker.resident_mib()
     return figures
 
 
