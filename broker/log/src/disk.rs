@@ -10,6 +10,7 @@ use std::fmt::Debug;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::Path;
+use std::time::Duration;
 
 /// How a file is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,27 @@ pub trait Disk: Send + Sync + Debug {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Locks an existing file until the returned guard is dropped. Returns `WouldBlock` if it is locked already.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Debug + Send + Sync>>;
+    /// Size and free space of the file system that contains `path`.
+    fn space(&self, path: &Path) -> io::Result<DiskSpace> {
+        os::space(path)
+    }
+    /// How long the oldest unfinished write in a data directory has waited. Zero if the disk does not measure this. Never blocks.
+    fn write_pending_for(&self, _dir: &Path) -> Duration {
+        Duration::ZERO
+    }
+}
+
+/// The result of [`Disk::space`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// Size of the file system.
+    pub size_bytes: u64,
+    /// Space that this process can use.
+    pub free_bytes: u64,
+    /// Whether there are free inodes for new files.
+    pub has_inodes: bool,
+    /// Whether the file system is mounted read-only.
+    pub is_read_only: bool,
 }
 
 /// The result of [`Disk::stat`].

@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 
-use super::{DirEntry, Disk, DiskFile, FileStat, OpenMode};
+use super::{DirEntry, Disk, DiskFile, DiskSpace, FileStat, OpenMode};
 
 /// The operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -70,6 +70,17 @@ impl Disk for OsDisk {
             Err(fs::TryLockError::Error(error)) => Err(error),
         }
     }
+}
+
+pub(super) fn space(path: &Path) -> io::Result<DiskSpace> {
+    let found = rustix::fs::statvfs(path)?;
+    Ok(DiskSpace {
+        size_bytes: found.f_blocks.saturating_mul(found.f_frsize),
+        free_bytes: found.f_bavail.saturating_mul(found.f_frsize),
+        // File systems without a fixed number of inodes report none at all.
+        has_inodes: found.f_files == 0 || found.f_favail > 0,
+        is_read_only: found.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY),
+    })
 }
 
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{DirEntry, Disk, DiskFile, FileStat, OpenMode};
+use super::{DirEntry, Disk, DiskFile, DiskSpace, FileStat, OpenMode};
 
 /// Calls that can be made to fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -324,6 +324,13 @@ impl State {
 }
 
 impl Disk for SimDisk {
+    fn space(&self, _: &Path) -> io::Result<DiskSpace> {
+        let state = self.of_process()?;
+        let size_bytes = state.capacity_bytes.map_or(1 << 40, |bytes| bytes as u64);
+        let free_bytes = size_bytes.saturating_sub(state.used_bytes() as u64);
+        Ok(DiskSpace { size_bytes, free_bytes, has_inodes: true, is_read_only: state.read_only })
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.of_process()?;
         state.check(Call::Open, path, mode != OpenMode::Read)?;

@@ -4,14 +4,15 @@
 use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use millrace_log::LogError;
+use millrace_log::disk::read_file;
+use millrace_log::{FilePool, LogError};
 use millrace_protocol::ErrorCode;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
-use rustix::fs::StatVfsMountFlags;
 use tokio::time::Instant;
 use tracing::{error, info};
 
@@ -87,6 +88,7 @@ impl fmt::Display for DiskError {
 #[derive(Debug)]
 pub(crate) struct DataDir {
     path: PathBuf,
+    pool: Arc<FilePool>,
     /// Number of data directories. They may share a file system, so each one gets an equal part of its free space.
     dir_count: i64,
     /// Bytes that clients can write before the next check of the disk.
@@ -98,7 +100,7 @@ pub(crate) struct DataDir {
 
 #[derive(Debug)]
 struct State {
-    /// `None` if `statvfs` fails.
+    /// `None` if the disk does not report it.
     space: Option<Space>,
     checked_at: Instant,
     /// Size of an append that was rejected. The disk counts as full until there is space for it.
@@ -118,7 +120,12 @@ struct LastError {
 }
 
 impl DataDir {
-    pub(super) fn new(path: PathBuf, dir_count: usize, storage_errors: IntCounter) -> Self {
+    pub(super) fn new(
+        path: PathBuf,
+        pool: Arc<FilePool>,
+        dir_count: usize,
+        storage_errors: IntCounter,
+    ) -> Self {
         let state = State {
             space: None,
             checked_at: Instant::now(),
@@ -129,6 +136,7 @@ impl DataDir {
         };
         let dir = Self {
             path,
+            pool,
             dir_count: i64::try_from(dir_count).unwrap_or(i64::MAX).max(1),
             budget_bytes: AtomicI64::new(0),
             state: Mutex::new(state),
@@ -168,7 +176,7 @@ impl DataDir {
     /// can write. Call it about once a second. Blocks on the disk.
     pub(super) fn check(&self, failure: Option<DiskError>) -> bool {
         // The directory of an unmounted disk exists, but is empty.
-        let is_readable = std::fs::read(self.path.join("meta.properties")).is_ok();
+        let is_readable = read_file(self.pool.disk(), &self.path.join("meta.properties")).is_ok();
         let mut state = self.state.lock();
         state.is_readable = is_readable;
         self.update(&mut state);
@@ -234,22 +242,16 @@ impl DataDir {
 
     fn update(&self, state: &mut State) {
         state.checked_at = Instant::now();
-        let found = rustix::fs::statvfs(&self.path);
-        state.space = found.as_ref().ok().map(|found| {
-            let bytes =
-                |blocks: u64| i64::try_from(blocks.saturating_mul(found.f_frsize)).unwrap_or(i64::MAX);
-            Space {
-                size_bytes: bytes(found.f_blocks),
-                free_bytes: bytes(found.f_bavail),
-                // File systems without a fixed number of inodes report none at all.
-                has_inodes: found.f_files == 0 || found.f_favail > 0,
-            }
+        let found = self.pool.disk().space(&self.path);
+        let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+        state.space = found.as_ref().ok().map(|found| Space {
+            size_bytes: signed(found.size_bytes),
+            free_bytes: signed(found.free_bytes),
+            has_inodes: found.has_inodes,
         });
         let reason = match found {
             Err(error) => Some(error.to_string()),
-            Ok(found) if found.f_flag.contains(StatVfsMountFlags::RDONLY) => {
-                Some("read-only file system".to_owned())
-            }
+            Ok(found) if found.is_read_only => Some("read-only file system".to_owned()),
             Ok(_) => None,
         };
         if let Some(reason) = reason {

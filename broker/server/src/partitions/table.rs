@@ -152,7 +152,7 @@ impl Partitions {
         let count = paths.len();
         let data_dir = |path: PathBuf| {
             let storage_errors = metrics.storage_errors(&path);
-            Arc::new(DataDir::new(path, count, storage_errors))
+            Arc::new(DataDir::new(path, Arc::clone(logs.pool()), count, storage_errors))
         };
         Arc::new(Self {
             data_dirs: paths.into_iter().map(data_dir).collect(),
@@ -367,7 +367,9 @@ impl Partitions {
 
     fn is_on_disk(&self, replica: &Replica) -> bool {
         let name = replica.partition().dir_name();
-        self.data_dirs.iter().any(|data_dir| data_dir.path().join(&name).exists())
+        self.data_dirs
+            .iter()
+            .any(|data_dir| self.logs.pool().disk().list(&data_dir.path().join(&name)).is_ok())
     }
 
     fn create(&self, replica: &Replica, log: Arc<Log>) -> Result<Arc<Partition>, LogError> {

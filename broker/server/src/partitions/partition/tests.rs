@@ -37,7 +37,7 @@ fn partition_on(disk: SimDisk) -> Partition {
     };
     let log = Arc::new(Log::open(&pool, params).unwrap());
     let metrics = Metrics::new().unwrap();
-    let data_dir = DataDir::new(std::env::temp_dir(), 1, metrics.storage_errors("/data".as_ref()));
+    let data_dir = DataDir::new(std::env::temp_dir(), pool, 1, metrics.storage_errors("/data".as_ref()));
     let partition = Partition::new(
         Uuid([1; 16]),
         log,
