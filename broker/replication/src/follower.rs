@@ -1,8 +1,10 @@
 //! A follower: where to fetch from, and what to do with the response. The same rules apply to partitions and to the
 //! metadata log (Kafka's `AbstractFetcherThread` and `ReplicaFetcherThread`).
 
+use bytes::Bytes;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::fetch::{EpochEndOffset, PartitionData};
+use millrace_protocol::records::Batches;
 
 /// Where a follower fetches from: the end of its log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +68,24 @@ pub fn handle_fetched(
         ErrorCode::OFFSET_OUT_OF_RANGE => FetchResult::OutOfRange,
         code => FetchResult::Failed(code),
     }
+}
+
+/// The part of a response that a follower may append. `leader_epoch` is that of its Fetch request.
+///
+/// Kafka cuts a response inside a batch. And `sendfile` sends references to pages, so a response that waits in a socket changes
+/// if the leader is replaced, truncates its log and copies other records: these have a later epoch (KAFKA-18723).
+#[must_use]
+pub fn records_to_append(records: &Bytes, leader_epoch: i32) -> Bytes {
+    let mut length = 0;
+    for batch in Batches::new(records.clone()).complete() {
+        match batch {
+            Ok(batch) if batch.header.leader_epoch <= leader_epoch => length += batch.bytes.len(),
+            // The append reports the damage.
+            Err(_) if length == 0 => return records.clone(),
+            _ => break,
+        }
+    }
+    records.slice(..length)
 }
 
 /// The offset where the logs diverge (`AbstractFetcherThread.getOffsetTruncationState`). If the follower does not have the

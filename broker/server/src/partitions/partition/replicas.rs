@@ -8,7 +8,7 @@ use bytes::Bytes;
 use millrace_log::AppendInfo;
 use millrace_protocol::messages::fetch::{EpochEndOffset, PartitionData};
 use millrace_replication::follower::{
-    FetchPosition, FetchResult, OutOfRange, handle_fetched, resolve_out_of_range,
+    FetchPosition, FetchResult, OutOfRange, handle_fetched, records_to_append, resolve_out_of_range,
 };
 use millrace_replication::leader::{Context, IsrProposal, IsrResponse, Leader, ReplicaFetch};
 use tokio::sync::oneshot;
@@ -386,7 +386,9 @@ impl Partition {
             Some(EpochEndOffset { epoch: end.epoch, end_offset: end.end_offset })
         };
         match handle_fetched(sent, &current, data, end_offset_for_epoch) {
-            FetchResult::Append => self.append_fetched(data, records)?,
+            FetchResult::Append => {
+                self.append_fetched(data, records_to_append(&records, sent.leader_epoch))?
+            }
             FetchResult::Truncate(offset) => {
                 tracing::info!(partition = %self.log.partition(), offset, end = current.fetch_offset, "truncating");
                 self.log.truncate_to(offset, now_ms()).map_err(|error| self.log_failure(error))?;
