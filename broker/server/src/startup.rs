@@ -12,7 +12,7 @@ use millrace_http::LimitedListener;
 use millrace_log::disk::{Disk, OsDisk};
 use millrace_log::{CheckedDirs, Intervals, LogManager, ManagerConfig};
 use millrace_metadata::controller::{Registration, supported_features};
-use millrace_metadata::image::{ClusterImage, EndpointImage};
+use millrace_metadata::image::EndpointImage;
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::control_records::{Endpoint, VotersRecordVoter};
 use tokio::runtime::Handle;
@@ -180,6 +180,7 @@ async fn start_broker(
     stopping: &CancellationToken,
 ) -> anyhow::Result<()> {
     let is_broker = services.config.load().cluster.is_broker;
+    services.controller.check_cluster().await?;
     if is_broker {
         open_partitions(services).await?;
         services.groups.load();
@@ -232,11 +233,20 @@ fn open_services(
     connections_max: usize,
 ) -> anyhow::Result<Arc<Services>> {
     let settings = Arc::clone(&config.load());
-    let image = read_metadata(&settings, &checked)?;
-    let topic_id = |name: &str| image.topics.by_name(name).map(|topic| topic.id);
+    let metadata_dir = settings.log.metadata.dir.display();
+    let metadata_log = Controller::check_log(checked.disk(), &settings)
+        .with_context(|| format!("cannot read the cluster's metadata in {metadata_dir}"))?;
+    // An image without features is empty.
+    if metadata_log.image.features.is_empty() && settings.cluster.quorum.is_only_voter() {
+        check_new_cluster(&settings, &checked)?;
+    }
+    let topic_id = |name: &str| metadata_log.image.topics.by_name(name).map(|topic| topic.id);
     // All checks have passed. No file is changed before this point.
     let logs = LogManager::open(checked, topic_id, now_ms()).context(CANNOT_OPEN_DIRS)?;
     let logs = Arc::new(logs);
+    metadata_log
+        .repair(logs.pool().disk())
+        .with_context(|| format!("cannot repair the cluster's metadata in {metadata_dir}"))?;
     let limits = &settings.limits;
     let lag_time_max = settings.replication.lag_time_max;
     let partitions =
@@ -266,9 +276,8 @@ fn open_services(
     };
     let controller =
         Controller::open(config, logs.cluster_id(), own, registration, applier, Arc::clone(&peers));
-    let controller = controller.with_context(|| {
-        format!("cannot open the cluster's metadata in {}", settings.log.metadata.dir.display())
-    })?;
+    let controller =
+        controller.with_context(|| format!("cannot open the cluster's metadata in {metadata_dir}"))?;
     let groups = Groups::new(Arc::clone(&partitions), Arc::clone(&controller), Arc::clone(config));
     // Leave one thread for small requests.
     let cpu_threads = Handle::current().metrics().num_workers().saturating_sub(1).max(1);
@@ -326,18 +335,6 @@ pub(crate) fn check_dirs(
         },
     };
     LogManager::check(disk, manager).context(CANNOT_OPEN_DIRS)
-}
-
-/// Reads the metadata on this node without changing anything on disk.
-fn read_metadata(settings: &ServerConfig, checked: &CheckedDirs) -> anyhow::Result<ClusterImage> {
-    let dir = &settings.log.metadata.dir;
-    let image = controller::read_image(checked.disk(), dir)
-        .with_context(|| format!("cannot read the cluster's metadata in {}", dir.display()))?;
-    // An image without features is empty.
-    if image.features.is_empty() && settings.cluster.quorum.is_only_voter() {
-        check_new_cluster(settings, checked)?;
-    }
-    Ok(image)
 }
 
 /// Rejects partitions on disk, which would belong to no topic of a new cluster.

@@ -1,5 +1,7 @@
 //! The controllers change while clients work: one becomes three, a lost disk is replaced, and the active one is removed.
 
+mod unsupported;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;

@@ -7,6 +7,7 @@ mod replay;
 mod snapshot;
 mod topics;
 mod transaction;
+mod unsupported;
 mod unused;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ pub use self::topics::{
 };
 pub(crate) use self::topics::{RECOVERING, metric_name};
 pub use self::transaction::MetadataTransaction;
+pub use self::unsupported::Unsupported;
 use self::unused::UnusedRecords;
 
 /// The feature whose level determines the types and versions of metadata records.

@@ -1,6 +1,8 @@
 //! Metadata that this broker does not use: ACLs, quotas, SCRAM credentials, delegation tokens and registered controllers.
 //! The controllers of Apache Kafka write it. The image keeps the records for its snapshots.
 
+use millrace_protocol::messages::metadata_records::RegisterControllerRecord;
+
 use crate::record::MetadataRecord;
 
 /// What a record describes, such as `("acl", ID)`.
@@ -13,6 +15,17 @@ pub(super) struct UnusedRecords(imbl::OrdMap<Key, MetadataRecord>);
 impl UnusedRecords {
     pub(super) fn iter(&self) -> impl Iterator<Item = &MetadataRecord> {
         self.0.values()
+    }
+
+    pub(super) fn has_acls(&self) -> bool {
+        self.0.get_next(&("acl", String::new())).is_some_and(|((kind, _), _)| *kind == "acl")
+    }
+
+    pub(super) fn controller(&self, node_id: i32) -> Option<&RegisterControllerRecord> {
+        match self.0.get(&("controller", node_id.to_string()))? {
+            MetadataRecord::RegisterController(controller) => Some(controller),
+            _ => None,
+        }
     }
 
     /// Adds a record, or removes the one that it deletes.

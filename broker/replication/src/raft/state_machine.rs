@@ -175,6 +175,12 @@ impl Raft {
         self.high_watermark
     }
 
+    /// The highest offset that is known to be committed. It can be above the end of this log.
+    #[must_use]
+    pub fn leader_high_watermark(&self) -> i64 {
+        self.leader_high_watermark.max(self.high_watermark)
+    }
+
     /// Whether this replica has all records that the leader has committed. A leader has caught up when a record of its epoch
     /// is committed, and can make decisions from then on.
     #[must_use]

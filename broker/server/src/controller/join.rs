@@ -1,5 +1,7 @@
 //! Changes of the quorum's voters while it runs (KIP-853): on request, and when a node with the role controller starts.
 
+mod unsupported;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -49,6 +49,8 @@ pub(crate) struct QuorumStatus {
     pub(crate) leader: Option<i32>,
     /// Records below this offset are committed.
     pub(crate) high_watermark: i64,
+    /// The last high watermark of the active controller, if this node follows it.
+    pub(crate) leader_high_watermark: i64,
     /// Whether this node has all committed records. The active controller can make decisions from then on.
     pub(crate) has_caught_up: bool,
     /// Whether this node copies records from the active controller, which has accepted the earlier ones.
@@ -578,6 +580,7 @@ impl Driver {
             epoch: self.raft.epoch(),
             leader: self.raft.leader(),
             high_watermark: self.raft.high_watermark(),
+            leader_high_watermark: self.raft.leader_high_watermark(),
             has_caught_up: self.raft.has_caught_up(),
             is_copying: self.raft.is_copying(),
             voters_offset: voters.offset,

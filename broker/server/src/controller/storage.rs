@@ -1,6 +1,8 @@
 //! The metadata log `__cluster_metadata-0`, its snapshots and the state of the quorum, in Kafka's file formats. A snapshot
 //! contains the whole image, so that the records before it can be deleted.
 
+mod repair;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
 //! Metrics of the metadata quorum, under the names of Strimzi's KRaft dashboard (`KafkaRaftMetrics`).
 
+use millrace_metadata::image::Unsupported;
+
 use super::exposition::{Exposition, Labels};
 use crate::controller::Controller;
 
@@ -39,5 +41,14 @@ pub(super) fn write_metrics(exposition: &mut Exposition, controller: &Controller
         ),
     ] {
         exposition.write_gauge(name, help, value);
+    }
+    let unsupported = controller.image().unsupported();
+    let acls = usize::from(unsupported.contains(&Unsupported::Acls));
+    exposition.start_gauge(
+        "millrace_unsupported_metadata",
+        "1 if the cluster has ACLs or feature levels that Millrace does not support.",
+    );
+    for (kind, count) in [("acls", acls), ("features", unsupported.len() - acls)] {
+        exposition.write_sample(&Labels::new(&[("kind", &kind)]), count.min(1));
     }
 }

@@ -1,0 +1,94 @@
+//! A cluster of Apache Kafka with feature levels or ACLs that Millrace lacks refuses new nodes of Millrace, and keeps its members.
+
+use std::net::SocketAddr;
+
+use millrace_tests::{
+    CONTROLLER_ID, Connection, Millrace, MixedCluster, local_address, metadata, metric, paths, quorum, until,
+};
+
+const ACLS: &str = r#"millrace_unsupported_metadata{kind="acls"}"#;
+const FEATURES: &str = r#"millrace_unsupported_metadata{kind="features"}"#;
+
+/// Asserts that a node exits with these reasons, also when it starts again with the metadata that it has copied.
+fn assert_refused(node: &mut Millrace, reasons: &[&str]) {
+    for attempt in 1..=2 {
+        if attempt == 2 {
+            node.respawn();
+        }
+        assert_eq!(node.process.wait(), Some(1), "attempt {attempt}");
+        let output = node.process.output();
+        let refusal = output.lines().last().unwrap();
+        assert!(reasons.iter().all(|reason| refusal.contains(reason)), "{output}");
+    }
+}
+
+fn members(kafka: SocketAddr) -> (Vec<i32>, Vec<i32>) {
+    let mut kafka = Connection::open(kafka);
+    let mut brokers: Vec<_> = metadata(&mut kafka, None).brokers.iter().map(|each| each.node_id).collect();
+    let mut voters: Vec<_> =
+        quorum(&mut kafka).unwrap().current_voters.iter().map(|voter| voter.replica_id).collect();
+    brokers.sort_unstable();
+    voters.sort_unstable();
+    (brokers, voters)
+}
+
+#[test]
+fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
+    let settings = [
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users=User:ANONYMOUS",
+        "broker.heartbeat.interval.ms=500",
+        "broker.session.timeout.ms=3000",
+    ];
+    let (controller, http) = (local_address(), local_address());
+    let Some(cluster) = MixedCluster::start(controller, &settings) else {
+        return paths::report_skipped("unsupported", "Kafka's jars are not installed");
+    };
+    let kafka = cluster.start_kafka(1);
+    let properties = std::fs::read_to_string(kafka.data.with_extension("properties")).unwrap();
+    let servers = properties.lines().find(|line| line.starts_with("controller.quorum.")).unwrap();
+    let spawn = |id: i32, roles: &str, own: &[&str]| {
+        let (id, roles) = (format!("node.id={id}"), format!("process.roles={roles}"));
+        let common = [&id, &roles, servers, "controller.listener.names=CONTROLLER"];
+        Millrace::spawn_at(local_address(), &[&common, own].concat())
+    };
+    let listener = format!("listeners=CONTROLLER://{controller}");
+    let mut new_controller = spawn(21, "controller", &[&listener]);
+    let mut broker = spawn(11, "broker", &[&format!("http.listen={http}")]);
+    for node in [&mut new_controller, &mut broker] {
+        assert_refused(node, &["has group.version=1", "downgrade --feature transaction.version=0"]);
+    }
+    assert_eq!(members(kafka.address), (vec![1], vec![CONTROLLER_ID]));
+
+    cluster.disable_features(kafka.address);
+    broker.restart();
+    assert_eq!((metric(http, ACLS), metric(http, FEATURES)), (Some(0.0), Some(0.0)));
+    let change_acl = |change| {
+        let acl = [change, "--force", "--allow-principal", "User:a", "--operation", "Read", "--topic", "t"];
+        let _output = cluster.run_tool("org.apache.kafka.tools.AclCommand", kafka.address, &acl);
+    };
+    change_acl("--add");
+    let assert_reported = |broker: &Millrace| {
+        until("the member reports the ACL", || {
+            let is_logged = broker.process.output().contains("has ACLs, which Millrace does not enforce");
+            (is_logged && metric(http, ACLS) == Some(1.0)).then_some(())
+        });
+    };
+    assert_reported(&broker);
+    new_controller.respawn();
+    for node in [&mut new_controller, &mut spawn(12, "broker", &[])] {
+        assert_refused(node, &["has ACLs", "kafka-acls.sh --remove"]);
+    }
+    assert_eq!(members(kafka.address), (vec![1, 11], vec![CONTROLLER_ID]));
+
+    // A member starts, even with a new disk.
+    broker.process.terminate();
+    std::fs::remove_dir_all(&broker.data).unwrap();
+    broker.restart();
+    assert_reported(&broker);
+
+    change_acl("--remove");
+    until("the member reports no ACL", || (metric(http, ACLS) == Some(0.0)).then_some(()));
+    new_controller.respawn();
+    until("the controller is a voter", || (members(kafka.address).1 == [21, CONTROLLER_ID]).then_some(()));
+}
