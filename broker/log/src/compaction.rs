@@ -1,6 +1,10 @@
 //! Compaction of batches: the last offset of each key, and the filter that removes older records (Kafka's
 //! `SkimpyOffsetMap`, `Cleaner.shouldRetainRecord` and `MemoryRecords.filterTo`).
 
+mod transactions;
+
+pub(crate) use transactions::{BatchKind, CleanedTransactions};
+
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 
@@ -89,28 +93,46 @@ impl OffsetMap {
     }
 }
 
-/// Removes records without a key or with a newer record of the same key, and expired tombstones. The batch keeps its
-/// first and last offset. Returns `None` if nothing remains, or an empty batch if `keep_header` is set.
+/// The rules of one compaction.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Filter<'a> {
+    pub(crate) map: &'a OffsetMap,
+    pub(crate) config: &'a LogConfig,
+    pub(crate) now_ms: i64,
+    /// Tombstones and markers from this offset on stay, because a replica has not copied them.
+    pub(crate) replicated_offset: i64,
+}
+
+/// Removes aborted records, records without a key or with a newer record of the same key, and expired tombstones and
+/// markers. The batch keeps its first and last offset. Returns `None` if nothing remains, or an empty batch if
+/// `keep_header` is set.
 pub(crate) fn filter(
     batch: Batch,
-    map: &OffsetMap,
-    config: &LogConfig,
-    now_ms: i64,
+    kind: BatchKind,
+    rules: &Filter<'_>,
     keep_header: bool,
 ) -> Result<Option<Batch>, LogError> {
+    let Filter { map, config, now_ms, replicated_offset } = *rules;
     let header = &batch.header;
-    // Control records, and records that are newer than the map, are kept.
-    if header.attributes.is_control() || header.base_offset > map.latest_offset() {
+    // Records that are newer than the map are kept.
+    if matches!(kind, BatchKind::Control(_)) || header.base_offset > map.latest_offset() {
         return Ok(Some(batch));
     }
+    if kind == BatchKind::Aborted {
+        return Ok(keep_header.then(|| empty_batch(&batch)));
+    }
     let body = batch.body(config.message.decompressed_max_bytes as usize)?;
-    let keeps_tombstones = header.delete_horizon_ms().is_none_or(|horizon_ms| now_ms < horizon_ms);
+    let is_past_horizon = header.delete_horizon_ms().is_some_and(|horizon_ms| now_ms >= horizon_ms);
     let mut retained = Vec::with_capacity(body.refs().remaining().min(body.data.len()));
     let mut has_tombstone = false;
     for record in body.refs() {
         let record = record?;
-        let retain = is_latest(&record, map) && (record.value.is_some() || keeps_tombstones);
-        has_tombstone |= retain && record.value.is_none();
+        // A marker expires like a tombstone. Its key is only its type.
+        let is_marker = kind == BatchKind::UnusedMarker;
+        let expires = is_marker || record.value.is_none();
+        let is_expired = expires && is_past_horizon && record.offset < replicated_offset;
+        let retain = (is_marker || is_latest(&record, map)) && !is_expired;
+        has_tombstone |= retain && expires;
         retained.push(retain);
     }
     if !retained.contains(&true) {
@@ -200,7 +222,8 @@ mod tests {
         config.compaction.delete_retention_ms = 100;
         let mut offsets = OffsetMap::new(0);
         map.iter().for_each(|(key, offset)| offsets.put(key.as_bytes(), *offset));
-        let filtered = filter(batch.clone(), &offsets, &config, now_ms, keep_header).unwrap();
+        let rules = Filter { map: &offsets, config: &config, now_ms, replicated_offset: i64::MAX };
+        let filtered = filter(batch.clone(), BatchKind::Data, &rules, keep_header).unwrap();
         filtered.inspect(|batch| batch.validate().unwrap())
     }
 

@@ -83,6 +83,7 @@ impl LeaderEpochs {
         }
         self.entries.retain(|&(known, start)| known < epoch && start < start_offset);
         self.entries.push((epoch, start_offset));
+        self.assert_ascending();
         true
     }
 
@@ -103,7 +104,13 @@ impl LeaderEpochs {
         }
         self.entries.drain(..at);
         self.entries[0].1 = start_offset;
+        self.assert_ascending();
         true
+    }
+
+    fn assert_ascending(&self) {
+        let is_ascending = self.entries.is_sorted_by(|a, b| a.0 < b.0 && a.1 < b.1);
+        assert!(is_ascending, "leader epochs and their offsets must increase: {:?}", self.entries);
     }
 
     /// The end of `epoch`, or of the largest smaller epoch. `None` if `epoch` is negative or above the latest epoch.

@@ -159,6 +159,18 @@ impl LogFile {
         segment_file(&state.dir, self.base_offset, self.kind, state.stage)
     }
 
+    /// Another file of the same segment.
+    pub(crate) fn sibling(&self, kind: FileKind) -> Arc<Self> {
+        let state = self.state.lock();
+        self.pool.file(&state.dir, self.base_offset, kind, state.stage)
+    }
+
+    /// Makes the entries of the file's directory durable.
+    pub(crate) fn sync_dir(&self) -> Result<(), LogError> {
+        let dir = Arc::clone(&self.state.lock().dir);
+        self.disk().sync_dir(&dir).map_err(LogError::storage(SYNC, &dir))
+    }
+
     /// Converts an error of this file. Computes the path only then.
     pub(crate) fn storage_error(&self, action: &'static str) -> impl FnOnce(io::Error) -> LogError + '_ {
         move |error| LogError::storage(action, &self.path())(error)

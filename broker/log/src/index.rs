@@ -1,5 +1,5 @@
 //! Kafka's index files: sorted entries of fixed size. `.index` maps offsets to positions, `.timeindex` maps
-//! timestamps to offsets.
+//! timestamps to offsets, `.txnindex` lists aborted transactions.
 //!
 //! New entries are collected in memory and written in blocks, so that few appends write to an index; recovery
 //! rebuilds entries lost in a crash. Lookups read the file by binary search and cache one block. Unlike in Kafka, index
@@ -12,6 +12,7 @@ use bytes::{Buf, BufMut};
 use parking_lot::Mutex;
 
 use crate::LogError;
+use crate::disk::write_file;
 use crate::files::LogFile;
 
 /// Entries in a block, the unit of reads and writes.
@@ -218,6 +219,40 @@ impl<E: Entry> IndexFile<E> {
             state.block = Some((number, block));
         }
         Ok(found)
+    }
+
+    /// Skips the first entries, which match `skip`, and passes the others to `visit` until it returns true.
+    pub(crate) fn visit_after(
+        &self,
+        skip: impl Fn(&E) -> bool,
+        mut visit: impl FnMut(E) -> bool,
+    ) -> Result<(), LogError> {
+        // Locked throughout, so that no entry is missed while the file changes.
+        let mut state = self.state.lock();
+        let on_disk = self.load(&mut state)?;
+        if state.last.as_ref().is_none_or(&skip) {
+            return Ok(());
+        }
+        let mut visit_all =
+            |entries: &[E]| entries.iter().filter(|entry| !skip(entry)).any(|entry| visit(*entry));
+        let first = self.find_block(on_disk, &skip)?.map_or(0, |(number, _)| number);
+        for from in (first * BLOCK_ENTRIES..on_disk).step_by(BLOCK_ENTRIES as usize) {
+            if visit_all(&self.read_entries(from, BLOCK_ENTRIES.min(on_disk - from))?) {
+                return Ok(());
+            }
+        }
+        visit_all(&state.pending);
+        Ok(())
+    }
+
+    /// Replaces all entries, atomically and durably.
+    pub(crate) fn replace(&self, entries: &[E]) -> Result<(), LogError> {
+        let mut state = self.state.lock();
+        let written = write_file(self.file.disk(), &self.file.path(), &encode(entries), true);
+        self.file.close();
+        written.map_err(self.file.storage_error("write"))?;
+        *state = State::new(None, 0, state.generation.wrapping_add(1));
+        Ok(())
     }
 
     /// The last block whose first entry matches.

@@ -17,6 +17,7 @@ mod scan;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod validate;
 
 pub use compaction::OffsetMap;
@@ -31,4 +32,5 @@ pub use log::{
 pub use manager::{CheckedDirs, Intervals, LogDir, LogManager, LogSpec, ManagerConfig};
 pub use names::TopicPartition;
 pub use producers::ProducerSummary;
+pub use transactions::{AbortedTransaction, TransactionMarker};
 pub use validate::{AppendOptions, AppendOrigin, ValidatedBatch};

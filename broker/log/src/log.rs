@@ -13,6 +13,7 @@ mod producers;
 mod read;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod truncate;
 mod view;
 
@@ -53,7 +54,9 @@ pub struct Log {
     view: RwLock<View>,
     position_cache: Mutex<PositionCache>,
     flushed: FlushState,
+    /// Changes only under the lock of `view`.
     high_watermark: AtomicI64,
+    replicated_offset: AtomicI64,
 }
 
 /// State for appends and truncation.
@@ -153,8 +156,6 @@ impl Log {
 
     /// Sets the high watermark, limited to the offsets of the log, and returns it.
     pub fn set_high_watermark(&self, offset: i64) -> i64 {
-        // The lock is held until the end, because a truncation first lowers the end offset and then the high
-        // watermark.
         let view = self.view.read();
         let offset = offset.clamp(view.start_offset, view.end_offset);
         self.high_watermark.store(offset, Ordering::SeqCst);
@@ -169,6 +170,18 @@ impl Log {
         let view = self.view.read();
         let offset = offset.clamp(view.start_offset, view.end_offset);
         self.high_watermark.fetch_max(offset, Ordering::SeqCst).max(offset)
+    }
+
+    /// Every assigned replica has the records before this offset. It is `i64::MAX` until it is set.
+    #[must_use]
+    pub fn replicated_offset(&self) -> i64 {
+        self.replicated_offset.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Log::replicated_offset`]. Compaction removes the last tombstone of a key, or a transaction marker, only below
+    /// it. A replica that never copies them would keep the deleted value, or an open transaction.
+    pub fn set_replicated_offset(&self, offset: i64) {
+        self.replicated_offset.store(offset, Ordering::Release);
     }
 
     /// Total size of the segments' log files.

@@ -63,7 +63,7 @@ pub(crate) enum FileKind {
     Log,
     Index,
     TimeIndex,
-    /// Aborted transactions. Not written yet.
+    /// Aborted transactions. Only segments with such a marker have the file.
     TxnIndex,
     Snapshot,
 }

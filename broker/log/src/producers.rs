@@ -1,7 +1,7 @@
-//! The idempotent producers of a partition (Kafka's `ProducerStateManager`, without transactions), and their snapshot
-//! files.
+//! The idempotent producers of a partition with their ongoing transactions (Kafka's `ProducerStateManager`), and their
+//! snapshot files.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io::IoSlice;
 use std::path::Path;
 
@@ -9,12 +9,15 @@ use bytes::{Buf, BufMut};
 use millrace_protocol::records::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, add_sequence, crc32c};
 
 use crate::LogError;
-use crate::disk::{Disk, OpenMode, read_file};
+use crate::disk::{Disk, OpenMode, read_file, write_file};
+use crate::transactions::{AbortedTransaction, CompletedTransaction, TransactionMarker};
 
 /// Batches kept for each producer to detect duplicates: as many as an idempotent producer may have in flight to one broker.
 const BATCHES_KEPT: usize = 5;
 /// Sequence numbers wrap, so a number is earlier or later than another one only within this distance.
 const DISTANCE_MAX: i32 = 1 << 30;
+/// Expired producers that a partition remembers.
+const EXPIRED_KEPT: usize = 1000;
 
 /// The earlier append of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +69,8 @@ struct Producer {
     epoch: i16,
     coordinator_epoch: i32,
     last_timestamp_ms: i64,
+    /// First offset of the ongoing transaction.
+    txn_first_offset: Option<i64>,
     /// The log has, or had, all batches from this sequence number on.
     first_sequence: i32,
     /// The latest batches, oldest first. Only the first `count` elements are used.
@@ -80,6 +85,7 @@ impl Producer {
             epoch,
             coordinator_epoch: -1,
             last_timestamp_ms: -1,
+            txn_first_offset: None,
             first_sequence: NO_SEQUENCE,
             batches,
             count: 0,
@@ -157,6 +163,14 @@ impl Producer {
     }
 }
 
+/// Where the sequence of an expired or evicted producer ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct ExpiredProducer {
+    id: i64,
+    epoch: i16,
+    last_sequence: i32,
+}
+
 /// An idempotent producer, for DescribeProducers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProducerSummary {
@@ -179,11 +193,38 @@ pub struct ProducerSummary {
 pub(crate) struct Producers {
     /// Boxed to save memory: the map allocates several entries, but many partitions have only one producer.
     by_id: HashMap<i64, Box<Producer>>,
+    /// First offset and producer id of the ongoing transactions.
+    ongoing: BTreeSet<(i64, i64)>,
+    /// The last [`EXPIRED_KEPT`] producers that left `by_id`, oldest first. Only [`Producers::lacks_earlier`] uses them.
+    expired: VecDeque<ExpiredProducer>,
 }
 
 impl Producers {
     pub(crate) fn len(&self) -> usize {
         self.by_id.len()
+    }
+
+    /// Whether a snapshot would be empty.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.by_id.is_empty() && self.expired.is_empty()
+    }
+
+    /// First offset of the oldest ongoing transaction.
+    pub(crate) fn first_ongoing_offset(&self) -> Option<i64> {
+        self.ongoing.first().map(|&(first_offset, _)| first_offset)
+    }
+
+    /// The same producers without their ongoing transactions.
+    pub(crate) fn without_transactions(mut self) -> Self {
+        self.by_id.values_mut().for_each(|producer| producer.txn_first_offset = None);
+        self.ongoing.clear();
+        self
+    }
+
+    /// Whether the batch is a marker that its producer's state does not reflect.
+    pub(crate) fn has_ignored(&self, header: &BatchHeader) -> bool {
+        TransactionMarker::is_in(header)
+            && self.by_id.get(&header.producer_id).is_some_and(|producer| producer.coordinator_epoch < 0)
     }
 
     /// Checks that a batch continues its producer's sequence. Returns the earlier append of a duplicate.
@@ -209,21 +250,30 @@ impl Producers {
         {
             return false;
         }
-        let last = match self.by_id.get(&header.producer_id) {
-            Some(producer) if producer.epoch > header.producer_epoch => return false,
-            Some(producer) if producer.epoch == header.producer_epoch => producer.last_sequence(),
+        let live =
+            self.by_id.get(&header.producer_id).map(|producer| (producer.epoch, producer.last_sequence()));
+        let known = live.or_else(|| {
+            let expired = self.expired.iter().find(|expired| expired.id == header.producer_id)?;
+            Some((expired.epoch, expired.last_sequence))
+        });
+        let last = match known {
+            Some((epoch, _)) if epoch > header.producer_epoch => return false,
+            Some((epoch, last_sequence)) if epoch == header.producer_epoch => last_sequence,
             _ => NO_SEQUENCE,
         };
         (2..DISTANCE_MAX).contains(&(header.base_sequence.wrapping_sub(last) & i32::MAX))
     }
 
-    /// Applies an appended batch.
+    /// Applies an appended batch. If it is a marker, call [`Producers::end_transaction`] next.
     pub(crate) fn update(&mut self, header: &BatchHeader, count_max: u32) {
         if !header.has_producer_id() {
             return;
         }
-        if !self.by_id.contains_key(&header.producer_id) && self.by_id.len() >= count_max.max(1) as usize {
-            self.evict_idle();
+        if !self.by_id.contains_key(&header.producer_id) {
+            self.expired.retain(|expired| expired.id != header.producer_id);
+            if self.len() >= count_max.max(1) as usize {
+                self.evict_idle();
+            }
         }
         let producer = self
             .by_id
@@ -238,6 +288,33 @@ impl Producers {
         if header.base_sequence >= 0 {
             producer.push(BatchMetadata::of(header));
         }
+        let is_transactional_data = header.attributes.is_transactional() && !header.attributes.is_control();
+        if is_transactional_data && producer.txn_first_offset.is_none() {
+            producer.txn_first_offset = Some(header.base_offset);
+            self.ongoing.insert((header.base_offset, header.producer_id));
+        }
+    }
+
+    /// Applies a marker. Returns `None` if the producer has no ongoing transaction: a coordinator repeats markers, and
+    /// compaction removes the records before their marker.
+    pub(crate) fn end_transaction(
+        &mut self,
+        header: &BatchHeader,
+        marker: TransactionMarker,
+    ) -> Option<CompletedTransaction> {
+        let (producer_id, marker_offset) = (header.producer_id, header.last_offset());
+        let producer = self.by_id.get_mut(&producer_id)?;
+        // A marker that an operator wrote may have no coordinator epoch. Here -1 means that there was no marker.
+        producer.coordinator_epoch = marker.coordinator_epoch.max(producer.coordinator_epoch).max(0);
+        let first_offset = producer.txn_first_offset.take()?;
+        self.ongoing.remove(&(first_offset, producer_id));
+        let aborted = (!marker.is_commit).then(|| AbortedTransaction {
+            producer_id,
+            first_offset,
+            last_offset: marker_offset,
+            last_stable_offset: self.first_ongoing_offset().unwrap_or(header.next_offset()),
+        });
+        Some(CompletedTransaction { first_offset, marker_offset, aborted })
     }
 
     /// Adds the batches before a snapshot, because the snapshot contains only the last batch of each producer.
@@ -257,20 +334,46 @@ impl Producers {
 
     /// Removes producers whose last batch is at least `expiration_ms` old.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
-        self.by_id.retain(|_, producer| now_ms.saturating_sub(producer.last_timestamp_ms) < expiration_ms);
+        self.remove_where(|producer| now_ms.saturating_sub(producer.last_timestamp_ms) >= expiration_ms);
+    }
+
+    /// Moves the matching producers to `expired`. A producer with an ongoing transaction always stays.
+    fn remove_where(&mut self, mut matches: impl FnMut(&Producer) -> bool) {
+        let mut removed = Vec::new();
+        self.by_id.retain(|&id, producer| {
+            let keep = producer.txn_first_offset.is_some() || !matches(producer);
+            let (epoch, last_sequence) = (producer.epoch, producer.last_sequence());
+            if !keep && last_sequence >= 0 {
+                removed.push((producer.last_timestamp_ms, ExpiredProducer { id, epoch, last_sequence }));
+            }
+            keep
+        });
+        removed.sort_unstable_by_key(|&(timestamp_ms, expired)| (timestamp_ms, expired.id));
+        removed.into_iter().for_each(|(_, expired)| self.remember(expired));
+    }
+
+    fn remember(&mut self, expired: ExpiredProducer) {
+        if self.expired.len() == EXPIRED_KEPT {
+            self.expired.pop_front();
+        }
+        self.expired.push_back(expired);
     }
 
     /// Removes the eighth of the producers that has been idle longest. Removing only one would require a search of the
     /// whole map for each new producer.
     fn evict_idle(&mut self) {
-        let mut times: Vec<i64> = self.by_id.values().map(|producer| producer.last_timestamp_ms).collect();
+        let idle = self.by_id.values().filter(|producer| producer.txn_first_offset.is_none());
+        let mut times: Vec<i64> = idle.map(|producer| producer.last_timestamp_ms).collect();
+        if times.is_empty() {
+            return;
+        }
         let last = times.len() / 8;
         let (_, &mut cutoff_ms, _) = times.select_nth_unstable(last);
         let mut remaining = last + 1;
-        self.by_id.retain(|_, producer| {
+        self.remove_where(|producer| {
             let evict = remaining > 0 && producer.last_timestamp_ms <= cutoff_ms;
             remaining -= usize::from(evict);
-            !evict
+            evict
         });
     }
 
@@ -282,24 +385,27 @@ impl Producers {
             last_sequence: producer.last_sequence(),
             last_timestamp_ms: producer.last_timestamp_ms,
             coordinator_epoch: producer.coordinator_epoch,
-            current_txn_start_offset: -1,
+            current_txn_start_offset: producer.txn_first_offset.unwrap_or(-1),
         });
         let mut summaries: Vec<_> = summaries.collect();
         summaries.sort_unstable_by_key(|summary| summary.producer_id);
         summaries
     }
 
-    /// Whether the batch is the last one of its producer. Compaction keeps its header.
+    /// Whether the batch is the last one of its producer, or a marker of an epoch without batches. Compaction keeps its
+    /// header, which has the producer's epoch and sequence number.
     pub(crate) fn is_last_batch(&self, header: &BatchHeader) -> bool {
-        let producer = self.by_id.get(&header.producer_id);
-        producer.and_then(|producer| producer.batches().last()).is_some_and(|last| {
-            last.last_offset == header.last_offset() && last.last_sequence == header.last_sequence()
+        self.by_id.get(&header.producer_id).is_some_and(|producer| match producer.batches().last() {
+            Some(last) => {
+                last.last_offset == header.last_offset() && last.last_sequence == header.last_sequence()
+            }
+            None => header.attributes.is_control() && header.producer_epoch == producer.epoch,
         })
     }
 }
 
 // Kafka's format of `.snapshot` files, version 1: version, CRC-32C of the rest, number of producers, 46 bytes for each
-// producer.
+// producer. An expired producer has a sequence number, but neither an offset nor a timestamp.
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_CRC_AT: usize = 2;
 const SNAPSHOT_CRC_FROM: usize = 6;
@@ -308,16 +414,15 @@ const SNAPSHOT_PRODUCER_BYTES: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 
 impl Producers {
     fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(SNAPSHOT_HEADER_BYTES + self.len() * SNAPSHOT_PRODUCER_BYTES);
+        let count = self.len() + self.expired.len();
+        let mut out = Vec::with_capacity(SNAPSHOT_HEADER_BYTES + count * SNAPSHOT_PRODUCER_BYTES);
         out.put_i16(SNAPSHOT_VERSION);
         out.put_u32(0);
-        out.put_i32(self.by_id.len() as i32);
+        out.put_i32(count as i32);
         let mut producers: Vec<_> = self.by_id.iter().collect();
         producers.sort_unstable_by_key(|(id, _)| **id);
-        for (&producer_id, producer) in producers {
-            let none =
-                BatchMetadata { last_sequence: -1, last_offset: -1, offset_delta: 0, timestamp_ms: -1 };
-            let last = producer.batches().last().unwrap_or(&none);
+        let none = BatchMetadata { last_sequence: -1, last_offset: -1, offset_delta: 0, timestamp_ms: -1 };
+        let mut put = |producer_id, producer: &Producer, last: &BatchMetadata| {
             out.put_i64(producer_id);
             out.put_i16(producer.epoch);
             out.put_i32(last.last_sequence);
@@ -325,7 +430,13 @@ impl Producers {
             out.put_i32(last.offset_delta);
             out.put_i64(producer.last_timestamp_ms);
             out.put_i32(producer.coordinator_epoch);
-            out.put_i64(-1);
+            out.put_i64(producer.txn_first_offset.unwrap_or(-1));
+        };
+        for (&id, producer) in producers {
+            put(id, producer, producer.batches().last().unwrap_or(&none));
+        }
+        for &ExpiredProducer { id, epoch, last_sequence } in &self.expired {
+            put(id, &Producer::new(epoch), &BatchMetadata { last_sequence, ..none });
         }
         let crc = crc32c(&out[SNAPSHOT_CRC_FROM..]);
         out[SNAPSHOT_CRC_AT..SNAPSHOT_CRC_FROM].copy_from_slice(&crc.to_be_bytes());
@@ -355,6 +466,12 @@ impl Producers {
             let (offset_delta, timestamp_ms) = (fields.get_i32(), fields.get_i64());
             producer.last_timestamp_ms = timestamp_ms;
             producer.coordinator_epoch = fields.get_i32();
+            if last_sequence >= 0 && last_offset < 0 {
+                producers.remember(ExpiredProducer { id: producer_id, epoch: producer.epoch, last_sequence });
+                continue;
+            }
+            producer.txn_first_offset = Some(fields.get_i64()).filter(|offset| *offset >= 0);
+            producers.ongoing.extend(producer.txn_first_offset.map(|offset| (offset, producer_id)));
             if last_sequence >= 0 {
                 producer.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp_ms });
             }
@@ -364,10 +481,15 @@ impl Producers {
     }
 }
 
-/// Writes a snapshot without a sync. If a crash damages it, its checksum does not match and an older one is used.
+/// Writes a snapshot. If a crash damages it, its checksum does not match and an older one is used. A snapshot with an
+/// ongoing transaction is durable, because a start without any snapshot may not read the batches.
 pub(crate) fn write_snapshot(disk: &dyn Disk, path: &Path, producers: &Producers) -> Result<(), LogError> {
-    let file = disk.open(path, OpenMode::Truncate);
-    let written = file.and_then(|file| file.write_all_at(&mut [IoSlice::new(&producers.encode())], 0));
+    let written = if producers.ongoing.is_empty() {
+        let file = disk.open(path, OpenMode::Truncate);
+        file.and_then(|file| file.write_all_at(&mut [IoSlice::new(&producers.encode())], 0))
+    } else {
+        write_file(disk, path, &producers.encode(), true)
+    };
     written.map_err(LogError::storage("write", path))
 }
 

@@ -8,6 +8,7 @@ use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, BatchHeader, Records
 use crate::LogError;
 use crate::disk::DiskFile;
 use crate::files::LogFile;
+use crate::transactions::TransactionMarker;
 
 /// Window of a scan that reads a few headers.
 pub(crate) const LOOKUP_WINDOW_BYTES: usize = 4096;
@@ -86,9 +87,24 @@ impl<'a> Scan<'a> {
     /// As [`Scan::next_batch`], for files that may be damaged. Copies the batch out of the window.
     pub(crate) fn try_next_batch(&mut self) -> Result<Option<(u64, Batch)>, ScanError> {
         let Some((position, header)) = self.try_next_header()? else { return Ok(None) };
+        Ok(Some((position, self.batch_at(position, header)?)))
+    }
+
+    /// As [`Scan::try_next_header`], and decodes the batch if it is a transaction marker.
+    pub(crate) fn try_next_with_marker(
+        &mut self,
+    ) -> Result<Option<(BatchHeader, Option<TransactionMarker>)>, ScanError> {
+        let Some((position, header)) = self.try_next_header()? else { return Ok(None) };
+        if !TransactionMarker::is_in(&header) {
+            return Ok(Some((header, None)));
+        }
+        Ok(Some((header, TransactionMarker::parse(&self.batch_at(position, header)?))))
+    }
+
+    fn batch_at(&mut self, position: u64, header: BatchHeader) -> Result<Batch, ScanError> {
         let bytes = Bytes::copy_from_slice(self.bytes(position, header.size_bytes())?);
         self.check_size(position, &header, bytes.len())?;
-        Ok(Some((position, Batch { header, bytes })))
+        Ok(Batch { header, bytes })
     }
 
     fn check_size(&self, position: u64, header: &BatchHeader, available: usize) -> Result<(), ScanError> {

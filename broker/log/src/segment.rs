@@ -1,9 +1,9 @@
-//! One segment of a log: a log file with its offset index and time index (Kafka's `LogSegment`).
+//! One segment of a log: a log file with its indexes (Kafka's `LogSegment`).
 
-use std::io::IoSlice;
+use std::io::{ErrorKind, IoSlice};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use millrace_protocol::records::BatchHeader;
 use parking_lot::Mutex;
@@ -13,6 +13,7 @@ use crate::files::{FilePool, LogFile, remove_if_exists};
 use crate::index::{IndexFile, OffsetEntry, TimeEntry};
 use crate::names::{FileKind, Stage, segment_file};
 use crate::scan::{LOOKUP_WINDOW_BYTES, Scan, ScanError};
+use crate::transactions::AbortedTransaction;
 use crate::validate::ValidatedBatch;
 
 /// A timestamp and the last offset of its batch.
@@ -38,6 +39,8 @@ pub(crate) struct Segment {
     log: Arc<LogFile>,
     index: IndexFile<OffsetEntry>,
     time_index: IndexFile<TimeEntry>,
+    /// Set if the segment has, or had, aborted transactions.
+    txn_index: OnceLock<Box<IndexFile<AbortedTransaction>>>,
     size_bytes: AtomicU64,
     created_ms: i64,
     times: Mutex<Times>,
@@ -59,6 +62,7 @@ impl Segment {
             log: file(FileKind::Log),
             index: IndexFile::existing(file(FileKind::Index)),
             time_index: IndexFile::existing(file(FileKind::TimeIndex)),
+            txn_index: OnceLock::new(),
             size_bytes: AtomicU64::new(size_bytes),
             created_ms: now_ms,
             times: Mutex::default(),
@@ -73,7 +77,7 @@ impl Segment {
         stage: Stage,
         now_ms: i64,
     ) -> Result<Self, LogError> {
-        for kind in [FileKind::Index, FileKind::TimeIndex] {
+        for kind in [FileKind::Index, FileKind::TimeIndex, FileKind::TxnIndex] {
             remove_if_exists(pool.disk(), &segment_file(dir, base_offset, kind, stage))?;
         }
         let segment = Self::existing(pool, dir, base_offset, stage, 0, now_ms);
@@ -88,6 +92,24 @@ impl Segment {
 
     pub(crate) fn log_file(&self) -> &Arc<LogFile> {
         &self.log
+    }
+
+    /// The index of aborted transactions, if the segment has one.
+    pub(crate) fn txn_index(&self) -> Option<&IndexFile<AbortedTransaction>> {
+        self.txn_index.get().map(Box::as_ref)
+    }
+
+    /// The index of aborted transactions, for a segment whose file exists or is about to be written.
+    pub(crate) fn ensure_txn_index(&self) -> &IndexFile<AbortedTransaction> {
+        self.txn_index.get_or_init(|| Box::new(IndexFile::existing(self.log.sibling(FileKind::TxnIndex))))
+    }
+
+    /// Replaces the aborted transactions, durably.
+    pub(crate) fn replace_txn_index(&self, aborted: &[AbortedTransaction]) -> Result<(), LogError> {
+        if aborted.is_empty() && self.txn_index().is_none() {
+            return Ok(());
+        }
+        self.ensure_txn_index().replace(aborted)
     }
 
     /// Size of the log file up to the end of the last visible batch.
@@ -278,6 +300,9 @@ impl Segment {
         let relative = offset - self.base_offset;
         self.index.truncate_where(|entry| u64::from(entry.position) < position)?;
         self.time_index.truncate_where(|entry| i64::from(entry.relative_offset) < relative)?;
+        if let Some(index) = self.txn_index() {
+            index.truncate_where(|entry| entry.last_offset < offset)?;
+        }
         let max = (position == 0).then_some(self.no_timestamp());
         *self.times.lock() = Times { max, ..Times::default() };
         Ok(())
@@ -298,8 +323,15 @@ impl Segment {
         self.time_index.complete()
     }
 
+    /// Makes the batches durable, and the aborted transactions, without which consumers would misread them.
     pub(crate) fn sync_log(&self) -> Result<(), LogError> {
-        self.log.sync()
+        self.log.sync()?;
+        let Some(index) = self.txn_index() else { return Ok(()) };
+        index.write()?;
+        match index.file().sync() {
+            Err(LogError::Storage { kind: ErrorKind::NotFound, .. }) if index.count()? == 0 => Ok(()),
+            synced => synced,
+        }
     }
 
     pub(crate) fn sync_indexes(&self) -> Result<(), LogError> {
@@ -310,16 +342,23 @@ impl Segment {
     /// Renames the segment's files for another stage. The log file is renamed last, or first if the segment is
     /// deleted, so that a live log file always has its indexes. Open files remain readable.
     pub(crate) fn rename(&self, to: Stage) -> Result<(), LogError> {
-        let mut files = self.files();
-        if to != Stage::Deleted {
-            files.reverse();
+        let rename_indexes = || self.files().skip(1).try_for_each(|file| file.rename(to));
+        // A start notices that another index is missing, but not this one. So the order must survive a power failure.
+        let barrier = || if self.txn_index().is_some() { self.log.sync_dir() } else { Ok(()) };
+        if to == Stage::Deleted {
+            self.log.rename(to)?;
+            barrier()?;
+            rename_indexes()
+        } else {
+            rename_indexes()?;
+            barrier()?;
+            self.log.rename(to)
         }
-        files.into_iter().try_for_each(|file| file.rename(to))
     }
 
     /// Updates the paths after the directory was renamed.
     pub(crate) fn update_dir(&self, dir: &Arc<Path>) {
-        self.files().into_iter().for_each(|file| file.update_dir(dir));
+        self.files().for_each(|file| file.update_dir(dir));
     }
 
     /// Frees the cached index blocks.
@@ -336,12 +375,14 @@ impl Segment {
 
     /// Closes the files and frees the cached index blocks. The next use opens the files again.
     pub(crate) fn close_files(&self) {
-        self.files().into_iter().for_each(|file| file.close());
+        self.files().for_each(|file| file.close());
         self.drop_index_cache();
     }
 
-    fn files(&self) -> [&Arc<LogFile>; 3] {
-        [&self.log, self.index.file(), self.time_index.file()]
+    /// The log file, then the indexes.
+    fn files(&self) -> impl Iterator<Item = &Arc<LogFile>> {
+        let files = [&self.log, self.index.file(), self.time_index.file()];
+        files.into_iter().chain(self.txn_index().map(IndexFile::file))
     }
 }
 

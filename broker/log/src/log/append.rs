@@ -13,6 +13,7 @@ use crate::config::LogConfig;
 use crate::names::Stage;
 use crate::producers::Duplicate;
 use crate::segment::{Segment, remove_segment};
+use crate::transactions::{AbortedTransaction, TransactionMarker};
 use crate::validate::{self, AppendOptions, ValidatedBatch};
 
 /// The result of an append.
@@ -153,7 +154,19 @@ impl Log {
     ) -> Result<AppendInfo, LogError> {
         let config = self.config();
         let (first, last) = (&batches[0].header, &batches[batches.len() - 1].header);
+        assert!(
+            writer.end_offset <= first.base_offset && first.base_offset <= last.last_offset(),
+            "offsets {} to {} do not follow the end of the log, {}",
+            first.base_offset,
+            last.last_offset(),
+            writer.end_offset
+        );
         self.roll_if_needed(writer, batches, now_ms, &config)?;
+        // Reading the index can fail, so it happens before the write.
+        if batches.iter().any(|batch| TransactionMarker::parse_validated(batch).is_some_and(|m| !m.is_commit))
+        {
+            writer.active.ensure_txn_index().count()?;
+        }
         for ValidatedBatch { header, .. } in batches {
             self.record_epoch(writer, header.leader_epoch, header.base_offset);
         }
@@ -165,7 +178,8 @@ impl Log {
 
         let start_position = writer.active.size_bytes();
         let mut position = start_position;
-        for ValidatedBatch { header, .. } in batches {
+        let mut completed = Vec::new();
+        for batch @ ValidatedBatch { header, .. } in batches {
             let indexed =
                 writer.active.index_batch(header, position, config.segment.index_interval_bytes.into());
             if let Err(error) = indexed {
@@ -173,13 +187,22 @@ impl Log {
                 tracing::warn!(partition = %self.partition, %error, "index entry not written");
             }
             writer.producers.update(header, config.producers.count_max);
+            let marker = TransactionMarker::parse_validated(batch);
+            completed.extend(marker.and_then(|marker| writer.producers.end_transaction(header, marker)));
             position += header.size_bytes() as u64;
+        }
+        for aborted in completed.iter().filter_map(|transaction| transaction.aborted) {
+            self.index_aborted(&writer.active, aborted);
         }
         writer.end_offset = last.next_offset();
         let log_start_offset = {
             let mut view = self.view.write();
             writer.active.set_size_bytes(position);
             view.end_offset = writer.end_offset;
+            let high_watermark = self.high_watermark();
+            view.assert_offsets(high_watermark);
+            view.unstable.first_ongoing = writer.producers.first_ongoing_offset();
+            completed.iter().for_each(|transaction| view.unstable.complete(transaction, high_watermark));
             let segment_base = writer.active.base_offset();
             view.recent_appends
                 .put(CachedPosition { offset: first.base_offset, segment_base, position: start_position }, 0);
@@ -195,6 +218,15 @@ impl Log {
             needs_flush: writer.end_offset - self.flushed.recovery_point() >= config.flush.messages,
             flush_within_ms: config.flush.ms,
         })
+    }
+
+    /// Adds an entry to `.txnindex`. After an error it stays in memory, where readers find it, and the next flush writes it.
+    fn index_aborted(&self, segment: &Segment, aborted: AbortedTransaction) {
+        let index = segment.ensure_txn_index();
+        if let Err(error) = index.push(aborted).and_then(|()| index.write()) {
+            tracing::warn!(partition = %self.partition, %error, "aborted transaction not written to the index yet");
+        }
+        self.flushed.file_created();
     }
 
     /// Removes the bytes of a failed write. If that fails too, the log rejects further appends, because recovery

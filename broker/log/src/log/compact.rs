@@ -6,11 +6,13 @@ use std::sync::Arc;
 use super::Log;
 use super::maintenance::DeletedFiles;
 use crate::LogError;
-use crate::compaction::{OffsetMap, filter};
+use crate::compaction::{BatchKind, CleanedTransactions, Filter, OffsetMap, filter};
 use crate::config::LogConfig;
+use crate::index::IndexFile;
 use crate::names::Stage;
 use crate::scan::{FULL_WINDOW_BYTES, Scan};
 use crate::segment::{Segment, remove_segment};
+use crate::transactions::AbortedTransaction;
 use crate::validate::ValidatedBatch;
 
 /// Retained batches are buffered up to this size before they are written.
@@ -67,7 +69,7 @@ impl Log {
         // A checkpoint beyond the end belongs to an earlier log of the partition.
         let first_dirty_offset =
             if checkpoint > end_offset { start_offset } else { checkpoint.max(start_offset) };
-        let high_watermark = self.high_watermark();
+        let last_stable_offset = self.last_stable_offset();
         let lag = &config.compaction;
         let (mut clean_bytes, mut dirty_bytes) = (0, 0);
         let (mut end, mut overdue) = (first_dirty_offset, false);
@@ -79,7 +81,7 @@ impl Log {
             }
             let is_too_new =
                 lag.min_lag_ms > 0 && segment.retention_time_ms()? > now_ms.saturating_sub(lag.min_lag_ms);
-            if next_base > high_watermark || is_too_new {
+            if next_base > last_stable_offset || is_too_new {
                 break;
             }
             overdue |= lag.max_lag_ms < i64::MAX
@@ -113,6 +115,10 @@ impl Log {
         let Some(mut deleted_files) = self.try_lock_maintenance() else {
             return Ok(CompactionResult { incomplete: true, ..result });
         };
+        // A truncation may have reopened a transaction since the range was chosen.
+        if range.end > self.last_stable_offset() {
+            return Ok(CompactionResult { incomplete: true, ..result });
+        }
         let config = self.config();
         let segments: Vec<_> = {
             let view = self.view.read();
@@ -123,9 +129,11 @@ impl Log {
         result.incomplete = !self.fill_map(map, &segments, range.first_dirty_offset, &config)?;
         let map_end = (map.latest_offset() + 1).clamp(range.first_dirty_offset, range.end);
         let count = segments.partition_point(|segment| segment.base_offset() < map_end);
+        let rules = Filter { map, config: &config, now_ms, replicated_offset: self.replicated_offset() };
+        let mut transactions = CleanedTransactions::default();
         for group in groups(&segments[..count], range.end, &config)? {
             let base_offset = group[0].base_offset();
-            let rewritten = self.rewrite(group, map, &config, now_ms);
+            let rewritten = self.rewrite(group, &rules, &mut transactions, range.end);
             if !matches!(rewritten, Ok(Some(_))) {
                 // Free the space of the partial files, since the disk may be full. If this fails, the next start
                 // removes them.
@@ -156,7 +164,9 @@ impl Log {
         config: &LogConfig,
     ) -> Result<bool, LogError> {
         let first = segments.partition_point(|segment| segment.base_offset() <= first_dirty_offset);
+        let mut transactions = CleanedTransactions::default();
         for segment in &segments[first.saturating_sub(1)..] {
+            transactions.start_segment(self.aborted_in_segment(segment)?);
             let size = segment.size_bytes();
             let from = if segment.base_offset() < first_dirty_offset {
                 segment.locate(first_dirty_offset, size)?.unwrap_or(size)
@@ -169,7 +179,7 @@ impl Log {
                 if self.maintenance.is_contended() || !map.has_capacity_for(record_count) {
                     return Ok(false);
                 }
-                if !batch.header.attributes.is_control() {
+                if transactions.classify(&batch) == BatchKind::Data {
                     let body = batch.body(config.message.decompressed_max_bytes as usize)?;
                     for record in body.refs() {
                         let record = record?;
@@ -184,28 +194,50 @@ impl Log {
         Ok(true)
     }
 
-    /// Writes the retained records of a group of segments to a new segment. Returns `None` if it was interrupted.
+    /// The aborted transactions that have a batch or their marker in an inactive segment.
+    fn aborted_in_segment(&self, segment: &Segment) -> Result<Vec<AbortedTransaction>, LogError> {
+        let next_base = {
+            let view = self.view.read();
+            let next = view.segments.get(view.segment_at(segment.base_offset()) + 1);
+            next.map_or(view.end_offset, |next| next.base_offset())
+        };
+        self.aborted_transactions(segment.base_offset(), next_base)
+    }
+
+    /// Writes the retained records of a group of segments to a new segment. `end` is the end of the whole compaction.
+    /// Returns `None` if it was interrupted.
     fn rewrite(
         &self,
         group: &[Arc<Segment>],
-        map: &OffsetMap,
-        config: &LogConfig,
-        now_ms: i64,
+        rules: &Filter<'_>,
+        transactions: &mut CleanedTransactions,
+        end: i64,
     ) -> Result<Option<Segment>, LogError> {
+        let Filter { config, now_ms, .. } = *rules;
         let base_offset = group[0].base_offset();
         let result = Segment::create(&self.pool, &self.dir, base_offset, Stage::Cleaned, now_ms)?;
         let index_interval_bytes = config.segment.index_interval_bytes.into();
         let (mut retained, mut retained_bytes) = (Vec::new(), 0);
+        // After a crash, an empty file replaces the old entries of the same name.
+        if group[0].txn_index().map_or(Ok(0), IndexFile::count)? > 0 {
+            result.ensure_txn_index().complete()?;
+        }
         for segment in group {
+            transactions.start_segment(self.aborted_in_segment(segment)?);
             let mut scan = Scan::new(segment.log_file(), 0, segment.size_bytes(), FULL_WINDOW_BYTES)?;
             while let Some((_, batch)) = scan.next_batch()? {
                 if self.maintenance.is_contended() {
                     result.close_files();
                     return Ok(None);
                 }
-                let keep_header = batch.header.has_producer_id()
-                    && self.writer.lock().producers.is_last_batch(&batch.header);
-                if let Some(batch) = filter(batch, map, config, now_ms, keep_header)? {
+                let (header, kind) = (&batch.header, transactions.classify(&batch));
+                if let BatchKind::Control(Some(aborted)) = kind {
+                    result.ensure_txn_index().push(aborted)?;
+                }
+                // The last batch leads consumers to the end of the compacted part.
+                let keep_header = header.next_offset() == end
+                    || (header.has_producer_id() && self.writer.lock().producers.is_last_batch(header));
+                if let Some(batch) = filter(batch, kind, rules, keep_header)? {
                     retained_bytes += batch.bytes.len();
                     retained.push(batch.into());
                 }

@@ -198,7 +198,7 @@ impl Log {
         }
         // Without producers no snapshot is needed, unless there is an older one, which would be used instead.
         let is_outdated = writer.snapshot_offset < end_offset;
-        if is_outdated && (writer.producers.len() > 0 || writer.snapshot_offset >= 0) {
+        if is_outdated && (!writer.producers.is_empty() || writer.snapshot_offset >= 0) {
             self.take_snapshot(&mut writer, end_offset)?;
         }
         drop(writer);

@@ -95,9 +95,10 @@ impl Log {
                 return Ok(view.start_offset);
             }
             view.start_offset = offset;
+            self.high_watermark.fetch_max(offset, Ordering::SeqCst);
+            view.assert_offsets(self.high_watermark());
             offset
         };
-        self.high_watermark.fetch_max(start_offset, Ordering::SeqCst);
         let mut epochs = self.epochs.write();
         if epochs.truncate_from_start(start_offset) {
             epochs.save(self.pool.disk(), &self.dir, false)?;

@@ -11,7 +11,8 @@ use parking_lot::{Mutex, RwLock};
 
 use super::flush::FlushState;
 use super::maintenance::MaintenanceLock;
-use super::producers::{restore_producers, snapshot_offsets};
+use super::producers::{Restored, list_snapshots, restore_producers, snapshot_offsets};
+use super::transactions;
 use super::view::{PositionCache, View};
 use super::{Log, Writer};
 use crate::config::LogConfig;
@@ -21,6 +22,7 @@ use crate::names::{FileKind, Stage, parse_segment_file, segment_file};
 use crate::producers::Producers;
 use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::{Segment, remove_segment};
+use crate::transactions::{TransactionMarker, UnstableOffsets};
 use crate::{LogError, TopicPartition, identity};
 
 /// Parameters of [`Log::open`]. The offsets come from the data directory's checkpoints.
@@ -81,28 +83,40 @@ impl Log {
         let epochs = LeaderEpochs::open(disk, dir)?;
         let (segments, end_offset) = (Vec::new(), 0);
         let mut loader = Loader { pool, dir, params: &params, names, segments, epochs, end_offset };
-        let (producers, snapshot_offset) = loader.load()?;
-        Ok(loader.into_log(producers, snapshot_offset, topic_id, is_new_dir))
+        let restored = loader.load()?;
+        let log = loader.into_log(topic_id, is_new_dir);
+        if restored.lacks_transactions {
+            tracing::info!(partition = %log.partition, "rebuilding the transactions from the log");
+            log.rebuild_transactions(&mut log.writer.lock())?;
+        } else {
+            log.set_producers(&mut log.writer.lock(), restored);
+        }
+        Ok(log)
     }
 }
 
 impl Loader<'_> {
-    /// Returns the producers and the offset of their snapshot.
-    fn load(&mut self) -> Result<(Producers, i64), LogError> {
+    fn load(&mut self) -> Result<Restored, LogError> {
         self.finish_deletions_and_swaps()?;
-        self.find_segments()?;
+        let without_index = self.find_segments()?;
         self.rebuild_lost_epochs();
-        let snapshots = snapshot_offsets(self.names.iter().map(String::as_str));
+        let mut snapshots = snapshot_offsets(self.names.iter().map(String::as_str));
+        let is_rebuilt = self.rebuild_missing_indexes(&without_index)?;
+        if is_rebuilt {
+            snapshots = list_snapshots(self.pool.disk(), self.dir)?;
+        }
         let start_offset = self.params.log_start_offset;
         if self.segments.is_empty() {
             return self.create_at(start_offset.max(0), &snapshots);
         }
-        let restored = match self.end_after_clean_shutdown()? {
+        // Recovery rebuilds the indexes of the active segment.
+        let has_indexes = without_index.last() != Some(&(self.segments.len() - 1));
+        let restored = match self.end_after_clean_shutdown()?.filter(|_| has_indexes) {
             Some(end_offset) => {
                 self.end_offset = end_offset;
                 // Without snapshots the log has no idempotent producers, because a clean shutdown writes one.
                 match snapshots[..] {
-                    [] => (Producers::default(), -1),
+                    [] if !is_rebuilt => self.no_producers(),
                     _ => self.restore_producers(&snapshots, &self.segments, end_offset)?,
                 }
             }
@@ -124,7 +138,7 @@ impl Loader<'_> {
     }
 
     /// Creates the first segment of an empty log.
-    fn create_at(&mut self, base_offset: i64, snapshots: &[i64]) -> Result<(Producers, i64), LogError> {
+    fn create_at(&mut self, base_offset: i64, snapshots: &[i64]) -> Result<Restored, LogError> {
         let segment = Segment::create(self.pool, self.dir, base_offset, Stage::Live, self.params.now_ms)?;
         self.segments = vec![Arc::new(segment)];
         self.end_offset = base_offset;
@@ -136,9 +150,12 @@ impl Loader<'_> {
         snapshots: &[i64],
         segments: &[Arc<Segment>],
         end_offset: i64,
-    ) -> Result<(Producers, i64), LogError> {
-        let count_max = self.params.config.producers.count_max;
-        restore_producers(self.pool.disk(), self.dir, snapshots, segments, end_offset, count_max)
+    ) -> Result<Restored, LogError> {
+        restore_producers(self.pool.disk(), self.dir, snapshots, segments, end_offset, self.no_producers())
+    }
+
+    fn no_producers(&self) -> Restored {
+        Restored::new(self.params.config.producers.count_max, self.params.high_watermark)
     }
 
     /// Removes the files of deleted segments and of incomplete compactions, and finishes compactions whose result is
@@ -180,11 +197,18 @@ impl Loader<'_> {
         while let Some((_, header)) = scan.next_header()? {
             end_offset = end_offset.max(header.next_offset());
         }
-        // The indexes of the result may have their final names already. They are removed too and rebuilt later.
-        for &(base, _, stage) in files {
-            if stage == Stage::Live && (base_offset..end_offset).contains(&base) {
+        // The indexes of the result may have their final names already. They are removed too and rebuilt later,
+        // except for `.txnindex`: that file is the result's, or it is empty, or the rename replaces it.
+        for &(base, kind, stage) in files {
+            let is_replaced = stage == Stage::Live && (base_offset..end_offset).contains(&base);
+            if is_replaced && base > base_offset {
                 remove_segment(self.pool, self.dir, base, Stage::Live)?;
+            } else if is_replaced && ![FileKind::TxnIndex, FileKind::Snapshot].contains(&kind) {
+                remove_if_exists(self.pool.disk(), &segment_file(self.dir, base, kind, stage))?;
             }
+        }
+        if files.contains(&(base_offset, FileKind::TxnIndex, Stage::Swap)) {
+            result.ensure_txn_index();
         }
         tracing::info!(partition = %self.params.partition, base_offset, "finished an interrupted compaction");
         result.rename(Stage::Live)?;
@@ -192,8 +216,8 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Lists the segments without opening their files, and rebuilds missing indexes.
-    fn find_segments(&mut self) -> Result<(), LogError> {
+    /// Lists the segments without opening their files. Returns the positions of those that lack an index.
+    fn find_segments(&mut self) -> Result<Vec<usize>, LogError> {
         let mut found: BTreeMap<i64, Vec<FileKind>> = BTreeMap::new();
         for name in &self.names {
             if let Some((base_offset, kind, Stage::Live)) = parse_segment_file(name) {
@@ -213,16 +237,29 @@ impl Loader<'_> {
             let size = self.pool.disk().stat(&path).map_err(LogError::storage("stat", &path))?.len;
             let segment =
                 Segment::existing(self.pool, self.dir, base_offset, Stage::Live, size, self.params.now_ms);
+            if kinds.contains(&FileKind::TxnIndex) {
+                segment.ensure_txn_index();
+            }
             let has_indexes = kinds.contains(&FileKind::Index) && kinds.contains(&FileKind::TimeIndex);
             if size > 0 && !has_indexes {
                 without_index.push(self.segments.len());
             }
             self.segments.push(Arc::new(segment));
         }
-        // The active segment may have no index files yet.
-        let active = self.segments.len().saturating_sub(1);
-        let mut without_index = without_index.into_iter().filter(|at| *at != active);
-        without_index.try_for_each(|at| self.rebuild_indexes(&self.segments[at]))
+        Ok(without_index)
+    }
+
+    /// Rebuilds the indexes of these segments, except the active one, which may have no index files yet. Returns whether
+    /// there were any.
+    fn rebuild_missing_indexes(&self, positions: &[usize]) -> Result<bool, LogError> {
+        let inactive = &positions[..positions.partition_point(|at| at + 1 < self.segments.len())];
+        if inactive.is_empty() {
+            return Ok(false);
+        }
+        // `.txnindex` files may be lost too. They come first, so that the next start repeats this after a crash.
+        transactions::rebuild(self.pool, self.dir, &self.segments, self.no_producers())?;
+        inactive.iter().try_for_each(|&at| self.rebuild_indexes(&self.segments[at]))?;
+        Ok(true)
     }
 
     fn rebuild_indexes(&self, segment: &Segment) -> Result<(), LogError> {
@@ -297,14 +334,13 @@ impl Loader<'_> {
 
     /// Validates all batches from the segment with the recovery point on and rebuilds indexes, leader epochs and
     /// producers. Removes everything after the first invalid batch.
-    fn recover(&mut self, snapshots: &[i64]) -> Result<(Producers, i64), LogError> {
+    fn recover(&mut self, snapshots: &[i64]) -> Result<Restored, LogError> {
         // After a clean shutdown only the active segment is recovered.
         let recovery_point = if self.params.clean { i64::MAX } else { self.params.recovery_point };
         let first = self.segments.partition_point(|segment| segment.base_offset() <= recovery_point);
         let first = first.saturating_sub(1);
         let base_offset = self.segments[first].base_offset();
-        let (mut producers, snapshot_offset) =
-            self.restore_producers(snapshots, &self.segments[..first], base_offset)?;
+        let mut restored = self.restore_producers(snapshots, &self.segments[..first], base_offset)?;
         self.epochs.truncate_from_end(base_offset);
         self.end_offset = base_offset;
         for at in first..self.segments.len() {
@@ -318,12 +354,12 @@ impl Loader<'_> {
                 self.remove_segments_from(at)?;
                 break;
             }
-            if !self.recover_segment(at, &segment, &mut producers)? {
+            if !self.recover_segment(at, &segment, &mut restored)? {
                 break;
             }
         }
         self.epochs.save_below(self.pool.disk(), self.dir, self.end_offset)?;
-        Ok((producers, snapshot_offset))
+        Ok(restored)
     }
 
     fn remove_segments_from(&mut self, at: usize) -> Result<(), LogError> {
@@ -346,13 +382,14 @@ impl Loader<'_> {
         &mut self,
         at: usize,
         segment: &Segment,
-        producers: &mut Producers,
+        restored: &mut Restored,
     ) -> Result<bool, LogError> {
         let config = Arc::clone(&self.params.config);
         let size = segment.size_bytes();
         segment.clear_indexes()?;
         self.end_offset = segment.base_offset();
         let mut scan = Scan::new(segment.log_file(), 0, size, FULL_WINDOW_BYTES)?;
+        let mut aborted = Vec::new();
         let (valid, reason) = loop {
             self.pool.check_opening()?;
             let (position, batch) = match scan.try_next_batch() {
@@ -371,9 +408,10 @@ impl Loader<'_> {
             }
             segment.index_batch(header, position, config.segment.index_interval_bytes.into())?;
             self.epochs.assign(header.leader_epoch.max(self.epochs.latest()), header.base_offset);
-            producers.update(header, config.producers.count_max);
+            aborted.extend(restored.apply(header, TransactionMarker::parse(&batch)));
             self.end_offset = header.next_offset();
         };
+        segment.replace_txn_index(&aborted)?;
         if let Some(reason) = &reason {
             tracing::warn!(
                 partition = %self.params.partition,
@@ -394,13 +432,7 @@ impl Loader<'_> {
         Ok(reason.is_none())
     }
 
-    fn into_log(
-        self,
-        producers: Producers,
-        snapshot_offset: i64,
-        topic_id: Option<Uuid>,
-        is_new_dir: bool,
-    ) -> Log {
+    fn into_log(self, topic_id: Option<Uuid>, is_new_dir: bool) -> Log {
         let Self { params, end_offset, segments, mut epochs, .. } = self;
         let active = Arc::clone(&segments[segments.len() - 1]);
         // An idle log keeps no files open.
@@ -412,8 +444,12 @@ impl Loader<'_> {
             if params.clean { end_offset } else { params.recovery_point.clamp(0, end_offset) };
         let high_watermark = params.high_watermark.clamp(start_offset, end_offset);
         let latest_epoch = epochs.latest();
+        let (producers, snapshot_offset) = (Producers::default(), -1);
         let writer = Writer { active, end_offset, latest_epoch, producers, snapshot_offset, stopped: None };
         let recent_appends = PositionCache::default();
+        let unstable = UnstableOffsets::default();
+        let view = View { segments, start_offset, end_offset, unstable, recent_appends, generation: 0 };
+        view.assert_offsets(high_watermark);
         Log {
             partition: params.partition.clone(),
             dir: params.dir.clone(),
@@ -423,10 +459,11 @@ impl Loader<'_> {
             maintenance: MaintenanceLock::new(params.first_dirty_offset),
             writer: Mutex::new(writer),
             epochs: RwLock::new(epochs),
-            view: RwLock::new(View { segments, start_offset, end_offset, recent_appends, generation: 0 }),
+            view: RwLock::new(view),
             position_cache: Mutex::default(),
             flushed: FlushState::new(recovery_point, is_new_dir, params.now_ms),
             high_watermark: AtomicI64::new(high_watermark),
+            replicated_offset: AtomicI64::new(i64::MAX),
         }
     }
 }

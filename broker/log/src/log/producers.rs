@@ -11,14 +11,62 @@ use crate::disk::Disk;
 use crate::files::remove_if_exists;
 use crate::names::{FileKind, Stage, parse_segment_file, segment_file};
 use crate::producers::{Duplicate, Producers, read_snapshot, write_snapshot};
-use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan};
+use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::Segment;
+use crate::transactions::{AbortedTransaction, TransactionMarker, UnstableOffsets};
 
 /// How much of the log is searched for the earlier batches of a producer, in total and at a time.
 const SEARCH_BYTES: u64 = 1 << 20;
 const STEP_BYTES: u64 = 64 << 10;
 
+/// The producers and transactions of a log while they are restored from its files.
+#[derive(Debug)]
+pub(super) struct Restored {
+    pub(super) producers: Producers,
+    /// Offset of the latest snapshot, or -1.
+    pub(super) snapshot_offset: i64,
+    /// The snapshot is from a version of Millrace that copied transactions without tracking them.
+    pub(super) lacks_transactions: bool,
+    unstable: UnstableOffsets,
+    count_max: u32,
+    high_watermark: i64,
+}
+
+impl Restored {
+    pub(super) fn new(count_max: u32, high_watermark: i64) -> Self {
+        let (producers, unstable) = Default::default();
+        Self {
+            producers,
+            snapshot_offset: -1,
+            lacks_transactions: false,
+            unstable,
+            count_max,
+            high_watermark,
+        }
+    }
+
+    /// Applies the next batch. Returns the transaction that it aborts.
+    pub(super) fn apply(
+        &mut self,
+        header: &BatchHeader,
+        marker: Option<TransactionMarker>,
+    ) -> Option<AbortedTransaction> {
+        self.producers.update(header, self.count_max);
+        let completed = self.producers.end_transaction(header, marker?)?;
+        self.unstable.complete(&completed, self.high_watermark);
+        completed.aborted
+    }
+}
+
 impl Log {
+    /// Replaces the producers, and the transactions that readers see.
+    pub(super) fn set_producers(&self, writer: &mut Writer, restored: Restored) {
+        let Restored { producers, snapshot_offset, mut unstable, .. } = restored;
+        unstable.first_ongoing = producers.first_ongoing_offset();
+        (writer.producers, writer.snapshot_offset) = (producers, snapshot_offset);
+        self.view.write().unstable = unstable;
+    }
+
     /// Writes a snapshot of the producers at `offset`, the end of the log.
     pub(super) fn take_snapshot(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
         let path = segment_file(&self.dir, offset, FileKind::Snapshot, Stage::Live);
@@ -70,17 +118,22 @@ pub(super) fn snapshot_offsets<'a>(names: impl Iterator<Item = &'a str>) -> Vec<
     offsets
 }
 
+/// The offsets of the snapshots in a directory, in ascending order.
+pub(super) fn list_snapshots(disk: &dyn Disk, dir: &Path) -> Result<Vec<i64>, LogError> {
+    let entries = disk.list(dir).map_err(LogError::storage("list", dir))?;
+    Ok(snapshot_offsets(entries.iter().map(|entry| entry.name.as_str())))
+}
+
 /// Restores the producers at `end_offset`, which is in or after the last segment, from the latest valid snapshot and
-/// the batches after it. Removes invalid and later snapshots. Returns the offset of the snapshot as well, or -1.
+/// the batches after it. Removes invalid and later snapshots. `restored` is empty.
 pub(super) fn restore_producers(
     disk: &dyn Disk,
     dir: &Path,
     snapshots: &[i64],
     segments: &[Arc<Segment>],
     end_offset: i64,
-    count_max: u32,
-) -> Result<(Producers, i64), LogError> {
-    let (mut producers, mut snapshot_offset) = (Producers::default(), -1);
+    mut restored: Restored,
+) -> Result<Restored, LogError> {
     for &offset in snapshots.iter().rev() {
         let path = segment_file(dir, offset, FileKind::Snapshot, Stage::Live);
         if offset <= end_offset {
@@ -89,26 +142,21 @@ pub(super) fn restore_producers(
                     tracing::warn!(path = %path.display(), reason, "invalid producer snapshot, using an older one");
                 }
                 snapshot => {
-                    (producers, snapshot_offset) = (snapshot?, offset);
+                    (restored.producers, restored.snapshot_offset) = (snapshot?, offset);
                     break;
                 }
             }
         }
         remove_if_exists(disk, &path)?;
     }
-    backfill(&mut producers, segments, snapshot_offset, end_offset)?;
-    replay(&mut producers, segments, snapshot_offset, end_offset, count_max)?;
-    Ok((producers, snapshot_offset))
+    backfill(&mut restored, segments, end_offset)?;
+    replay(&mut restored, segments, end_offset)?;
+    Ok(restored)
 }
 
-/// Applies the batches from `from` to `to`.
-fn replay(
-    producers: &mut Producers,
-    segments: &[Arc<Segment>],
-    from: i64,
-    to: i64,
-    count_max: u32,
-) -> Result<(), LogError> {
+/// Applies the batches from the snapshot to `to`. Their aborted transactions are in the indexes already.
+fn replay(restored: &mut Restored, segments: &[Arc<Segment>], to: i64) -> Result<(), LogError> {
+    let from = restored.snapshot_offset;
     if from >= to {
         return Ok(());
     }
@@ -118,11 +166,12 @@ fn replay(
         let position =
             if segment.base_offset() < from { segment.locate(from, limit)?.unwrap_or(limit) } else { 0 };
         let mut scan = Scan::new(segment.log_file(), position, limit, FULL_WINDOW_BYTES)?;
-        while let Some((_, header)) = scan.next_header()? {
+        let log_error = |error: ScanError| error.into_log_error(segment.log_file());
+        while let Some((header, marker)) = scan.try_next_with_marker().map_err(log_error)? {
             if header.base_offset >= to {
                 return Ok(());
             }
-            producers.update(&header, count_max);
+            restored.apply(&header, marker);
         }
     }
     Ok(())
@@ -130,16 +179,13 @@ fn replay(
 
 /// A snapshot contains only the last batch of each producer. Reads the batches before the snapshot, so that a retry
 /// of an earlier batch is recognized after a restart. The last segment ends at `log_end`.
-fn backfill(
-    producers: &mut Producers,
-    segments: &[Arc<Segment>],
-    snapshot_offset: i64,
-    log_end: i64,
-) -> Result<(), LogError> {
+fn backfill(restored: &mut Restored, segments: &[Arc<Segment>], log_end: i64) -> Result<(), LogError> {
+    let Restored { producers, snapshot_offset, lacks_transactions, .. } = restored;
     if producers.is_complete() {
         return Ok(());
     }
-    read_backwards(segments, snapshot_offset, log_end, |headers| {
+    read_backwards(segments, *snapshot_offset, log_end, |headers| {
+        *lacks_transactions |= headers.iter().any(|header| producers.has_ignored(header));
         producers.backfill(headers);
         producers.is_complete()
     })

@@ -33,7 +33,7 @@ pub struct ReadRequest {
 #[derive(Clone)]
 pub struct FileRange {
     file: Arc<dyn DiskFile>,
-    segment: Arc<Segment>,
+    pub(super) segment: Arc<Segment>,
     /// Start of the range in the file.
     pub position: u64,
     /// Size of the range in bytes.

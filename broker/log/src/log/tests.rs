@@ -6,3 +6,4 @@ mod crashes;
 mod flushes;
 mod maintenance;
 mod timestamps;
+mod transactions;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::producers::{restore_producers, snapshot_offsets};
+use super::producers::{Restored, list_snapshots, restore_producers};
 use super::{Log, Writer};
 use crate::LogError;
 use crate::names::Stage;
@@ -53,6 +53,8 @@ impl Log {
             // Readers stop at the new end before any byte is removed.
             view.end_offset = offset;
             view.start_offset = view.start_offset.min(offset);
+            self.high_watermark.fetch_min(offset, Ordering::SeqCst);
+            view.assert_offsets(self.high_watermark());
             (view.segments.clone(), removed)
         };
         self.remove_segments(&removed)?;
@@ -64,7 +66,6 @@ impl Log {
         writer.active = Arc::clone(active);
         writer.end_offset = offset;
         self.flushed.truncate(offset);
-        self.high_watermark.fetch_min(offset, Ordering::SeqCst);
         self.restore_producers(writer, &kept, offset)?;
         self.truncate_epochs(writer, offset)
     }
@@ -75,6 +76,7 @@ impl Log {
             view.invalidate();
             view.end_offset = offset;
             view.start_offset = offset;
+            self.high_watermark.store(offset, Ordering::SeqCst);
             view.segments.clone()
         };
         self.remove_segments(&old)?;
@@ -88,7 +90,6 @@ impl Log {
         writer.active = segment;
         writer.end_offset = offset;
         self.flushed.truncate(offset);
-        self.high_watermark.store(offset, Ordering::SeqCst);
         self.restore_producers(writer, &[], -1)?;
         self.truncate_epochs(writer, 0)
     }
@@ -107,11 +108,12 @@ impl Log {
         end_offset: i64,
     ) -> Result<(), LogError> {
         let disk = self.pool.disk();
-        let entries = disk.list(&self.dir).map_err(LogError::storage("list", &self.dir))?;
-        let snapshots = snapshot_offsets(entries.iter().map(|entry| entry.name.as_str()));
-        let count_max = self.config().producers.count_max;
-        (writer.producers, writer.snapshot_offset) =
-            restore_producers(disk, &self.dir, &snapshots, segments, end_offset, count_max)?;
+        let snapshots = list_snapshots(disk, &self.dir)?;
+        let empty = Restored::new(self.config().producers.count_max, self.high_watermark());
+        self.set_producers(
+            writer,
+            restore_producers(disk, &self.dir, &snapshots, segments, end_offset, empty)?,
+        );
         Ok(())
     }
 

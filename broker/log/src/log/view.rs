@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::segment::Segment;
+use crate::transactions::UnstableOffsets;
 
 /// A consistent view of the log.
 #[derive(Debug)]
@@ -11,6 +12,7 @@ pub(super) struct View {
     pub(super) segments: Vec<Arc<Segment>>,
     pub(super) start_offset: i64,
     pub(super) end_offset: i64,
+    pub(super) unstable: UnstableOffsets,
     /// Where recent appends start, to find the position of a high watermark below the end.
     pub(super) recent_appends: PositionCache,
     /// Incremented when existing records move or disappear. Positions from an older generation are invalid.
@@ -21,6 +23,15 @@ impl View {
     /// Index of the segment that contains `offset`.
     pub(super) fn segment_at(&self, offset: i64) -> usize {
         self.segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
+    }
+
+    /// Asserts the order of the offsets. The last stable offset is between the first two by its definition.
+    pub(super) fn assert_offsets(&self, high_watermark: i64) {
+        let (start, end) = (self.start_offset, self.end_offset);
+        assert!(
+            start <= high_watermark && high_watermark <= end,
+            "high watermark {high_watermark} is outside the log from {start} to {end}"
+        );
     }
 
     /// Invalidates all cached positions.

@@ -1,0 +1,140 @@
+//! Transactions in a log: their markers, the entries of `.txnindex`, and the last stable offset (KIP-98).
+
+use std::collections::VecDeque;
+
+use bytes::{Buf, BufMut};
+use millrace_protocol::records::{Batch, BatchHeader};
+
+use crate::index::Entry;
+use crate::validate::ValidatedBatch;
+
+/// Limit for the decompressed record of a marker, which has about 20 bytes.
+const MARKER_BYTES_MAX: usize = 4096;
+
+/// The control record that ends a transaction in one partition (Kafka's `EndTransactionMarker`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TransactionMarker {
+    /// Whether the transaction is committed or aborted.
+    pub is_commit: bool,
+    /// Epoch of the transaction coordinator that wrote the marker.
+    pub coordinator_epoch: i32,
+}
+
+impl TransactionMarker {
+    /// Decodes the marker in a batch. Returns `None` for other batches, and for a marker whose record compaction has
+    /// removed. A marker that cannot be read is logged and ends no transaction.
+    #[must_use]
+    pub fn parse(batch: &Batch) -> Option<Self> {
+        let header = &batch.header;
+        if !Self::is_in(header) {
+            return None;
+        }
+        let marker = Self::decode(batch);
+        if marker.is_none() {
+            let (producer, offset) = (header.producer_id, header.base_offset);
+            tracing::warn!(producer, offset, "invalid transaction marker, the transaction stays open");
+        }
+        marker
+    }
+
+    /// Whether a batch with this header contains a marker. Control records of the metadata log have no producer.
+    pub(crate) fn is_in(header: &BatchHeader) -> bool {
+        header.attributes.is_control() && header.has_producer_id() && header.record_count > 0
+    }
+
+    /// As [`TransactionMarker::parse`], for a batch that is being appended.
+    pub(crate) fn parse_validated(ValidatedBatch { header, records }: &ValidatedBatch) -> Option<Self> {
+        if !Self::is_in(header) {
+            return None;
+        }
+        Self::parse(&Batch { header: *header, bytes: [&header.to_bytes()[..], records].concat().into() })
+    }
+
+    /// Key and value start with a version. Later versions only add fields.
+    fn decode(batch: &Batch) -> Option<Self> {
+        batch.check_crc().ok()?;
+        let body = batch.body(MARKER_BYTES_MAX).ok()?;
+        let record = body.refs().next()?.ok()?;
+        let is_commit = match record.key?.get(2..4)? {
+            [0, 0] => false,
+            [0, 1] => true,
+            _ => return None,
+        };
+        Some(Self { is_commit, coordinator_epoch: record.value?.get(2..6)?.get_i32() })
+    }
+}
+
+/// An aborted transaction: an entry of the `.txnindex` of the segment that contains its marker (Kafka's `AbortedTxn`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct AbortedTransaction {
+    /// Producer id.
+    pub producer_id: i64,
+    /// Offset of the first record.
+    pub first_offset: i64,
+    /// Offset of the marker.
+    pub last_offset: i64,
+    /// All transactions with records below this offset have ended at the marker or before it.
+    pub last_stable_offset: i64,
+}
+
+impl Entry for AbortedTransaction {
+    const BYTES: usize = 34;
+
+    fn encode(self, out: &mut Vec<u8>) {
+        const VERSION: i16 = 0;
+        out.put_i16(VERSION);
+        for field in [self.producer_id, self.first_offset, self.last_offset, self.last_stable_offset] {
+            out.put_i64(field);
+        }
+    }
+
+    fn decode(mut bytes: &[u8]) -> Self {
+        bytes.advance(2);
+        Self {
+            producer_id: bytes.get_i64(),
+            first_offset: bytes.get_i64(),
+            last_offset: bytes.get_i64(),
+            last_stable_offset: bytes.get_i64(),
+        }
+    }
+}
+
+/// A transaction that a marker has ended (Kafka's `CompletedTxn`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CompletedTransaction {
+    pub(crate) first_offset: i64,
+    pub(crate) marker_offset: i64,
+    /// The index entry, unless the transaction is committed.
+    pub(crate) aborted: Option<AbortedTransaction>,
+}
+
+/// The transactions that hold back the last stable offset.
+#[derive(Debug, Default)]
+pub(crate) struct UnstableOffsets {
+    /// First offset of the oldest ongoing transaction.
+    pub(crate) first_ongoing: Option<i64>,
+    /// First offset and marker offset of the transactions whose marker may not be committed. Both are ascending.
+    unreplicated: VecDeque<(i64, i64)>,
+}
+
+impl UnstableOffsets {
+    /// Adds a transaction that has just ended, and forgets those whose marker is below `high_watermark`.
+    pub(crate) fn complete(&mut self, transaction: &CompletedTransaction, high_watermark: i64) {
+        // A transaction that starts later and ends earlier than this one holds back nothing.
+        let earlier = self.unreplicated.partition_point(|&(first, _)| first < transaction.first_offset);
+        self.unreplicated.truncate(earlier);
+        self.unreplicated.push_back((transaction.first_offset, transaction.marker_offset));
+        self.unreplicated.drain(..self.count_replicated(high_watermark));
+    }
+
+    /// The smallest of the high watermark and the first offsets of ongoing and unreplicated transactions.
+    pub(crate) fn last_stable_offset(&self, high_watermark: i64) -> i64 {
+        let unreplicated = self.unreplicated.get(self.count_replicated(high_watermark));
+        let first_offsets = self.first_ongoing.into_iter().chain(unreplicated.map(|&(first, _)| first));
+        first_offsets.fold(high_watermark, i64::min)
+    }
+
+    fn count_replicated(&self, high_watermark: i64) -> usize {
+        self.unreplicated.partition_point(|&(_, marker)| marker < high_watermark)
+    }
+}
