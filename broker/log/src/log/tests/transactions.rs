@@ -197,6 +197,35 @@ fn write_transactions(log: &Log) -> Vec<String> {
 }
 
 #[test]
+fn a_crash_during_compaction_exposes_no_aborted_record() {
+    for changes in 0.. {
+        // Without a seed the process is killed, with one the power fails.
+        for seed in [None, Some(0), Some(1), Some(2)] {
+            let mut fixture = Fixture::with(compacted);
+            let log = fixture.open();
+            let expected = write_transactions(&log);
+            fixture.params.recovery_point = log.flush(i64::MAX).unwrap();
+            // Larger segments, so that groups have several.
+            let mut config = (*log.config()).clone();
+            config.segment.bytes = 900;
+            log.update_config(config.into());
+            let range = log.cleanable(NOW_MS).unwrap().unwrap();
+            fixture.disk.halt_after(changes);
+            let _ = log.compact(&range, &mut OffsetMap::new(1 << 20), NOW_MS);
+            if !fixture.disk.is_halted() {
+                assert!(changes > 30, "{changes} moments");
+                return;
+            }
+            seed.map_or_else(|| fixture.disk.kill(), |seed| fixture.disk.crash(seed));
+            fixture.restart();
+            let log = fixture.open();
+            commit_all(&log);
+            assert_eq!(values(&log), expected, "stopped after {changes} changes, seed {seed:?}");
+        }
+    }
+}
+
+#[test]
 fn deleted_indexes_are_rebuilt() {
     for segment_bytes in [400, 1 << 20] {
         let fixture = Fixture::with(|config| config.segment.bytes = segment_bytes);
