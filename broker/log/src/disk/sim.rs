@@ -1,4 +1,4 @@
-//! A simulated disk in memory. It can lose power, fail, become full or read-only.
+//! A simulated disk in memory. It can lose power, fail, hang, damage files, become full or read-only.
 //!
 //! At a power failure ([`SimDisk::crash`]) a seed decides for each write since the file's last sync whether it is kept,
 //! lost, or torn. Of the directory changes since the last `sync_dir`, only the first few are kept, as in journaling
@@ -10,6 +10,7 @@ use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -71,6 +72,20 @@ struct Inode {
     modified_ms: i64,
 }
 
+impl Inode {
+    fn sync(&mut self) {
+        self.pending.drain(..).for_each(|change| change.apply(&mut self.durable));
+    }
+}
+
+/// A copy of a directory with all files below it, from [`SimDisk::backup`].
+#[derive(Debug, Clone)]
+pub struct Backup {
+    root: PathBuf,
+    /// The contents and modification time of each file; `None` for a directory.
+    entries: Vec<(PathBuf, Option<(Vec<u8>, i64)>)>,
+}
+
 /// The inode of each file; `None` for a directory.
 type Names = BTreeMap<PathBuf, Option<u64>>;
 
@@ -101,7 +116,8 @@ impl NameChange {
 }
 
 fn rename(names: &mut Names, from: &Path, to: &Path) {
-    let moved: Vec<PathBuf> = names.keys().filter(|path| path.starts_with(from)).cloned().collect();
+    let following = names.range(from.to_owned()..).map(|(path, _)| path);
+    let moved: Vec<PathBuf> = following.take_while(|path| path.starts_with(from)).cloned().collect();
     for path in moved {
         if let (Some(inode), Ok(rest)) = (names.remove(&path), path.strip_prefix(from)) {
             let target = if rest.as_os_str().is_empty() { to.to_owned() } else { to.join(rest) };
@@ -120,6 +136,8 @@ struct State {
     faults: Vec<Fault>,
     capacity_bytes: Option<usize>,
     read_only: bool,
+    /// The directories in which writes are slow: since when, and how long each write takes.
+    slow_dirs: BTreeMap<PathBuf, (Instant, Duration)>,
     locks: BTreeMap<PathBuf, u64>,
     /// Incremented when the process ends, which invalidates open files.
     process: u64,
@@ -212,10 +230,66 @@ impl SimDisk {
         self.state.lock().remaining_changes == Some(0)
     }
 
+    /// Changes the contents of a file for good, as a failing disk or another program does. Open files see the change.
+    ///
+    /// # Errors
+    /// The file does not exist.
+    pub fn damage(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let number = state.lookup(path)?.ok_or(io::ErrorKind::IsADirectory)?;
+        let inode = state.file(number)?;
+        change(&mut inode.contents);
+        inode.pending.clear();
+        inode.durable = inode.contents.clone();
+        Ok(())
+    }
+
+    /// Removes a file, or a directory with all files below it, for good.
+    pub fn remove_all(&self, path: &Path) {
+        let mut state = self.state.lock();
+        state.names.retain(|name, _| !name.starts_with(path));
+        state.sync_names();
+    }
+
+    /// Copies a directory with all files below it.
+    #[must_use]
+    pub fn backup(&self, root: &Path) -> Backup {
+        let state = self.state.lock();
+        let copy =
+            |number| state.inodes.get(&number).map(|inode| (inode.contents.clone(), inode.modified_ms));
+        let entries = state.below(root).map(|(path, number)| (path.clone(), number.and_then(copy)));
+        Backup { root: root.to_owned(), entries: entries.collect() }
+    }
+
+    /// Replaces a directory with its copy for good.
+    pub fn restore(&self, backup: &Backup) {
+        self.remove_all(&backup.root);
+        let mut state = self.state.lock();
+        for (path, file) in backup.entries.iter().cloned() {
+            let number = file.map(|(contents, modified_ms)| {
+                state.add_inode(Inode {
+                    durable: contents.clone(),
+                    contents,
+                    pending: Vec::new(),
+                    modified_ms,
+                })
+            });
+            state.names.insert(path, number);
+        }
+        state.sync_names();
+    }
+
+    /// Makes [`Disk::write_pending_for`] report that `dir` is written all the time, and that each write takes `latency`. With
+    /// `Duration::MAX`, the disk hangs; zero ends the fault. The calls themselves never block.
+    pub fn set_write_latency(&self, dir: &Path, latency: Duration) {
+        self.state.lock().slow_dirs.insert(dir.to_owned(), (Instant::now(), latency));
+    }
+
     /// Removes all faults, the capacity limit and the read-only mode.
     pub fn clear_faults(&self) {
         let mut state = self.state.lock();
         state.faults.clear();
+        state.slow_dirs.clear();
         state.capacity_bytes = None;
         state.read_only = false;
     }
@@ -243,7 +317,7 @@ impl SimDisk {
         }
     }
 
-    /// Total size of all files, including files removed since the last crash or kill.
+    /// Total size of all files.
     #[must_use]
     pub fn used_bytes(&self) -> usize {
         self.state.lock().used_bytes()
@@ -283,7 +357,24 @@ impl State {
     }
 
     fn used_bytes(&self) -> usize {
-        self.inodes.values().map(|inode| inode.contents.len()).sum()
+        let inodes = self.names.values().flatten().filter_map(|number| self.inodes.get(number));
+        inodes.map(|inode| inode.contents.len()).sum()
+    }
+
+    /// `root`, and all names below it.
+    fn below<'a>(&'a self, root: &'a Path) -> impl Iterator<Item = (&'a PathBuf, &'a Option<u64>)> {
+        self.names.range(root.to_owned()..).take_while(move |(path, _)| path.starts_with(root))
+    }
+
+    fn add_inode(&mut self, inode: Inode) -> u64 {
+        self.inodes.insert(self.next_inode, inode);
+        self.next_inode += 1;
+        self.next_inode - 1
+    }
+
+    fn sync_names(&mut self) {
+        self.pending_names.clear();
+        self.durable_names = self.names.clone();
     }
 
     fn check(&mut self, call: Call, path: &Path, changes: bool) -> io::Result<()> {
@@ -331,6 +422,12 @@ impl Disk for SimDisk {
         Ok(DiskSpace { size_bytes, free_bytes, has_inodes: true, is_read_only: state.read_only })
     }
 
+    fn write_pending_for(&self, dir: &Path) -> Duration {
+        let Some(&(since, latency)) = self.state.lock().slow_dirs.get(dir) else { return Duration::ZERO };
+        let pending_us = since.elapsed().as_micros().checked_rem(latency.as_micros());
+        Duration::from_micros(pending_us.unwrap_or(0) as u64)
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let mut state = self.of_process()?;
         state.check(Call::Open, path, mode != OpenMode::Read)?;
@@ -348,10 +445,8 @@ impl Disk for SimDisk {
                 if state.lookup(parent)?.is_some() {
                     return Err(io::ErrorKind::NotADirectory.into());
                 }
-                let number = state.next_inode;
-                state.next_inode += 1;
                 let modified_ms = state.now_ms;
-                state.inodes.insert(number, Inode { modified_ms, ..Inode::default() });
+                let number = state.add_inode(Inode { modified_ms, ..Inode::default() });
                 state.change_names(NameChange::Add(path.to_owned(), Some(number)));
                 number
             }
@@ -378,7 +473,7 @@ impl Disk for SimDisk {
         if state.lookup(path)?.is_some() {
             return Err(io::ErrorKind::NotADirectory.into());
         }
-        let children = state.names.iter().filter(|(child, _)| child.parent() == Some(path));
+        let children = state.below(path).filter(|(child, _)| child.parent() == Some(path));
         Ok(children
             .filter_map(|(child, inode)| {
                 let name = child.file_name()?.to_str()?.to_owned();
@@ -517,10 +612,11 @@ impl DiskFile for SimFile {
             bytes.truncate(if cannot_start { 0 } else { bytes.len() / 2 });
         }
         let offset = offset as usize;
-        let (used, capacity, now_ms) = (state.used_bytes(), state.capacity_bytes, state.now_ms);
+        let free =
+            state.capacity_bytes.map_or(usize::MAX, |capacity| capacity.saturating_sub(state.used_bytes()));
+        let now_ms = state.now_ms;
         let inode = state.file(self.number)?;
         let grows = (offset + bytes.len()).saturating_sub(inode.contents.len());
-        let free = capacity.map_or(usize::MAX, |capacity| capacity.saturating_sub(used));
         let missing = grows.saturating_sub(free).min(bytes.len());
         if missing > 0 {
             bytes.truncate(bytes.len() - missing);
@@ -544,9 +640,7 @@ impl DiskFile for SimFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let mut state = self.checked_state(Call::Sync, false)?;
-        let inode = state.file(self.number)?;
-        inode.durable = inode.contents.clone();
-        inode.pending.clear();
+        state.file(self.number)?.sync();
         Ok(())
     }
 

@@ -12,4 +12,6 @@ pub(crate) use outbound::Outbound;
 #[cfg(test)]
 pub(crate) use response::Chunk;
 pub(crate) use response::Response;
+#[cfg(test)]
+pub(crate) use stream::SimulatedStream;
 pub(crate) use stream::Stream;

@@ -57,9 +57,7 @@ impl Outbound {
             #[cfg(test)]
             Stream::Simulated(stream) => match self.chunks.pop_front() {
                 Some(Chunk::Memory(bytes)) => stream.write_all(&bytes).await,
-                Some(Chunk::File(range, _)) => {
-                    stream.write_all(&range.read_to_bytes().map_err(io::Error::other)?).await
-                }
+                Some(Chunk::File(range, _)) => stream.send_file(range),
                 None => Ok(()),
             },
         }

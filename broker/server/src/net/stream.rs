@@ -6,6 +6,8 @@ use bytes::BytesMut;
 #[cfg(test)]
 use millrace_client::net::ByteStream;
 #[cfg(test)]
+use millrace_log::FileRange;
+#[cfg(test)]
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
@@ -17,7 +19,14 @@ pub(crate) enum Stream {
     Tcp(TcpStream),
     /// A connection of the simulation.
     #[cfg(test)]
-    Simulated(Box<dyn ByteStream>),
+    Simulated(Box<dyn SimulatedStream>),
+}
+
+/// A socket of the simulation.
+#[cfg(test)]
+pub(crate) trait SimulatedStream: ByteStream {
+    /// Sends a reference to a range of a file, as `sendfile` does: the other side receives what the file contains on delivery.
+    fn send_file(&mut self, range: FileRange) -> io::Result<()>;
 }
 
 impl Stream {

@@ -6,25 +6,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_client::config::ClientConfig;
+use millrace_log::disk::Disk as _;
 use millrace_log::disk::sim::SimDisk;
-use millrace_log::disk::{Disk as _, read_file, write_file};
-use millrace_protocol::records::{Batch, Batches};
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::network::{HostId, Network, address_of};
+use super::network::{HostId, Network, Ports, address_of};
 use crate::clock::now_ms;
 use crate::config::{Inputs, LiveConfig};
 use crate::connections::BoundListener;
-use crate::controller::BOOT_ID;
 use crate::logging::{self, LogFormat};
 use crate::startup::{Environment, Sockets, run_in};
 
-/// The data directories on the simulated disks. Unless `log.dirs` is set, brokers use the first one. The free space is that of
-/// the real directories.
+/// The data directories on the simulated disks. Unless `log.dirs` is set, brokers use the first one.
 pub(super) const DATA_DIRS: [&str; 2] = ["/tmp", "/var"];
-const CLIENT_PORT: u16 = 9092;
-const CONTROLLER_PORT: u16 = 9093;
+/// The port for clients and followers.
+pub(super) const CLIENT_PORT: u16 = 9092;
+pub(super) const CONTROLLER_PORT: u16 = 9093;
 /// Maximum time for the clean shutdown of a broker.
 const STOP_MAX: Duration = Duration::from_secs(60);
 
@@ -49,11 +48,8 @@ pub(super) struct Cluster {
     next_client: HostId,
 }
 
-#[derive(Default)]
 struct Machine {
     disk: SimDisk,
-    /// How often the machine was started.
-    boots: usize,
     broker: Option<Broker>,
 }
 
@@ -88,19 +84,17 @@ impl Cluster {
 
     pub(super) fn start_broker(&mut self, id: HostId) {
         self.network.log(&format!("start {id}"));
-        let machine = self.machines.entry(id).or_default();
-        machine.disk.set_now(now_ms());
-        if machine.boots == 0 {
-            machine.boot();
-        }
+        let disk = self.machines.entry(id).or_insert_with(Machine::new).disk.clone();
+        disk.set_now(now_ms());
         let process = self.network.start(id);
+        self.network.halt_with(id, disk);
         let config = Arc::new(self.config(id));
         let listeners = config.load().listeners.clone().into_iter().map(|listener| {
             let connections = process.listen(listener.bind.port());
             BoundListener::simulated(&listener, connections)
         });
         let sockets = Sockets { listeners: listeners.collect(), http: None };
-        let machine = self.machines.entry(id).or_default();
+        let machine = self.machines.get_mut(&id).unwrap();
         let environment = Environment {
             disk: Arc::new(machine.disk.for_process()),
             sockets,
@@ -164,13 +158,69 @@ impl Cluster {
         self.network.end(id, crash == Crash::PowerFailure);
         match crash {
             Crash::Kill => machine.disk.kill(),
-            Crash::PowerFailure => {
-                machine.disk.crash(seed);
-                machine.boot();
-            }
+            Crash::PowerFailure => machine.disk.crash(seed),
         }
         // The tasks of the process cannot reach the disk or the network any more, and end soon.
         broker.shutdown.cancel();
+    }
+
+    /// Cuts the power of all machines at the same time, also of those whose broker has ended.
+    pub(super) fn lose_power_everywhere(&mut self) {
+        for id in self.brokers() {
+            if self.is_running(id) {
+                self.crash_broker(id, Crash::PowerFailure);
+            } else {
+                self.machines[&id].disk.crash(self.random.u64(..));
+            }
+        }
+    }
+
+    /// Asks a broker to shut down, and does not wait.
+    pub(super) fn begin_stop(&self, id: HostId) {
+        self.network.log(&format!("begin to stop {id}"));
+        self.machines[&id].broker.iter().for_each(|broker| broker.shutdown.cancel());
+    }
+
+    /// Ends a broker right after this number of changes to its disk, or after `wait_max`.
+    pub(super) async fn crash_after_writes(
+        &mut self,
+        id: HostId,
+        writes: usize,
+        wait_max: Duration,
+        crash: Crash,
+    ) {
+        self.network.log(&format!("halt {id} after {writes} writes"));
+        self.disk(id).halt_after(writes);
+        let deadline = Instant::now() + wait_max;
+        while !self.disk(id).is_halted() && Instant::now() < deadline {
+            sleep(Duration::from_millis(5)).await;
+        }
+        self.crash_broker(id, crash);
+    }
+
+    /// Makes the disk of a broker hang. All calls run on one thread here and cannot block, so the disk only reports a pending
+    /// write, and the sockets whose tasks would wait for it are paused: those of clients and replicas, or all.
+    pub(super) fn hang_disk(&self, id: HostId, waiting: Ports) {
+        DATA_DIRS.iter().for_each(|dir| self.disk(id).set_write_latency(Path::new(dir), Duration::MAX));
+        self.network.pause(id, waiting);
+    }
+
+    /// Makes each write take this long, and with it each request of a client and each response to a follower.
+    pub(super) fn slow_down_disk(&self, id: HostId, latency: Duration) {
+        DATA_DIRS.iter().for_each(|dir| self.disk(id).set_write_latency(Path::new(dir), latency));
+        self.network.delay_reads(id, Ports::Only(CLIENT_PORT), latency);
+    }
+
+    /// Fills the disk of a broker, as another program would.
+    pub(super) fn fill_disk(&self, id: HostId, free_bytes: usize) {
+        self.network.log(&format!("fill the disk of {id} up to {free_bytes} bytes"));
+        self.disk(id).set_capacity(self.disk(id).used_bytes() + free_bytes);
+    }
+
+    /// Ends the faults of a disk that is hung, slow or full.
+    pub(super) fn repair_disk(&self, id: HostId) {
+        self.disk(id).clear_faults();
+        self.network.resume(id);
     }
 
     /// Waits until a broker ends by itself, and returns its error.
@@ -207,28 +257,13 @@ impl Cluster {
     pub(super) fn disk(&self, id: HostId) -> &SimDisk {
         &self.machines[&id].disk
     }
-
-    /// The batches of a partition on the disk of a broker; `None` if it has no replica.
-    pub(super) fn batches(&self, id: HostId, partition: &str) -> Option<Vec<Batch>> {
-        let disk = &self.machines[&id].disk;
-        let dirs = DATA_DIRS.map(|dir| Path::new(dir).join(partition));
-        let found = dirs.into_iter().find_map(|dir| Some((disk.list(&dir).ok()?, dir)));
-        let (entries, dir) = found?;
-        let mut names: Vec<_> = entries.into_iter().map(|entry| entry.name).collect();
-        names.retain(|name| name.ends_with(".log"));
-        names.sort();
-        let segments = names.iter().map(|name| read_file(disk, &dir.join(name)).unwrap());
-        Some(segments.flat_map(|segment| Batches::new(segment.into())).map(Result::unwrap).collect())
-    }
 }
 
 impl Machine {
-    /// Linux creates this id when a machine starts.
-    fn boot(&mut self) {
-        self.boots += 1;
-        let path = Path::new(BOOT_ID);
-        self.disk.create_dir_all(path.parent().unwrap()).unwrap();
-        DATA_DIRS.iter().for_each(|dir| self.disk.create_dir_all(Path::new(dir)).unwrap());
-        write_file(&self.disk, path, format!("boot {}", self.boots).as_bytes(), true).unwrap();
+    fn new() -> Self {
+        let disk = SimDisk::new();
+        DATA_DIRS.iter().for_each(|dir| disk.create_dir_all(Path::new(dir)).unwrap());
+        disk.sync_dir(Path::new("/")).unwrap();
+        Self { disk, broker: None }
     }
 }

@@ -7,6 +7,7 @@
 //! ```
 
 mod cluster;
+mod files;
 mod network;
 mod scenarios;
 mod system;

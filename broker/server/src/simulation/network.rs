@@ -1,5 +1,5 @@
-//! The network of a simulation: byte streams with random delays. Each direction between two hosts can be cut. As with TCP, its
-//! bytes arrive when the connection works again.
+//! The network of a simulation: byte streams with random delays. Each direction between two hosts can be cut or slowed down. As with
+//! TCP, its bytes arrive when the connection works again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
@@ -12,13 +12,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_client::net::{Connecting, Connector, NodeAddress};
+use millrace_log::FileRange;
+use millrace_log::disk::sim::SimDisk;
 use millrace_protocol::ApiKey;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Sleep};
 
-use crate::net::Stream;
+use crate::net::{SimulatedStream, Stream};
 
 /// Environment variable with the path of the trace. Without it, no trace is written.
 pub(super) const TRACE: &str = "MILLRACE_SIMULATION_TRACE";
@@ -45,8 +47,10 @@ struct State {
     started: Instant,
     hosts: BTreeMap<HostId, HostState>,
     listeners: BTreeMap<SocketAddr, mpsc::Sender<(Stream, SocketAddr)>>,
-    /// The directions in which nothing arrives.
-    cuts: BTreeSet<(HostId, HostId)>,
+    /// The directions in which nothing arrives: at all, or at one listening port.
+    cuts: BTreeSet<(HostId, HostId, Option<u16>)>,
+    /// Bytes per second of each connection in the slow directions.
+    rates: BTreeMap<(HostId, HostId), usize>,
     /// Pipes 2n and 2n+1 are the two directions of a connection; the first one leads to the listener.
     pipes: BTreeMap<u64, Pipe>,
     next_pipe: u64,
@@ -59,6 +63,25 @@ struct HostState {
     /// Incremented when the host's process ends.
     process: u64,
     has_power: bool,
+    /// The sockets that the process neither reads nor writes.
+    paused: Option<Ports>,
+    /// How long the process takes to read what arrives at some sockets.
+    lag: Option<(Ports, Duration)>,
+    /// Once this disk has halted, the process sends nothing.
+    disk: Option<SimDisk>,
+}
+
+/// Selects sockets by the listening port of their connection, on either side.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ports {
+    All,
+    Only(u16),
+}
+
+impl Ports {
+    fn contains(self, port: u16) -> bool {
+        self == Self::All || self == Self::Only(port)
+    }
 }
 
 /// One direction of a connection.
@@ -66,18 +89,44 @@ struct HostState {
 struct Pipe {
     from: HostId,
     to: HostId,
+    /// The port of the listener that has accepted the connection.
+    port: u16,
+    /// When a slow link has sent all packets.
+    busy_until: Instant,
     /// The packets in flight, with the times of their arrival.
     in_flight: VecDeque<(Instant, Packet)>,
     /// Whether the writer has closed it.
     is_closed: bool,
     reader: Option<Waker>,
+    writer: Option<Waker>,
 }
 
 #[derive(Debug)]
 enum Packet {
     Bytes(Bytes),
+    /// A range of a file, and its contents when it was sent.
+    File(FileRange, Bytes),
     End,
     Reset,
+}
+
+impl Packet {
+    fn bytes(&self) -> Option<&Bytes> {
+        match self {
+            Self::Bytes(bytes) | Self::File(_, bytes) => Some(bytes),
+            Self::End | Self::Reset => None,
+        }
+    }
+
+    /// Replaces a range of a file with its present contents.
+    fn read_file(&mut self) {
+        if let Self::File(range, sent) = self {
+            let mut bytes = sent.to_vec();
+            // Pages that the file has lost keep their old contents.
+            range.read_at(&mut bytes, 0).ok();
+            *self = Self::Bytes(bytes.into());
+        }
+    }
 }
 
 /// A process on a host. It opens connections until the process ends.
@@ -104,6 +153,7 @@ impl Network {
             hosts: BTreeMap::new(),
             listeners: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            rates: BTreeMap::new(),
             pipes: BTreeMap::new(),
             next_pipe: 0,
             trace: std::env::var(TRACE).ok().map(|path| BufWriter::new(File::create(path).unwrap())),
@@ -130,6 +180,7 @@ impl Network {
         let entry = state.hosts.entry(host).or_default();
         entry.process += 1;
         entry.has_power = !loses_power;
+        (entry.paused, entry.lag, entry.disk) = (None, None, None);
         state.listeners.retain(|address, _| *address != address_of(host, address.port()));
         let from_here: Vec<_> =
             state.pipes.iter().filter(|(_, pipe)| pipe.from == host).map(|(number, _)| *number).collect();
@@ -139,6 +190,8 @@ impl Network {
             }
             if let Some(pipe) = state.pipes.get_mut(&number) {
                 pipe.is_closed = true;
+                pipe.in_flight.iter_mut().for_each(|(_, packet)| packet.read_file());
+                pipe.wake();
             }
         }
         for pipe in state.pipes.values_mut().filter(|pipe| pipe.to == host) {
@@ -151,7 +204,45 @@ impl Network {
     /// Stops everything that one host sends to another one.
     pub(super) fn cut(&self, from: HostId, to: HostId) {
         self.log(&format!("cut {from}>{to}"));
-        self.state.lock().cuts.insert((from, to));
+        self.state.lock().cuts.insert((from, to, None));
+    }
+
+    /// Stops everything that one host sends to one listening port of another one.
+    pub(super) fn cut_port(&self, from: HostId, to: HostId, port: u16) {
+        self.log(&format!("cut {from}>{to}:{port}"));
+        self.state.lock().cuts.insert((from, to, Some(port)));
+    }
+
+    /// Limits the rate of each connection from one host to another one.
+    pub(super) fn slow_down(&self, from: HostId, to: HostId, bytes_per_second: usize) {
+        self.log(&format!("slow {from}>{to} {bytes_per_second}"));
+        self.state.lock().rates.insert((from, to), bytes_per_second);
+    }
+
+    /// Keeps a process from reading and writing sockets. The system still accepts connections, and closes them.
+    pub(super) fn pause(&self, host: HostId, ports: Ports) {
+        self.log(&format!("pause {host} {ports:?}"));
+        self.state.lock().hosts.entry(host).or_default().paused = Some(ports);
+    }
+
+    /// Delays everything that a process reads from sockets.
+    pub(super) fn delay_reads(&self, host: HostId, ports: Ports, lag: Duration) {
+        self.log(&format!("delay {host} {ports:?} {lag:?}"));
+        self.state.lock().hosts.entry(host).or_default().lag = Some((ports, lag));
+    }
+
+    /// Ends [`Network::pause`] and [`Network::delay_reads`].
+    pub(super) fn resume(&self, host: HostId) {
+        self.log(&format!("resume {host}"));
+        let mut state = self.state.lock();
+        let entry = state.hosts.entry(host).or_default();
+        (entry.paused, entry.lag) = (None, None);
+        state.pipes.values_mut().for_each(Pipe::wake);
+    }
+
+    /// Discards all that a process sends after its disk has halted.
+    pub(super) fn halt_with(&self, host: HostId, disk: SimDisk) {
+        self.state.lock().hosts.entry(host).or_default().disk = Some(disk);
     }
 
     /// Repairs all directions.
@@ -159,6 +250,7 @@ impl Network {
         self.log("repaired");
         let mut state = self.state.lock();
         state.cuts.clear();
+        state.rates.clear();
         state.pipes.values_mut().for_each(Pipe::wake);
         drop(state);
         self.repaired.notify_waiters();
@@ -169,14 +261,14 @@ impl Network {
         self.state.lock().log(event);
     }
 
-    /// Waits until a packet has travelled from one host to another.
-    async fn travel(&self, from: HostId, to: HostId) {
+    /// Waits until a packet has travelled from one host to another, or to a listening port there.
+    async fn travel(&self, from: HostId, to: HostId, port: Option<u16>) {
         loop {
             let repaired = self.repaired.notified();
             let delay = {
                 let mut state = self.state.lock();
                 let has_power = state.hosts.get(&to).is_some_and(|host| host.has_power);
-                (has_power && !state.cuts.contains(&(from, to))).then(|| state.delay())
+                (has_power && !state.is_cut(from, to, port)).then(|| state.delay())
             };
             match delay {
                 Some(delay) => return tokio::time::sleep(delay).await,
@@ -200,30 +292,54 @@ impl State {
         Duration::from_micros(self.random.u64(100..max_us))
     }
 
+    fn is_cut(&self, from: HostId, to: HostId, port: Option<u16>) -> bool {
+        self.cuts.contains(&(from, to, None)) || self.cuts.contains(&(from, to, port))
+    }
+
+    fn is_paused(&self, host: HostId, port: u16) -> bool {
+        self.hosts.get(&host).and_then(|host| host.paused).is_some_and(|ports| ports.contains(port))
+    }
+
+    /// Whether the reader of a pipe receives nothing at present.
+    fn is_blocked(&self, number: u64) -> bool {
+        self.pipes.get(&number).is_some_and(|&Pipe { from, to, port, .. }| {
+            self.is_cut(from, to, number.is_multiple_of(2).then_some(port)) || self.is_paused(to, port)
+        })
+    }
+
     fn send(&mut self, number: u64, packet: Packet) {
         let delay = self.delay();
         let Some(pipe) = self.pipes.get_mut(&number) else { return };
-        if pipe.is_closed {
+        let disk = self.hosts.get(&pipe.from).and_then(|host| host.disk.as_ref());
+        if pipe.is_closed || disk.is_some_and(SimDisk::is_halted) {
             return;
         }
+        pipe.busy_until = pipe.busy_until.max(Instant::now());
+        if let (Some(rate), Some(bytes)) = (self.rates.get(&(pipe.from, pipe.to)), packet.bytes()) {
+            pipe.busy_until += Duration::from_secs_f64(bytes.len() as f64 / *rate as f64);
+        }
+        let lag = self.hosts.get(&pipe.to).and_then(|host| host.lag);
+        let lag = lag.filter(|(ports, _)| ports.contains(pipe.port)).map_or(Duration::ZERO, |(_, lag)| lag);
         let earliest = pipe.in_flight.back().map_or_else(Instant::now, |(arrival, _)| *arrival);
-        pipe.is_closed = !matches!(packet, Packet::Bytes(_));
-        pipe.in_flight.push_back(((Instant::now() + delay).max(earliest), packet));
+        pipe.is_closed = packet.bytes().is_none();
+        pipe.in_flight.push_back(((pipe.busy_until + delay + lag).max(earliest), packet));
         pipe.wake();
     }
 
-    fn write(&mut self, number: u64, bytes: &[u8]) -> io::Result<()> {
+    fn write(&mut self, number: u64, packet: Packet) -> io::Result<()> {
         let Some(pipe) = self.pipes.get(&number) else { return Err(ErrorKind::BrokenPipe.into()) };
         let (from, to, is_closed) = (pipe.from, pipe.to, pipe.is_closed);
-        let api = match bytes {
-            // The length, and the API key of a request.
-            [_, _, _, _, first, second, ..] if number.is_multiple_of(2) => {
-                ApiKey::from_number(i16::from_be_bytes([*first, *second])).map_or("", ApiKey::name)
-            }
-            _ => "",
-        };
-        let (length, checksum) = (bytes.len(), checksum(bytes));
-        self.log(&format!("{from}>{to} #{} {api} {length} {checksum:08x}", number / 2));
+        if let Some(bytes) = packet.bytes().filter(|_| self.trace.is_some()) {
+            let api = match bytes[..] {
+                // The length, and the API key of a request.
+                [_, _, _, _, first, second, ..] if number.is_multiple_of(2) => {
+                    ApiKey::from_number(i16::from_be_bytes([first, second])).map_or("", ApiKey::name)
+                }
+                _ => "",
+            };
+            let (length, checksum) = (bytes.len(), checksum(bytes));
+            self.log(&format!("{from}>{to} #{} {api} {length} {checksum:08x}", number / 2));
+        }
         if is_closed {
             // The other host has restarted and does not know this connection.
             if self.hosts.get(&to).is_some_and(|host| host.has_power) {
@@ -234,7 +350,7 @@ impl State {
             }
             return Ok(());
         }
-        self.send(number, Packet::Bytes(Bytes::copy_from_slice(bytes)));
+        self.send(number, packet);
         Ok(())
     }
 }
@@ -246,9 +362,7 @@ fn checksum(bytes: &[u8]) -> u32 {
 
 impl Pipe {
     fn wake(&mut self) {
-        if let Some(reader) = self.reader.take() {
-            reader.wake();
-        }
+        [self.reader.take(), self.writer.take()].into_iter().flatten().for_each(Waker::wake);
     }
 }
 
@@ -263,9 +377,9 @@ impl Process {
     async fn connect(self, address: SocketAddr) -> io::Result<Socket> {
         let IpAddr::V4(ip) = address.ip() else { return Err(ErrorKind::AddrNotAvailable.into()) };
         let to = ip.octets()[3];
-        self.network.travel(self.host, to).await;
+        self.network.travel(self.host, to, Some(address.port())).await;
         let listener = self.network.state.lock().listeners.get(&address).cloned();
-        self.network.travel(to, self.host).await;
+        self.network.travel(to, self.host, None).await;
         let mut state = self.network.state.lock();
         if state.hosts.get(&self.host).is_none_or(|host| host.process != self.process) {
             return Err(ErrorKind::NetworkDown.into());
@@ -276,7 +390,16 @@ impl Process {
         let outgoing = state.next_pipe;
         state.next_pipe += 2;
         for (number, from, to) in [(outgoing, self.host, to), (outgoing + 1, to, self.host)] {
-            let pipe = Pipe { from, to, in_flight: VecDeque::new(), is_closed: false, reader: None };
+            let pipe = Pipe {
+                from,
+                to,
+                port: address.port(),
+                busy_until: Instant::now(),
+                in_flight: VecDeque::new(),
+                is_closed: false,
+                reader: None,
+                writer: None,
+            };
             state.pipes.insert(number, pipe);
         }
         drop(state);
@@ -313,15 +436,18 @@ impl AsyncRead for Socket {
         loop {
             let arrival = {
                 let mut state = self.network.state.lock();
-                let State { pipes, cuts, .. } = &mut *state;
-                let Some(pipe) = pipes.get_mut(&self.incoming) else {
+                let is_cut = state.is_blocked(self.incoming);
+                let Some(pipe) = state.pipes.get_mut(&self.incoming) else {
                     return Poll::Ready(Err(ErrorKind::ConnectionReset.into()));
                 };
                 pipe.reader = Some(context.waker().clone());
-                let is_cut = cuts.contains(&(pipe.from, pipe.to));
                 match pipe.in_flight.front_mut() {
                     Some((_, Packet::Reset)) => return Poll::Ready(Err(ErrorKind::ConnectionReset.into())),
                     Some((arrival, _)) if !is_cut && *arrival > Instant::now() => *arrival,
+                    Some((_, packet @ Packet::File(..))) if !is_cut => {
+                        packet.read_file();
+                        continue;
+                    }
                     Some((_, Packet::Bytes(bytes))) if !is_cut => {
                         buffer.put_slice(&bytes.split_to(bytes.len().min(buffer.remaining())));
                         if bytes.is_empty() {
@@ -340,8 +466,14 @@ impl AsyncRead for Socket {
 }
 
 impl AsyncWrite for Socket {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let written = self.network.state.lock().write(self.outgoing, bytes);
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let mut state = self.network.state.lock();
+        let is_paused = |pipe: &Pipe| !pipe.is_closed && state.is_paused(pipe.from, pipe.port);
+        if state.pipes.get(&self.outgoing).is_some_and(is_paused) {
+            state.pipes.entry(self.outgoing).and_modify(|pipe| pipe.writer = Some(context.waker().clone()));
+            return Poll::Pending;
+        }
+        let written = state.write(self.outgoing, Packet::Bytes(Bytes::copy_from_slice(bytes)));
         Poll::Ready(written.map(|()| bytes.len()))
     }
 
@@ -355,10 +487,22 @@ impl AsyncWrite for Socket {
     }
 }
 
+impl SimulatedStream for Socket {
+    fn send_file(&mut self, range: FileRange) -> io::Result<()> {
+        let bytes = range.read_to_bytes().map_err(io::Error::other)?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.network.state.lock().write(self.outgoing, Packet::File(range, bytes))
+    }
+}
+
 impl Drop for Socket {
     fn drop(&mut self) {
         let mut state = self.network.state.lock();
         state.send(self.outgoing, Packet::End);
-        state.pipes.remove(&self.incoming);
+        if let Some(mut pipe) = state.pipes.remove(&self.incoming) {
+            pipe.wake();
+        }
     }
 }
