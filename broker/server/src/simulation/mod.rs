@@ -6,11 +6,17 @@
 //!     cargo test -p millrace --lib acknowledged_records -- --nocapture
 //! ```
 
+mod checks;
 mod cluster;
 mod files;
+mod handovers;
+mod leader_changes;
 mod network;
+mod recovery;
+mod repairs;
 mod scenarios;
 mod system;
+mod topic;
 mod workload;
 
 use std::process::Command;

@@ -14,6 +14,7 @@ use millrace_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
+use super::checks::Table;
 use super::cluster::Cluster;
 use super::network::HostId;
 
@@ -53,44 +54,107 @@ pub(super) struct Produced {
     pub(super) name: String,
     /// The offset of each record, or -1 if the response did not contain it.
     pub(super) offsets: Vec<i64>,
+    /// The longest time until a record was acknowledged.
+    pub(super) wait_max: Duration,
 }
 
 /// The longest pause between two records.
 pub(super) const PAUSE_MAX: Duration = Duration::from_millis(40);
 
-/// Produces with Kafka's defaults: `acks=all`, idempotence, five requests in flight. All records must be acknowledged.
+/// A producer with Kafka's defaults: `acks=all`, idempotence, five requests in flight.
+async fn new_producer(client: ClientConfig) -> Producer {
+    let defaults = ProducerConfig::new("");
+    let client = ClientConfig { in_flight_max: defaults.client.in_flight_max, ..client };
+    Producer::new(ProducerConfig { client, ..defaults }).await.unwrap()
+}
+
+/// Produces numbered records. All must be acknowledged.
 pub(super) async fn produce(
     client: ClientConfig,
     partition: TopicPartition,
     until: Instant,
     pause_max: Duration,
+    random: fastrand::Rng,
+) -> Produced {
+    produce_padded(client, partition, until, pause_max, 0, random).await
+}
+
+/// As [`produce`], with keys of `padding_bytes`.
+pub(super) async fn produce_padded(
+    client: ClientConfig,
+    partition: TopicPartition,
+    until: Instant,
+    pause_max: Duration,
+    padding_bytes: usize,
     mut random: fastrand::Rng,
 ) -> Produced {
     let name = client.client_id.clone();
-    let defaults = ProducerConfig::new("");
-    let in_flight_max = defaults.client.in_flight_max;
-    let client = ClientConfig { in_flight_max, ..client };
-    let producer = Producer::new(ProducerConfig { client, ..defaults }).await.unwrap();
+    let producer = new_producer(client).await;
+    let padding = vec![b'.'; padding_bytes];
     let mut deliveries = Vec::new();
     while Instant::now() < until {
         let value = format!("{name}:{}", deliveries.len());
         let record = Record {
             partition: Some(partition.partition),
+            key: Some(&padding[..]).filter(|key| !key.is_empty()),
             value: Some(value.as_bytes()),
             ..Record::to(&partition.topic)
         };
-        deliveries.push(producer.send(record).await.unwrap());
+        let (sent, delivery) = (Instant::now(), producer.send(record).await.unwrap());
+        deliveries.push(tokio::spawn(async move { (delivery.await, sent.elapsed()) }));
         sleep(pause_max.mul_f64(random.f64())).await;
     }
-    let mut offsets = Vec::new();
+    let (mut offsets, mut wait_max) = (Vec::new(), Duration::ZERO);
     for delivery in deliveries {
-        match delivery.await {
+        let (written, waited) = delivery.await.unwrap();
+        match written {
             Ok(written) => offsets.push(written.offset),
             Err(error) => panic!("{name}:{} is not acknowledged: {error}", offsets.len()),
         }
+        wait_max = wait_max.max(waited);
     }
     producer.close(Duration::from_secs(1)).await.unwrap();
-    Produced { partition, name, offsets }
+    Produced { partition, name, offsets, wait_max }
+}
+
+/// Adds, changes and deletes keys of a compacted partition that contains `table`. Returns what it contains afterwards. A deleted key
+/// is never written again, so that a lost tombstone stays visible.
+pub(super) async fn change_keys(
+    client: ClientConfig,
+    partition: TopicPartition,
+    until: Instant,
+    pause_max: Duration,
+    mut table: Table,
+    mut random: fastrand::Rng,
+) -> Table {
+    let name = client.client_id.clone();
+    let producer = new_producer(client).await;
+    let mut deliveries = Vec::new();
+    while Instant::now() < until {
+        let unique = Bytes::from(format!("{name}:{}", deliveries.len()));
+        let (key, value) = match (random.choice(table.keys()).cloned(), random.u32(..4)) {
+            (Some(key), 0) => (key, None),
+            (Some(key), 1) => (key, Some(unique)),
+            _ => (unique.clone(), Some(unique)),
+        };
+        let record = Record {
+            partition: Some(partition.partition),
+            key: Some(&key),
+            value: value.as_deref(),
+            ..Record::to(&partition.topic)
+        };
+        deliveries.push(producer.send(record).await.unwrap());
+        match value {
+            Some(value) => table.insert(key, value),
+            None => table.remove(&key),
+        };
+        sleep(pause_max.mul_f64(random.f64())).await;
+    }
+    for delivery in deliveries {
+        delivery.await.unwrap_or_else(|error| panic!("a change of {name} is not acknowledged: {error}"));
+    }
+    producer.close(Duration::from_secs(1)).await.unwrap();
+    table
 }
 
 /// The values that a consumer has read, by partition.

@@ -1,0 +1,129 @@
+//! Compares the replicas of a partition on the simulated disks with each other, and with what was written.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use millrace_protocol::records::{Batch, Batches};
+
+use super::cluster::Cluster;
+use super::network::HostId;
+
+/// The latest value of each key that is not deleted.
+pub(super) type Table = BTreeMap<Bytes, Bytes>;
+
+/// What the log cleaner may do to a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cleanup {
+    Nothing,
+    Compact,
+}
+
+/// The batches of a replica, or its first damage.
+pub(super) fn valid_batches(cluster: &Cluster, id: HostId, partition: &str) -> Result<Vec<Batch>, String> {
+    let mut batches: Vec<Batch> = Vec::new();
+    for segment in cluster.segments(id, partition) {
+        for batch in Batches::new(cluster.read(id, &segment)) {
+            let (end, epoch) =
+                (end_offset(&batches), batches.last().map_or(0, |last| last.header.leader_epoch));
+            let place = || format!("{} on broker {id} is damaged after offset {end}", segment.display());
+            let batch = batch.and_then(|batch| batch.check_crc().map(|()| batch));
+            let batch = batch.map_err(|error| format!("{}: {error}", place()))?;
+            if batch.header.base_offset < end || batch.header.leader_epoch < epoch {
+                return Err(format!("{}: offset or epoch goes back in {:?}", place(), batch.header));
+            }
+            batches.push(batch);
+        }
+    }
+    Ok(batches)
+}
+
+pub(super) fn end_offset(batches: &[Batch]) -> i64 {
+    batches.last().map_or(0, |last| last.header.next_offset())
+}
+
+/// A record without its offset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Stored {
+    leader_epoch: i32,
+    key: Option<Bytes>,
+    pub(super) value: Option<Bytes>,
+}
+
+/// The records of valid batches, by offset.
+pub(super) fn records(batches: &[Batch]) -> BTreeMap<i64, Stored> {
+    let mut records = BTreeMap::new();
+    for batch in batches {
+        for record in batch.records(1 << 24).unwrap().map(Result::unwrap) {
+            let leader_epoch = batch.header.leader_epoch;
+            records.insert(record.offset, Stored { leader_epoch, key: record.key, value: record.value });
+        }
+    }
+    records
+}
+
+pub(super) fn latest_values(records: &BTreeMap<i64, Stored>) -> Table {
+    let latest: BTreeMap<_, _> = records.values().map(|record| (&record.key, &record.value)).collect();
+    latest.into_iter().filter_map(|(key, value)| Some((key.clone()?, value.clone()?))).collect()
+}
+
+/// Describes the first key whose value differs.
+pub(super) fn compare_tables(found: &Table, expected: &Table) -> Result<(), String> {
+    match found.keys().chain(expected.keys()).find(|key| found.get(*key) != expected.get(*key)) {
+        Some(key) => Err(format!("{key:?} is {:?}, not {:?}", found.get(key), expected.get(key))),
+        None => Ok(()),
+    }
+}
+
+/// Checks that all replicas are undamaged and equal. Without compaction, they have the same bytes. With it, they have the same
+/// records where both have an offset, and the same latest value of each key.
+pub(super) fn compare_replicas(
+    cluster: &Cluster,
+    partition: &str,
+    replicas: &[HostId],
+    cleanup: Cleanup,
+) -> Result<(), String> {
+    let logs = replicas.iter().map(|id| valid_batches(cluster, *id, partition));
+    let logs = logs.collect::<Result<Vec<_>, _>>()?;
+    for (index, log) in logs.iter().enumerate().skip(1) {
+        let (previous, brokers) = (&logs[index - 1], &replicas[index - 1..=index]);
+        let compared = match cleanup {
+            Cleanup::Nothing => compare_bytes(previous, log),
+            Cleanup::Compact => compare_compacted(previous, log),
+        };
+        compared
+            .map_err(|difference| format!("{partition} differs on the brokers {brokers:?}: {difference}"))?;
+    }
+    Ok(())
+}
+
+fn compare_bytes(one: &[Batch], other: &[Batch]) -> Result<(), String> {
+    match one.iter().zip(other).find(|(one, other)| one.bytes != other.bytes) {
+        Some((one, other)) => Err(format!("{:?} / {:?}", one.header, other.header)),
+        None => compare_ends(one, other),
+    }
+}
+
+fn compare_compacted(one: &[Batch], other: &[Batch]) -> Result<(), String> {
+    compare_ends(one, other)?;
+    let (one, other) = (records(one), records(other));
+    for (offset, record) in &one {
+        if let Some(other) = other.get(offset).filter(|other| *other != record) {
+            return Err(format!("offset {offset} is {record:?} / {other:?}"));
+        }
+    }
+    compare_tables(&latest_values(&one), &latest_values(&other))
+}
+
+fn compare_ends(one: &[Batch], other: &[Batch]) -> Result<(), String> {
+    let ends = [end_offset(one), end_offset(other)];
+    if ends[0] == ends[1] { Ok(()) } else { Err(format!("the logs end at {ends:?}")) }
+}
+
+/// Checks each key's latest value on every replica.
+pub(super) fn check_table(cluster: &Cluster, partition: &str, replicas: &[HostId], expected: &Table) {
+    for id in replicas {
+        let found = latest_values(&records(&valid_batches(cluster, *id, partition).unwrap()));
+        compare_tables(&found, expected)
+            .unwrap_or_else(|error| panic!("{partition} on broker {id}: {error}"));
+    }
+}

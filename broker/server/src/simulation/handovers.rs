@@ -1,0 +1,137 @@
+//! Scenarios in which a leader is alive but cannot do its job, and others in which it must not give up.
+
+use std::time::Duration;
+
+use tokio::task::JoinHandle;
+use tokio::time::sleep;
+
+use super::cluster::{CLIENT_PORT, CONTROLLER_PORT, Cluster, Crash};
+use super::network::{HostId, Ports};
+use super::topic::{Nodes, Topic, scenario, seconds};
+use super::workload::{Produced, until};
+
+/// Hinders the leader for good while a producer writes, which must continue within `limit`. The leader is the active controller
+/// in one run, and not in the other.
+fn hindered_leader(limit: Duration, hinder: fn(&Cluster, HostId, &[HostId])) {
+    for is_controller in [false, true] {
+        scenario(Nodes::Three, &[], async move |mut cluster| {
+            println!("the leader is the active controller: {is_controller}");
+            let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &[]).await;
+            let controller = until(async || topic.admin.describe_quorum().await.ok()?.leader).await;
+            let mut followers = cluster.brokers();
+            let position = followers.iter().position(|id| (i32::from(*id) == controller) == is_controller);
+            let leader = followers.remove(position.unwrap());
+            topic.witness = followers[0];
+            topic.move_leader(leader).await;
+            let producer = topic.start_producer(&mut cluster, seconds(3), 0);
+            sleep(seconds(1)).await;
+            hinder(&cluster, leader, &followers);
+            sleep(limit).await;
+            let state = topic.state().await;
+            assert!(state.leader.is_some_and(|id| id != leader), "{leader} has not handed over: {state:?}");
+            assert!(producer.is_finished(), "the producer still waits after {limit:?}");
+            topic.join(producer).await;
+            cluster.network.repair();
+            cluster.repair_disk(leader);
+            topic.check(&mut cluster).await;
+            topic.move_leader(leader).await;
+        });
+    }
+}
+
+#[test]
+fn producers_leave_a_leader_that_is_cut_from_its_peers() {
+    hindered_leader(seconds(10), |cluster, leader, followers| {
+        for &follower in followers {
+            cluster.network.cut(leader, follower);
+            cluster.network.cut(follower, leader);
+        }
+    });
+}
+
+#[test]
+fn a_leader_that_its_followers_cannot_reach_hands_over() {
+    hindered_leader(seconds(20), |cluster, leader, followers| {
+        followers.iter().for_each(|follower| cluster.network.cut_port(*follower, leader, CLIENT_PORT));
+    });
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over() {
+    hindered_leader(seconds(15), |cluster, leader, _| cluster.hang_disk(leader, Ports::Only(CLIENT_PORT)));
+}
+
+#[test]
+fn producers_leave_a_leader_whose_threads_all_wait_for_the_disk() {
+    hindered_leader(seconds(15), |cluster, leader, _| cluster.hang_disk(leader, Ports::All));
+}
+
+/// Checks a producer that writes for 21 more seconds, which is several sessions.
+async fn never_waits(topic: &mut Topic, producer: JoinHandle<Produced>) {
+    sleep(seconds(22)).await;
+    assert!(producer.is_finished(), "the producer waits");
+    let wait_max = topic.join(producer).await;
+    assert!(wait_max < seconds(1), "the producer has waited {wait_max:?}");
+}
+
+#[test]
+fn partitions_that_replicate_stay_writable_when_the_quorum_is_cut() {
+    scenario(Nodes::Three, &[], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &[]).await;
+        // A broker needs the controller for its first block of producer ids.
+        let producer = topic.start_producer(&mut cluster, seconds(22), 0);
+        sleep(seconds(1)).await;
+        for (from, to) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
+            cluster.network.cut_port(from, to, CONTROLLER_PORT);
+        }
+        never_waits(&mut topic, producer).await;
+        cluster.network.repair();
+        topic.check(&mut cluster).await;
+    });
+}
+
+#[test]
+fn partitions_stay_writable_when_the_only_controller_has_ended() {
+    for replicas in [&[2, 3, 4][..], &[2]] {
+        scenario(Nodes::Four, &[], async move |mut cluster| {
+            let mut topic = Topic::create(&mut cluster, replicas, &[]).await;
+            let producer = topic.start_producer(&mut cluster, seconds(22), 0);
+            sleep(seconds(1)).await;
+            cluster.crash_broker(1, Crash::Kill);
+            never_waits(&mut topic, producer).await;
+            cluster.start_broker(1);
+            topic.check(&mut cluster).await;
+        });
+    }
+}
+
+/// Makes the disks of all replicas fail for a minute, one shortly after the other. Each replica may lead once.
+fn all_disks_fail(fail: fn(&Cluster, HostId)) {
+    scenario(Nodes::Four, &["leader.imbalance.check.interval.seconds=5"], async move |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        let before = topic.state().await;
+        let producer = topic.start_producer(&mut cluster, seconds(8), 0);
+        for id in [2, 3, 4] {
+            sleep(seconds(2)).await;
+            fail(&cluster, id);
+        }
+        sleep(seconds(60)).await;
+        let after = topic.state().await;
+        assert!(after.leader.is_some(), "{after:?}");
+        assert!(after.leader_epoch - before.leader_epoch <= 3, "the leaders circle: {after:?}");
+        [2, 3, 4].into_iter().for_each(|id| cluster.repair_disk(id));
+        topic.join(producer).await;
+        topic.check(&mut cluster).await;
+    });
+}
+
+#[test]
+fn leaders_do_not_circle_when_all_disks_hang() {
+    all_disks_fail(|cluster, id| cluster.hang_disk(id, Ports::Only(CLIENT_PORT)));
+}
+
+/// Each disk counts as hung for a part of each write.
+#[test]
+fn leaders_do_not_circle_when_all_disks_are_slow() {
+    all_disks_fail(|cluster, id| cluster.slow_down_disk(id, seconds(7)));
+}

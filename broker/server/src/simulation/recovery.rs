@@ -1,0 +1,252 @@
+//! Scenarios in which all replicas of a partition end, and the controller has to find one with all acknowledged records.
+
+use std::path::Path;
+
+use millrace_client::{AlterConfigOp, AlterOp, ConfigResource, ElectionType, ResourceKind};
+use tokio::time::sleep;
+
+use super::cluster::{Cluster, Crash};
+use super::files::Field;
+use super::network::HostId;
+use super::topic::{Nodes, PARTITION, STEP_MAX, Topic, scenario, seconds};
+
+const SHORT_TIMEOUT: &str = "unclean.recovery.timeout.ms=20000";
+
+/// Damages the log of a broker after its first tenth.
+fn flip_early(cluster: &Cluster, id: HostId) {
+    let batches = cluster.stored_batches(id, PARTITION);
+    cluster.flip_field(id, &batches[batches.len() / 10], Field::Records);
+}
+
+/// Removes all but the first tenth of a log. What is left ends with a complete batch.
+fn lose_tail(cluster: &Cluster, id: HostId) {
+    let batches = cluster.stored_batches(id, PARTITION);
+    let first_lost = &batches[batches.len() / 10];
+    cluster.shorten(id, &first_lost.segment, first_lost.position);
+}
+
+#[test]
+fn a_killed_leader_with_a_damaged_log_waits_for_the_replica_that_stopped_cleanly() {
+    scenario(Nodes::Three, &[], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &[]).await;
+        cluster.crash_broker(3, Crash::Kill);
+        topic.write(&mut cluster, seconds(3)).await;
+        cluster.stop_broker(2).await;
+        cluster.crash_broker(1, Crash::Kill);
+        flip_early(&cluster, 1);
+        cluster.start_broker(1);
+        cluster.start_broker(3);
+        topic.online(3).await;
+        topic.stays_without_leader(seconds(10)).await;
+        cluster.start_broker(2);
+        topic.check(&mut cluster).await;
+    });
+}
+
+/// A volume can lose what was not flushed while its machine keeps running.
+#[test]
+fn a_leader_whose_file_system_has_failed_does_not_lead_again_at_once() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3], &[]).await;
+        topic.write(&mut cluster, seconds(2)).await;
+        cluster.stop_broker(3).await;
+        cluster.crash_broker(2, Crash::Kill);
+        cluster.shorten(2, &cluster.segments(2, PARTITION)[0], 0);
+        topic.wait_for(STEP_MAX, "no leader", |state| state.leader.is_none()).await;
+        cluster.start_broker(2);
+        topic.online(2).await;
+        topic.stays_without_leader(seconds(5)).await;
+        cluster.start_broker(3);
+        topic.check(&mut cluster).await;
+    });
+}
+
+/// Ends all nodes, cleanly unless there is a `crash`, and damages one. Each node is the damaged one once, because the order of
+/// their registrations decides which one would lead.
+fn restart_all(crash: Option<Crash>, damage: fn(&Cluster, HostId)) {
+    for damaged in 1..=3 {
+        scenario(Nodes::Three, &["log.scan.interval.ms=5000"], async move |mut cluster| {
+            println!("broker {damaged} is damaged");
+            let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &[]).await;
+            topic.write(&mut cluster, seconds(2)).await;
+            for id in cluster.brokers() {
+                match crash {
+                    None => cluster.stop_broker(id).await,
+                    Some(crash) => cluster.crash_broker(id, if id == damaged { crash } else { Crash::Kill }),
+                }
+            }
+            damage(&cluster, damaged);
+            cluster.brokers().into_iter().for_each(|id| cluster.start_broker(id));
+            topic.check(&mut cluster).await;
+        });
+    }
+}
+
+#[test]
+fn a_flipped_bit_loses_nothing_after_all_nodes_were_killed() {
+    restart_all(Some(Crash::Kill), flip_early);
+}
+
+#[test]
+fn a_flipped_bit_loses_nothing_after_all_nodes_stopped_cleanly() {
+    restart_all(None, flip_early);
+}
+
+#[test]
+fn a_power_failure_of_one_node_loses_nothing_after_all_nodes_were_killed() {
+    restart_all(Some(Crash::PowerFailure), |_, _| ());
+}
+
+#[test]
+fn a_lost_tail_loses_nothing_after_all_nodes_stopped_cleanly() {
+    restart_all(None, lose_tail);
+}
+
+#[test]
+fn flushed_records_survive_a_power_failure_of_all_nodes() {
+    scenario(Nodes::Three, &[], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &["flush.messages=1"]).await;
+        let producer = topic.start_producer(&mut cluster, seconds(4), 0);
+        sleep(seconds(2)).await;
+        cluster.lose_power_everywhere();
+        cluster.brokers().into_iter().for_each(|id| cluster.start_broker(id));
+        topic.join(producer).await;
+        topic.check(&mut cluster).await;
+    });
+}
+
+/// The copy is from an earlier clean shutdown, and the broker is the last leader.
+#[test]
+fn a_broker_that_is_restored_from_a_copy_does_not_lead() {
+    for dir in ["/", "/tmp/t-0"] {
+        scenario(Nodes::Four, &[], async move |mut cluster| {
+            println!("{dir} is restored");
+            let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+            topic.write(&mut cluster, seconds(1)).await;
+            cluster.stop_broker(2).await;
+            let backup = cluster.backup(2, Path::new(dir));
+            cluster.start_broker(2);
+            topic.move_leader(2).await;
+            topic.write(&mut cluster, seconds(1)).await;
+            for id in [4, 3, 2] {
+                cluster.stop_broker(id).await;
+            }
+            cluster.restore(2, &backup);
+            cluster.start_broker(2);
+            topic.online(2).await;
+            topic.stays_without_leader(seconds(5)).await;
+            cluster.start_broker(3);
+            cluster.start_broker(4);
+            topic.check(&mut cluster).await;
+        });
+    }
+}
+
+/// Kills the replicas one after the other. Broker 3 lacks acknowledged records, and broker 2 is the last leader.
+async fn kill_all_replicas(cluster: &mut Cluster) -> Topic {
+    let mut topic = Topic::create(cluster, &[2, 3, 4], &[]).await;
+    topic.write(cluster, seconds(1)).await;
+    cluster.crash_broker(3, Crash::Kill);
+    topic.write(cluster, seconds(1)).await;
+    cluster.crash_broker(4, Crash::Kill);
+    topic.wait_for(STEP_MAX, "only 2 in sync", |state| state.isr == [2]).await;
+    cluster.crash_broker(2, Crash::Kill);
+    topic.wait_for(STEP_MAX, "no leader", |state| state.leader.is_none()).await;
+    topic
+}
+
+/// As [`kill_all_replicas`], but no replica is eligible, because those that were have registered again. Then starts one broker.
+async fn without_eligible_replicas(cluster: &mut Cluster, started: HostId) -> Topic {
+    let topic = kill_all_replicas(cluster).await;
+    for id in [4, 2] {
+        cluster.start_broker(id);
+        topic.online(id).await;
+        cluster.crash_broker(id, Crash::Kill);
+        topic.wait_for(STEP_MAX, "all offline", |state| state.offline.len() == 3).await;
+    }
+    cluster.start_broker(started);
+    topic.online(started).await;
+    topic
+}
+
+#[test]
+fn recovery_waits_for_an_absent_replica_and_elects_the_longest_log() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let mut topic = without_eligible_replicas(&mut cluster, 3).await;
+        lose_tail(&cluster, 2);
+        cluster.start_broker(2);
+        topic.stays_without_leader(seconds(60)).await;
+        cluster.start_broker(4);
+        topic.wait_for(seconds(5), "leader 4", |state| state.leader == Some(4)).await;
+        topic.check(&mut cluster).await;
+    });
+}
+
+#[test]
+fn after_the_timeout_the_last_leader_is_enough() {
+    scenario(Nodes::Four, &[SHORT_TIMEOUT], async |mut cluster| {
+        let mut topic = without_eligible_replicas(&mut cluster, 2).await;
+        topic.stays_without_leader(seconds(12)).await;
+        topic.wait_for(seconds(15), "leader 2", |state| state.leader == Some(2)).await;
+        cluster.start_broker(3);
+        cluster.start_broker(4);
+        topic.check(&mut cluster).await;
+    });
+}
+
+/// Each acknowledged record is on two of three replicas, and so on one of any two.
+#[test]
+fn after_the_timeout_other_replicas_are_enough_only_if_one_must_have_all_records() {
+    scenario(Nodes::Four, &[SHORT_TIMEOUT], async |mut cluster| {
+        let mut topic = without_eligible_replicas(&mut cluster, 3).await;
+        topic.stays_without_leader(seconds(45)).await;
+        cluster.start_broker(4);
+        topic.wait_for(seconds(5), "leader 4", |state| state.leader == Some(4)).await;
+        cluster.start_broker(2);
+        topic.check(&mut cluster).await;
+    });
+}
+
+#[test]
+fn after_the_timeout_any_replica_is_enough_for_an_unclean_election() {
+    scenario(Nodes::Four, &[SHORT_TIMEOUT], async |mut cluster| {
+        let topic = without_eligible_replicas(&mut cluster, 3).await;
+        topic.stays_without_leader(seconds(25)).await;
+        let name = "unclean.leader.election.enable".to_owned();
+        let change = AlterConfigOp { name, op: AlterOp::Set, value: Some("true".to_owned()) };
+        let resource = ConfigResource { kind: ResourceKind::Topic, name: "t".to_owned() };
+        let changed = topic.admin.incremental_alter_configs(vec![(resource, vec![change])], false).await;
+        changed.unwrap().remove(0).1.unwrap();
+        topic.wait_for(seconds(5), "leader 3", |state| state.leader == Some(3)).await;
+    });
+}
+
+#[test]
+fn an_unclean_election_by_an_administrator_picks_the_longest_log() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let mut topic = kill_all_replicas(&mut cluster).await;
+        for id in [3, 4] {
+            cluster.start_broker(id);
+            topic.online(id).await;
+        }
+        topic.stays_without_leader(seconds(5)).await;
+        topic.elect(ElectionType::Unclean).await;
+        let state = topic.wait_for(seconds(5), "a leader", |state| state.leader.is_some()).await;
+        assert_eq!(state.leader, Some(4));
+        cluster.start_broker(2);
+        topic.check(&mut cluster).await;
+    });
+}
+
+#[test]
+fn a_sole_replica_never_waits() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2], &[]).await;
+        topic.write(&mut cluster, seconds(1)).await;
+        cluster.crash_broker(2, Crash::Kill);
+        topic.wait_for(STEP_MAX, "no leader", |state| state.leader.is_none()).await;
+        cluster.start_broker(2);
+        topic.wait_for(seconds(2), "leader 2", |state| state.leader == Some(2)).await;
+        topic.check(&mut cluster).await;
+    });
+}
