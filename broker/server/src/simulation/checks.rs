@@ -96,6 +96,14 @@ pub(super) fn compare_replicas(
     Ok(())
 }
 
+/// Compares partitions that have a replica on every broker.
+pub(super) fn compare_partitions(cluster: &Cluster, partitions: &[(&str, Cleanup)]) -> Result<(), String> {
+    let brokers = cluster.brokers();
+    partitions
+        .iter()
+        .try_for_each(|(partition, cleanup)| compare_replicas(cluster, partition, &brokers, *cleanup))
+}
+
 fn compare_bytes(one: &[Batch], other: &[Batch]) -> Result<(), String> {
     match one.iter().zip(other).find(|(one, other)| one.bytes != other.bytes) {
         Some((one, other)) => Err(format!("{:?} / {:?}", one.header, other.header)),

@@ -82,6 +82,11 @@ impl Cluster {
         self.machines[&id].broker.is_some()
     }
 
+    /// Whether a broker has ended by itself.
+    pub(super) fn has_ended(&self, id: HostId) -> bool {
+        self.machines[&id].broker.as_ref().is_some_and(|broker| broker.task.is_finished())
+    }
+
     pub(super) fn start_broker(&mut self, id: HostId) {
         self.network.log(&format!("start {id}"));
         let disk = self.machines.entry(id).or_insert_with(Machine::new).disk.clone();
@@ -219,6 +224,7 @@ impl Cluster {
 
     /// Ends the faults of a disk that is hung, slow or full.
     pub(super) fn repair_disk(&self, id: HostId) {
+        self.network.log(&format!("repair the disk of {id}"));
         self.disk(id).clear_faults();
         self.network.resume(id);
     }

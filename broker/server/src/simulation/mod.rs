@@ -4,10 +4,12 @@
 //! ```text
 //! MILLRACE_SIMULATION_SEED=7 MILLRACE_LOG_LEVEL=info MILLRACE_SIMULATION_TRACE=/tmp/trace \
 //!     cargo test -p millrace --lib acknowledged_records -- --nocapture
+//! MILLRACE_SIMULATION_SEEDS=100 MILLRACE_SIMULATION_FAULTS=kill,flip cargo test -p millrace --lib acknowledged_records
 //! ```
 
 mod checks;
 mod cluster;
+mod faults;
 mod files;
 mod handovers;
 mod leader_changes;
@@ -15,34 +17,35 @@ mod network;
 mod recovery;
 mod repairs;
 mod scenarios;
+mod seeds;
 mod system;
 mod topic;
 mod workload;
 
-use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use millrace_client::TopicPartition;
+use millrace_client::{Admin, Client, NewTopic, TopicPartition};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
+use self::checks::{Cleanup, Table, check_table, compare_partitions};
 use self::cluster::{Cluster, Crash};
-use self::network::TRACE;
+use self::faults::{Injector, Kind};
+use self::seeds::{run, simulate};
+use self::topic::{create_with, within};
 use self::workload::{
-    Leaders, PAUSE_MAX, check_logs, commit_offsets, consume, create_topic, produce, until, watch_leaders,
+    Consumed, Leaders, PAUSE_MAX, change_keys, check_logs, commit_offsets, consume, consume_into,
+    create_topic, produce, until, watch_leaders,
 };
 
-/// Environment variable: runs a single seed in this process.
-const SEED: &str = "MILLRACE_SIMULATION_SEED";
-/// Environment variable: runs this number of random seeds.
-const SEEDS: &str = "MILLRACE_SIMULATION_SEEDS";
 /// How long the faults last, in simulated time.
 const FAULTS: Duration = Duration::from_secs(20);
 /// After the faults, everything must work again within this time.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);
+/// The longest pause between two records during random faults.
+const RANDOM_PAUSE_MAX: Duration = Duration::from_millis(160);
 
 const SETTINGS: [&str; 4] = [
     "default.replication.factor=3",
@@ -51,59 +54,13 @@ const SETTINGS: [&str; 4] = [
     "offsets.topic.num.partitions=1",
 ];
 
-fn variable(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
-/// Runs a scenario in this process.
-fn run<F: Future<Output = ()> + 'static>(seed: u64, scenario: impl FnOnce(u64) -> F + Send + 'static) {
-    system::simulated(seed, move || {
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        let runtime = runtime.enable_time().start_paused(true).build().unwrap();
-        runtime.block_on(scenario(seed));
-    });
-}
-
-/// Runs a simulation with several seeds. Each seed runs twice, in separate processes, which must write identical traces. `test`
-/// is the name of the calling test.
-fn simulate<F: Future<Output = ()> + 'static>(test: &str, seeds: u64, scenario: fn(u64) -> F) {
-    if let Some(seed) = variable(SEED) {
-        return run(seed, scenario);
-    }
-    let count = variable(SEEDS);
-    let first = if count.is_some() { fastrand::u64(..1 << 48) } else { 0 };
-    let next = AtomicU64::new(0);
-    let run_next = || {
-        while let Some(seed) =
-            Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < count.unwrap_or(seeds))
-        {
-            run_twice(test, first + seed);
-        }
-    };
-    std::thread::scope(|scope| {
-        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-            scope.spawn(run_next);
-        }
-    });
-}
-
-fn run_twice(test: &str, seed: u64) {
-    let dir = tempfile::tempdir().unwrap();
-    let traces = ["first", "second"].map(|run| {
-        let trace = dir.path().join(run);
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["--exact", "--nocapture", &format!("simulation::{test}")]);
-        let output = command.env(SEED, seed.to_string()).env(TRACE, &trace).output().unwrap();
-        let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{SEED}={seed} fails in {test}:\n{errors}");
-        std::fs::read_to_string(trace).unwrap()
-    });
-    let [first, second] = traces.each_ref().map(|trace| trace.lines());
-    if let Some((line, (one, other))) = first.zip(second).enumerate().find(|(_, (one, other))| one != other) {
-        panic!("{SEED}={seed} differs in line {line} of the trace: {one} / {other}");
-    }
-    assert_eq!(traces[0].len(), traces[1].len(), "{SEED}={seed}: one trace is longer");
-}
+/// The partitions during random faults.
+const PARTITIONS: [(&str, Cleanup); 4] = [
+    ("t-0", Cleanup::Nothing),
+    ("t-1", Cleanup::Nothing),
+    ("keys-0", Cleanup::Compact),
+    ("__consumer_offsets-0", Cleanup::Compact),
+];
 
 #[test]
 fn acknowledged_records_survive_random_faults() {
@@ -111,100 +68,93 @@ fn acknowledged_records_survive_random_faults() {
 }
 
 async fn random_faults(seed: u64) {
-    let mut cluster = Cluster::start(seed, 3, 3, &SETTINGS);
-    let partitions = [0, 1].map(|partition| TopicPartition::new("t", partition));
-    create_topic(cluster.client(), "t", 2).await;
+    let mut random = fastrand::Rng::with_seed(!seed);
+    let kinds = Kind::choose(&mut random);
+    let (flushes, has_low_limits) = (random.u32(..4) == 0, random.bool());
+    let mut settings =
+        [&SETTINGS[..], &["log.scan.interval.ms=4000", "log.cleaner.backoff.ms=1000"]].concat();
+    if flushes {
+        settings.push("log.flush.interval.messages=1");
+    }
+    if has_low_limits {
+        settings.extend([
+            "replica.fetch.max.bytes=256",
+            "replica.fetch.response.max.bytes=512",
+            "fetch.max.bytes=1024",
+        ]);
+    }
+    if random.bool() {
+        settings.extend([
+            "log.flush.offset.checkpoint.interval.ms=2000",
+            "log.flush.start.offset.checkpoint.interval.ms=2000",
+        ]);
+    }
+    if random.bool() {
+        settings.push("leader.imbalance.check.interval.seconds=3");
+    }
+    let segments = format!("segment.ms={}", random.u32(500..4_000));
+    eprintln!("seed {seed}: {kinds:?} {segments} {:?}", &settings[SETTINGS.len()..]);
+
+    let mut cluster = Cluster::start(seed, 3, 3, &settings);
+    let admin = Admin::new(Client::new(cluster.client()).unwrap());
+    let topic = |name: &str, count| NewTopic {
+        name: name.to_owned(),
+        num_partitions: Some(count),
+        ..NewTopic::default()
+    };
+    create_with(&admin, topic("t", 2), &[&segments]).await;
+    create_with(&admin, topic("keys", 1), &[&topic::COMPACTED[1..], &[&segments]].concat()).await;
     let leaders = Arc::new(Mutex::new(Leaders::default()));
     let mut watchers = JoinSet::new();
     for id in cluster.brokers() {
         watchers.spawn(watch_leaders(cluster.client(), id, Arc::clone(&leaders)));
     }
     let end = Instant::now() + FAULTS;
+    let partitions = [0, 1].map(|partition| TopicPartition::new("t", partition));
     let producers = [&partitions[0], &partitions[0], &partitions[1]].map(|partition| {
-        let random = cluster.random.fork();
-        tokio::spawn(produce(cluster.client(), partition.clone(), end, PAUSE_MAX, random))
+        tokio::spawn(produce(cluster.client(), partition.clone(), end, RANDOM_PAUSE_MAX, random.fork()))
     });
+    let keys = TopicPartition::new("keys", 0);
+    let changes = change_keys(cluster.client(), keys, end, RANDOM_PAUSE_MAX, Table::new(), random.fork());
+    let changes = tokio::spawn(changes);
     let commits = tokio::spawn(commit_offsets(cluster.client(), partitions[0].clone(), end));
     let (count, receiver) = tokio::sync::watch::channel(None);
-    let consumer = tokio::spawn(consume(cluster.client(), partitions.to_vec(), receiver));
+    let consumed = Arc::new(Mutex::new(Consumed::new()));
+    let meets_damage = kinds.iter().any(|kind| kind.damages_files());
+    let consumer =
+        consume_into(cluster.client(), partitions.to_vec(), receiver, Arc::clone(&consumed), meets_damage);
+    let consumer = tokio::spawn(consumer);
 
-    inject_faults(&mut cluster, &leaders, end).await;
+    Injector::new(&mut cluster, &leaders, &consumed, flushes).inject(&kinds, end).await;
 
+    let mut waits_for = "the producers";
     let recovery = async {
         let mut produced = Vec::new();
         for producer in producers {
             produced.push(producer.await.unwrap());
         }
+        let table = changes.await.unwrap();
+        waits_for = "the consumer";
         count.send_replace(Some(produced.iter().map(|each| each.offsets.len()).sum()));
-        let consumed = consumer.await.unwrap();
+        consumer.await.unwrap();
+        waits_for = "the group coordinator";
         assert!(commits.await.unwrap() >= 0, "no offset was committed");
+        waits_for = "the in-sync replicas";
         until(async || leaders.lock().are_in_sync(3, 3).then_some(())).await;
-        (produced, consumed)
+        (produced, table)
     };
-    let Ok((produced, consumed)) = timeout(RECOVERY_MAX, recovery).await else {
-        panic!("no progress after the faults: {:?}", leaders.lock());
+    let recovered = timeout(RECOVERY_MAX, recovery).await;
+    cluster.check_processes().await;
+    let Ok((produced, table)) = recovered else {
+        let compared = compare_partitions(&cluster, &PARTITIONS);
+        panic!("no progress of {waits_for} after the faults: {compared:?}\n{:?}", leaders.lock());
     };
+    within(RECOVERY_MAX, async || compare_partitions(&cluster, &PARTITIONS)).await;
     assert!(watchers.try_join_next().is_none(), "two brokers were leaders in the same epoch");
     watchers.shutdown().await;
     for id in cluster.brokers().into_iter().rev() {
         cluster.stop_broker(id).await;
     }
-    assert!(check_logs(&cluster, &produced, &consumed) > 0);
-}
-
-/// Kills and stops brokers, and cuts connections, until `end`. Then starts and repairs everything.
-async fn inject_faults(cluster: &mut Cluster, leaders: &Mutex<Leaders>, end: Instant) {
-    let mut random = cluster.random.fork();
-    let mut restarts = Vec::new();
-    let mut repair_at = None;
-    // After a power failure, a second fault could lose the last copy of a record.
-    let mut may_fail = true;
-    while Instant::now() < end {
-        sleep(Duration::from_millis(random.u64(50..1_500))).await;
-        cluster.check_processes().await;
-        let now = Instant::now();
-        for (_, id) in restarts.extract_if(.., |(at, _)| *at <= now) {
-            cluster.start_broker(id);
-        }
-        if repair_at.is_some_and(|at| at <= now) {
-            cluster.network.repair();
-            repair_at = None;
-        }
-        let is_healthy = restarts.is_empty() && repair_at.is_none() && leaders.lock().are_in_sync(3, 3);
-        may_fail |= is_healthy;
-        if !may_fail {
-            continue;
-        }
-        let until = now + Duration::from_millis(random.u64(10..6_000));
-        let running: Vec<_> = cluster.brokers().into_iter().filter(|id| cluster.is_running(*id)).collect();
-        let (Some(id), Some(other)) = (random.choice(&running), random.choice(cluster.brokers())) else {
-            continue;
-        };
-        match random.u32(0..10) {
-            0..5 => {
-                match random.u32(0..4) {
-                    0 => cluster.stop_broker(*id).await,
-                    1 if is_healthy => {
-                        cluster.crash_broker(*id, Crash::PowerFailure);
-                        may_fail = false;
-                    }
-                    _ => cluster.crash_broker(*id, Crash::Kill),
-                }
-                restarts.push((until, *id));
-            }
-            5..9 if *id != other => {
-                cluster.network.cut(*id, other);
-                if random.bool() {
-                    cluster.network.cut(other, *id);
-                }
-                repair_at = Some(until);
-            }
-            _ => {}
-        }
-        leaders.lock().clear();
-    }
-    cluster.network.repair();
-    for (_, id) in restarts {
-        cluster.start_broker(id);
-    }
+    assert!(check_logs(&cluster, &produced, &consumed.lock()) > 0);
+    check_table(&cluster, "keys-0", &cluster.brokers(), &table);
 }

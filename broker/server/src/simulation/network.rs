@@ -256,8 +256,9 @@ impl Network {
         self.repaired.notify_waiters();
     }
 
-    /// Adds a line to the trace.
+    /// Adds a line to the trace, and to the log messages of the brokers.
     pub(super) fn log(&self, event: &str) {
+        tracing::warn!("{event}");
         self.state.lock().log(event);
     }
 

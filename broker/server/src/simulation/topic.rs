@@ -53,7 +53,7 @@ pub(super) fn scenario(
     story: impl AsyncFnOnce(Cluster) + Send + 'static,
 ) {
     let settings = [&SETTINGS[..], settings].concat();
-    super::run(super::variable(super::SEED).unwrap_or(1), move |seed| async move {
+    super::run(super::seeds::chosen_seed().unwrap_or(1), move |seed| async move {
         let cluster = match nodes {
             Nodes::Three => Cluster::start(seed, 3, 3, &settings),
             Nodes::Four => Cluster::start(seed, 4, 1, &settings),

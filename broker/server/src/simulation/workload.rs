@@ -12,6 +12,7 @@ use millrace_client::{
 };
 use millrace_protocol::messages::metadata::{MetadataRequest, MetadataResponse};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use super::checks::Table;
@@ -165,23 +166,48 @@ pub(super) type Consumed = BTreeMap<TopicPartition, Vec<Bytes>>;
 pub(super) async fn consume(
     client: ClientConfig,
     partitions: Vec<TopicPartition>,
-    mut count: tokio::sync::watch::Receiver<Option<usize>>,
+    count: watch::Receiver<Option<usize>>,
 ) -> Consumed {
+    let consumed = Arc::default();
+    consume_into(client, partitions, count, Arc::clone(&consumed), false).await;
+    std::mem::take(&mut consumed.lock())
+}
+
+/// As [`consume`]. If the consumer `meets_damage`, it fetches a corrupt batch again until a broker has repaired it.
+pub(super) async fn consume_into(
+    client: ClientConfig,
+    partitions: Vec<TopicPartition>,
+    count: watch::Receiver<Option<usize>>,
+    consumed: Arc<Mutex<Consumed>>,
+    meets_damage: bool,
+) {
     let defaults = ConsumerConfig::new("");
     let offsets = millrace_client::config::OffsetsConfig { reset: OffsetReset::None, ..defaults.offsets };
     let mut consumer = Consumer::new(ConsumerConfig { client, offsets, ..defaults }).await.unwrap();
     consumer.assign(partitions.iter().cloned()).unwrap();
-    partitions.iter().for_each(|partition| consumer.seek(partition, 0).unwrap());
-    let mut consumed = Consumed::new();
-    while count.borrow_and_update().is_none_or(|count| consumed.values().map(Vec::len).sum::<usize>() < count)
-    {
-        for record in consumer.poll(Duration::from_millis(500)).await.unwrap() {
-            let records = consumed.entry(record.partition).or_default();
-            assert_eq!(record.offset, records.len() as i64, "the consumer has skipped records");
-            records.push(record.value.unwrap());
+    for partition in &partitions {
+        consumer.seek(partition, 0).unwrap();
+        consumed.lock().insert(partition.clone(), Vec::new());
+    }
+    while count.borrow().is_none_or(|count| consumed.lock().values().map(Vec::len).sum::<usize>() < count) {
+        let polled = match consumer.poll(Duration::from_millis(500)).await {
+            Err(ClientError::Records { .. }) if meets_damage => {
+                sleep(RETRY).await;
+                for (partition, values) in &*consumed.lock() {
+                    consumer.seek(partition, values.len() as i64).unwrap();
+                }
+                continue;
+            }
+            polled => polled.unwrap(),
+        };
+        for record in polled {
+            let mut consumed = consumed.lock();
+            let values = consumed.get_mut(&record.partition).unwrap();
+            let (partition, offset, expected) = (record.partition, record.offset, values.len() as i64);
+            assert!(offset == expected, "{partition}: the consumer has read offset {offset}, not {expected}");
+            values.push(record.value.unwrap());
         }
     }
-    consumed
 }
 
 /// Commits offsets for a group, and reads them back. Returns the last acknowledged one.
