@@ -56,9 +56,10 @@ test-kube: setup image ## run the Kubernetes tests (KUBECONFIG, kind or a local 
 	tests/bin/test-all --only kube
 
 SEEDS ?= 10000
-simulate: ## run the metadata quorum and partitions (SEEDS new seeds) and whole brokers (SEEDS/100) with random faults
+BROKER_SEEDS ?= $$((($(SEEDS) + 99) / 100))
+simulate: ## run the metadata quorum and partitions (SEEDS new seeds) and whole brokers (BROKER_SEEDS, SEEDS/100) with random faults
 	MILLRACE_SIMULATION_SEEDS=$(SEEDS) $(CARGO) test --release --package millrace-replication -- --nocapture lose_nothing
-	MILLRACE_SIMULATION_SEEDS=$$((($(SEEDS) + 99) / 100)) $(CARGO) test --package millrace --lib -- --nocapture survive_random_faults
+	MILLRACE_SIMULATION_SEEDS=$(BROKER_SEEDS) $(CARGO) test --package millrace --lib -- --nocapture survive_random_faults
 
 SECONDS ?= 300
 soak: export CI = true
