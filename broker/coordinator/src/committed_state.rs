@@ -1,11 +1,12 @@
 //! The state that the records of a shard define: groups and their committed offsets. Only
-//! [`CommittedState::replay`] changes it.
+//! replayed records change it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_protocol::messages::group_records::{GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
 
+use crate::pending_offsets::PendingOffsets;
 use crate::record::GroupRecord;
 
 /// Committed offsets of one group, by topic and partition.
@@ -24,6 +25,7 @@ pub struct CommittedGroup {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CommittedState {
     groups: BTreeMap<Arc<str>, CommittedGroup>,
+    pub(crate) pending: PendingOffsets,
 }
 
 impl CommittedState {
@@ -52,6 +54,9 @@ impl CommittedState {
 
     /// Applies a record.
     pub fn replay(&mut self, record: &GroupRecord) {
+        if let GroupRecord::OffsetCommit(key, value) = record {
+            self.pending.supersede(key, value.is_none());
+        }
         match record {
             GroupRecord::OffsetCommit(key, Some(value)) => self.put_offset(key, value),
             GroupRecord::OffsetCommit(key, None) => self.remove_offset(key),
@@ -59,9 +64,33 @@ impl CommittedState {
                 self.group_mut(&key.group).metadata = Some(value.clone());
             }
             GroupRecord::GroupMetadata(key, None) => {
-                self.groups.remove(key.group.as_str());
+                // Offsets have their own tombstones. Kafka keeps them when it converts the group to another type (KIP-848).
+                let has_pending = self.pending.of_group(&key.group).next().is_some();
+                match self.groups.get_mut(key.group.as_str()) {
+                    Some(group) if has_pending || !group.offsets.is_empty() => group.metadata = None,
+                    _ => drop(self.groups.remove(key.group.as_str())),
+                }
             }
         }
+    }
+
+    pub(crate) fn replay_transactional(&mut self, producer_id: i64, record: &GroupRecord) {
+        let GroupRecord::OffsetCommit(key, Some(value)) = record else { return self.replay(record) };
+        self.group_mut(&key.group);
+        self.pending.add(producer_id, key, value);
+    }
+
+    pub(crate) fn replay_end_transaction(&mut self, producer_id: i64, is_commit: bool) {
+        for (key, value) in self.pending.end(producer_id, is_commit) {
+            self.put_offset(&key, &value);
+        }
+    }
+
+    /// The topics and partitions in which a group has a pending offset, but no committed one.
+    pub(crate) fn only_pending<'a>(&'a self, id: &'a str) -> impl Iterator<Item = (&'a str, i32)> {
+        self.pending
+            .of_group(id)
+            .filter(move |(topic, partition)| self.offset(id, topic, *partition).is_none())
     }
 
     fn group_mut(&mut self, id: &str) -> &mut CommittedGroup {

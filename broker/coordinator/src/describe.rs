@@ -112,6 +112,8 @@ impl Shard {
             let tombstones = partitions.keys().map(|index| GroupRecord::offset_tombstone(id, topic, *index));
             outcome.records.extend(tombstones);
         }
+        let pending = self.committed.only_pending(id);
+        outcome.records.extend(pending.map(|(topic, index)| GroupRecord::offset_tombstone(id, topic, index)));
         outcome.records.push(GroupRecord::group_tombstone(id));
     }
 }

@@ -22,6 +22,7 @@ mod join;
 mod member;
 mod offsets;
 mod outcome;
+mod pending_offsets;
 mod rebalance;
 mod record;
 mod shard;

@@ -148,6 +148,23 @@ impl Shard {
         OffsetFetchResponseGroup { group_id: request.group_id.clone(), topics, ..Default::default() }
     }
 
+    /// As [`Shard::fetch_offsets`], with UNSTABLE_OFFSET_COMMIT for partitions in which an open transaction has committed
+    /// an offset (KIP-447).
+    #[must_use]
+    pub fn fetch_stable_offsets(&self, request: &OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+        let mut response = self.fetch_offsets(request);
+        for topic in &mut response.topics {
+            for partition in &mut topic.partitions {
+                let index = partition.partition_index;
+                if self.committed.pending.contains(&request.group_id, &topic.name, index) {
+                    *partition = fetched_partition(index, None);
+                    partition.error_code = ErrorCode::UNSTABLE_OFFSET_COMMIT;
+                }
+            }
+        }
+        response
+    }
+
     pub(crate) fn delete_offsets(
         &self,
         request: OffsetDeleteRequest,
@@ -164,7 +181,8 @@ impl Shard {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
                 let partition_index = partition.partition_index;
-                let known = self.committed.offset(&request.group_id, &topic.name, partition_index).is_some();
+                let known = self.committed.offset(&request.group_id, &topic.name, partition_index).is_some()
+                    || self.committed.pending.contains(&request.group_id, &topic.name, partition_index);
                 if known && !subscribed {
                     let group = &request.group_id;
                     outcome.records.push(GroupRecord::offset_tombstone(group, &topic.name, partition_index));
@@ -197,6 +215,11 @@ impl Shard {
                     }
                 }
             }
+            for (topic, partition) in self.committed.only_pending(id) {
+                if !exists(topic, Uuid::default()) {
+                    outcome.records.push(GroupRecord::offset_tombstone(id, topic, partition));
+                }
+            }
         }
         outcome
     }
@@ -206,10 +229,12 @@ impl Shard {
         let none = Offsets::new();
         for (id, group) in &self.groups {
             let offsets = self.committed.offsets(id).unwrap_or(&none);
-            let mut remaining = 0_usize;
+            let mut remaining = self.committed.only_pending(id).count();
             for (topic, partitions) in offsets {
                 for (partition, committed) in partitions {
-                    if self.is_expired(group, topic, committed, wall_ms) {
+                    if self.is_expired(group, topic, committed, wall_ms)
+                        && !self.committed.pending.contains(id, topic, *partition)
+                    {
                         outcome.records.push(GroupRecord::offset_tombstone(id, topic, *partition));
                     } else {
                         remaining += 1;

@@ -160,6 +160,17 @@ impl Shard {
         }
     }
 
+    /// Applies a record of a transactional batch while loading. An offset is pending until
+    /// [`Shard::replay_end_transaction`].
+    pub fn replay_transactional(&mut self, producer_id: i64, record: &GroupRecord) {
+        self.committed.replay_transactional(producer_id, record);
+    }
+
+    /// Applies a transaction marker while loading. A committed offset replaces none that is later in the log.
+    pub fn replay_end_transaction(&mut self, producer_id: i64, is_commit: bool) {
+        self.committed.replay_end_transaction(producer_id, is_commit);
+    }
+
     fn remove_group(&mut self, id: &str) {
         let Some(group) = self.groups.remove(id) else { return };
         self.timers.cancel(&group.join_key());

@@ -12,4 +12,5 @@ mod rebalance;
 mod restart;
 mod static_members;
 mod support;
+mod transactions;
 mod wall_clock;

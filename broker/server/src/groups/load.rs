@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use millrace_coordinator::{GroupRecord, Shard};
+use millrace_log::TransactionMarker;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{Batch, Batches};
 use tracing::{debug, error, info};
@@ -160,14 +161,20 @@ fn replay(
 
 fn replay_batch(partition: &Partition, batch: &Batch, shard: &mut Shard) -> Result<usize, Failure> {
     let attributes = batch.header.attributes;
-    // Transactions are not supported yet.
-    if attributes.is_control() || attributes.is_transactional() {
+    let producer_id = batch.header.producer_id;
+    if attributes.is_control() {
+        if let Some(marker) = TransactionMarker::parse(batch) {
+            shard.replay_end_transaction(producer_id, marker.is_commit);
+        }
         return Ok(0);
     }
     let mut count = 0;
     for record in batch.records(BATCH_BYTES_MAX).map_err(|error| Failure::from_records(&error))? {
         let record = record.map_err(|error| Failure::from_records(&error))?;
         match GroupRecord::decode(record.key.unwrap_or_default(), record.value) {
+            Ok(Some(record)) if attributes.is_transactional() => {
+                shard.replay_transactional(producer_id, &record)
+            }
             Ok(Some(record)) => shard.replay(&record),
             // A group type that only Kafka supports.
             Ok(None) => {}

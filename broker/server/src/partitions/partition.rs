@@ -10,6 +10,7 @@ use millrace_log::{
 };
 use millrace_metadata::image::is_internal_topic;
 use millrace_protocol::messages::describe_producers::ProducerState;
+use millrace_protocol::messages::fetch::AbortedTransaction;
 use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, BatchHeader, RecordsError, TimestampType};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::PartitionState;
@@ -57,7 +58,9 @@ pub(crate) struct Throttled {
 /// Where a read ends (Kafka's `FetchIsolation`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FetchIsolation {
-    /// For clients.
+    /// For clients with `isolation.level=read_committed`.
+    LastStable,
+    /// For other clients.
     HighWatermark,
     /// For followers, and for a new coordinator.
     LogEnd,
@@ -123,6 +126,7 @@ impl Partition {
             topic_id,
             scheduled_log: ScheduledLog::new(Arc::clone(&log)),
             flushes,
+            waiters: Waiters::new(Arc::clone(&log)),
             log,
             data_dir,
             leadership: RwLock::new(leadership),
@@ -134,7 +138,6 @@ impl Partition {
             throttled: Mutex::default(),
             flush_required_to: AtomicI64::new(-1),
             replica_lag: AtomicI64::new(0),
-            waiters: Waiters::default(),
             metrics,
         }
     }
@@ -387,6 +390,7 @@ impl Partition {
     /// The offset where reads end.
     pub(crate) fn upper_bound(&self, isolation: FetchIsolation) -> i64 {
         match isolation {
+            FetchIsolation::LastStable => self.log.last_stable_offset(),
             FetchIsolation::HighWatermark => self.high_watermark(),
             FetchIsolation::LogEnd => self.log.end_offset(),
         }
@@ -404,6 +408,26 @@ impl Partition {
         let upper_bound = self.upper_bound(isolation);
         let request = ReadRequest { offset, max_bytes, upper_bound, min_one_batch };
         self.log.read(&request).map_err(|error| self.log_failure(error))
+    }
+
+    /// As [`Partition::read`] up to the last stable offset. Also returns the aborted transactions, whose records the consumer
+    /// skips.
+    pub(crate) fn read_committed(
+        &self,
+        offset: i64,
+        max_bytes: usize,
+        min_one_batch: bool,
+    ) -> Result<Option<(FileRange, Vec<AbortedTransaction>)>, Failure> {
+        let upper_bound = self.upper_bound(FetchIsolation::LastStable);
+        let request = ReadRequest { offset, max_bytes, upper_bound, min_one_batch };
+        let found = self.log.read_committed(&request).map_err(|error| self.log_failure(error))?;
+        Ok(found.map(|(records, aborted)| {
+            let aborted = aborted.iter().map(|txn| AbortedTransaction {
+                producer_id: txn.producer_id,
+                first_offset: txn.first_offset,
+            });
+            (records, aborted.collect())
+        }))
     }
 
     /// The counters of the partition's topic.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 
+use millrace_log::Log;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -12,12 +13,20 @@ use tokio::sync::Notify;
 pub(crate) struct FetchWaiter {
     /// Bytes that must still be appended; zero or less when the fetch has been woken.
     missing_bytes: AtomicI64,
+    /// Whether only records below the last stable offset count.
+    read_committed: bool,
     wake: Notify,
 }
 
 impl FetchWaiter {
+    #[cfg(test)]
     pub(crate) fn new(missing_bytes: i64) -> Arc<Self> {
-        Arc::new(Self { missing_bytes: AtomicI64::new(missing_bytes.max(1)), wake: Notify::new() })
+        Self::with_isolation(missing_bytes, false)
+    }
+
+    pub(crate) fn with_isolation(missing_bytes: i64, read_committed: bool) -> Arc<Self> {
+        let missing_bytes = AtomicI64::new(missing_bytes.max(1));
+        Arc::new(Self { missing_bytes, read_committed, wake: Notify::new() })
     }
 
     /// Waits until enough bytes have been appended.
@@ -35,28 +44,61 @@ impl FetchWaiter {
     }
 }
 
+/// A fetch that waits on one partition.
+#[derive(Debug)]
+struct Registered {
+    waiter: Arc<FetchWaiter>,
+    /// For `read_committed`: the last stable offset at the last check, and whether it was below the high watermark.
+    stable: Option<(i64, bool)>,
+}
+
+impl Registered {
+    /// Counts bytes that the high watermark has passed. Returns whether the fetch is complete.
+    fn appended(&mut self, log: &Log, bytes: i64) -> bool {
+        let Some((before, was_held_back)) = self.stable else { return self.waiter.appended(bytes) };
+        let (offset, is_held_back) = *self.stable.insert(stable_offset(log));
+        if offset == before && is_held_back {
+            return false;
+        }
+        // A transaction has ended, and its size is unknown.
+        self.waiter.appended(if was_held_back && offset > before { i64::MAX } else { bytes })
+    }
+}
+
+fn stable_offset(log: &Log) -> (i64, bool) {
+    let high_watermark = log.high_watermark();
+    let offset = log.last_stable_offset();
+    (offset, offset < high_watermark)
+}
+
 /// The fetches waiting on one partition.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Waiters {
+    log: Arc<Log>,
     /// Length of `waiting`, which appends read without the lock.
     count: AtomicUsize,
-    waiting: Mutex<Vec<Arc<FetchWaiter>>>,
+    waiting: Mutex<Vec<Registered>>,
 }
 
 impl Waiters {
+    pub(crate) fn new(log: Arc<Log>) -> Self {
+        Self { log, count: AtomicUsize::new(0), waiting: Mutex::default() }
+    }
+
     /// Registers a fetch. Afterwards the caller must check the high watermark again, because of appends in between. Both
     /// sides first write and then read, with sequentially consistent accesses, so that no append is missed
     /// (`Log::advance_high_watermark`).
     pub(crate) fn register(&self, waiter: &Arc<FetchWaiter>) {
         let mut waiting = self.waiting.lock();
-        waiting.push(Arc::clone(waiter));
+        let stable = waiter.read_committed.then(|| stable_offset(&self.log));
+        waiting.push(Registered { waiter: Arc::clone(waiter), stable });
         self.count.store(waiting.len(), Ordering::SeqCst);
     }
 
     /// Removes a fetch.
     pub(crate) fn remove(&self, waiter: &Arc<FetchWaiter>) {
         let mut waiting = self.waiting.lock();
-        waiting.retain(|other| !Arc::ptr_eq(other, waiter));
+        waiting.retain(|other| !Arc::ptr_eq(&other.waiter, waiter));
         self.count.store(waiting.len(), Ordering::SeqCst);
     }
 
@@ -66,7 +108,7 @@ impl Waiters {
             return;
         }
         let mut waiting = self.waiting.lock();
-        waiting.retain(|waiter| !waiter.appended(i64::try_from(bytes).unwrap_or(i64::MAX)));
+        waiting.retain_mut(|fetch| !fetch.appended(&self.log, i64::try_from(bytes).unwrap_or(i64::MAX)));
         self.count.store(waiting.len(), Ordering::SeqCst);
     }
 
@@ -74,7 +116,7 @@ impl Waiters {
     /// fetch that registers later sees the change.
     pub(crate) fn wake_all(&self) {
         let mut waiting = self.waiting.lock();
-        waiting.retain(|waiter| !waiter.appended(i64::MAX));
+        waiting.retain(|fetch| !fetch.waiter.appended(i64::MAX));
         self.count.store(waiting.len(), Ordering::SeqCst);
     }
 }
@@ -82,12 +124,56 @@ impl Waiters {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt as _;
+    use millrace_log::disk::sim::SimDisk;
+    use millrace_log::{AppendOptions, AppendOrigin, FilePool, OpenLog, TopicPartition};
+    use millrace_protocol::records::{BatchBuilder, BatchOptions, ProducerState};
 
     use super::*;
 
+    fn waiters() -> Waiters {
+        let params = OpenLog {
+            partition: TopicPartition::new("t", 0),
+            dir: std::path::Path::new("/data/t-0").into(),
+            config: Arc::default(),
+            recovery_point: 0,
+            log_start_offset: 0,
+            high_watermark: 0,
+            first_dirty_offset: 0,
+            clean: false,
+            now_ms: 0,
+        };
+        Waiters::new(Arc::new(Log::open(&FilePool::new(Arc::new(SimDisk::new()), 8), params).unwrap()))
+    }
+
+    #[test]
+    fn a_read_committed_fetch_is_woken_by_the_end_of_a_transaction() {
+        let waiters = waiters();
+        let append = |control: bool| {
+            let producer = Some(ProducerState { id: 1, epoch: 0, base_sequence: -1 });
+            let mut batch = BatchBuilder::new(BatchOptions {
+                producer,
+                transactional: true,
+                control,
+                ..Default::default()
+            });
+            batch.append(0, Some(&[0, 0, 0, 1]), Some(&[0; 6]), &[]);
+            let options = AppendOptions { origin: AppendOrigin::Coordinator, leader_epoch: 0, now_ms: 0 };
+            let info = waiters.log.append(batch.build().unwrap(), &options).unwrap();
+            waiters.log.advance_high_watermark(info.last_offset + 1);
+        };
+        let fetch = FetchWaiter::with_isolation(100, true);
+        waiters.register(&fetch);
+        append(false);
+        waiters.appended(1000);
+        assert!(fetch.woken().now_or_never().is_none());
+        append(true);
+        waiters.appended(78);
+        assert!(fetch.woken().now_or_never().is_some());
+    }
+
     #[test]
     fn a_fetch_is_woken_once_by_bytes_in_any_of_its_partitions() {
-        let (one, other) = (Waiters::default(), Waiters::default());
+        let (one, other) = (waiters(), waiters());
         let fetch = FetchWaiter::new(100);
         one.register(&fetch);
         other.register(&fetch);
@@ -102,7 +188,7 @@ mod tests {
 
     #[test]
     fn a_cancelled_fetch_is_removed() {
-        let waiters = Waiters::default();
+        let waiters = waiters();
         let fetch = FetchWaiter::new(1);
         waiters.register(&fetch);
         waiters.remove(&fetch);

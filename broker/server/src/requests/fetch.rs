@@ -38,7 +38,8 @@ const FIRST_WITH_REPLICA_STATE: i16 = 15;
 const FIRST_WITH_RACK: i16 = 11;
 /// The first version that returns the current leader (KIP-595).
 const FIRST_WITH_LEADER: i16 = 12;
-const READ_COMMITTED: i8 = 1;
+/// The `isolation_level` of consumers that skip open and aborted transactions.
+pub(super) const READ_COMMITTED: i8 = 1;
 /// Limits for versions without record batches: bytes read from the logs, and bytes after the conversion, for the first
 /// batch and for all others.
 const LEGACY_BYTES_MAX: usize = 1 << 20;
@@ -191,7 +192,7 @@ fn start(
         version,
         follower,
         rack: Some(request.rack_id).filter(|rack| replication.reads_by_rack && !rack.is_empty()),
-        read_committed: request.isolation_level == READ_COMMITTED,
+        read_committed: follower.is_none() && request.isolation_level == READ_COMMITTED,
         throttled_rate: replication.leader_throttled_rate,
         // The limit for these versions is low, so each request starts with another partition. Clients increment the
         // correlation id.
@@ -226,7 +227,10 @@ impl Fetch {
     /// Registers the fetch to wait for `missing_bytes`. Reads again at once if the partitions have changed since the first
     /// read.
     fn delay(self, first: &ReadResult, missing_bytes: usize, wait_max: Duration) -> FirstRead {
-        let waiter = FetchWaiter::new(i64::try_from(missing_bytes).unwrap_or(i64::MAX));
+        let waiter = FetchWaiter::with_isolation(
+            i64::try_from(missing_bytes).unwrap_or(i64::MAX),
+            self.read_committed,
+        );
         let partitions = first.partitions.iter().filter_map(|(_, found)| found.partition.clone());
         let Some(registration) = self.partitions.register_fetch(partitions.collect(), waiter) else {
             return FirstRead::Complete(self.read_again());
@@ -262,7 +266,11 @@ impl Fetch {
     }
 
     fn isolation(&self) -> FetchIsolation {
-        if self.follower.is_some() { FetchIsolation::LogEnd } else { FetchIsolation::HighWatermark }
+        match self.follower {
+            Some(_) => FetchIsolation::LogEnd,
+            None if self.read_committed => FetchIsolation::LastStable,
+            None => FetchIsolation::HighWatermark,
+        }
     }
 
     /// Whether records were appended since the partition was read, or the topic was deleted or created again.
@@ -399,9 +407,7 @@ impl Fetch {
             }
             return None;
         }
-        data.high_watermark = partition.high_watermark();
-        // Transactions are not supported yet, so all committed records are stable.
-        data.last_stable_offset = data.high_watermark;
+        set_committed_offsets(data, partition);
         data.log_start_offset = partition.log_start_offset();
         match partition.diverging_epoch(request.last_fetched_epoch, request.fetch_offset) {
             Ok(None) => {}
@@ -433,8 +439,7 @@ impl Fetch {
                     return None;
                 }
                 // The follower's progress may have advanced it.
-                data.high_watermark = partition.high_watermark();
-                data.last_stable_offset = data.high_watermark;
+                set_committed_offsets(data, partition);
             }
         }
         if let Some(rack) = &self.rack
@@ -451,6 +456,12 @@ impl Fetch {
         let read = if self.version < FIRST_WITH_BATCHES {
             let limit = limit.min(LEGACY_BYTES_MAX.saturating_sub(bytes_before));
             partition.read(request.fetch_offset, limit, is_first_with_records, self.isolation())
+        } else if self.read_committed {
+            partition.read_committed(request.fetch_offset, limit, may_exceed_limit).map(|found| {
+                let (records, aborted) = found?;
+                data.aborted_transactions = Some(aborted);
+                Some(records)
+            })
         } else {
             partition.read(request.fetch_offset, limit, may_exceed_limit, self.isolation())
         };
@@ -483,6 +494,12 @@ impl Fetch {
             FetchContext::Incremental(session) => reply_in_session(&mut session.lock(), result, false),
         }
     }
+}
+
+/// The last stable offset is read first, so that it is not above the high watermark.
+fn set_committed_offsets(data: &mut PartitionData, partition: &Partition) {
+    data.last_stable_offset = partition.upper_bound(FetchIsolation::LastStable);
+    data.high_watermark = partition.high_watermark();
 }
 
 /// Reports an error instead of offsets (`FetchResponse.INVALID_HIGH_WATERMARK`).

@@ -153,7 +153,7 @@ pub(super) async fn offset_fetch(
     if context.api_version >= FIRST_WITH_GROUPS {
         let mut fetched = Vec::new();
         for group in distinct(request.groups) {
-            fetched.push(fetch_group(groups, &group).await);
+            fetched.push(fetch_group(groups, &group, request.require_stable).await);
         }
         return OffsetFetchResponse { groups: fetched, ..OffsetFetchResponse::default() };
     }
@@ -167,7 +167,7 @@ pub(super) async fn offset_fetch(
     let group =
         OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() };
     let group = distinct(vec![group]).pop().unwrap_or_default();
-    let mut fetched = fetch_group(groups, &group).await;
+    let mut fetched = fetch_group(groups, &group, request.require_stable).await;
     if fetched.error_code.is_err() && context.api_version < FIRST_WITH_ERROR {
         fetched.topics = partition_errors(&group, fetched.error_code);
     }
@@ -188,8 +188,16 @@ pub(super) async fn offset_fetch(
     }
 }
 
-async fn fetch_group(groups: &Groups, group: &OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
-    let fetched = groups.read_committed(&group.group_id, |shard| shard.fetch_offsets(group)).await;
+async fn fetch_group(
+    groups: &Groups,
+    group: &OffsetFetchRequestGroup,
+    require_stable: bool,
+) -> OffsetFetchResponseGroup {
+    let fetched = groups
+        .read_committed(&group.group_id, |shard| {
+            if require_stable { shard.fetch_stable_offsets(group) } else { shard.fetch_offsets(group) }
+        })
+        .await;
     fetched.unwrap_or_else(|error_code| OffsetFetchResponseGroup {
         group_id: group.group_id.clone(),
         error_code,

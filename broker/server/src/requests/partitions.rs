@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use super::context::RequestContext;
 use super::execute::Handled;
+use super::fetch::READ_COMMITTED;
 use crate::blocking::CpuPool;
 use crate::partitions::{DiskError, FetchIsolation, Partition, Partitions, Space};
 
@@ -74,8 +75,11 @@ pub(super) fn list_offsets(
 fn find_offsets(partitions: &Partitions, version: i16, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let duplicates = duplicates(&request.topics);
     // A follower asks for the end of the log, because it copies uncommitted records, too.
-    let isolation =
-        if request.replica_id >= 0 { FetchIsolation::LogEnd } else { FetchIsolation::HighWatermark };
+    let isolation = match request.isolation_level {
+        _ if request.replica_id >= 0 => FetchIsolation::LogEnd,
+        READ_COMMITTED => FetchIsolation::LastStable,
+        _ => FetchIsolation::HighWatermark,
+    };
     let topics = request.topics.iter().map(|topic| {
         let responses = topic.partitions.iter().map(|requested| {
             let found = if duplicates.contains(&(topic.name.as_str(), requested.partition_index)) {
@@ -134,15 +138,22 @@ fn find_offset(
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let at_offset = |offset, leader_epoch| OffsetAndTimestamp { timestamp_ms: -1, offset, leader_epoch };
+    let stable_end =
+        if isolation == FetchIsolation::LastStable { partition.upper_bound(isolation) } else { i64::MAX };
+    let is_stable = |found: &OffsetAndTimestamp| found.offset < stable_end;
     let found = match timestamp {
-        LATEST => Some(at_offset(partition.latest_offset(isolation)?, partition.leader_epoch())),
+        LATEST => {
+            // The check for a new leader comes first: the last stable offset only grows afterwards.
+            let end = partition.latest_offset(isolation)?.min(partition.upper_bound(isolation));
+            Some(at_offset(end, partition.leader_epoch()))
+        }
         EARLIEST | EARLIEST_LOCAL => {
             let start = partition.log_start_offset();
             Some(at_offset(start, partition.epoch_at(start)))
         }
         LATEST_TIERED => None,
-        MAX_TIMESTAMP => partition.max_timestamp().map_err(|failure| failure.code)?,
-        _ => partition.offset_at(timestamp).map_err(|failure| failure.code)?,
+        MAX_TIMESTAMP => partition.max_timestamp().map_err(|failure| failure.code)?.filter(is_stable),
+        _ => partition.offset_at(timestamp).map_err(|failure| failure.code)?.filter(is_stable),
     };
     Ok(found.unwrap_or(at_offset(-1, -1)))
 }

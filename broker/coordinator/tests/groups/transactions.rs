@@ -1,0 +1,74 @@
+//! Loading records that only Kafka writes: offsets in transactions, and groups that change their type.
+
+use millrace_coordinator::{GroupRecord, Input, Now, Settings, Shard, Token};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
+use millrace_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+
+const UNSTABLE: Result<i64, ErrorCode> = Err(ErrorCode::UNSTABLE_OFFSET_COMMIT);
+const START: Now = Now { wall_ms: 0, steady_ms: 0 };
+
+fn offset(offset: i64) -> GroupRecord {
+    let key = OffsetCommitKey { group: "g".into(), topic: "t".into(), partition: 0 };
+    GroupRecord::OffsetCommit(key, Some(OffsetCommitValue { offset, ..OffsetCommitValue::default() }))
+}
+
+/// The offset without and with `require_stable`.
+fn fetch(shard: &Shard) -> (i64, Result<i64, ErrorCode>) {
+    let topics = Some(vec![OffsetFetchRequestTopics { name: "t".into(), partition_indexes: vec![0] }]);
+    let request = OffsetFetchRequestGroup { group_id: "g".into(), topics, ..Default::default() };
+    let stable = &shard.fetch_stable_offsets(&request).topics[0].partitions[0];
+    let stable = if stable.error_code.is_ok() { Ok(stable.committed_offset) } else { Err(stable.error_code) };
+    (shard.fetch_offsets(&request).topics[0].partitions[0].committed_offset, stable)
+}
+
+#[test]
+fn offsets_are_pending_until_their_marker() {
+    let mut shard = Shard::new(Settings::default(), 0);
+    shard.replay(&offset(5));
+    shard.replay_transactional(1, &offset(1000));
+    assert_eq!(fetch(&shard), (5, UNSTABLE));
+    shard.replay_end_transaction(1, true);
+    assert_eq!(fetch(&shard), (1000, Ok(1000)));
+    shard.replay_transactional(1, &offset(2000));
+    shard.replay_end_transaction(1, false);
+    shard.replay_end_transaction(1, true);
+    assert_eq!(fetch(&shard), (1000, Ok(1000)));
+}
+
+#[test]
+fn the_later_record_wins_whatever_the_order_of_the_markers() {
+    let mut shard = Shard::new(Settings::default(), 0);
+    shard.replay_transactional(1, &offset(1));
+    shard.replay(&offset(2));
+    shard.replay_end_transaction(1, true);
+    assert_eq!(fetch(&shard), (2, Ok(2)));
+    for (is_commit, expected) in [(true, 4), (false, 3)] {
+        shard.replay_transactional(1, &offset(3));
+        shard.replay_transactional(2, &offset(4));
+        shard.replay_end_transaction(2, is_commit);
+        shard.replay_end_transaction(1, true);
+        assert_eq!(fetch(&shard), (expected, Ok(expected)));
+    }
+}
+
+#[test]
+fn pending_offsets_do_not_expire_but_are_deleted_with_their_group() {
+    let mut shard = Shard::new(Settings::default(), 0);
+    shard.replay_transactional(1, &offset(1));
+    let _loaded = shard.on_loaded(START);
+    let later = Now { wall_ms: 1 << 40, steady_ms: 1 << 40 };
+    assert_eq!(shard.tick(later).records, []);
+    let deleted = shard.handle(Token(0), Input::DeleteGroups(vec!["g".into()]), later);
+    deleted.records.iter().for_each(|record| shard.replay(record));
+    shard.replay_end_transaction(1, true);
+    assert_eq!((fetch(&shard), shard.committed_state().iter().count()), ((-1, Ok(-1)), 0));
+}
+
+#[test]
+fn a_group_that_kafka_converted_keeps_its_offsets() {
+    let mut shard = Shard::new(Settings::default(), 0);
+    shard.replay(&offset(77));
+    shard.replay(&GroupRecord::group_tombstone("g"));
+    assert_eq!(fetch(&shard), (77, Ok(77)));
+}
