@@ -48,14 +48,10 @@ def pytest_runtest_makereport(item, call):
 
 
 def pytest_terminal_summary(terminalreporter):
-    """Prints the measurements of tests, and why tests were repeated, so that an unreliable test is noticed although it passes in
-    the end."""
+    """Prints the measurements of tests."""
     for report in [*terminalreporter.stats.get("passed", []), *terminalreporter.stats.get("failed", [])]:
         for name, value in report.user_properties:
             terminalreporter.line(f"{name}: {value}")
-    for report in terminalreporter.stats.get("rerun", []):
-        terminalreporter.section(f"repeated: {report.nodeid}")
-        terminalreporter.line(report.longreprtext)
 
 
 @pytest.fixture(scope="session")
@@ -105,7 +101,7 @@ def namespace(shell, request):
 
 @pytest.fixture(autouse=True)
 def clean_up_after_failure(request):
-    """Recreates the namespace that the tests of a file share, so that neither a rerun nor the next test finds leftovers."""
+    """Recreates the namespace that the tests of a file share, so that the next test finds no leftovers."""
     kafka = request.getfixturevalue("kafka") if "kafka" in request.fixturenames else None
     yield
     if request.node.stash[FAILED] and kafka and kafka.cluster:

@@ -24,7 +24,7 @@ class KafkaNamespace(Namespace):
 
     def start(self, cluster):
         """Creates the namespace and a cluster with this manifest."""
-        # A repeated test may find the namespace of its first run.
+        # Namespaces are deleted in the background, so one with this name may still exist.
         self.shell.try_run(f"kubectl wait --for=delete namespace/{self.name} --timeout=90s")
         self.shell.run(f"kubectl create namespace {self.name}")
         self.apply(cluster)
