@@ -20,6 +20,8 @@ STOP_DEADLINE_S = 30.0
 class Broker:
     """Common behaviour of both brokers. `data` is the log directory."""
 
+    brokers = 1
+
     def __init__(self, directory: Path, overrides=None):
         self.directory = directory
         self.data = directory / "data"
@@ -40,7 +42,7 @@ class Broker:
 
         def answers():
             assert process.exit_code() is None, f"exited with {process.exit_code()}:\n{process.log_tail()}"
-            return brokers_in_metadata(self.port) > 0
+            return brokers_in_metadata(self.port) >= self.brokers
 
         until(lambda: f"{self.bootstrap} is ready\n{process.log_tail()}", answers, READY_DEADLINE_S)
         return self
@@ -82,6 +84,26 @@ class MillraceBroker(Broker):
         }
         argv = [MILLRACE, "serve"]
         for key, value in settings.items():
+            argv += ["--override", f"{key}={value}"]
+        return argv
+
+
+class MillraceCluster(Broker):
+    """The three brokers of `millrace dev`. Topics have three replicas."""
+
+    brokers = 3
+    clean_exit_codes = (0,)
+
+    def __init__(self, directory, overrides=None):
+        super().__init__(directory, overrides)
+        # Each broker has a port for clients and one for the other brokers.
+        self.port = free_port(2 * self.brokers)
+        self.bootstrap = f"127.0.0.1:{self.port}"
+        self.http_port = free_port(self.brokers)
+
+    def argv(self):
+        argv = [MILLRACE, "dev", "--port", self.port, "--http-port", self.http_port, "--data-dir", self.data]
+        for key, value in self.overrides.items():
             argv += ["--override", f"{key}={value}"]
         return argv
 

@@ -5,9 +5,12 @@ import re
 
 import pytest
 
+from harness.broker import MillraceCluster
 from harness.paths import REPOSITORY
 from harness.ports import free_port
 from harness.waiting import until
+
+from .conftest import Example
 
 README = REPOSITORY / "README.md"
 TUTORIAL = REPOSITORY / "broker" / "docs" / "tutorial.md"
@@ -57,8 +60,24 @@ class Reader:
 
 
 @pytest.fixture
-def reader(example, mariadb):
-    yield Reader(example, mariadb)
+def example_with_cluster(example_broker, broker_kind, tmp_path):
+    if broker_kind != "millrace":
+        pytest.skip("needs `millrace dev`")
+    # The output on the page is that of topics which begin with one partition.
+    cluster = MillraceCluster(tmp_path / "cluster", {"num.partitions": 1})
+    example = Example(example_broker[0], cluster, tmp_path)
+    try:
+        cluster.start()
+        yield example
+        assert len(list(cluster.data.glob("broker-*/logss-3"))) == 3, "each broker has a replica"
+    finally:
+        example.close()
+        cluster.stop()
+
+
+@pytest.fixture(params=["example", "example_with_cluster"], ids=["one-broker", "three-brokers"])
+def reader(request, example_broker, mariadb):
+    yield Reader(request.getfixturevalue(request.param), mariadb)
     mariadb.query("DROP DATABASE IF EXISTS shop; DROP USER IF EXISTS shop")
 
 
