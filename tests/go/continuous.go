@@ -3,12 +3,10 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"log"
 	"os"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -20,17 +18,21 @@ const sendInterval = 5 * time.Millisecond
 func runContinuously(name, topic string, group ...string) {
 	sarama.Logger = log.Default()
 	sarama.DebugLogger = log.Default()
-	config := idempotentSettings()
-	// Sarama has no timeout for the delivery of a record, only a number of attempts.
-	config.Producer.Retry.Max = 10_000
-	config.Metadata.Retry.Max = 10_000
-	if text := os.Getenv("REQUEST_TIMEOUT_MS"); text != "" {
-		milliseconds, err := strconv.Atoi(text)
-		if err != nil {
-			log.Fatal(err)
-		}
-		timeout := time.Duration(milliseconds) * time.Millisecond
-		config.Net.DialTimeout, config.Net.ReadTimeout, config.Net.WriteTimeout = timeout, timeout, timeout
+	config := sarama.NewConfig()
+	config.Producer.RequiredAcks = sarama.WaitForAll
+	config.Producer.Idempotent = true
+	// Sarama rejects idempotence with any other value.
+	config.Net.MaxOpenRequests = 1
+	config.Producer.Return.Successes = true
+	config.Consumer.Offsets.Initial = sarama.OffsetOldest
+	config.Consumer.Offsets.AutoCommit.Enable = false
+	// Sarama has no timeout for the delivery of a record, only numbers of attempts. The defaults do not outlast the failure of a
+	// broker, also of Apache Kafka: tests/tests/faults/defaults.rs shows that for each of the two.
+	if os.Getenv("SARAMA_DEFAULT") != "Producer.Retry.Max" {
+		config.Producer.Retry.Max = 10_000
+	}
+	if os.Getenv("SARAMA_DEFAULT") != "Metadata.Retry.Max" {
+		config.Metadata.Retry.Max = 10_000
 	}
 	var finishing atomic.Bool
 	go produceContinuously(config, name, topic, &finishing)
@@ -48,26 +50,8 @@ func runContinuously(name, topic string, group ...string) {
 	}
 }
 
-// patientClient waits for the leader of a partition. Sarama's own client looks for it twice at once, whatever the number of
-// retries, and then the producer gives records up.
-type patientClient struct{ sarama.Client }
-
-func (client patientClient) Leader(topic string, partition int32) (*sarama.Broker, error) {
-	for {
-		leader, err := client.Client.Leader(topic, partition)
-		if !errors.Is(err, sarama.ErrLeaderNotAvailable) {
-			return leader, err
-		}
-		time.Sleep(client.Config().Metadata.Retry.Backoff)
-	}
-}
-
 func produceContinuously(config *sarama.Config, name, topic string, finishing *atomic.Bool) {
-	client, err := sarama.NewClient(bootstrap, config)
-	if err != nil {
-		log.Fatal(err)
-	}
-	producer, err := sarama.NewAsyncProducerFromClient(patientClient{client})
+	producer, err := sarama.NewAsyncProducer(bootstrap, config)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -1,6 +1,5 @@
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
-import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.CommitFailedException;
@@ -12,11 +11,13 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 import org.apache.kafka.common.errors.TimeoutException;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /** Produces and consumes while brokers fail; tests/README.md describes arguments and output. */
 final class ContinuousClient {
     private static final long INTERVAL_MS = 5;
-    private static final String REQUEST_TIMEOUT_MS = System.getenv("REQUEST_TIMEOUT_MS");
+    private static final String BOOTSTRAP = System.getenv("MATRIX_BOOTSTRAP");
     private static volatile boolean finishing = false;
 
     private ContinuousClient() {}
@@ -36,14 +37,10 @@ final class ContinuousClient {
         Runtime.getRuntime().halt(0);
     }
 
-    /** Kafka's defaults, except for the timeout that the harness requires. */
-    private static Map<String, Object> settings() {
-        return REQUEST_TIMEOUT_MS == null ? Map.of() : Map.of("request.timeout.ms", REQUEST_TIMEOUT_MS);
-    }
-
     private static void produce(String name, String topic) {
         int number = 0;
-        try (KafkaProducer<byte[], byte[]> producer = Clients.producer(settings())) {
+        Map<String, Object> settings = Map.of("bootstrap.servers", BOOTSTRAP);
+        try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
             for (; !finishing; number++) {
                 send(producer, topic, name, number);
                 Thread.sleep(INTERVAL_MS);
@@ -56,8 +53,9 @@ final class ContinuousClient {
 
     private static void send(KafkaProducer<byte[], byte[]> producer, String topic, String name, int number) {
         long started = System.nanoTime();
-        byte[] value = Clients.bytes(name + " " + number);
-        producer.send(new ProducerRecord<>(topic, Clients.key(number), value), (metadata, error) -> {
+        byte[] value = (name + " " + number).getBytes(StandardCharsets.UTF_8);
+        byte[] key = ("key-" + number % 7).getBytes(StandardCharsets.UTF_8);
+        producer.send(new ProducerRecord<>(topic, key, value), (metadata, error) -> {
             if (error != null) {
                 System.err.println("record " + number + " failed");
                 error.printStackTrace();
@@ -69,10 +67,14 @@ final class ContinuousClient {
     }
 
     private static void consume(String group, String topic) {
-        Map<String, Object> settings = new HashMap<>(settings());
         // In the faults test, brokers have racks.
-        settings.put("client.rack", "a");
-        try (KafkaConsumer<byte[], byte[]> consumer = Clients.consumer(group, settings)) {
+        Map<String, Object> settings = Map.of(
+            "bootstrap.servers", BOOTSTRAP,
+            "group.id", group,
+            "auto.offset.reset", "earliest",
+            "enable.auto.commit", false,
+            "client.rack", "a");
+        try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
             consumer.subscribe(List.of(topic));
             while (true) {
                 ConsumerRecords<byte[], byte[]> records = consumer.poll(Duration.ofMillis(200));

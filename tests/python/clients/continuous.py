@@ -6,9 +6,8 @@ import threading
 import time
 import traceback
 
-INTERVAL_S = 0.005
+INTERVAL_S = int(os.environ.get("SEND_INTERVAL_MS", 5)) / 1000
 BOOTSTRAP = os.environ["MATRIX_BOOTSTRAP"]
-REQUEST_TIMEOUT_MS = os.environ.get("REQUEST_TIMEOUT_MS")
 
 finishing = threading.Event()
 

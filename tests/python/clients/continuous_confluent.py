@@ -8,17 +8,11 @@ from confluent_kafka import KafkaException
 from confluent_kafka import Producer as RdProducer
 
 COMMON = {"bootstrap.servers": continuous.BOOTSTRAP}
-if continuous.REQUEST_TIMEOUT_MS:
-    COMMON["socket.timeout.ms"] = continuous.REQUEST_TIMEOUT_MS
 
 
 class Producer:
     def __init__(self):
-        settings = {"enable.idempotence": True, "error_cb": self.on_error}
-        if continuous.REQUEST_TIMEOUT_MS:
-            # With more, a short timeout can duplicate records (https://github.com/confluentinc/librdkafka/issues/4953).
-            settings["max.in.flight.requests.per.connection"] = 1
-        self.rd = RdProducer({**COMMON, **settings})
+        self.rd = RdProducer({**COMMON, "enable.idempotence": True, "error_cb": self.on_error})
 
     def on_error(self, error):
         if error.fatal():
@@ -28,7 +22,8 @@ class Producer:
         def delivered(error, message):
             if error is not None:
                 continuous.fail(f"{value}: {error}")
-            on_acknowledged(message.partition(), message.offset())
+            # A record has no offset if only the response to a later batch has acknowledged it.
+            on_acknowledged(message.partition(), -1 if message.offset() is None else message.offset())
 
         self.rd.produce(topic, value, key, on_delivery=delivered)
         self.rd.poll(0)
@@ -41,8 +36,7 @@ class Producer:
 class Consumer:
     def __init__(self, group, topic):
         settings = {"group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest", "client.rack": "b"}
-        intervals = {"session.timeout.ms": 10_000, "heartbeat.interval.ms": 500}
-        self.rd = RdConsumer({**COMMON, **settings, **intervals})
+        self.rd = RdConsumer({**COMMON, **settings})
         self.rd.subscribe([topic])
 
     def poll(self):

@@ -9,13 +9,11 @@ from kafka.errors import KafkaError
 
 logging.basicConfig(format="%(asctime)s %(name)s %(message)s", level=logging.INFO)
 COMMON = {"bootstrap_servers": continuous.BOOTSTRAP.split(",")}
-if continuous.REQUEST_TIMEOUT_MS:
-    COMMON["request_timeout_ms"] = int(continuous.REQUEST_TIMEOUT_MS)
 
 
 class Producer:
     def __init__(self):
-        self.kafka = KafkaProducer(**COMMON, enable_idempotence=True)
+        self.kafka = KafkaProducer(**COMMON, acks="all", enable_idempotence=True)
 
     def send(self, topic, key, value, on_acknowledged):
         sending = self.kafka.send(topic, value, key=key)
@@ -28,10 +26,7 @@ class Producer:
 
 class Consumer:
     def __init__(self, group, topic):
-        intervals = {"session_timeout_ms": 10_000, "heartbeat_interval_ms": 500}
-        self.kafka = KafkaConsumer(
-            topic, group_id=group, enable_auto_commit=False, auto_offset_reset="earliest", **intervals, **COMMON
-        )
+        self.kafka = KafkaConsumer(topic, group_id=group, enable_auto_commit=False, auto_offset_reset="earliest", **COMMON)
         self.next_offsets = {}
 
     def poll(self):

@@ -91,7 +91,11 @@ class ContinuousClient:
 def violations(acknowledged, consumed):
     """Compares acknowledged records with those that a group has read. Both are lists of ((partition, offset), "PRODUCER NUMBER").
     A group can read a record again after a rebalance."""
-    written, read = set(acknowledged), dict(consumed)
+    read = dict(consumed)
+    # The producer does not learn the offset of a record that only the response to a later batch acknowledges.
+    places = {value: at for at, value in consumed}
+    acknowledged = [(places.get(value, at) if at[1] < 0 else at, value) for at, value in acknowledged]
+    written = set(acknowledged)
     found = [f"lost: {value} at {at}" for at, value in acknowledged if read.get(at) != value]
     found += [f"not acknowledged: {value} at {at}" for at, value in consumed if (at, value) not in written]
     last = {}
