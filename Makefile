@@ -68,6 +68,7 @@ soak: export MILLRACE_FAULTS_SECONDS = $(SECONDS)
 soak: setup build ## random faults for ten minutes (SEED=n, SECONDS=300 each with three and five brokers), then none
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
+	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
 
 lint: ## check formatting, clippy, licences and the Helm chart
 	@.ci/dependencies restore

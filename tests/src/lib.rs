@@ -22,4 +22,4 @@ pub use kafka::{CONTROLLER_ID, Kafka, KafkaBroker, MixedCluster};
 pub use millrace::Millrace;
 pub use ports::{free_port, free_ports, local_address};
 pub use process::Process;
-pub use waiting::{DEADLINE, until};
+pub use waiting::{DEADLINE, until, until_within};

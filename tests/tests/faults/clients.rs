@@ -7,20 +7,17 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_client::{Consumer, ConsumerConfig, Producer, ProducerConfig, Record};
-use millrace_tests::{paths, until};
+use millrace_tests::{paths, until_within};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
+use super::RECOVERY_MAX;
 use super::history::{ClientHistory, Event};
 
-/// Shorter than the defaults of the libraries (30 to 60 s): a client waits this long for a leader that does not respond.
-const REQUEST_TIMEOUT_MS: &str = "4000";
-/// The number of acknowledgements after which a producer is regarded as working.
-const PROGRESS: usize = 50;
-const SEND_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const SEND_INTERVAL: Duration = Duration::from_millis(5);
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Where clients connect, and what they read and write.
@@ -28,13 +25,88 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 pub(super) struct Target {
     pub(super) bootstrap_servers: String,
     pub(super) topic: String,
+    /// Empty if the clients only produce.
     pub(super) group: String,
+}
+
+/// The library of a client program.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Library {
+    Java,
+    Sarama,
+    ConfluentKafka,
+    KafkaPython,
+}
+
+impl Library {
+    /// The command of the library's continuous client; `None` if it is not installed.
+    pub(super) fn command(self) -> Option<Command> {
+        let cache = paths::cache();
+        match self {
+            Self::Java => {
+                let classes = cache.join("java");
+                let class_path = format!("{}:{}/*", classes.display(), cache.join("kafka-libs").display());
+                let mut java = Command::new("java");
+                java.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &class_path]);
+                java.arg("ContinuousClient");
+                installed(classes.join("ContinuousClient.class")).and(Some(java))
+            }
+            Self::Sarama => {
+                let mut go = Command::new(installed(cache.join("bin/matrix-go"))?);
+                go.arg("continuous");
+                Some(go)
+            }
+            Self::ConfluentKafka => python("confluent-kafka", "continuous_confluent.py"),
+            Self::KafkaPython => python("kafka-python-3", "continuous_kafka_python.py"),
+        }
+    }
+}
+
+/// The command that runs a script of `tests/python/clients`; `None` if its environment is not installed.
+pub(super) fn python(environment: &str, script: &str) -> Option<Command> {
+    let python = installed(paths::cache().join("venvs").join(environment).join("bin/python"))?;
+    let mut command = Command::new(python);
+    command.arg(paths::repository().join("tests/python/clients").join(script));
+    Some(command)
+}
+
+fn installed(path: PathBuf) -> Option<PathBuf> {
+    if path.exists() {
+        return Some(path);
+    }
+    assert!(std::env::var_os("CI").is_none(), "CI is set and {} is missing", path.display());
+    paths::report_skipped("faults-clients", &format!("tests/setup has not installed {}", path.display()));
+    None
+}
+
+/// What a client has reported so far.
+#[derive(Default)]
+struct Observed {
+    events: Vec<Event>,
+    /// The number of the first record that is not acknowledged.
+    next_number: u64,
+    /// When the acknowledged records after it were sent.
+    later: BTreeMap<u64, Instant>,
+    /// All records that were sent until this time are acknowledged.
+    complete_until: Option<Instant>,
+    longest_wait: Duration,
+}
+
+impl Observed {
+    fn acknowledge(&mut self, number: u64, waited: Duration) {
+        self.longest_wait = self.longest_wait.max(waited);
+        self.later.insert(number, Instant::now() - waited);
+        while let Some(sent) = self.later.remove(&self.next_number) {
+            self.complete_until = Some(sent);
+            self.next_number += 1;
+        }
+    }
 }
 
 /// A running client; killed when dropped.
 pub(super) struct Client {
     pub(super) name: String,
-    events: Arc<Mutex<Vec<Event>>>,
+    observed: Arc<Mutex<Observed>>,
     running: Running,
 }
 
@@ -50,101 +122,103 @@ enum Running {
 impl Client {
     /// Starts a client with each library that is installed. Their error output is appended to files in `directory`.
     pub(super) fn start_all(target: &Target, directory: &Path) -> Vec<Self> {
-        let (cache, scripts) = (paths::cache(), paths::repository().join("tests/python/clients"));
-        let python = |environment: &str, script: &str| {
-            vec![cache.join("venvs").join(environment).join("bin/python"), scripts.join(script)]
-        };
-        let classes = cache.join("java");
-        let class_path = format!("{}:{}/*", classes.display(), cache.join("kafka-libs").display());
-        let java = ["java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &class_path];
-        let java = java.into_iter().chain(["ContinuousClient"]).map(PathBuf::from).collect();
-        let commands: [(&str, Vec<PathBuf>); 4] = [
-            ("java", java),
-            ("go", vec![cache.join("bin/matrix-go"), "continuous".into()]),
-            ("confluent-kafka", python("confluent-kafka", "continuous_confluent.py")),
-            ("kafka-python", python("kafka-python-3", "continuous_kafka_python.py")),
+        let libraries = [
+            ("java", Library::Java),
+            ("go", Library::Sarama),
+            ("confluent-kafka", Library::ConfluentKafka),
+            ("kafka-python", Library::KafkaPython),
         ];
-        let mut clients = vec![Self::start_own(target)];
-        for (name, words) in commands {
-            let installed =
-                if name == "java" { classes.join("ContinuousClient.class") } else { words[0].clone() };
-            if !installed.exists() {
-                assert!(std::env::var_os("CI").is_none(), "CI is set and {} is missing", installed.display());
-                println!("without {name}, which tests/setup installs");
-                continue;
-            }
-            let mut command = Command::new(&words[0]);
-            command.args(&words[1..]).args([name, &target.topic, &target.group]);
-            clients.push(Self::start_process(name, command, target, directory));
-        }
-        clients
+        let start =
+            |(name, library): (&str, Library)| Some(Self::start(name, library.command()?, target, directory));
+        [Self::start_own(target)].into_iter().chain(libraries.into_iter().filter_map(start)).collect()
     }
 
-    fn start_process(name: &str, mut command: Command, target: &Target, directory: &Path) -> Self {
+    /// Starts the [`Library::command`] of a client.
+    pub(super) fn start(name: &str, mut command: Command, target: &Target, directory: &Path) -> Self {
         let log = directory.join(format!("{name}.log"));
         let errors = std::fs::File::create(&log).unwrap();
-        command
-            .env("MATRIX_BOOTSTRAP", &target.bootstrap_servers)
-            .env("REQUEST_TIMEOUT_MS", REQUEST_TIMEOUT_MS);
+        command.args([name, &target.topic]).args(Some(&target.group).filter(|group| !group.is_empty()));
+        command.env("MATRIX_BOOTSTRAP", &target.bootstrap_servers);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
         let mut process = command.spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
-        let events = Arc::<Mutex<Vec<_>>>::default();
-        let sink = Arc::clone(&events);
+        let observed = Arc::<Mutex<Observed>>::default();
+        let sink = Arc::clone(&observed);
         std::thread::spawn(move || {
             for line in lines.map_while(Result::ok) {
                 let event = Event::parse(&line).unwrap_or_else(|| panic!("unexpected output: {line}"));
-                sink.lock().unwrap().push(event);
+                let mut sink = sink.lock().unwrap();
+                if let Event::Acknowledged { number, .. } = event {
+                    let waited_ms = line.rsplit_once(' ').unwrap().1.parse().unwrap();
+                    sink.acknowledge(number, Duration::from_millis(waited_ms));
+                }
+                sink.events.push(event);
             }
         });
-        Self { name: name.to_owned(), events, running: Running::Process(process, log) }
+        Self { name: name.to_owned(), observed, running: Running::Process(process, log) }
     }
 
     fn start_own(target: &Target) -> Self {
         let name = "millrace-client".to_owned();
-        let events = Arc::<Mutex<Vec<_>>>::default();
+        let observed = Arc::<Mutex<Observed>>::default();
         let is_finishing = Arc::<AtomicBool>::default();
         let producing = {
-            let (name, target, events) = (name.clone(), target.clone(), Arc::clone(&events));
+            let (name, target, observed) = (name.clone(), target.clone(), Arc::clone(&observed));
             let is_finishing = Arc::clone(&is_finishing);
             std::thread::spawn(move || {
-                Runtime::new().unwrap().block_on(produce(&name, &target, &events, &is_finishing));
+                Runtime::new().unwrap().block_on(produce(&name, &target, &observed, &is_finishing));
             })
         };
         let consuming = {
-            let (target, events) = (target.clone(), Arc::clone(&events));
-            std::thread::spawn(move || Runtime::new().unwrap().block_on(consume(&target, &events)))
+            let (target, observed) = (target.clone(), Arc::clone(&observed));
+            std::thread::spawn(move || Runtime::new().unwrap().block_on(consume(&target, &observed)))
         };
-        Self { name, events, running: Running::Threads { is_finishing, threads: vec![producing, consuming] } }
+        Self {
+            name,
+            observed,
+            running: Running::Threads { is_finishing, threads: vec![producing, consuming] },
+        }
     }
 
-    /// Waits for some more acknowledgements.
+    /// Waits until a record that is sent after now is acknowledged, and all earlier ones.
     pub(super) fn wait_progress(&mut self) {
-        let is_acknowledged = |event: &&Event| matches!(event, Event::Acknowledged { .. });
-        let before = self.events.lock().unwrap().len();
-        until(&format!("{} continues", self.name), || {
+        self.wait_progress_within(RECOVERY_MAX);
+    }
+
+    /// As [`Client::wait_progress`], with another deadline.
+    pub(super) fn wait_progress_within(&mut self, limit: Duration) {
+        let now = Instant::now();
+        until_within(limit, &format!("{} continues", self.name), || {
             self.assert_running();
-            let events = self.events.lock().unwrap();
-            (events[before..].iter().filter(is_acknowledged).count() >= PROGRESS).then_some(())
+            (self.observed.lock().unwrap().complete_until > Some(now)).then_some(())
         });
+    }
+
+    /// The longest time from sending a record to its acknowledgement, since the last call.
+    pub(super) fn take_longest_wait(&self) -> Duration {
+        std::mem::take(&mut self.observed.lock().unwrap().longest_wait)
+    }
+
+    /// The last messages of the client, if it has failed.
+    pub(super) fn failure(&mut self) -> Option<String> {
+        match &mut self.running {
+            Running::Process(process, log) => {
+                process.try_wait().unwrap()?;
+                let log = std::fs::read_to_string(log).unwrap();
+                let lines: Vec<_> = log.lines().collect();
+                Some(lines[lines.len().saturating_sub(20)..].join("\n"))
+            }
+            Running::Threads { is_finishing, threads } => {
+                let has_ended = threads.iter().any(JoinHandle::is_finished);
+                (has_ended && !is_finishing.load(Ordering::Relaxed)).then(|| "see above".to_owned())
+            }
+        }
     }
 
     /// Panics if the client has failed.
     pub(super) fn assert_running(&mut self) {
-        match &mut self.running {
-            Running::Process(process, log) => {
-                if process.try_wait().unwrap().is_some() {
-                    let log = std::fs::read_to_string(log).unwrap();
-                    let lines: Vec<_> = log.lines().collect();
-                    let last = &lines[lines.len().saturating_sub(20)..];
-                    panic!("{} has failed; its last messages:\n{}", self.name, last.join("\n"));
-                }
-            }
-            Running::Threads { is_finishing, threads } => {
-                let is_running = is_finishing.load(Ordering::Relaxed)
-                    || threads.iter().all(|thread| !thread.is_finished());
-                assert!(is_running, "{} has failed", self.name);
-            }
+        if let Some(messages) = self.failure() {
+            panic!("{} has failed; its last messages:\n{messages}", self.name);
         }
     }
 
@@ -159,16 +233,19 @@ impl Client {
     /// Waits until the producer has stopped.
     pub(super) fn wait_finished(&mut self) {
         let what = format!("all records of {} are acknowledged", self.name);
-        until(&what, || {
+        until_within(RECOVERY_MAX, &what, || {
             self.assert_running();
-            matches!(self.events.lock().unwrap().iter().rev().find(is_of_producer), Some(Event::Sent { .. }))
-                .then_some(())
+            matches!(
+                self.observed.lock().unwrap().events.iter().rev().find(is_of_producer),
+                Some(Event::Sent { .. })
+            )
+            .then_some(())
         });
     }
 
     /// Ends the client; returns its name and its history.
     pub(super) fn stop(self) -> ClientHistory {
-        let events = std::mem::take(&mut *self.events.lock().unwrap());
+        let events = std::mem::take(&mut self.observed.lock().unwrap().events);
         (self.name.clone(), events)
     }
 }
@@ -186,10 +263,8 @@ impl Drop for Client {
     }
 }
 
-async fn produce(name: &str, target: &Target, events: &Mutex<Vec<Event>>, is_finishing: &AtomicBool) {
-    let settings =
-        [("bootstrap.servers", &*target.bootstrap_servers), ("request.timeout.ms", REQUEST_TIMEOUT_MS)];
-    let producer = Producer::new(ProducerConfig::from_properties(settings).unwrap()).await.unwrap();
+async fn produce(name: &str, target: &Target, observed: &Mutex<Observed>, is_finishing: &AtomicBool) {
+    let producer = Producer::new(ProducerConfig::new(&target.bootstrap_servers)).await.unwrap();
     let (sender, mut deliveries) = mpsc::unbounded_channel();
     let send = async move {
         let mut count = 0;
@@ -200,7 +275,7 @@ async fn produce(name: &str, target: &Target, events: &Mutex<Vec<Event>>, is_fin
                 value: Some(value.as_bytes()),
                 ..Record::to(&target.topic)
             };
-            sender.send((count, producer.send(record).await.unwrap())).unwrap();
+            sender.send((count, Instant::now(), producer.send(record).await.unwrap())).unwrap();
             count += 1;
             tokio::time::sleep(SEND_INTERVAL).await;
         }
@@ -208,25 +283,24 @@ async fn produce(name: &str, target: &Target, events: &Mutex<Vec<Event>>, is_fin
         count
     };
     let receive = async {
-        while let Some((number, delivery)) = deliveries.recv().await {
+        while let Some((number, sent, delivery)) = deliveries.recv().await {
             let written = delivery.await.unwrap();
             let (partition, offset) = (written.partition.partition, written.offset);
-            events.lock().unwrap().push(Event::Acknowledged { number, partition, offset });
+            let mut observed = observed.lock().unwrap();
+            observed.acknowledge(number, sent.elapsed());
+            observed.events.push(Event::Acknowledged { number, partition, offset });
         }
     };
     let (count, ()) = tokio::join!(send, receive);
-    events.lock().unwrap().push(Event::Sent { count });
+    observed.lock().unwrap().events.push(Event::Sent { count });
 }
 
-async fn consume(target: &Target, events: &Mutex<Vec<Event>>) {
+async fn consume(target: &Target, observed: &Mutex<Observed>) {
     let settings = [
         ("bootstrap.servers", &*target.bootstrap_servers),
-        ("request.timeout.ms", REQUEST_TIMEOUT_MS),
         ("group.id", &target.group),
         ("enable.auto.commit", "false"),
         ("auto.offset.reset", "earliest"),
-        ("session.timeout.ms", "10000"),
-        ("heartbeat.interval.ms", "500"),
     ];
     let mut consumer = Consumer::new(ConsumerConfig::from_properties(settings).unwrap()).await.unwrap();
     consumer.subscribe([&*target.topic]).unwrap();
@@ -240,13 +314,13 @@ async fn consume(target: &Target, events: &Mutex<Vec<Event>>) {
             let (partition, offset) = (record.partition.partition, record.offset);
             let value = String::from_utf8(record.value.unwrap().to_vec()).unwrap();
             committed.insert(partition, offset + 1);
-            events.lock().unwrap().push(Event::Consumed { partition, offset, value });
+            observed.lock().unwrap().events.push(Event::Consumed { partition, offset, value });
         }
         // After an error, the owner of the partitions reads the records again.
         if consumer.commit().await.is_ok() {
             let committed = committed.into_iter();
             let committed = committed.map(|(partition, offset)| Event::Committed { partition, offset });
-            events.lock().unwrap().extend(committed);
+            observed.lock().unwrap().events.extend(committed);
         }
     }
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use millrace_tests::paths;
 
-/// Set in the process that runs in its own namespaces.
+/// Set in the process that runs in its own namespaces, to a file in which that process confirms the name of its test.
 const ISOLATED: &str = "MILLRACE_FAULTS_ISOLATED";
 /// A hardware address that no interface has.
 const NOWHERE: &str = "02:00:00:00:00:01";
@@ -22,39 +22,41 @@ pub(super) const CLIENTS: Host = 254;
 /// These tests start many processes, so they run one after the other.
 static TURN: Mutex<()> = Mutex::new(());
 
+/// Runs its arguments as process 1 of a new process namespace. A process that waits for a frozen file system cannot be killed,
+/// so a shell outside of the namespace thaws the test's disks when process 1 has ended. See `Disk::freeze`.
+const IN_PROCESS_NAMESPACE: &str = r#"
+setsid sh -c 'while [ -h /proc/1/fd/1 ]; do sleep 0.2; done
+    for disk in /run/millrace-frozen-*; do fsfreeze --unfreeze "$disk"; done' </dev/null >/dev/null 2>&1 &
+exec unshare --pid --fork --kill-child sh -c 'mount -t proc proc /proc && exec "$@"' sh "$@"
+"#;
+
 /// Runs a test of this program again in new network, mount and process namespaces. Returns true in that process.
 pub(super) fn isolate(test: &str) -> bool {
-    if std::env::var_os(ISOLATED).is_some() {
+    if let Some(confirmation) = std::env::var_os(ISOLATED) {
+        std::fs::write(confirmation, test).unwrap();
         return true;
     }
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
     // If this process is killed, the kernel kills the other one, too.
     let unshare = || {
         let mut command = Command::new("setpriv");
-        command.args([
-            "--pdeathsig",
-            "KILL",
-            "unshare",
-            "--net",
-            "--mount",
-            "--pid",
-            "--fork",
-            "--kill-child",
-        ]);
-        command.arg("--mount-proc");
+        command.args(["--pdeathsig", "KILL", "unshare", "--net", "--mount"]);
         command
     };
-    let works = unshare().args(["ip", "link", "add", BRIDGE, "type", "bridge"]).output();
-    if !works.is_ok_and(|output| output.status.success()) {
+    let probe = ["--pid", "--fork", "--mount-proc", "ip", "link", "add", BRIDGE, "type", "bridge"];
+    if !unshare().args(probe).output().is_ok_and(|output| output.status.success()) {
         paths::report_skipped(
             "random-faults",
             "cannot create network namespaces (not root, or no iproute2?)",
         );
         return false;
     }
-    let program = std::env::current_exe().unwrap();
-    let status = unshare().arg(program).args(["--exact", test, "--nocapture"]).env(ISOLATED, "1").status();
-    assert!(status.unwrap().success(), "see above");
+    let confirmation = tempfile::NamedTempFile::new().unwrap();
+    let mut command = unshare();
+    command.args(["sh", "-c", IN_PROCESS_NAMESPACE, "sh"]).arg(std::env::current_exe().unwrap());
+    command.args(["--exact", test, "--include-ignored", "--nocapture"]).env(ISOLATED, confirmation.path());
+    assert!(command.status().unwrap().success(), "see above");
+    assert_eq!(std::fs::read_to_string(confirmation).unwrap(), test, "no test has this name");
     false
 }
 
@@ -66,6 +68,11 @@ pub(super) fn address(host: Host, port: u16) -> SocketAddr {
 /// The command that runs another one on a broker's host.
 pub(super) fn launcher(host: Host) -> [String; 4] {
     ["ip", "netns", "exec", &namespace(host)].map(str::to_owned)
+}
+
+/// As [`launcher`], but without a mount namespace of its own, which would keep the disks of other brokers mounted.
+pub(super) fn launcher_with_shared_mounts(host: Host) -> [String; 2] {
+    ["nsenter".to_owned(), format!("--net=/run/netns/{}", namespace(host))]
 }
 
 fn namespace(host: Host) -> String {
@@ -102,6 +109,18 @@ pub(super) fn cut(from: Host, to: Host) {
 /// Ends [`cut`].
 pub(super) fn restore(from: Host, to: Host) {
     neighbour(from, "delete", to, &[]);
+}
+
+/// Limits the bytes per second that a broker receives. Packets wait up to 200 ms, and are dropped after that.
+pub(super) fn limit(broker: Host, bytes_per_second: u32) {
+    let (port, rate) = (format!("port-{broker}"), format!("{bytes_per_second}bps"));
+    let bucket = ["tbf", "rate", &rate, "burst", "64kb", "latency", "200ms"];
+    run("tc", &[&["qdisc", "add", "dev", &port, "root"][..], &bucket].concat());
+}
+
+/// Ends [`limit`].
+pub(super) fn remove_limit(broker: Host) {
+    run("tc", &["qdisc", "delete", "dev", &format!("port-{broker}"), "root"]);
 }
 
 /// Changes which hardware address `from` uses for `to`.
