@@ -7,12 +7,16 @@ use tokio::time::sleep;
 
 use super::cluster::{CLIENT_PORT, CONTROLLER_PORT, Cluster, Crash};
 use super::network::{HostId, Ports};
-use super::topic::{Nodes, Topic, scenario, seconds};
+use super::topic::{Nodes, REQUEST_TIMEOUT, Topic, scenario, seconds};
 use super::workload::{Produced, until};
+
+/// The watchdog closes the file descriptors of clients, which simulated sockets do not have. The producer's timeout takes its place,
+/// so only tests with real processes show that it does.
+const SOCKETS_CLOSED: Duration = seconds(6);
 
 /// Hinders the leader for good while a producer writes, which must continue within `limit`. The leader is the active controller
 /// in one run, and not in the other.
-fn hindered_leader(limit: Duration, hinder: fn(&Cluster, HostId, &[HostId])) {
+fn hindered_leader(limit: Duration, request_timeout: Duration, hinder: fn(&Cluster, HostId, &[HostId])) {
     for is_controller in [false, true] {
         scenario(Nodes::Three, &[], async move |mut cluster| {
             println!("the leader is the active controller: {is_controller}");
@@ -23,6 +27,7 @@ fn hindered_leader(limit: Duration, hinder: fn(&Cluster, HostId, &[HostId])) {
             let leader = followers.remove(position.unwrap());
             topic.witness = followers[0];
             topic.move_leader(leader).await;
+            topic.request_timeout = request_timeout;
             let producer = topic.start_producer(&mut cluster, seconds(3), 0);
             sleep(seconds(1)).await;
             hinder(&cluster, leader, &followers);
@@ -41,7 +46,7 @@ fn hindered_leader(limit: Duration, hinder: fn(&Cluster, HostId, &[HostId])) {
 
 #[test]
 fn producers_leave_a_leader_that_is_cut_from_its_peers() {
-    hindered_leader(seconds(10), |cluster, leader, followers| {
+    hindered_leader(seconds(10), REQUEST_TIMEOUT, |cluster, leader, followers| {
         for &follower in followers {
             cluster.network.cut(leader, follower);
             cluster.network.cut(follower, leader);
@@ -51,19 +56,21 @@ fn producers_leave_a_leader_that_is_cut_from_its_peers() {
 
 #[test]
 fn a_leader_that_its_followers_cannot_reach_hands_over() {
-    hindered_leader(seconds(20), |cluster, leader, followers| {
+    hindered_leader(seconds(20), REQUEST_TIMEOUT, |cluster, leader, followers| {
         followers.iter().for_each(|follower| cluster.network.cut_port(*follower, leader, CLIENT_PORT));
     });
 }
 
 #[test]
 fn a_leader_whose_disk_hangs_hands_over() {
-    hindered_leader(seconds(15), |cluster, leader, _| cluster.hang_disk(leader, Ports::Only(CLIENT_PORT)));
+    hindered_leader(seconds(15), SOCKETS_CLOSED, |cluster, leader, _| {
+        cluster.hang_disk(leader, Ports::Only(CLIENT_PORT))
+    });
 }
 
 #[test]
 fn producers_leave_a_leader_whose_threads_all_wait_for_the_disk() {
-    hindered_leader(seconds(15), |cluster, leader, _| cluster.hang_disk(leader, Ports::All));
+    hindered_leader(seconds(15), SOCKETS_CLOSED, |cluster, leader, _| cluster.hang_disk(leader, Ports::All));
 }
 
 /// Checks a producer that writes for 21 more seconds, which is several sessions.

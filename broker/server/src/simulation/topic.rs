@@ -27,6 +27,8 @@ pub(super) const PARTITION: &str = "t-0";
 const SCENARIO_MAX: Duration = Duration::from_secs(300);
 /// The limit for steps for which nothing is promised.
 pub(super) const STEP_MAX: Duration = Duration::from_secs(30);
+/// The default of clients.
+pub(super) const REQUEST_TIMEOUT: Duration = seconds(30);
 /// A segment for each half second of records.
 pub(super) const SMALL_SEGMENTS: &str = "segment.ms=500";
 /// The settings of a topic whose tombstones expire soon.
@@ -90,6 +92,8 @@ pub(super) struct Topic {
     pub(super) produced: Vec<Produced>,
     /// The broker that is asked for the state of the partition.
     pub(super) witness: HostId,
+    /// Of the producers.
+    pub(super) request_timeout: Duration,
     id: Uuid,
     client: ClientConfig,
     cleanup: Cleanup,
@@ -122,6 +126,7 @@ impl Topic {
             replicas: replicas.to_vec(),
             produced: Vec::new(),
             witness: 1,
+            request_timeout: REQUEST_TIMEOUT,
             id: Uuid::ZERO,
             client: cluster.client(),
             cleanup: if is_compacted { Cleanup::Compact } else { Cleanup::Nothing },
@@ -209,14 +214,15 @@ impl Topic {
         .await;
     }
 
-    /// Starts a producer with default timeouts. Each record has `padding_bytes` besides its value.
+    /// Starts a producer. Each record has `padding_bytes` besides its value.
     pub(super) fn start_producer(
         &self,
         cluster: &mut Cluster,
         duration: Duration,
         padding_bytes: usize,
     ) -> JoinHandle<Produced> {
-        let client = ClientConfig { timeouts: ClientConfig::new("").timeouts, ..cluster.client() };
+        let mut client = cluster.client();
+        client.timeouts.request = self.request_timeout;
         let (end, random) = (Instant::now() + duration, cluster.random.fork());
         tokio::spawn(produce_padded(client, self.partition.clone(), end, PAUSE_MAX, padding_bytes, random))
     }
