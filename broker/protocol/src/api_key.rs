@@ -3,10 +3,11 @@
 use crate::message::{Message, VersionRange};
 use crate::messages as m;
 
-/// Calls the macro `$callback` with a row for each API, `Name = number, module::Request;`, sorted by number.
+/// Calls the macro `$callback` with a row for each API, `Name = number, module::Request;`, sorted by number. These are
+/// Kafka's APIs; further arguments are appended as rows.
 #[macro_export]
 macro_rules! for_each_api {
-    ($callback:ident) => {
+    ($callback:ident $(, $($more:tt)*)?) => {
         $callback! {
             Produce = 0, produce::ProduceRequest;
             Fetch = 1, fetch::FetchRequest;
@@ -72,6 +73,7 @@ macro_rules! for_each_api {
             AddRaftVoter = 80, add_raft_voter::AddRaftVoterRequest;
             RemoveRaftVoter = 81, remove_raft_voter::RemoveRaftVoterRequest;
             UpdateRaftVoter = 82, update_raft_voter::UpdateRaftVoterRequest;
+            $($($more)*)?
         }
     };
 }
@@ -134,6 +136,17 @@ impl ApiKey {
     pub fn number(self) -> i16 {
         self as i16
     }
+
+    /// Whether Apache Kafka has this API.
+    #[must_use]
+    pub fn is_kafkas(self) -> bool {
+        self < Self::DescribeReplicas
+    }
 }
 
-for_each_api!(api_keys);
+// Millrace's own APIs have numbers far from Kafka's. Brokers use them only if ApiVersions lists them.
+for_each_api!(
+    api_keys,
+    DescribeReplicas = 1000, describe_replicas::DescribeReplicasRequest;
+    ResignReplicas = 1001, resign_replicas::ResignReplicasRequest;
+);

@@ -218,7 +218,7 @@ fn all_common_apis_and_versions_are_compared() {
     let compared: Vec<_> = pairs.iter().map(|(ours, _, _)| *ours).collect();
     let common: Vec<_> = k::ApiKey::iter().filter_map(|key| ApiKey::from_number(key as i16)).collect();
     assert_eq!(compared, common);
-    assert_eq!(compared, ApiKey::ALL);
+    assert_eq!(compared, ApiKey::ALL.iter().copied().filter(|api| api.is_kafkas()).collect::<Vec<_>>());
 
     for pair in pairs.iter().flat_map(|(_, _, pairs)| pairs) {
         let missing: Vec<_> = pair.ours.iter().filter(|version| !pair.theirs.contains(*version)).collect();

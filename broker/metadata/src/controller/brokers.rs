@@ -159,8 +159,8 @@ pub(super) fn min_insync_replicas_records(
 ///
 /// Partitions that the broker leads get a new leader epoch, because the last records of the previous one may be missing (KIP-101).
 /// Only a single broker that was shut down cleanly continues in the same epoch. A fenced broker leaves the ISR. If it may lack
-/// records, or if the data directory of a replica is not online, its replicas are not eligible to lead either (KIP-966). If no other
-/// replica was eligible, the broker becomes leader again with an empty log only if all directories are online (the missing one was
+/// records, or if the data directory of a replica is not online, its replicas are not eligible to lead either (KIP-966). If there is no
+/// other replica, the broker becomes leader again with an empty log only if all directories are online (the missing one was
 /// replaced) and the topic allows unclean elections.
 #[must_use]
 pub fn register_broker(
@@ -334,8 +334,8 @@ fn partition_change(
         // A record with a leader increments the leader epoch, even if the leader stays the same.
         record.leader = broker;
     }
-    // An empty log replaces the one on the missing disk.
-    let has_other = changed.isr_or_elr().iter().any(|replica| *replica != broker);
+    // An empty log replaces the one on the missing disk, unless another replica may have records.
+    let has_other = changed.replicas.iter().any(|replica| *replica != broker);
     if is_dir_offline && changed.leader == NO_LEADER && !has_other && allows_unclean() {
         let position = changed.replicas.iter().position(|replica| *replica == broker)?;
         *changed.directories.get_mut(position)? = default_directory(image, broker);

@@ -1,16 +1,17 @@
 //! Elections: ElectLeaders (KIP-460), and the elections that the controller starts itself, for partitions whose preferred
 //! leader is available again and for those without a leader (`ReplicationControlManager`).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::elect_leaders::{
     ElectLeadersRequest, ElectLeadersResponse, PartitionResult, ReplicaElectionResult, TopicPartitions,
 };
 use millrace_protocol::messages::metadata_records::PartitionChangeRecord;
+use millrace_protocol::{ErrorCode, Uuid};
 
 use super::partition_change::{Election, PartitionChange, can_lead};
+use super::recovery::{ReplicaLog, longest_log};
 use super::{ApiError, ControllerSettings, Decision};
 use crate::image::{ClusterImage, NO_LEADER, PartitionImage, TopicImage};
 
@@ -21,6 +22,15 @@ const UNCLEAN: i8 = 1;
 /// Handles an ElectLeaders request. Without a list of partitions, the reply has every topic with the partitions that need an
 /// election.
 pub fn elect_leaders(image: &ClusterImage, request: &ElectLeadersRequest) -> Decision<ElectLeadersResponse> {
+    elect_longest_logs(image, request, &HashMap::new())
+}
+
+/// As [`elect_leaders`]. An unclean election chooses the longest of `logs`, which are listed by topic id and partition.
+pub fn elect_longest_logs(
+    image: &ClusterImage,
+    request: &ElectLeadersRequest,
+    logs: &HashMap<(Uuid, i32), Vec<ReplicaLog>>,
+) -> Decision<ElectLeadersResponse> {
     let election = match request.election_type {
         PREFERRED => Election::Preferred,
         UNCLEAN => Election::Unclean,
@@ -33,7 +43,7 @@ pub fn elect_leaders(image: &ClusterImage, request: &ElectLeadersRequest) -> Dec
     // A request can list a partition twice.
     let mut elected = HashSet::new();
     let mut elect = |name: &str, partition_id: i32| {
-        let error = match elect_leader(image, election, name, partition_id) {
+        let error = match elect_leader(image, election, name, partition_id, logs) {
             Ok(record) => {
                 if elected.insert((record.topic_id, partition_id)) {
                     records.push(record.into());
@@ -69,6 +79,7 @@ fn elect_leader(
     election: Election,
     name: &str,
     index: i32,
+    logs: &HashMap<(Uuid, i32), Vec<ReplicaLog>>,
 ) -> Result<PartitionChangeRecord, ApiError> {
     let unknown = |what: String| ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, what);
     let described = |code: ErrorCode| ApiError::new(code, code.message());
@@ -82,6 +93,9 @@ fn elect_leader(
     if is_elected {
         return Err(described(ErrorCode::ELECTION_NOT_NEEDED));
     }
+    let logs = logs.get(&(topic.id, index)).filter(|_| election == Election::Unclean);
+    let longest = logs.and_then(|logs| longest_log(image, partition, logs));
+    let election = longest.map_or(election, Election::Recovered);
     let change = PartitionChange { election, ..PartitionChange::of(image, topic, partition) };
     let record = change.record().ok_or_else(|| described(unavailable))?;
     Ok(PartitionChangeRecord { topic_id: topic.id, partition_id: index, ..record })

@@ -18,6 +18,8 @@ mod partition_change;
 mod placement;
 mod producer_ids;
 mod reassignments;
+mod recovery;
+mod resignations;
 mod topic_name;
 
 use millrace_protocol::messages::allocate_producer_ids::{
@@ -63,13 +65,17 @@ pub use self::brokers::{
 pub use self::create_partitions::create_partitions;
 pub use self::create_topics::create_topics;
 pub use self::delete_topics::delete_topics;
-pub use self::elections::{elect_leaders, leader_balance_interval, preferred_elections, unclean_elections};
+pub use self::elections::{
+    elect_leaders, elect_longest_logs, leader_balance_interval, preferred_elections, unclean_elections,
+};
 pub use self::features::update_features;
 pub use self::liveness::{
     begin_shutdown, broker_heartbeat, fence_broker, fence_others, take_dirs_offline, unregister_broker,
 };
 pub use self::producer_ids::{PRODUCER_ID_BLOCK_LEN, allocate_producer_ids};
 pub use self::reassignments::{alter_partition_reassignments, list_partition_reassignments};
+pub use self::recovery::{LogEnd, Recovery, ReplicaLog, needs_recovery, recover_partition};
+pub use self::resignations::resign_replicas;
 pub use self::topic_name::{TOPIC_NAME_LENGTH_MAX, validate_topic_name};
 
 /// Partitions that one request may create (Kafka's `ReplicationControlManager.MAX_PARTITIONS_PER_BATCH`).

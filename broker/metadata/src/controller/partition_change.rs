@@ -16,10 +16,12 @@ pub(super) enum Election {
     /// The first replica if it is in sync, otherwise as `Online`.
     Preferred,
     /// The current leader if possible, otherwise the first replica that is in sync. If there is none, an eligible replica; if
-    /// there is none either, the last known leader.
+    /// there is none either, the only replica.
     Online,
-    /// As `Online`. If none of these is available, the first available replica. Records may be lost.
+    /// As `Online`. If none of these is available, the last known leader or the first available replica. Records may be lost.
     Unclean,
+    /// As `Online`. If none of these is available, this replica, which has the longest log. Records may be lost.
+    Recovered(i32),
 }
 
 /// The intended state of a partition.
@@ -134,7 +136,7 @@ impl<'a> PartitionChange<'a> {
 
     /// The number of in-sync replicas that the leader needs to commit records. It depends on the metadata log only, so that
     /// the leader and the controller change it at the same offset. `None` if eligible leader replicas are off.
-    fn min_insync_replicas(&self) -> Option<usize> {
+    pub(super) fn min_insync_replicas(&self) -> Option<usize> {
         if !self.image.is_elr_enabled() {
             return None;
         }
@@ -170,10 +172,13 @@ impl<'a> PartitionChange<'a> {
         if let Some(leader) = candidates.find(is_available).or(current) {
             return (*leader, false);
         }
-        let last_known = partition.last_known_elr.iter().chain([&partition.leader]);
-        let last_known = last_known.filter(|_| complete.is_empty());
-        let any = replicas.iter().filter(|_| *election == Election::Unclean);
-        last_known.chain(any).find(is_available).map_or((NO_LEADER, false), |leader| (*leader, true))
+        let others: Vec<i32> = match election {
+            Election::Recovered(id) => vec![*id],
+            Election::Unclean => [&partition.last_known_elr[..], replicas].concat(),
+            _ if complete.is_empty() && replicas.len() == 1 => replicas.clone(),
+            _ => Vec::new(),
+        };
+        others.iter().find(is_available).map_or((NO_LEADER, false), |leader| (*leader, true))
     }
 }
 

@@ -4,6 +4,7 @@ use millrace_metadata::controller::{
     Decision, Registration, alter_partition, begin_shutdown, broker_heartbeat, elect_leaders, fence_broker,
     fence_others, register_broker,
 };
+use millrace_metadata::controller::{LogEnd, Recovery, ReplicaLog, recover_partition, resign_replicas};
 use millrace_metadata::image::{DIRECTORY_UNASSIGNED, NO_LEADER};
 use millrace_protocol::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionRequestPartition, AlterPartitionRequestTopic, BrokerState,
@@ -12,6 +13,7 @@ use millrace_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, Brok
 use millrace_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature};
 use millrace_protocol::messages::elect_leaders::ElectLeadersRequest;
 use millrace_protocol::messages::metadata_records::PartitionChangeRecord;
+use millrace_protocol::messages::resign_replicas::{ResignReplicasRequest, ResignReplicasRequestReplica};
 
 use super::common::{directory, registration};
 use super::reassignments::report_isr;
@@ -68,7 +70,7 @@ fn register(image: &ClusterImage, id: i32, epoch: i64, previous_epoch: i64) -> C
     after(image, &register_broker(image, &restarted, &settings, epoch))
 }
 
-/// Starts a broker whose process was killed.
+/// Starts a broker after a clean shutdown.
 fn restart(image: &ClusterImage, id: i32, epoch: i64) -> ClusterImage {
     register(image, id, epoch, image.broker(id).expect("registered").epoch)
 }
@@ -121,9 +123,84 @@ fn a_replica_that_may_have_lost_records_is_not_eligible() {
     // The controller has not noticed the crash of broker 3.
     let image = unfence(&restart_machine(&image, 3, 110), 2);
     assert_eq!(replicas(&image), (NO_LEADER, vec![], vec![], vec![3]));
-    // Broker 3 may lack records, but fewer than all others.
-    let image = unfence(&image, 3);
-    assert_eq!(replicas(&image), (3, vec![3], vec![], vec![]));
+    // Broker 3 may have lost more records than the others lack.
+    assert_eq!(replicas(&unfence(&image, 3)), (NO_LEADER, vec![], vec![], vec![3]));
+}
+
+/// All brokers have crashed, and those in `running` have started again. Broker 3 was the last leader.
+fn after_crash_of_all(running: &[i32]) -> ClusterImage {
+    let image = [1, 2, 3].iter().fold(cluster_with_min_insync_replicas_2(), |image, id| fence(&image, *id));
+    let image = [1, 2, 3].iter().fold(image, |image, id| restart_machine(&image, *id, 100 + i64::from(*id)));
+    running.iter().fold(image, |image, id| unfence(&image, *id))
+}
+
+fn log(image: &ClusterImage, broker_id: i32, epoch: i32, offset: i64, damaged_offsets: i64) -> ReplicaLog {
+    let broker_epoch = image.broker(broker_id).expect("registered").epoch;
+    let end = Some(LogEnd { epoch, offset, damaged_offsets });
+    ReplicaLog { broker_id, broker_epoch, leader_epoch: state(image).1, end }
+}
+
+/// The new leader, or the brokers for which the controller waits.
+fn recover(image: &ClusterImage, logs: &[ReplicaLog], has_timed_out: bool) -> Result<i32, Vec<i32>> {
+    let settings = ControllerSettings { node_id: 1, static_configs: &ConfigMap::new() };
+    let topic = image.topics.by_name("t").expect("exists");
+    match recover_partition(image, &settings, topic, 0, logs, has_timed_out).expect("has no leader") {
+        Recovery::Elect(record) => Ok(record.leader),
+        Recovery::WaitFor(brokers) => Err(brokers),
+    }
+}
+
+#[test]
+fn without_an_eligible_replica_the_longest_log_leads() {
+    let image = after_crash_of_all(&[1, 2, 3]);
+    let elect = |ends: [(i32, i64, i64); 3]| {
+        let logs = (1..).zip(ends).map(|(id, (epoch, end, damaged))| log(&image, id, epoch, end, damaged));
+        recover(&image, &logs.collect::<Vec<_>>(), false)
+    };
+    assert_eq!(elect([(1, 10, 0), (1, 50, 0), (1, 20, 0)]), Ok(2));
+    assert_eq!(elect([(0, 90, 0), (1, 50, 0), (1, 20, 0)]), Ok(2), "the epoch comes first");
+    assert_eq!(elect([(1, 49, 0), (1, 50, 9), (1, 20, 0)]), Ok(2), "damage can be repaired");
+    assert_eq!(elect([(1, 50, 9), (1, 50, 0), (1, 50, 1)]), Ok(2));
+    let unknown = |id| ReplicaLog { end: None, ..log(&image, id, 0, 0, 0) };
+    assert_eq!(recover(&image, &[unknown(1), log(&image, 2, 1, 50, 0), unknown(3)], false), Ok(3));
+}
+
+#[test]
+fn the_controller_waits_for_replicas_that_may_have_more_records() {
+    let image = after_crash_of_all(&[1, 2, 3]);
+    let [first, second, last_leader] = [1, 2, 3].map(|id| log(&image, id, 1, id.into(), 0));
+    assert_eq!(recover(&image, &[second, last_leader], false), Err(vec![1]));
+    assert_eq!(recover(&image, &[last_leader], true), Ok(3));
+    assert_eq!(recover(&image, &[first, second], true), Ok(2), "one of two replicas had each record");
+    assert_eq!(recover(&image, &[second], true), Err(vec![1, 3]));
+    let restarted = unfence(&restart_machine(&image, 3, 200), 3);
+    assert_eq!(recover(&restarted, &[first, second, last_leader], false), Err(vec![3]));
+    let outdated = ReplicaLog { leader_epoch: first.leader_epoch - 1, ..first };
+    assert_eq!(recover(&image, &[outdated, second, last_leader], false), Err(vec![1]));
+}
+
+fn resign(image: &ClusterImage, broker_id: i32, has_lost_records: bool, responsive: &[i32]) -> ClusterImage {
+    let topic_id = image.topics.by_name("t").expect("exists").id;
+    let replica = ResignReplicasRequestReplica { topic_id, partition_index: 0, leader_epoch: state(image).1 };
+    let broker_epoch = image.broker(broker_id).expect("registered").epoch;
+    let request =
+        ResignReplicasRequest { broker_id, broker_epoch, has_lost_records, replicas: vec![replica] };
+    after(image, &resign_replicas(image, &request, |id| responsive.contains(&id)))
+}
+
+#[test]
+fn a_leader_resigns_only_if_another_replica_can_lead() {
+    let image = fence(&cluster_with_min_insync_replicas_2(), 2);
+    assert_eq!(replicas(&resign(&image, 1, false, &[1, 2])), (1, vec![1, 3], vec![], vec![]));
+    assert_eq!(replicas(&resign(&image, 3, false, &[1, 3])), (1, vec![1, 3], vec![], vec![]));
+    assert_eq!(replicas(&resign(&image, 1, false, &[1, 3])), (3, vec![3], vec![1], vec![]));
+}
+
+#[test]
+fn a_replica_that_reports_lost_records_is_not_eligible() {
+    let image = [1, 2, 3].iter().fold(cluster_with_min_insync_replicas_2(), |image, id| fence(&image, *id));
+    let image = resign(&restart(&image, 3, 100), 3, true, &[]);
+    assert_eq!(replicas(&unfence(&image, 3)), (NO_LEADER, vec![], vec![2], vec![3]));
 }
 
 /// In clusters that were created before `eligible.leader.replicas.version`.

@@ -67,6 +67,8 @@ macro_rules! requests_and_responses {
             RequestHeader::decode(&mut reader, request_header_version(key, version))?;
             match key {
                 $(ApiKey::$name => m::$module::$request::decode(&mut reader, version).map(drop),)*
+                ApiKey::DescribeReplicas => m::describe_replicas::DescribeReplicasRequest::decode(&mut reader, version).map(drop),
+                ApiKey::ResignReplicas => m::resign_replicas::ResignReplicasRequest::decode(&mut reader, version).map(drop),
             }
         }
     };

@@ -3,9 +3,10 @@
 use millrace_metadata::MetadataRecord;
 use millrace_metadata::config::ConfigMap;
 use millrace_metadata::controller::{
-    ControllerSettings, Registration, ReplicaDirectory, alter_partition, alter_partition_reassignments,
-    assign_replicas_to_dirs, bootstrap_records, broker_heartbeat, create_topics, elect_leaders, fence_broker,
-    preferred_elections, register_broker, supported_features, unclean_elections,
+    ControllerSettings, Recovery, Registration, ReplicaDirectory, ReplicaLog, alter_partition,
+    alter_partition_reassignments, assign_replicas_to_dirs, bootstrap_records, broker_heartbeat,
+    create_topics, elect_leaders, fence_broker, preferred_elections, recover_partition, register_broker,
+    supported_features,
 };
 use millrace_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use millrace_protocol::Uuid;
@@ -95,10 +96,11 @@ impl Controller {
         }
     }
 
-    /// The elections that the controller starts itself.
-    pub(crate) fn elect_unclean_leaders(&mut self) {
-        if let Some(request) = unclean_elections(self.image(), &self.settings(), 1) {
-            self.commit(&elect_leaders(self.image(), &request).records);
+    /// Elects the longest of these logs, if no replica is known to have all committed records.
+    pub(crate) fn recover(&mut self, logs: &[ReplicaLog]) {
+        let recovery = recover_partition(self.image(), &self.settings(), topic(self.image()), 0, logs, false);
+        if let Some(Recovery::Elect(record)) = recovery {
+            self.commit(&[record.into()]);
         }
     }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
+use millrace_metadata::controller::{LogEnd, ReplicaLog};
 use millrace_metadata::image::PartitionImage;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::fetch::PartitionData;
@@ -239,7 +240,13 @@ impl Simulation {
     fn decide<T>(&mut self, decide: impl FnOnce(&mut Controller) -> T) -> T {
         let before = self.controller.newest();
         let decided = decide(&mut self.controller);
-        self.controller.elect_unclean_leaders();
+        let leader_epoch = self.partition().leader_epoch;
+        let logs = self.processes.iter().map(|(id, Process { node, broker_epoch, .. })| {
+            let offset = node.log.end_offset();
+            let end = Some(LogEnd { epoch: node.log.epoch_at(offset - 1), offset, damaged_offsets: 0 });
+            ReplicaLog { broker_id: *id, broker_epoch: *broker_epoch, leader_epoch, end }
+        });
+        self.controller.recover(&logs.collect::<Vec<_>>());
         (before + 1..=self.controller.newest()).for_each(|version| self.publish(version));
         decided
     }

@@ -168,6 +168,10 @@ config_struct! {
         fetch_bytes_max: i32 = values.number("replica.fetch.max.bytes")?,
         response_bytes_max: i32 = values.number("replica.fetch.response.max.bytes")?,
         fetch_backoff_max: Duration = values.duration("replica.fetch.backoff.ms")?,
+        recovery_timeout: Duration = values.duration("unclean.recovery.timeout.ms")?,
+        scan_interval: Duration = values.duration("log.scan.interval.ms")?,
+        /// Bytes per second.
+        scan_rate: u64 = values.number("log.scan.bytes.per.second")?,
         /// Whether consumers read from the replica in their rack.
         reads_by_rack: bool = values.text("replica.selector.class").is_some(),
         /// Bytes per second for replicas that are not in sync.

@@ -54,6 +54,28 @@ pub(super) static REPLICATION: &[ConfigDef] = &[
          doubles the time with each further error.",
     ),
     broker(
+        "unclean.recovery.timeout.ms",
+        Long,
+        Some("300000"),
+        AtLeast(0),
+        "Millrace only: if no replica of a partition is known to have all committed records, how long the controller \
+         waits for all replicas before it elects the longest log of those that have answered.",
+    ),
+    broker(
+        "log.scan.interval.ms",
+        Long,
+        Some("86400000"),
+        AtLeast(1),
+        "Millrace only: the pause between two scans that verify the checksums of all replicated partitions.",
+    ),
+    broker(
+        "log.scan.bytes.per.second",
+        Long,
+        Some("4194304"),
+        AtLeast(0),
+        "Millrace only: how fast the scan reads. 0 turns it off.",
+    ),
+    broker(
         "replica.selector.class",
         String,
         None,

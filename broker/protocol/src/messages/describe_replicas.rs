@@ -1,0 +1,41 @@
+//! DescribeReplicas: asks a broker which records its replicas have. Apache Kafka does not have this API.
+
+use super::*;
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub struct DescribeReplicasRequest {
+    pub replicas: Vec<DescribeReplicasRequestReplica>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct DescribeReplicasRequestReplica {
+    pub topic_id: Uuid,
+    pub partition_index: i32,
+    /// The broker first flushes the records before this offset.
+    pub flush_offset: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub struct DescribeReplicasResponse {
+    pub broker_epoch: i64,
+    /// In the order of the request.
+    pub replicas: Vec<DescribeReplicasResponseReplica>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct DescribeReplicasResponseReplica {
+    pub error_code: ErrorCode,
+    /// The leader epoch according to the broker's metadata.
+    pub current_leader_epoch: i32,
+    /// The leader epoch of the last batch, or -1.
+    pub last_epoch: i32,
+    pub end_offset: i64,
+    /// The records before this offset are committed and flushed.
+    pub durable_offset: i64,
+    /// Compaction may have removed tombstones before this offset.
+    pub cleaned_offset: i64,
+    /// The number of offsets before the end whose records are damaged or missing.
+    pub damaged_offsets: i64,
+}
