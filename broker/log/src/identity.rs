@@ -1,7 +1,6 @@
 //! Files that identify a data directory and a partition: `meta.properties` (KIP-78, KIP-858), `partition.metadata`
 //! (KIP-516), and the clean shutdown file.
 
-use std::io;
 use std::path::Path;
 
 use millrace_protocol::Uuid;
@@ -9,11 +8,9 @@ use millrace_protocol::Uuid;
 use crate::LogError;
 use crate::checkpoint::read_text;
 use crate::disk::{Disk, write_file};
-use crate::files::remove_if_exists;
 
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 const PARTITION_METADATA: &str = "partition.metadata";
-const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// A random id (UUID version 4) that does not start with a dash, so that it can be a command line argument.
 pub(crate) fn random_id() -> Uuid {
@@ -105,29 +102,6 @@ pub(crate) fn write_topic_id(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<()
     let path = dir.join(PARTITION_METADATA);
     let text = format!("version: 0\ntopic_id: {id}\n");
     write_file(disk, &path, text.as_bytes(), false).map_err(LogError::storage("write", &path))
-}
-
-/// Whether the last shutdown closed all logs of the directory (Kafka's `CleanShutdownFileHandler`).
-pub(crate) fn has_clean_shutdown_file(disk: &dyn Disk, dir: &Path) -> Result<bool, LogError> {
-    let path = dir.join(CLEAN_SHUTDOWN);
-    match disk.stat(&path) {
-        Ok(_) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(LogError::storage("stat", &path)(error)),
-    }
-}
-
-/// Removes the clean shutdown file durably.
-pub(crate) fn remove_clean_shutdown_file(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
-    remove_if_exists(disk, &dir.join(CLEAN_SHUTDOWN))?;
-    disk.sync_dir(dir).map_err(LogError::storage("sync", dir))
-}
-
-/// Writes the clean shutdown file durably.
-pub(crate) fn write_clean_shutdown_file(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
-    let path = dir.join(CLEAN_SHUTDOWN);
-    let text = br#"{"version":0,"brokerEpoch":-1}"#;
-    write_file(disk, &path, text, true).map_err(LogError::storage("write", &path))
 }
 
 #[cfg(test)]

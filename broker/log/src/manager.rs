@@ -1,6 +1,7 @@
 //! [`LogManager`]: the logs in a broker's data directories (Kafka's `LogManager`).
 
 mod checkpoints;
+mod clean_shutdown;
 mod directory;
 mod maintenance;
 mod partitions;
@@ -19,7 +20,7 @@ use self::maintenance::{Cleaner, Maintenance};
 use self::partitions::{LogState, LogStates, parallel_map};
 use crate::config::LogConfig;
 use crate::disk::Disk;
-use crate::identity::{random_id, write_clean_shutdown_file};
+use crate::identity::random_id;
 use crate::{FilePool, Log, LogError, TopicPartition};
 
 /// Parameters of [`LogManager::check`].
@@ -249,6 +250,20 @@ impl LogManager {
         self.directories.iter().all(Directory::is_clean)
     }
 
+    /// The broker epoch of [`LogManager::close_in_epoch`] at the last shutdown. -1 unless all directories have the same one: a
+    /// directory may have been restored from a copy.
+    #[must_use]
+    pub fn previous_broker_epoch(&self) -> i64 {
+        let epochs = self.directories.iter().map(|directory| directory.closed_in_epoch().unwrap_or(-1));
+        epochs.reduce(|one, other| if one == other { one } else { -1 }).unwrap_or(-1)
+    }
+
+    /// Whether a log ended before the offsets in the checkpoints when it was opened.
+    #[must_use]
+    pub fn has_lost_end(&self, partition: &TopicPartition) -> bool {
+        self.states.lock().shortened.contains(partition)
+    }
+
     /// The id of a data directory. `None` if it is offline.
     #[must_use]
     pub fn dir_id(&self, path: &Path) -> Option<Uuid> {
@@ -295,9 +310,17 @@ impl LogManager {
     /// # Errors
     /// The first error. The other directories are closed nevertheless.
     pub fn close(&self) -> Result<(), LogError> {
+        self.close_in_epoch(-1)
+    }
+
+    /// As [`LogManager::close`], and saves the broker's epoch for [`LogManager::previous_broker_epoch`].
+    ///
+    /// # Errors
+    /// As [`LogManager::close`].
+    pub fn close_in_epoch(&self, broker_epoch: i64) -> Result<(), LogError> {
         let mut result = Ok(());
         for (dir_index, directory) in self.directories.iter().enumerate() {
-            let closed = self.close_directory(dir_index);
+            let closed = self.close_directory(dir_index, broker_epoch);
             if let Err(error) = &closed {
                 tracing::error!(dir = %directory.path().display(), %error, "unclean shutdown of a data directory");
             }
@@ -306,7 +329,7 @@ impl LogManager {
         result
     }
 
-    fn close_directory(&self, dir_index: usize) -> Result<(), LogError> {
+    fn close_directory(&self, dir_index: usize, broker_epoch: i64) -> Result<(), LogError> {
         let directory = &self.directories[dir_index];
         if !directory.is_online() {
             return Ok(());
@@ -323,7 +346,7 @@ impl LogManager {
         // Logs that were not opened are as clean as after the last shutdown.
         let unopened_are_clean = directory.is_clean() && !self.has_stopped_opening();
         if unopened_are_clean || !self.states.lock().has_unopened(dir_index) {
-            write_clean_shutdown_file(self.pool.disk(), directory.path())?;
+            clean_shutdown::write(self.pool.disk(), directory.path(), broker_epoch)?;
         }
         Ok(())
     }

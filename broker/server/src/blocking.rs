@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Span;
 
 /// Whether the runtime has a single thread, as in simulations. Then all work runs on it at once, in a fixed order.
-fn is_single_threaded() -> bool {
+pub(crate) fn is_single_threaded() -> bool {
     Handle::try_current().is_ok_and(|handle| handle.runtime_flavor() == RuntimeFlavor::CurrentThread)
 }
 

@@ -22,5 +22,6 @@ mod requests;
 #[cfg(test)]
 mod simulation;
 mod startup;
+mod watchdog;
 
 pub use commands::run;

@@ -12,6 +12,9 @@ use millrace_client::net::{
 };
 use millrace_client::{Backoff, ClientError};
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::messages::describe_replicas::{
+    DescribeReplicasRequest, DescribeReplicasRequestReplica, DescribeReplicasResponse,
+};
 use millrace_protocol::{ApiKey, Request};
 use parking_lot::Mutex;
 use tokio::io::AsyncReadExt as _;
@@ -22,6 +25,7 @@ use crate::config::ServerConfig;
 use crate::controller::MetadataView;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long requests wait for the controller's decision after the connection to a broker was closed.
 const DECISION_MAX: Duration = Duration::from_secs(1);
 /// How long a request for the new leader waits before it checks for lost brokers. The connections of a dead broker are closed at
@@ -145,6 +149,28 @@ impl Peers {
         connection.send_with(RequestOptions::with_timeout(timeout), |_| request).await
     }
 
+    /// Asks a broker which records its replicas have. `None` if it lacks the API: it is Apache Kafka, or an earlier version.
+    ///
+    /// # Errors
+    /// As [`Peers::call`]; [`ClientError::Unknown`] if the broker has no address.
+    pub(crate) async fn describe_replicas(
+        &self,
+        image: &ClusterImage,
+        node_id: i32,
+        replicas: Vec<DescribeReplicasRequestReplica>,
+    ) -> Result<Option<DescribeReplicasResponse>, ClientError> {
+        let address = self.known_address(image, node_id)?;
+        match self.call(&address, DescribeReplicasRequest { replicas }, DESCRIBE_TIMEOUT).await {
+            Err(ClientError::Unsupported { .. }) => Ok(None),
+            response => response.map(Some),
+        }
+    }
+
+    fn known_address(&self, image: &ClusterImage, node_id: i32) -> Result<NodeAddress, ClientError> {
+        let unknown = || ClientError::Unknown { what: format!("an address of broker {node_id}") };
+        self.address(image, node_id).ok_or_else(unknown)
+    }
+
     /// Opens a connection that only the caller uses, because its requests wait for a long time. The caller waits between
     /// attempts.
     ///
@@ -155,9 +181,7 @@ impl Peers {
         image: &ClusterImage,
         node_id: i32,
     ) -> Result<Connection, ClientError> {
-        let address = self.address(image, node_id);
-        let address = address
-            .ok_or_else(|| ClientError::Unknown { what: format!("an address of broker {node_id}") })?;
+        let address = self.known_address(image, node_id)?;
         let options = ConnectionOptions {
             client_id: self.client_id.clone(),
             connect_timeout: CONNECT_TIMEOUT,
@@ -204,7 +228,8 @@ fn kind(api: ApiKey) -> ConnectionKind {
         | ApiKey::AssignReplicasToDirs
         | ApiKey::BrokerHeartbeat
         | ApiKey::BrokerRegistration
-        | ApiKey::ControllerRegistration => ConnectionKind::Controller,
+        | ApiKey::ControllerRegistration
+        | ApiKey::ResignReplicas => ConnectionKind::Controller,
         ApiKey::AddRaftVoter
         | ApiKey::BeginQuorumEpoch
         | ApiKey::EndQuorumEpoch

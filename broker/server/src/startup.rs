@@ -9,7 +9,9 @@ use anyhow::Context as _;
 use axum::serve::Listener as _;
 use millrace_client::net::Connector;
 use millrace_http::LimitedListener;
-use millrace_log::disk::{Disk, OsDisk};
+use millrace_log::disk::Disk;
+#[cfg(test)]
+use millrace_log::disk::OsDisk;
 use millrace_log::{CheckedDirs, Intervals, LogManager, ManagerConfig};
 use millrace_metadata::controller::{Registration, supported_features};
 use millrace_metadata::image::EndpointImage;
@@ -33,6 +35,7 @@ use crate::net::ByteBudget;
 use crate::partitions::{FetchSessions, Partitions};
 use crate::peers::Peers;
 use crate::requests::{Services, create_configured_topics};
+use crate::watchdog::WatchedDisk;
 use crate::{descriptors, maintenance};
 
 #[cfg(test)]
@@ -66,7 +69,9 @@ pub(crate) async fn run(
 ) -> anyhow::Result<()> {
     // Before the logs: a port in use is a common error, and early connections wait in the backlog.
     let sockets = bind_all(&config.load()).await?;
-    let environment = Environment { disk: Arc::new(OsDisk), sockets, connector: None };
+    let settings = Arc::clone(&config.load());
+    let disk = WatchedDisk::new(settings.log_dirs.iter().chain([&settings.log.metadata.dir]).cloned());
+    let environment = Environment { disk: Arc::new(disk), sockets, connector: None };
     run_in(environment, config, levels, shutdown).await
 }
 
@@ -259,11 +264,7 @@ fn open_services(
         rack: settings.rack.clone(),
         log_dirs: logs.dir_ids(),
         has_offline_dirs: logs.dir_ids().len() < logs.dirs().len(),
-        previous_epoch: controller::previous_epoch(
-            logs.pool().disk(),
-            &settings.log.metadata.dir,
-            logs.was_closed(),
-        ),
+        previous_epoch: controller::previous_epoch(&logs, &settings.log.metadata.dir),
         was_closed: logs.was_closed(),
         fenced: true,
     };
@@ -289,6 +290,8 @@ fn open_services(
         )),
         budget: ByteBudget::new(limits.queued_request_bytes_max),
         connections: Arc::new(ConnectionLimits::new(connections_max)),
+        client_sockets: Arc::default(),
+        turned_away: Default::default(),
         cpu_pool: CpuPool::new(cpu_threads),
         producer_ids: ProducerIds::new(settings.node_id),
         config: Arc::clone(config),
@@ -454,11 +457,8 @@ async fn stop(services: &Services, tasks: TaskTracker, maintenance: TaskTracker)
     maintenance.close();
     maintenance.wait().await;
     let metadata = services.controller.close().await.inspect_err(|error| error!("{error}"));
-    let logs = blocking::in_place(|| services.partitions.logs().close());
-    if logs.is_err() {
-        // The disk may have lost records that were only in the page cache.
-        services.controller.save_epoch(-1).await;
-    }
+    let broker_epoch = services.controller.epoch_for_restart();
+    let logs = blocking::in_place(|| services.partitions.logs().close_in_epoch(broker_epoch));
     metadata.context("cannot close the metadata log")?;
     logs.context("cannot close all logs; they will be recovered at the next start")?;
     info!("stopped");

@@ -8,15 +8,12 @@ use std::path::{Path, PathBuf};
 use millrace_protocol::Uuid;
 use parking_lot::Mutex;
 
-use super::ManagerConfig;
 use super::checkpoints::Checkpoints;
 use super::partitions::{LogState, LogStates};
+use super::{ManagerConfig, clean_shutdown};
 use crate::checkpoint::read_text;
 use crate::disk::{Disk, OpenMode};
-use crate::identity::{
-    META_PROPERTIES, MetaProperties, has_clean_shutdown_file, random_id, read_topic_id,
-    remove_clean_shutdown_file,
-};
+use crate::identity::{META_PROPERTIES, MetaProperties, random_id, read_topic_id};
 use crate::names::DELETE_DIR_SUFFIX;
 use crate::{LogError, TopicPartition};
 
@@ -63,8 +60,8 @@ pub(super) struct Directory {
 struct OnlineDirectory {
     _lock: Lock,
     id: Uuid,
-    /// The last shutdown was clean.
-    is_clean: bool,
+    /// The broker epoch at the last shutdown, if it was clean.
+    closed_in_epoch: Option<i64>,
     has_clean_shutdown_file: Mutex<bool>,
     checkpoints: Mutex<Checkpoints>,
 }
@@ -103,7 +100,11 @@ impl Directory {
     }
 
     pub(super) fn is_clean(&self) -> bool {
-        self.online.as_ref().is_some_and(|online| online.is_clean)
+        self.closed_in_epoch().is_some()
+    }
+
+    pub(super) fn closed_in_epoch(&self) -> Option<i64> {
+        self.online.as_ref()?.closed_in_epoch
     }
 
     pub(super) fn checkpoints(&self) -> Option<&Mutex<Checkpoints>> {
@@ -116,7 +117,7 @@ impl Directory {
         let Some(online) = &self.online else { return Ok(()) };
         let mut exists = online.has_clean_shutdown_file.lock();
         if *exists {
-            remove_clean_shutdown_file(disk, &self.path)?;
+            clean_shutdown::remove(disk, &self.path)?;
             *exists = false;
         }
         Ok(())
@@ -164,7 +165,8 @@ impl OnlineDirectory {
                 disk.lock(&file).map_err(|error| lock_error(path, error))?
             }
         };
-        let is_clean = has_clean_shutdown_file(disk, path)?;
+        let closed_in_epoch = clean_shutdown::read(disk, path)?;
+        let is_clean = closed_in_epoch.is_some();
         let id = match contents.meta {
             Some(meta) => {
                 if !is_clean {
@@ -179,7 +181,13 @@ impl OnlineDirectory {
             }
         };
         let checkpoints = Mutex::new(Checkpoints::read(disk, path)?);
-        Ok(Self { _lock: lock, id, is_clean, has_clean_shutdown_file: Mutex::new(is_clean), checkpoints })
+        Ok(Self {
+            _lock: lock,
+            id,
+            closed_in_epoch,
+            has_clean_shutdown_file: Mutex::new(is_clean),
+            checkpoints,
+        })
     }
 }
 

@@ -1,6 +1,6 @@
 //! Opening, creating and deleting the logs of partitions.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -37,11 +37,14 @@ pub(super) struct LogStates {
     pub(super) by_partition: HashMap<TopicPartition, LogState>,
     /// Number of partitions in each directory.
     pub(super) counts: Vec<usize>,
+    /// Logs that ended before the offsets in the checkpoints.
+    pub(super) shortened: HashSet<TopicPartition>,
 }
 
 impl LogStates {
     fn remove(&mut self, partition: &TopicPartition, directory: usize) {
         self.by_partition.remove(partition);
+        self.shortened.remove(partition);
         self.counts[directory] = self.counts[directory].saturating_sub(1);
     }
 
@@ -221,7 +224,13 @@ impl LogManager {
             now_ms,
         };
         drop(checkpoints);
-        Log::open(&self.pool, params)
+        let expected = params.recovery_point.max(params.high_watermark);
+        let log = Log::open(&self.pool, params)?;
+        if log.end_offset() < expected && log.topic_id().is_none_or(|id| id == spec.topic_id) {
+            tracing::warn!(%partition, end = log.end_offset(), expected, "records are missing at the end of the log");
+            self.states.lock().shortened.insert(partition.clone());
+        }
+        Ok(log)
     }
 
     /// Renames logs that were not opened to `-stray`: their partitions are not in the cluster metadata (KAFKA-16234).

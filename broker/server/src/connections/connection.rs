@@ -3,17 +3,23 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use millrace_protocol::ApiKey;
 use tokio_util::sync::CancellationToken;
 
+use super::client_sockets::{SocketKind, SocketRegistration};
 use crate::net::{BudgetPart, Frame, FrameError, FrameReader, Outbound, Response, Stream};
 use crate::requests::{Dispatched, Peer, PendingResponse, ResponseResult, Services, dispatch};
 
 /// A connection is not read from while the responses that wait to be sent are larger than this.
 const UNSENT_BYTES_MAX: usize = 1024 * 1024;
+/// Nor while the Produce requests that wait for followers are larger than this. Otherwise a fast producer would leave the
+/// followers behind until they drop out of the ISR. Kafka handles one request of a connection at a time.
+const UNCOMMITTED_BYTES_MAX: usize = 1024 * 1024;
 
 /// The reason why the broker has closed a connection.
 #[derive(Debug, thiserror::Error)]
@@ -52,10 +58,17 @@ impl ConnectionError {
 /// A request whose response has not been sent.
 enum InFlightRequest {
     Done(Option<Response>),
-    Pending { response: PendingResponse, pipelined: bool, _frame_memory: Option<BudgetPart> },
+    Pending {
+        response: PendingResponse,
+        pipelined: bool,
+        produced_bytes: usize,
+        _frame_memory: Option<BudgetPart>,
+    },
 }
 
 pub(crate) struct Connection {
+    /// Before `stream`, so that it is dropped first.
+    _registration: Option<SocketRegistration>,
     stream: Stream,
     peer: Arc<Peer>,
     services: Arc<Services>,
@@ -65,6 +78,8 @@ pub(crate) struct Connection {
     idle_max: Duration,
     /// Size of the responses that have not been sent.
     unsent_bytes: usize,
+    /// Size of the Produce requests in progress.
+    uncommitted_bytes: usize,
     /// Maximum number of requests in progress on this connection (`queued.max.requests`).
     requests_max: usize,
 }
@@ -81,7 +96,14 @@ impl Connection {
         let reader = FrameReader::new(services.budget.clone(), limits.request_bytes_max);
         let idle_max = limits.connection_idle_max;
         let requests_max = limits.queued_requests_max;
+        let registration = match &stream {
+            Stream::Tcp(socket) if !peer.is_for_controller => {
+                Some(services.client_sockets.register(socket.as_raw_fd(), SocketKind::Connection))
+            }
+            _ => None,
+        };
         Self {
+            _registration: registration,
             stream,
             peer: Arc::new(peer),
             services,
@@ -90,6 +112,7 @@ impl Connection {
             outbound: Outbound::default(),
             idle_max,
             unsent_bytes: 0,
+            uncommitted_bytes: 0,
             requests_max,
         }
     }
@@ -109,7 +132,9 @@ impl Connection {
                 response = first_response(&mut self.in_flight), if !idle => {
                     let response = response.map_err(ConnectionError::Rejected)?;
                     self.unsent_bytes += response.as_ref().map_or(0, Response::memory_bytes);
-                    self.in_flight.pop_front();
+                    if let Some(InFlightRequest::Pending { produced_bytes, .. }) = self.in_flight.pop_front() {
+                        self.uncommitted_bytes -= produced_bytes;
+                    }
                     self.in_flight.push_front(InFlightRequest::Done(response));
                 }
                 frame = next_frame(&mut self.reader, &mut self.stream, self.idle_max, idle), if can_start_request => {
@@ -126,6 +151,7 @@ impl Connection {
     fn can_start_request(&self) -> bool {
         self.in_flight.len() < self.requests_max
             && self.unsent_bytes < UNSENT_BYTES_MAX
+            && self.uncommitted_bytes < UNCOMMITTED_BYTES_MAX
             && !matches!(self.in_flight.back(), Some(InFlightRequest::Pending { pipelined: false, .. }))
     }
 
@@ -134,6 +160,8 @@ impl Connection {
         let mut next = Some(frame);
         while let Some(frame) = next {
             let Frame { bytes, budget } = frame;
+            let is_produce = bytes.starts_with(&ApiKey::Produce.number().to_be_bytes());
+            let produced_bytes = if is_produce { bytes.len() } else { 0 };
             let request = match dispatch(&self.services, &self.peer, bytes) {
                 Dispatched::Done(response) => {
                     let response = response.map_err(ConnectionError::Rejected)?;
@@ -141,7 +169,8 @@ impl Connection {
                     InFlightRequest::Done(response)
                 }
                 Dispatched::Pending { response, pipelined } => {
-                    InFlightRequest::Pending { response, pipelined, _frame_memory: budget }
+                    self.uncommitted_bytes += produced_bytes;
+                    InFlightRequest::Pending { response, pipelined, produced_bytes, _frame_memory: budget }
                 }
             };
             self.in_flight.push_back(request);

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::AsRawFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
+use super::client_sockets::SocketKind;
 use super::connection::Connection;
 use super::limits::ConnectionSlot;
 use crate::config::{Listener, SocketConfig};
@@ -103,6 +105,12 @@ pub(crate) struct Acceptor {
 impl Acceptor {
     pub(crate) async fn run(self, listener: BoundListener) {
         let mut rate = AcceptRate::new(self.services.config.load().limits.connection_rate_max);
+        let _registration = match &listener.socket {
+            ListenerSocket::Tcp(socket) if !listener.is_for_controller => {
+                Some(self.services.client_sockets.register(socket.as_raw_fd(), SocketKind::Listener))
+            }
+            _ => None,
+        };
         loop {
             rate.wait().await;
             tokio::select! {

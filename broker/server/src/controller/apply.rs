@@ -17,6 +17,7 @@ use millrace_metadata::image::{
     TopicsImage,
 };
 use millrace_protocol::Uuid;
+use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
 use millrace_protocol::records::{Compression, TimestampType as BatchTimestamps};
 use millrace_replication::leader::{ActiveBrokers, PartitionState};
 use parking_lot::Mutex;
@@ -24,7 +25,7 @@ use tokio::sync::watch;
 use tracing::{error, info, warn};
 
 use crate::config::LiveConfig;
-use crate::partitions::{Leadership, Partitions, Racks, Replica, Throttled};
+use crate::partitions::{Leadership, Partition, Partitions, Racks, Replica, Throttled};
 use crate::rate_limit::RateLimited;
 
 /// Limits how often partitions that remain offline are logged.
@@ -73,6 +74,23 @@ impl MetadataApplier {
         if !failed.is_empty() && OFFLINE_LOG_LIMIT.admit().is_some() {
             log_failures(failed);
         }
+    }
+
+    /// The replicas that could be elected although they lack records or cannot be opened.
+    pub(super) fn incomplete_replicas(&self, image: &ClusterImage) -> Vec<ResignReplicasRequestReplica> {
+        let incomplete = image.topics.on_broker(self.node_id).filter(|(topic, index, partition)| {
+            let has_lost_records =
+                |it: Arc<Partition>| self.partitions.logs().has_lost_end(it.log().partition());
+            partition.replicas.len() > 1
+                && (partition.isr.contains(&self.node_id) || partition.elr.contains(&self.node_id))
+                && self.partitions.replica(topic.id, *index).map_or(true, has_lost_records)
+        });
+        let incomplete = incomplete.map(|(topic, partition_index, partition)| ResignReplicasRequestReplica {
+            topic_id: topic.id,
+            partition_index,
+            leader_epoch: partition.leader_epoch,
+        });
+        incomplete.collect()
     }
 
     /// Topics with an offline partition.

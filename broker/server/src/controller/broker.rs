@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millrace_log::disk::{Disk, read_file, write_file};
+use millrace_log::LogManager;
+use millrace_log::disk::read_file;
 use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 use millrace_metadata::controller::{ControllerSettings, Registration, ReplicaDirectory, register_broker};
 use millrace_metadata::image::{ImageDelta, ResourceType};
@@ -17,6 +18,7 @@ use millrace_protocol::messages::assign_replicas_to_dirs::{
 };
 use millrace_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use millrace_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
+use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
 use millrace_protocol::{ErrorCode, Uuid};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -33,28 +35,22 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(15);
 /// How often a node logs that it waits for the other controllers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Linux creates this id when the machine starts.
-pub(crate) const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// The file in `metadata.log.dir` with the epoch of the last registration, and [`BOOT_ID`] at that time.
-const REGISTRATION_FILE: &str = ".boot_id";
+/// Earlier versions saved the broker epoch in the first line of this file in `metadata.log.dir`.
+const EARLIER_EPOCH_FILE: &str = ".boot_id";
 
 static UNREACHABLE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// The epoch of the last registration if this broker has kept all records since then, otherwise -1. If only the process was
-/// killed, the operating system has written them. After a restart of the machine, all logs must have been closed before.
-pub(crate) fn previous_epoch(disk: &dyn Disk, metadata_dir: &Path, was_closed: bool) -> i64 {
-    let saved = read_file(disk, &metadata_dir.join(REGISTRATION_FILE)).unwrap_or_default();
-    let saved = String::from_utf8_lossy(&saved);
-    let Some((epoch, boot_id)) = saved.split_once('\n') else { return -1 };
-    let is_same_boot = read_file(disk, Path::new(BOOT_ID)).is_ok_and(|current| current == boot_id.as_bytes());
-    if was_closed || is_same_boot { epoch.parse().unwrap_or(-1) } else { -1 }
-}
-
-fn save_epoch(disk: &dyn Disk, metadata_dir: &Path, epoch: i64) {
-    let boot_id = read_file(disk, Path::new(BOOT_ID)).unwrap_or_default();
-    let text = format!("{epoch}\n{}", String::from_utf8_lossy(&boot_id));
-    // Without the file, the next start assumes that records are missing, which is safe.
-    let _ = write_file(disk, &metadata_dir.join(REGISTRATION_FILE), text.as_bytes(), false);
+/// The epoch of the last registration if the broker has closed all logs in it, otherwise -1. Nothing else proves that it has
+/// kept its records: a volume can fail or be restored while the machine keeps running.
+pub(crate) fn previous_epoch(logs: &LogManager, metadata_dir: &Path) -> i64 {
+    let earlier = || {
+        let saved = read_file(logs.pool().disk(), &metadata_dir.join(EARLIER_EPOCH_FILE)).ok()?;
+        String::from_utf8_lossy(&saved).lines().next()?.parse().ok()
+    };
+    match logs.previous_broker_epoch() {
+        -1 if logs.was_closed() => earlier().unwrap_or(-1),
+        epoch => epoch,
+    }
 }
 
 impl Controller {
@@ -79,10 +75,52 @@ impl Controller {
             // Replicas may have moved to other directories while the broker was stopped.
             applier.moved_replicas(&newest, &newest.topics.iter().map(|topic| topic.id).collect::<Vec<_>>())
         });
+        let incomplete = applier.incomplete_replicas(&self.image.load());
         drop(applier);
+        self.report_incomplete_replicas(incomplete).await?;
+        self.has_checked_logs.store(true, Ordering::Release);
         self.report_directories(&moved).await;
         self.check_min_insync_replicas();
         Ok(())
+    }
+
+    /// Takes back the claim of the registration that these replicas have all records. The broker is still fenced.
+    async fn report_incomplete_replicas(
+        &self,
+        replicas: Vec<ResignReplicasRequestReplica>,
+    ) -> Result<(), ControllerError> {
+        while !replicas.is_empty() {
+            match self.resign(replicas.clone(), true).await {
+                Ok(_) => break,
+                Err(error) if error.is_unsupported() => {
+                    // Such a controller distrusts all replicas of a new process without a previous epoch.
+                    *self.incarnation_id.lock() = Uuid(fastrand::u128(..).to_be_bytes());
+                    self.broker_epoch.store(-1, Ordering::Release);
+                    return self.register().await;
+                }
+                Err(ControllerError::Rejected(ErrorCode::STALE_BROKER_EPOCH)) => self.register().await?,
+                Err(error) => {
+                    if let Some(suppressed) = UNREACHABLE.admit() {
+                        warn!(suppressed, "cannot report incomplete replicas to the controller: {error}");
+                    }
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The epoch of this broker's registration.
+    pub(crate) fn broker_epoch(&self) -> i64 {
+        self.broker_epoch.load(Ordering::Acquire)
+    }
+
+    /// The epoch with which the next process may claim that it has all records; -1 if the controller may not know about
+    /// missing ones.
+    pub(crate) fn epoch_for_restart(&self) -> i64 {
+        let is_unchanged =
+            self.broker_epoch() == self.registration.previous_epoch && !*self.are_partitions_open.lock();
+        if is_unchanged || self.has_checked_logs.load(Ordering::Acquire) { self.broker_epoch() } else { -1 }
     }
 
     /// Warns if the configured `min.insync.replicas` has no effect: it is the value of new clusters only.
@@ -108,6 +146,11 @@ impl Controller {
         let status = self.wait_for_majority(|status| status.has_caught_up).await?;
         self.wait_until_applied(status.high_watermark).await;
         Ok(())
+    }
+
+    /// Waits until this node does not follow an active controller. Returns false if the quorum has ended.
+    pub(crate) async fn wait_until_cut_off(&self) -> bool {
+        self.quorum.wait_for(|status| !status.follows_controller()).await.is_ok()
     }
 
     /// Waits for a condition that needs an active controller.
@@ -139,11 +182,6 @@ impl Controller {
             match self.try_register().await {
                 Ok(epoch) => {
                     self.broker_epoch.store(epoch, Ordering::Release);
-                    let is_alone =
-                        self.is_active() && !self.image.load().brokers.keys().any(|id| *id != self.node_id());
-                    if !is_alone {
-                        self.save_epoch(epoch).await;
-                    }
                     self.wait_until_applied(epoch + 1).await;
                     return Ok(());
                 }
@@ -167,7 +205,9 @@ impl Controller {
                 // A single broker need not be fenced while it starts, because no other broker could lead its partitions.
                 let fenced = image.brokers.keys().any(|id| *id != config.node_id);
                 let previous_epoch = self.broker_epoch.load(Ordering::Acquire);
-                let registration = Registration { fenced, previous_epoch, ..self.registration.clone() };
+                let incarnation_id = *self.incarnation_id.lock();
+                let registration =
+                    Registration { fenced, previous_epoch, incarnation_id, ..self.registration.clone() };
                 let settings =
                     ControllerSettings { node_id: config.node_id, static_configs: &config.properties };
                 register_broker(image, &registration, &settings, next_offset)
@@ -180,14 +220,8 @@ impl Controller {
         Ok(response.broker_epoch)
     }
 
-    /// Saves the epoch for [`previous_epoch`].
-    pub(crate) async fn save_epoch(&self, epoch: i64) {
-        let disk = self.applier.lock().await.disk();
-        blocking::in_place(|| save_epoch(&*disk, &self.config.load().log.metadata.dir, epoch));
-    }
-
     fn registration_request(&self, log_dirs: Vec<Uuid>) -> BrokerRegistrationRequest {
-        let Registration { node_id, incarnation_id, endpoints, features, rack, .. } = &self.registration;
+        let Registration { node_id, endpoints, features, rack, .. } = &self.registration;
         let listeners = endpoints.iter().map(|endpoint| Listener {
             name: endpoint.name.clone(),
             host: endpoint.host.clone(),
@@ -202,7 +236,7 @@ impl Controller {
         BrokerRegistrationRequest {
             broker_id: *node_id,
             cluster_id: self.image.load().cluster_id.to_string(),
-            incarnation_id: *incarnation_id,
+            incarnation_id: *self.incarnation_id.lock(),
             listeners: listeners.collect(),
             features: features.collect(),
             rack: rack.clone(),
@@ -375,8 +409,6 @@ pub(crate) async fn send_heartbeats(controller: Arc<Controller>) {
     let interval = controller.config.load().cluster.heartbeat_interval;
     let mut applied = controller.end_offset.subscribe();
     let mut offline_dirs = controller.offline_dirs.clone();
-    // A single broker saves the epoch only now, because this takes a moment. It does not need the epoch until there are others.
-    controller.save_epoch(controller.broker_epoch.load(Ordering::Acquire)).await;
     loop {
         applied.mark_unchanged();
         offline_dirs.mark_unchanged();
@@ -419,27 +451,5 @@ pub(crate) async fn send_heartbeats(controller: Arc<Controller>) {
             _ = applied.changed(), if needs_heartbeats => {}
             () = tokio::time::sleep(interval), if needs_heartbeats => {}
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use millrace_log::disk::sim::SimDisk;
-
-    use super::*;
-
-    #[test]
-    fn records_may_be_lost_if_the_machine_restarts_while_logs_are_open() {
-        let (disk, dir) = (SimDisk::new(), Path::new("/data"));
-        let boot_id = Path::new(BOOT_ID);
-        disk.create_dir_all(dir).unwrap();
-        disk.create_dir_all(boot_id.parent().unwrap()).unwrap();
-        let previous_epochs = || [false, true].map(|was_closed| previous_epoch(&disk, dir, was_closed));
-        write_file(&disk, boot_id, b"first\n", true).unwrap();
-        assert_eq!(previous_epochs(), [-1, -1], "the broker has never registered");
-        save_epoch(&disk, dir, 7);
-        assert_eq!(previous_epochs(), [7, 7]);
-        write_file(&disk, boot_id, b"second\n", true).unwrap();
-        assert_eq!(previous_epochs(), [-1, 7]);
     }
 }

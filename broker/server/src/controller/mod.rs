@@ -10,6 +10,7 @@ mod join;
 mod producer_ids;
 mod quorum;
 mod recovery;
+mod replicas;
 mod rpc;
 mod sessions;
 mod storage;
@@ -17,7 +18,7 @@ mod voters;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicI64};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -42,8 +43,6 @@ use self::active::Written;
 pub(crate) use self::active::changes_cluster;
 pub(crate) use self::apply::MetadataApplier;
 pub(crate) use self::bootstrap::find_cluster_id;
-#[cfg(test)]
-pub(crate) use self::broker::BOOT_ID;
 pub(crate) use self::broker::{previous_epoch, send_heartbeats};
 pub(crate) use self::producer_ids::ProducerIds;
 pub(crate) use self::quorum::Quorum;
@@ -119,6 +118,11 @@ impl ControllerError {
         }
     }
 
+    /// Whether the active controller lacks an API: it is Apache Kafka, or an earlier version.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Unreachable(ClientError::Unsupported { .. }))
+    }
+
     fn file(path: &Path, error: &std::io::Error) -> Self {
         Self::File { path: path.display().to_string(), reason: error.to_string() }
     }
@@ -188,6 +192,10 @@ pub(crate) struct Controller {
     written: Mutex<Written>,
     sessions: Sessions,
     registration: Registration,
+    /// Replaces that of `registration`, because a broker may have to register as a new process.
+    incarnation_id: parking_lot::Mutex<Uuid>,
+    /// Whether the controller knows which replicas had lost records when they were opened.
+    has_checked_logs: AtomicBool,
     /// The epoch of this broker's registration. Until it registers, that of the previous one, or -1 ([`previous_epoch`]).
     broker_epoch: AtomicI64,
     /// The epoch of the controller to which this broker has sent its features again.
@@ -233,6 +241,8 @@ impl Controller {
             sessions: Sessions::new(settings.cluster.session_timeout),
             broker_epoch: AtomicI64::new(registration.previous_epoch),
             features_sent_to: AtomicI32::new(-1),
+            incarnation_id: parking_lot::Mutex::new(registration.incarnation_id),
+            has_checked_logs: AtomicBool::new(false),
             registration,
             tasks,
             stopping,
@@ -289,6 +299,15 @@ impl Controller {
         &self,
         request: &R,
     ) -> Result<R::Response, ControllerError> {
+        self.request_with(request, || self.handle(request)).await
+    }
+
+    /// As [`Controller::request`], with the function that handles the request if this node is the active controller.
+    async fn request_with<R: ControllerApi, F: Future<Output = Result<R::Response, ControllerError>>>(
+        &self,
+        request: &R,
+        handle: impl Fn() -> F,
+    ) -> Result<R::Response, ControllerError> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let mut last = ControllerError::NotController;
         loop {
@@ -296,7 +315,7 @@ impl Controller {
             let Ok(status) = timeout_at(deadline, known).await else { return Err(last) };
             let status = status?;
             let result = match status.leader {
-                Some(id) if id == self.node_id() => self.handle(request).await,
+                Some(id) if id == self.node_id() => handle().await,
                 Some(id) => self.call(id, request.clone(), deadline - Instant::now()).await,
                 None => continue,
             };

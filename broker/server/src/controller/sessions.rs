@@ -15,6 +15,8 @@ const APPLY_WAIT_MAX: Duration = Duration::from_millis(500);
 /// After a pause of this process, all sessions seem to have expired. This is the time to read the heartbeats that have
 /// arrived meanwhile.
 const LATE_HEARTBEAT_MAX: Duration = Duration::from_millis(100);
+/// Longer than Kafka's default interval of heartbeats.
+const RESPONSIVE_WITHIN: Duration = Duration::from_millis(2_500);
 
 #[derive(Debug)]
 pub(super) struct Sessions {
@@ -67,10 +69,19 @@ impl Sessions {
 
     /// Whether a broker process is connected and has sent a heartbeat recently.
     pub(super) fn is_alive(&self, id: i32) -> bool {
+        self.has_sent_within(id, self.timeout)
+    }
+
+    /// Whether a broker is alive, and its session is not about to expire.
+    pub(super) fn is_responsive(&self, id: i32) -> bool {
+        self.has_sent_within(id, RESPONSIVE_WITHIN.min(self.timeout))
+    }
+
+    fn has_sent_within(&self, id: i32, duration: Duration) -> bool {
         self.by_broker.lock().get(&id).is_some_and(|session| {
             let connection = session.connection.as_ref();
             connection.is_some_and(|peer| !peer.closed.is_cancelled())
-                && session.last_heartbeat.elapsed() < self.timeout
+                && session.last_heartbeat.elapsed() < duration
         })
     }
 

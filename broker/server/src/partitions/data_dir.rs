@@ -5,7 +5,7 @@ use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use millrace_log::disk::read_file;
@@ -94,6 +94,10 @@ pub(crate) struct DataDir {
     /// Bytes that clients can write before the next check of the disk.
     budget_bytes: AtomicI64,
     state: Mutex<State>,
+    /// Whether the last check found an error.
+    has_failed: AtomicBool,
+    /// Whether a write does not finish.
+    is_hung: AtomicBool,
     storage_errors: IntCounter,
     log_limit: RateLimited,
 }
@@ -140,6 +144,8 @@ impl DataDir {
             dir_count: i64::try_from(dir_count).unwrap_or(i64::MAX).max(1),
             budget_bytes: AtomicI64::new(0),
             state: Mutex::new(state),
+            has_failed: AtomicBool::new(false),
+            is_hung: AtomicBool::new(false),
             storage_errors,
             log_limit: RateLimited::new(LOG_INTERVAL),
         };
@@ -163,13 +169,31 @@ impl DataDir {
 
     /// The reason why clients cannot write here.
     pub(super) fn error(&self) -> Option<DiskError> {
-        self.state.lock().error(&self.path)
+        self.hung_error().or_else(|| self.state.lock().error(&self.path))
+    }
+
+    pub(crate) fn is_hung(&self) -> bool {
+        self.is_hung.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_hung(&self, is_hung: bool) {
+        self.is_hung.store(is_hung, Ordering::Release);
+    }
+
+    fn hung_error(&self) -> Option<DiskError> {
+        let reason = || "a write does not finish".to_owned();
+        self.is_hung().then(|| DiskError::Failing { path: self.path.clone(), reason: reason() })
+    }
+
+    /// Fails if a write would block another thread.
+    fn check_not_hung(&self) -> Result<(), Failure> {
+        self.hung_error().map_or(Ok(()), |error| Err(self.storage_failure(&error)))
     }
 
     /// Whether clients could not write here at the last check. The broker then neither leads nor copies the partitions, if
     /// other brokers can lead them.
     pub(crate) fn is_offline(&self) -> bool {
-        self.state.lock().reported.is_some()
+        self.has_failed.load(Ordering::Acquire) || self.is_hung()
     }
 
     /// Checks the disk and logs changes of its state. `failure` is an error from the log manager. Returns whether clients
@@ -186,12 +210,14 @@ impl DataDir {
             (Some(_), None) => info!("{} can be written again", self.path.display()),
             _ => {}
         }
+        self.has_failed.store(error.is_some(), Ordering::Release);
         state.reported = error;
         state.reported.is_none()
     }
 
     /// Allocates space for a client's records. Checks the disk only if the space of the last check is used up.
     pub(super) fn allocate(&self, bytes: usize) -> Result<(), Failure> {
+        self.check_not_hung()?;
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         if self.budget_bytes.fetch_sub(bytes, Ordering::Relaxed) >= bytes {
             return Ok(());
@@ -218,6 +244,7 @@ impl DataDir {
     /// Checks whether the group coordinator can write. It may use half of the reserve, so that consumers can commit
     /// offsets when producers cannot write.
     pub(super) fn allocate_internal(&self) -> Result<(), Failure> {
+        self.check_not_hung()?;
         if self.space().is_none_or(|space| space.internal_bytes() > 0) {
             return Ok(());
         }

@@ -29,6 +29,10 @@ pub(crate) struct IsrManager {
     /// Brokers that were active until a moment ago.
     left: Mutex<BTreeMap<i32, Instant>>,
     racks: ArcSwap<Racks>,
+    /// When each active broker last sent a Fetch request.
+    fetched_at: Mutex<BTreeMap<i32, Instant>>,
+    /// The brokers that do not fetch, while the controller cannot be reached either.
+    unreachable: ArcSwap<Vec<i32>>,
     proposals: Mutex<IsrProposals>,
     proposed: Notify,
 }
@@ -40,6 +44,8 @@ impl IsrManager {
             active_brokers: ArcSwap::default(),
             left: Mutex::default(),
             racks: ArcSwap::default(),
+            fetched_at: Mutex::default(),
+            unreachable: ArcSwap::default(),
             proposals: Mutex::default(),
             proposed: Notify::new(),
         }
@@ -68,6 +74,25 @@ impl IsrManager {
         let previous = self.active_brokers.swap(Arc::new(brokers.clone()));
         let missing = previous.keys().filter(|id| !brokers.contains_key(id));
         left.extend(missing.map(|id| (*id, Instant::now())));
+    }
+
+    /// Records that a Fetch request of a follower has arrived.
+    pub(crate) fn fetch_arrived(&self, broker: i32) {
+        if self.active_brokers.load().contains_key(&broker) {
+            self.fetched_at.lock().insert(broker, Instant::now());
+        }
+    }
+
+    pub(crate) fn has_fetched_within(&self, broker: i32, duration: Duration) -> bool {
+        self.fetched_at.lock().get(&broker).is_some_and(|at| at.elapsed() < duration)
+    }
+
+    pub(crate) fn set_unreachable(&self, brokers: Vec<i32>) {
+        self.unreachable.store(Arc::new(brokers));
+    }
+
+    pub(super) fn unreachable(&self) -> arc_swap::Guard<Arc<Vec<i32>>> {
+        self.unreachable.load()
     }
 
     pub(super) fn has_just_left(&self, broker: i32) -> bool {

@@ -1,7 +1,7 @@
 //! The partitions of this broker, found by topic name or id without a lock. Partitions are created and removed when the
 //! metadata changes.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -38,7 +38,7 @@ pub(crate) struct Replica {
 }
 
 /// A topic, by name or id.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Hash)]
 pub(crate) enum TopicRef<'a> {
     Name(&'a str),
     Id(Uuid),
@@ -300,15 +300,39 @@ impl Partitions {
 
     /// Checks all data directories. Returns whether offline partitions can be reopened now. Blocks on the disk.
     pub(crate) fn check_disks(&self) -> bool {
-        let is_offline = |data_dir: &&Arc<DataDir>| !data_dir.check(self.dir_failure(data_dir));
-        let offline: Vec<_> = self.data_dirs.iter().filter(is_offline).collect();
-        let ids: Vec<_> = offline.iter().filter_map(|data_dir| self.logs.dir_id(data_dir.path())).collect();
-        if *self.offline_dirs.borrow() != ids {
-            self.offline_dirs.send_replace(ids);
+        let offline =
+            self.data_dirs.iter().filter(|data_dir| !data_dir.check(self.dir_failure(data_dir))).count();
+        self.publish_offline_dirs();
+        offline == 0 && self.has_disk_failures.swap(false, Ordering::AcqRel)
+    }
+
+    /// Sets the directories in which a write hangs. Takes no lock that such a write may hold.
+    pub(crate) fn set_hung_dirs(&self, is_hung: impl Fn(&Path) -> bool) {
+        self.data_dirs.iter().for_each(|data_dir| data_dir.set_hung(is_hung(data_dir.path())));
+        self.publish_offline_dirs();
+    }
+
+    fn publish_offline_dirs(&self) {
+        let has_changed = self.offline_dirs.send_if_modified(|ids| {
+            let offline = self.data_dirs.iter().filter(|data_dir| data_dir.is_offline());
+            let before =
+                std::mem::replace(ids, offline.filter_map(|it| self.logs.dir_id(it.path())).collect());
+            before != *ids
+        });
+        if has_changed {
             // Followers stop or continue to copy the partitions in these directories.
             self.leaderships.send_replace(());
         }
-        offline.is_empty() && self.has_disk_failures.swap(false, Ordering::AcqRel)
+    }
+
+    /// Whether some partitions may be [stranded](Partition::is_stranded).
+    pub(crate) fn may_be_stranded(&self) -> bool {
+        !self.isr_manager.unreachable().is_empty() || self.data_dirs.iter().any(|data_dir| data_dir.is_hung())
+    }
+
+    /// Ends the requests that wait for stranded partitions. Returns the number of these partitions.
+    pub(crate) fn fail_stranded_appends(&self) -> usize {
+        self.all().iter().filter(|partition| partition.fail_appends_if_stranded()).count()
     }
 
     /// The ids of the data directories that have failed or are full, according to the last check.

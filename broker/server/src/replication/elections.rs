@@ -1,12 +1,10 @@
-//! Elections that the controller starts itself: preferred leaders return when they are in sync again, and a partition without a
-//! leader gets one if its topic allows unclean elections (Kafka's `QuorumController`).
+//! Elections that the controller starts itself: preferred leaders return when they are in sync again (Kafka's
+//! `QuorumController`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_metadata::controller::{
-    ControllerSettings, leader_balance_interval, preferred_elections, unclean_elections,
-};
+use millrace_metadata::controller::{ControllerSettings, leader_balance_interval, preferred_elections};
 use millrace_protocol::messages::elect_leaders::ElectLeadersRequest;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -19,7 +17,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const ELECTIONS_MAX: usize = 100;
 
 /// Runs until it is cancelled.
-pub(crate) async fn run(services: Arc<Services>) {
+pub(super) async fn run(services: Arc<Services>) {
     let mut metadata = services.metadata.subscribe();
     let mut balanced_at = Instant::now();
     loop {
@@ -42,15 +40,6 @@ pub(crate) async fn run(services: Arc<Services>) {
         };
         if services.controller.is_active() {
             let image = services.metadata.load();
-            let unclean =
-                with_settings(&services, |settings| unclean_elections(&image, settings, ELECTIONS_MAX));
-            if let Some(request) = unclean {
-                let partitions = elect(&services, &request).await;
-                warn!(
-                    partitions,
-                    "elected leaders that are not in sync; the records that they lack are lost"
-                );
-            }
             let preferred = if is_balancing { preferred_elections(&image, ELECTIONS_MAX) } else { None };
             if let Some(request) = preferred {
                 let partitions = elect(&services, &request).await;
@@ -65,7 +54,7 @@ pub(crate) async fn run(services: Arc<Services>) {
     }
 }
 
-fn with_settings<T>(services: &Services, decide: impl FnOnce(&ControllerSettings<'_>) -> T) -> T {
+pub(super) fn with_settings<T>(services: &Services, decide: impl FnOnce(&ControllerSettings<'_>) -> T) -> T {
     let config = services.config.load();
     decide(&ControllerSettings { node_id: config.node_id, static_configs: &config.properties })
 }

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_protocol::messages::alter_partition::{AlterPartitionRequest, AlterPartitionRequestTopic};
+use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::IsrResponse;
 use tokio::time::MissedTickBehavior;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use crate::partitions::IsrProposals;
 use crate::requests::Services;
@@ -43,6 +44,10 @@ pub(super) async fn run(services: Arc<Services>) {
 
 /// Sends proposals and applies the responses. Returns the proposals that must be sent again.
 async fn propose(services: &Services, mut proposals: IsrProposals) -> IsrProposals {
+    hand_over(services, &mut proposals).await;
+    if proposals.is_empty() {
+        return proposals;
+    }
     let broker_id = services.config.load().node_id;
     let broker_epoch = services.metadata.load().broker(broker_id).map_or(-1, |broker| broker.epoch);
     let mut topics: HashMap<Uuid, AlterPartitionRequestTopic> = HashMap::new();
@@ -78,4 +83,42 @@ async fn propose(services: &Services, mut proposals: IsrProposals) -> IsrProposa
         }
     }
     proposals
+}
+
+/// Resigns instead of becoming the only in-sync replica, if the followers are alive but cannot reach this broker. Removes the
+/// proposals of the partitions that have another leader now.
+async fn hand_over(services: &Services, proposals: &mut IsrProposals) {
+    let (config, image) = (Arc::clone(&services.config.load()), services.metadata.load());
+    let followers = services.partitions.isr_manager();
+    // Slow followers fetch, and would not lead better.
+    let is_cut_off = |id: &i32| !followers.has_fetched_within(*id, config.replication.lag_time_max / 2);
+    let replicas = proposals.iter().filter_map(|(&(topic_id, partition_index), proposal)| {
+        let isr = &image.topics.by_id(topic_id)?.partition(partition_index)?.isr;
+        let mut others = isr.iter().filter(|id| **id != config.node_id);
+        let must_resign = proposal.isr.len() == 1 && isr.len() > 1 && others.all(is_cut_off);
+        must_resign.then_some(ResignReplicasRequestReplica {
+            topic_id,
+            partition_index,
+            leader_epoch: proposal.leader_epoch,
+        })
+    });
+    let replicas: Vec<_> = replicas.collect();
+    if replicas.is_empty() {
+        return;
+    }
+    match services.controller.resign(replicas.clone(), false).await {
+        Ok(results) => {
+            let before = proposals.len();
+            for (replica, _) in replicas.iter().zip(results).filter(|(_, has_resigned)| *has_resigned) {
+                proposals.remove(&(replica.topic_id, replica.partition_index));
+            }
+            if proposals.len() < before {
+                warn!(
+                    partitions = before - proposals.len(),
+                    "followers cannot reach this broker, so they lead now"
+                );
+            }
+        }
+        Err(error) => debug!("cannot hand over partitions: {error}"),
+    }
 }

@@ -3,7 +3,9 @@
 
 mod elections;
 mod fetcher;
+mod isolation;
 mod isr;
+mod recovery;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -11,8 +13,12 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub(crate) use self::elections::run as run_elections;
 use crate::requests::Services;
+
+/// Starts elections while this node is the active controller.
+pub(crate) async fn run_elections(services: Arc<Services>) {
+    tokio::join!(biased; elections::run(Arc::clone(&services)), recovery::run(services));
+}
 
 /// Starts a fetcher for each other broker of the cluster, when it is registered.
 pub(crate) async fn run(services: Arc<Services>, tasks: TaskTracker, shutdown: CancellationToken) {
@@ -28,8 +34,11 @@ pub(crate) async fn run(services: Arc<Services>, tasks: TaskTracker, shutdown: C
             if leaders.is_empty() {
                 let isr = isr::run(Arc::clone(&services));
                 tasks.spawn(shutdown.clone().run_until_cancelled_owned(isr));
-                let elections = elections::run(Arc::clone(&services));
+                let elections = run_elections(Arc::clone(&services));
                 tasks.spawn(shutdown.clone().run_until_cancelled_owned(elections));
+                let isolation = isolation::run(Arc::clone(&services));
+                tasks.spawn(shutdown.clone().run_until_cancelled_owned(isolation));
+                crate::watchdog::start(&services);
             }
             if leaders.insert(broker.id) {
                 let fetcher = fetcher::run(broker.id, Arc::clone(&services));

@@ -23,8 +23,11 @@ mod loggers;
 mod metadata;
 mod partitions;
 mod produce;
+mod refused_batches;
+mod replicas;
 mod services;
 mod topics;
+mod turned_away;
 mod voters;
 
 use std::pin::Pin;
@@ -42,6 +45,7 @@ use self::execute::{Encoder, Handled, execute};
 use self::header::HeaderError;
 pub(crate) use self::services::Services;
 pub(crate) use self::topics::create_configured_topics;
+pub(crate) use self::turned_away::TurnedAway;
 use crate::controller::changes_cluster;
 use crate::net::Response;
 
@@ -88,6 +92,7 @@ fn is_served(api_key: ApiKey, peer: &Peer) -> bool {
         | ApiKey::EndQuorumEpoch
         | ApiKey::Envelope
         | ApiKey::FetchSnapshot
+        | ApiKey::ResignReplicas
         | ApiKey::UpdateRaftVoter
         | ApiKey::Vote => peer.is_for_controller,
         _ => true,
@@ -102,18 +107,22 @@ fn route(services: &Arc<Services>, context: RequestContext, body: Reader) -> Res
         // The sender looks for the active controller and tries again. If this node sent the request on, it could circulate.
         return Ok(Dispatched::Done(Err("this node is not the active controller".to_owned())));
     }
+    if matches!(context.api_key, ApiKey::ApiVersions | ApiKey::Metadata) && services.partitions.may_be_stranded() && services.turned_away.contains(&context) {
+        return Ok(Dispatched::Done(Err(turned_away::REASON.to_owned())));
+    }
     match context.api_key {
-        ApiKey::Produce => execute(services, context, body, |s, c, r| produce::produce(&s.partitions, &s.cpu_pool, &c, r).map(move |r| current_leader::add_to_produce(&s.controller, &c, r))),
+        ApiKey::Produce => execute(services, context, body, |s, c, r| produce::produce(&s.partitions, &s.cpu_pool, &s.turned_away, &c, r).map(move |r| current_leader::add_to_produce(&s.controller, &c, r))),
         ApiKey::Fetch if context.peer.is_for_controller => execute(services, context, body, |s, c, r| {
-            if controller::reads_metadata(&r) { controller::fetch_metadata(Arc::clone(&s.controller), r) } else { fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r) }
+            if controller::reads_metadata(&r) { controller::fetch_metadata(Arc::clone(&s.controller), r) } else { replicas::note_follower(&s, &c, &r); fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r) }
         }),
-        ApiKey::Fetch => execute(services, context, body, |s, c, r| fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r).map(move |r| current_leader::add_to_fetch(&s.controller, &c, r))),
+        ApiKey::Fetch => execute(services, context, body, |s, c, r| { replicas::note_follower(&s, &c, &r); fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r).map(move |r| current_leader::add_to_fetch(&s.controller, &c, r)) }),
         ApiKey::InitProducerId => execute(services, context, body, |s, _, r| H::pending(async move { produce::init_producer_id(&s.producer_ids, &s.controller, r).await })),
 
         ApiKey::ListOffsets => execute(services, context, body, |s, c, r| partitions::list_offsets(&s.partitions, &s.cpu_pool, c, r)),
         ApiKey::OffsetForLeaderEpoch => execute(services, context, body, |s, _, r| H::done(partitions::offset_for_leader_epoch(&s.partitions, r))),
         ApiKey::DeleteRecords => execute(services, context, body, |s, _, r| H::pending(async move { partitions::delete_records(&s.partitions, r).await })),
         ApiKey::DescribeLogDirs => execute(services, context, body, |s, _, r| H::done(partitions::describe_log_dirs(&s.partitions, &r))),
+        ApiKey::DescribeReplicas => execute(services, context, body, |s, c, r| H::pending(async move { replicas::describe_replicas(&s, &c, r).await })),
         ApiKey::DescribeProducers => execute(services, context, body, |s, _, r| H::done(partitions::describe_producers(&s.partitions, r))),
 
         ApiKey::ApiVersions => execute(services, context, body, |s, c, r| H::done(api_versions::api_versions(&s.metadata.load(), s.metadata.end_offset(), s.controller.quorum().kraft_version(), &c, &r))),
@@ -177,6 +186,7 @@ fn route(services: &Arc<Services>, context: RequestContext, body: Reader) -> Res
         ApiKey::EndQuorumEpoch => execute(services, context, body, |s, _, r| H::pending(async move { controller::end_quorum_epoch(&s.controller, r).await })),
         ApiKey::Envelope => execute(services, context, body, |s, c, r| H::pending(async move { envelope::envelope(&s, &c.peer, r).await })),
         ApiKey::FetchSnapshot => execute(services, context, body, |s, _, r| H::pending(async move { controller::fetch_snapshot(&s.controller, r).await })),
+        ApiKey::ResignReplicas => execute(services, context, body, |s, _, r| H::pending(async move { s.controller.handle_resignation(&r).await })),
         ApiKey::Vote => execute(services, context, body, |s, _, r| H::pending(async move { controller::vote(&s.controller, r).await })),
     }
 }

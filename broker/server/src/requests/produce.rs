@@ -14,8 +14,10 @@ use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, legacy}
 use millrace_protocol::{ErrorCode, Uuid};
 use tokio::time::Instant;
 
-use super::context::RequestContext;
+use super::context::{Peer, RequestContext};
 use super::execute::{Handled, HandlerResult};
+use super::refused_batches::Sequence;
+use super::turned_away::{self, TurnedAway};
 use crate::blocking::CpuPool;
 use crate::controller::{Controller, ProducerIds};
 use crate::partitions::{AppendResult, Failure, OffsetAndEpoch, Partition, Partitions, TopicRef};
@@ -50,6 +52,7 @@ struct TopicAppends {
 
 struct PartitionAppend {
     index: i32,
+    sequence: Option<Sequence>,
     input: Result<(Arc<Partition>, Records), Failure>,
 }
 
@@ -72,28 +75,36 @@ struct Uncommitted {
 pub(super) fn produce(
     partitions: &Partitions,
     cpu_pool: &CpuPool,
+    turned_away: &TurnedAway,
     context: &RequestContext,
     request: ProduceRequest,
 ) -> Handled<ProduceResponse> {
     let acks = request.acks;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let topics = validate_request(partitions, context, request);
-    let appends = topics.iter().flat_map(|topic| &topic.partitions);
-    let needs_decoding =
-        appends.filter_map(|append| append.input.as_ref().ok()).any(|(partition, records)| match records {
-            Records::Batch(batch) => partition.needs_decoding(&batch.header),
-            Records::Legacy(_) => true,
-        });
+    let appends =
+        || topics.iter().flat_map(|topic| &topic.partitions).filter_map(|it| it.input.as_ref().ok());
+    if appends().any(|(partition, _)| partition.is_stranded(acks == ACKS_ALL)) {
+        turned_away.insert(context);
+        return Handled::Done(HandlerResult::Close(
+            ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            turned_away::REASON.to_owned(),
+        ));
+    }
+    let needs_decoding = appends().any(|(partition, records)| match records {
+        Records::Batch(batch) => partition.needs_decoding(&batch.header),
+        Records::Legacy(_) => true,
+    });
     if needs_decoding {
-        let cpu_pool = cpu_pool.clone();
+        let (cpu_pool, peer) = (cpu_pool.clone(), Arc::clone(&context.peer));
         let result = Box::pin(async move {
-            let (response, uncommitted) = cpu_pool.run(move || append_all(topics, acks)).await;
+            let (response, uncommitted) = cpu_pool.run(move || append_all(topics, acks, &peer)).await;
             wait_until_committed(response, uncommitted, acks, Instant::now() + timeout).await
         });
         // The next request must wait, so that its batches are appended after these.
         return Handled::Pending { result, pipelined: false };
     }
-    let (response, uncommitted) = append_all(topics, acks);
+    let (response, uncommitted) = append_all(topics, acks, &context.peer);
     if acks == 0 || uncommitted.is_empty() {
         return Handled::Done(finish(response, acks));
     }
@@ -132,8 +143,12 @@ fn validate_request(
             } else {
                 Ok(Records::Legacy(records))
             };
+            let sequence = match &records {
+                Ok(Records::Batch(batch)) => Sequence::of(topic_ref, index, &batch.header),
+                _ => None,
+            };
             let input = find(topic_ref, index).and_then(|partition| Ok((partition, records?)));
-            PartitionAppend { index, input }
+            PartitionAppend { index, sequence, input }
         });
         let partitions = appends.collect();
         topics.push(TopicAppends { name, id, partitions });
@@ -154,15 +169,20 @@ fn validate_request(
     topics
 }
 
-fn append_all(topics: Vec<TopicAppends>, acks: i16) -> (ProduceResponse, Vec<Uncommitted>) {
+fn append_all(topics: Vec<TopicAppends>, acks: i16, peer: &Peer) -> (ProduceResponse, Vec<Uncommitted>) {
     let mut uncommitted = Vec::new();
     let mut decompression_budget = DECOMPRESSED_BYTES_MAX;
     let responses = topics.into_iter().enumerate().map(|(topic_position, topic)| {
         let responses = topic.partitions.into_iter().enumerate().map(|(partition_position, append_to)| {
-            let PartitionAppend { index, input } = append_to;
+            let PartitionAppend { index, sequence, input } = append_to;
             let appended = input.and_then(|(partition, records)| {
                 if acks == ACKS_ALL {
                     partition.check_insync_replicas()?;
+                }
+                if let Some(code) = sequence.and_then(|sequence| peer.refused_batches.before(sequence))
+                    && matches!(&records, Records::Batch(batch) if partition.log().lacks_earlier_batches(&batch.header))
+                {
+                    return Err(Failure::new(code, "an earlier batch of the producer was refused"));
                 }
                 let Some(appended) = append(&partition, records, &mut decompression_budget)? else {
                     return Ok(PartitionProduceResponse {
@@ -192,6 +212,9 @@ fn append_all(topics: Vec<TopicAppends>, acks: i16) -> (ProduceResponse, Vec<Unc
                     ..PartitionProduceResponse::default()
                 })
             });
+            if let Some(sequence) = sequence {
+                peer.refused_batches.update(sequence, appended.as_ref().map_or_else(|it| it.code, |_| ErrorCode::NONE));
+            }
             match appended {
                 Ok(response) => PartitionProduceResponse { index, ..response },
                 Err(failure) => partition_error(index, failure),

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use super::TurnedAway;
 use crate::blocking::CpuPool;
 use crate::config::LiveConfig;
-use crate::connections::ConnectionLimits;
+use crate::connections::{ClientSockets, ConnectionLimits};
 use crate::controller::{Controller, MetadataView, ProducerIds};
 use crate::groups::Groups;
 use crate::logging::LogLevels;
@@ -27,5 +28,7 @@ pub(crate) struct Services {
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) budget: ByteBudget,
     pub(crate) connections: Arc<ConnectionLimits>,
+    pub(crate) client_sockets: Arc<ClientSockets>,
+    pub(crate) turned_away: TurnedAway,
     pub(crate) cpu_pool: CpuPool,
 }

@@ -120,7 +120,7 @@ pub(super) async fn elect_leaders(
     controller: &Controller,
     request: &ElectLeadersRequest,
 ) -> ElectLeadersResponse {
-    controller.request(request).await.unwrap_or_else(|error| ElectLeadersResponse {
+    controller.elect_leaders(request).await.unwrap_or_else(|error| ElectLeadersResponse {
         error_code: error.code(),
         ..ElectLeadersResponse::default()
     })

@@ -210,7 +210,7 @@ async fn returning_coordinator(mut cluster: Cluster) {
 /// KIP-966, KAFKA-18635: the first replica to die returns first, and another one may have lost records.
 #[test]
 fn a_partition_whose_replicas_have_all_died_waits_for_one_with_all_records() {
-    for crash in [Crash::Kill, Crash::PowerFailure] {
+    for crash in [None, Some(Crash::Kill), Some(Crash::PowerFailure)] {
         super::run(SEED, move |seed| async move {
             // Broker 1 is the only controller, and has no replica.
             let cluster = Cluster::start(seed, 4, 1, &SETTINGS);
@@ -219,8 +219,8 @@ fn a_partition_whose_replicas_have_all_died_waits_for_one_with_all_records() {
     }
 }
 
-/// Broker 2 dies first, broker 3 by `crash`, and broker 4 last.
-async fn dying_replicas(mut cluster: Cluster, crash: Crash) {
+/// Broker 2 dies first, broker 3 by `crash` or with a clean shutdown, and broker 4 last.
+async fn dying_replicas(mut cluster: Cluster, crash: Option<Crash>) {
     let admin = admin(&mut cluster);
     let topic = NewTopic { name: "t".to_owned(), assignments: vec![vec![2, 3, 4]], ..NewTopic::default() };
     until(async || admin.create_topics(vec![topic.clone()], false).await.ok()?.pop()?.1.ok()).await;
@@ -230,13 +230,16 @@ async fn dying_replicas(mut cluster: Cluster, crash: Crash) {
     cluster.crash_broker(2, Crash::Kill);
     until(async || (partition().await?.isr == [3, 4]).then_some(())).await;
     produced.extend(produce_to_all(&mut cluster, "t", 1, Duration::from_secs(1)).await);
-    cluster.crash_broker(3, crash);
+    match crash {
+        Some(crash) => cluster.crash_broker(3, crash),
+        None => cluster.stop_broker(3).await,
+    }
     until(async || (partition().await?.isr == [4]).then_some(())).await;
     cluster.crash_broker(4, Crash::Kill);
     until(async || partition().await?.leader.is_none().then_some(())).await;
 
-    // Broker 2 lacks records. Broker 3 has all if it was only killed, because broker 4 alone committed no more.
-    let eligible = (crash == Crash::Kill).then_some(3);
+    // Broker 2 lacks records. Broker 3 has all if it was shut down cleanly, because broker 4 alone committed no more.
+    let eligible = crash.is_none().then_some(3);
     for (id, offline, leader) in [(2, &[3, 4][..], None), (3, &[4], eligible)] {
         cluster.start_broker(id);
         until(async || (partition().await?.offline == offline).then_some(())).await;
@@ -549,11 +552,12 @@ async fn replaced_leader(mut cluster: Cluster) {
         let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
         connect(&client, broker).await.unwrap().send(request).await.unwrap()
     };
+    let topic_id = describe(1).await.topics[0].topic_id;
     let produce = async |broker, sequence| {
         let mut request = produce_request("t", 0, -1, Some(idempotent_batch(7, 0, sequence, 1)));
-        request.topic_data[0].topic_id = describe(broker).await.topics[0].topic_id;
-        let response = connect(&client, broker).await.unwrap().send(request).await.unwrap();
-        response.responses[0].partition_responses[0].error_code
+        request.topic_data[0].topic_id = topic_id;
+        let response = async { connect(&client, broker).await?.send(request).await }.await;
+        response.map_or(ErrorCode::NETWORK_EXCEPTION, |it| it.responses[0].partition_responses[0].error_code)
     };
     let fetch = async |broker, offset| {
         let mut request = fetch_request("t", offset, 1000);
@@ -579,14 +583,18 @@ async fn replaced_leader(mut cluster: Cluster) {
     let new = until(async || leader().await.filter(|leader| *leader != old)).await;
     until(async || (produce(new, 1).await == ErrorCode::NONE).then_some(())).await;
 
-    assert_eq!(produce(old, 2).await, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     assert_eq!(describe(old).await.brokers.len(), 3, "the returned broker may be the new leader");
+    let refused = produce(old, 2).await;
+    assert!(
+        [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::NETWORK_EXCEPTION].contains(&refused),
+        "{refused}"
+    );
 
     // The new leader waits for the missing record, too, but not for ever.
     assert_eq!(produce(new, 3).await, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     sleep(Duration::from_secs(60)).await;
     assert_eq!(produce(new, 3).await, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
-    assert_eq!(produce(old, 2).await, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     assert_eq!(fetch(old, 2).await, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(produce(old, 2).await, ErrorCode::NETWORK_EXCEPTION, "the connection is closed");
     assert_eq!(fetch(new, 9).await, ErrorCode::OFFSET_OUT_OF_RANGE);
 }

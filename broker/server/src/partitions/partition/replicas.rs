@@ -208,6 +208,36 @@ impl Partition {
         }
     }
 
+    /// Whether another broker may lead this partition without this one learning it: the disk hangs, or neither the controller
+    /// nor the followers can be reached. With `needs_commit`, one silent in-sync follower is enough, because only the
+    /// controller can remove it.
+    pub(crate) fn is_stranded(&self, needs_commit: bool) -> bool {
+        let unreachable = self.isr_manager.unreachable();
+        let is_hung = self.data_dir.is_hung();
+        if unreachable.is_empty() && !is_hung {
+            return false;
+        }
+        let Some(replicas) = &*self.replicas.lock() else { return false };
+        let (leader, min) = (&replicas.leader, self.min_insync_replicas.load(Ordering::Acquire));
+        let PartitionState { replicas, isr, .. } = leader.partition();
+        // Below the minimum, replicas outside the ISR are eligible.
+        let rivals = if leader.has_min_insync_replicas(min) { isr } else { replicas };
+        let silent = rivals.iter().filter(|id| unreachable.contains(id)).count();
+        is_hung || silent > 0 && (needs_commit || silent + 1 == rivals.len())
+    }
+
+    /// Completes the requests that wait for a commit with an error, if the partition [is stranded](Self::is_stranded).
+    pub(crate) fn fail_appends_if_stranded(&self) -> bool {
+        let is_stranded = self.is_stranded(true);
+        if is_stranded && let Some(replicas) = &mut *self.replicas.lock() {
+            for (_, sender) in replicas.waiting.drain(..) {
+                // A receiver that was dropped needs no response.
+                let _ = sender.send(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+            }
+        }
+        is_stranded
+    }
+
     /// Returns a receiver for the result, or `None` if the append is committed.
     pub(super) fn register_commit(
         &self,

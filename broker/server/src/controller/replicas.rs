@@ -1,0 +1,154 @@
+//! Millrace's own requests about replicas: a broker gives up those that must not lead, and the active controller compares the
+//! logs of a partition before an unclean election.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use millrace_metadata::controller::{
+    ControllerSettings, Decision, LogEnd, Recovery, ReplicaLog, elect_longest_logs, recover_partition,
+    resign_replicas,
+};
+use millrace_metadata::image::NO_LEADER;
+use millrace_protocol::Uuid;
+use millrace_protocol::messages::describe_replicas::DescribeReplicasRequestReplica;
+use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
+use millrace_protocol::messages::resign_replicas::{
+    ResignReplicasRequest, ResignReplicasRequestReplica, ResignReplicasResponse,
+};
+
+use super::broker::check;
+use super::{Controller, ControllerError};
+
+/// How long a broker waits for the controller, which it asks again later.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
+/// The value of `ElectLeadersRequest::election_type` for an unclean election.
+const UNCLEAN: i8 = 1;
+
+/// Topic id and partition number.
+type Key = (Uuid, i32);
+
+impl Controller {
+    /// Asks the active controller to elect other leaders. Returns for each replica whether it has resigned.
+    ///
+    /// # Errors
+    /// No controller is active, or it does not have the API ([`ControllerError::is_unsupported`]).
+    pub(crate) async fn resign(
+        &self,
+        replicas: Vec<ResignReplicasRequestReplica>,
+        has_lost_records: bool,
+    ) -> Result<Vec<bool>, ControllerError> {
+        let (broker_id, broker_epoch) = (self.node_id(), self.broker_epoch());
+        let request = ResignReplicasRequest { broker_id, broker_epoch, has_lost_records, replicas };
+        let response = match self.quorum.status().leader {
+            Some(id) if id == broker_id => self.handle_resignation(&request).await,
+            Some(id) => self.call(id, request, RESIGN_TIMEOUT).await?,
+            None => return Err(ControllerError::NotController),
+        };
+        check(response.error_code).map(|()| response.has_resigned)
+    }
+
+    /// Handles a ResignReplicas request as the active controller.
+    pub(crate) async fn handle_resignation(&self, request: &ResignReplicasRequest) -> ResignReplicasResponse {
+        let is_responsive = |id| id == self.node_id() || self.sessions.is_responsive(id);
+        match self.decide(|image, _| resign_replicas(image, request, is_responsive)).await {
+            Ok((response, _)) => response,
+            Err(error) => ResignReplicasResponse { error_code: error.code(), ..Default::default() },
+        }
+    }
+
+    /// Elects leaders for partitions without an eligible replica. With each partition comes whether the controller has waited
+    /// long enough for all replicas. Returns the decisions.
+    pub(crate) async fn recover(
+        &self,
+        partitions: &BTreeMap<Key, bool>,
+    ) -> Result<Vec<(Key, Recovery)>, ControllerError> {
+        let logs = self.describe_logs(partitions.keys().copied()).await;
+        let decided = self.decide(|image, _| {
+            let config = self.config.load();
+            let settings = ControllerSettings { node_id: config.node_id, static_configs: &config.properties };
+            let decisions = partitions.iter().filter_map(|(key, has_timed_out)| {
+                let (topic, logs) =
+                    (image.topics.by_id(key.0)?, logs.get(key).map_or(&[][..], Vec::as_slice));
+                Some((*key, recover_partition(image, &settings, topic, key.1, logs, *has_timed_out)?))
+            });
+            let reply: Vec<_> = decisions.collect();
+            let records = reply.iter().filter_map(|(_, recovery)| match recovery {
+                Recovery::Elect(record) => Some(record.clone().into()),
+                Recovery::WaitFor(_) => None,
+            });
+            Decision { records: records.collect(), reply }
+        });
+        Ok(decided.await?.0)
+    }
+
+    /// Handles an ElectLeaders request, or sends it to the active controller. An unclean election chooses the longest log.
+    pub(crate) async fn elect_leaders(
+        &self,
+        request: &ElectLeadersRequest,
+    ) -> Result<ElectLeadersResponse, ControllerError> {
+        if request.election_type != UNCLEAN {
+            return self.request(request).await;
+        }
+        let handle = || async {
+            let image = self.image();
+            let leaderless = image.topics.iter().flat_map(|topic| {
+                let partitions =
+                    topic.partitions.iter().filter(|(_, partition)| partition.leader == NO_LEADER);
+                partitions.map(|(index, _)| (topic.id, *index))
+            });
+            let leaderless: Vec<_> = leaderless.collect();
+            let logs = self.describe_logs(leaderless.into_iter()).await;
+            let (response, _) = self.decide(|image, _| elect_longest_logs(image, request, &logs)).await?;
+            self.sessions.wait_until_applied(self.applied_offset()).await;
+            Ok(response)
+        };
+        self.request_with(request, handle).await
+    }
+
+    /// Asks the running brokers where their replicas of these partitions end.
+    async fn describe_logs(&self, partitions: impl Iterator<Item = Key>) -> HashMap<Key, Vec<ReplicaLog>> {
+        let image = self.image();
+        let mut by_broker: BTreeMap<i32, Vec<(Key, i32)>> = BTreeMap::new();
+        for key in partitions {
+            let Some(partition) = image.topics.by_id(key.0).and_then(|topic| topic.partition(key.1)) else {
+                continue;
+            };
+            for id in partition.replicas.iter().filter(|id| image.is_active(**id)) {
+                by_broker.entry(*id).or_default().push((key, partition.leader_epoch));
+            }
+        }
+        let answers = by_broker.iter().map(|(id, partitions)| {
+            let replicas = partitions.iter().map(|&((topic_id, partition_index), _)| {
+                DescribeReplicasRequestReplica { topic_id, partition_index, flush_offset: -1 }
+            });
+            self.peers.describe_replicas(&image, *id, replicas.collect())
+        });
+        let answers = join_all(answers.collect::<Vec<_>>()).await;
+        let mut logs: HashMap<Key, Vec<ReplicaLog>> = HashMap::new();
+        for ((broker_id, partitions), answer) in by_broker.into_iter().zip(answers) {
+            let (Ok(answer), Some(broker)) = (answer, image.broker(broker_id)) else { continue };
+            for (position, (key, leader_epoch)) in partitions.into_iter().enumerate() {
+                let log = match &answer {
+                    None => {
+                        Some(ReplicaLog { broker_id, broker_epoch: broker.epoch, leader_epoch, end: None })
+                    }
+                    Some(response) => {
+                        response.replicas.get(position).filter(|it| it.error_code.is_ok()).map(|it| {
+                            let end = LogEnd {
+                                epoch: it.last_epoch,
+                                offset: it.end_offset,
+                                damaged_offsets: it.damaged_offsets,
+                            };
+                            let (broker_epoch, leader_epoch) =
+                                (response.broker_epoch, it.current_leader_epoch);
+                            ReplicaLog { broker_id, broker_epoch, leader_epoch, end: Some(end) }
+                        })
+                    }
+                };
+                logs.entry(key).or_default().extend(log);
+            }
+        }
+        logs
+    }
+}

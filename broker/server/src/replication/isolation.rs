@@ -1,0 +1,40 @@
+//! Notices that this broker is cut off from the controller and from followers. Other brokers may lead its partitions by then,
+//! so its producers must not wait for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::requests::Services;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs until it is cancelled.
+pub(super) async fn run(services: Arc<Services>) {
+    let (quorum, partitions) = (services.controller.quorum(), &services.partitions);
+    let followers = partitions.isr_manager();
+    while services.controller.wait_until_cut_off().await {
+        let (lost_at, mut is_logged) = (Instant::now(), false);
+        while !quorum.status().follows_controller() {
+            let config = Arc::clone(&services.config.load());
+            if lost_at.elapsed() >= config.cluster.session_timeout {
+                let image = services.metadata.load();
+                let silence = config.cluster.session_timeout + config.replication.fetch_wait_max;
+                let is_silent =
+                    |id: &i32| *id != config.node_id && !followers.has_fetched_within(*id, silence);
+                followers.set_unreachable(image.brokers.keys().copied().filter(is_silent).collect());
+                let count = partitions.fail_stranded_appends();
+                if count > 0 && !std::mem::replace(&mut is_logged, true) {
+                    warn!(
+                        partitions = count,
+                        "neither the controller nor all followers can be reached; producers must ask other brokers"
+                    );
+                }
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+        followers.set_unreachable(Vec::new());
+    }
+}

@@ -1,0 +1,123 @@
+//! A disk that measures how long its writes wait.
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::io::{self, IoSlice};
+use std::os::fd::BorrowedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use millrace_log::disk::{DirEntry, Disk, DiskFile, FileStat, OpenMode, OsDisk};
+use parking_lot::Mutex;
+
+/// A busy disk may need this long to sync or remove a large segment. Only the time beyond it counts.
+const LARGE_WRITE: Duration = Duration::from_secs(30);
+
+/// The operating system's file system, with [`Disk::write_pending_for`].
+#[derive(Debug)]
+pub(crate) struct WatchedDisk {
+    dirs: Vec<(PathBuf, Arc<PendingWrites>)>,
+}
+
+/// The times from which the unfinished writes in a directory count. There is at most one for each thread.
+#[derive(Debug, Default)]
+struct PendingWrites(Mutex<Vec<Instant>>);
+
+impl PendingWrites {
+    fn watch<T>(&self, allowance: Duration, write: impl FnOnce() -> T) -> T {
+        let since = Instant::now() + allowance;
+        self.0.lock().push(since);
+        let result = write();
+        let mut pending = self.0.lock();
+        if let Some(position) = pending.iter().position(|other| *other == since) {
+            pending.swap_remove(position);
+        }
+        result
+    }
+}
+
+impl WatchedDisk {
+    pub(crate) fn new(dirs: impl Iterator<Item = PathBuf>) -> Self {
+        // In reverse order, a directory comes before one that contains it.
+        let dirs = dirs.collect::<BTreeSet<_>>().into_iter().rev();
+        Self { dirs: dirs.map(|dir| (dir, Arc::default())).collect() }
+    }
+
+    fn writes_in(&self, path: &Path) -> Arc<PendingWrites> {
+        let found = self.dirs.iter().find(|(dir, _)| path.starts_with(dir));
+        found.map(|(_, writes)| Arc::clone(writes)).unwrap_or_default()
+    }
+}
+
+impl Disk for WatchedDisk {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
+        let writes = self.writes_in(path);
+        let file = writes.watch(Duration::ZERO, || OsDisk.open(path, mode))?;
+        Ok(Box::new(WatchedFile { file, writes }))
+    }
+
+    fn stat(&self, path: &Path) -> io::Result<FileStat> {
+        OsDisk.stat(path)
+    }
+
+    fn list(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        OsDisk.list(path)
+    }
+
+    fn create_dir_all(&self, path: &Path) -> io::Result<()> {
+        self.writes_in(path).watch(Duration::ZERO, || OsDisk.create_dir_all(path))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.writes_in(to).watch(Duration::ZERO, || OsDisk.rename(from, to))
+    }
+
+    fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.writes_in(path).watch(LARGE_WRITE, || OsDisk.remove_file(path))
+    }
+
+    fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        self.writes_in(path).watch(Duration::ZERO, || OsDisk.remove_dir(path))
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        self.writes_in(path).watch(LARGE_WRITE, || OsDisk.sync_dir(path))
+    }
+
+    fn lock(&self, path: &Path) -> io::Result<Box<dyn Debug + Send + Sync>> {
+        OsDisk.lock(path)
+    }
+
+    fn write_pending_for(&self, dir: &Path) -> Duration {
+        self.writes_in(dir).0.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
+    }
+}
+
+#[derive(Debug)]
+struct WatchedFile {
+    file: Box<dyn DiskFile>,
+    writes: Arc<PendingWrites>,
+}
+
+impl DiskFile for WatchedFile {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.file.read_at(buf, offset)
+    }
+
+    fn write_all_at(&self, bufs: &mut [IoSlice<'_>], offset: u64) -> io::Result<()> {
+        self.writes.watch(Duration::ZERO, || self.file.write_all_at(bufs, offset))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        self.writes.watch(Duration::ZERO, || self.file.set_len(len))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.writes.watch(LARGE_WRITE, || self.file.sync_data())
+    }
+
+    fn raw_fd(&self) -> Option<BorrowedFd<'_>> {
+        self.file.raw_fd()
+    }
+}
