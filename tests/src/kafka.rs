@@ -205,6 +205,17 @@ impl MixedCluster {
         run(command.args(["--bootstrap-server", &through.to_string()]).args(arguments))
     }
 
+    /// Runs `kafka-dump-log` on files. Returns its output. Panics if it fails or reports a problem.
+    #[must_use]
+    pub fn dump_log(&self, files: &[PathBuf]) -> String {
+        let files: Vec<_> = files.iter().map(|file| file.to_str().unwrap()).collect();
+        let mut command = java(&self.libs, "kafka.tools.DumpLogSegments");
+        let output = command.args(["--files", &files.join(",")]).output().unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && errors.lines().all(|line| line.starts_with("SLF4J")), "{errors}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
     /// Moves all partitions of a topic to these brokers with Kafka's tool, and waits until they are there.
     pub fn reassign(&self, through: SocketAddr, topic: &str, brokers: &[i32]) {
         let count = metadata(&mut Connection::open(through), Some(topic)).topics[0].partitions.len();

@@ -17,6 +17,7 @@ mod large_requests;
 mod lifecycle;
 mod limits;
 mod malformed_requests;
+mod migration;
 mod mixed;
 mod quorum;
 mod replication;

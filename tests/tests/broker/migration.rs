@@ -1,0 +1,165 @@
+//! Large partitions with transactions, and the offsets of all kinds of groups, move from Apache Kafka to Millrace and back.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use millrace_tests::{Connection, MixedCluster, local_address, paths, until};
+
+use super::groups::committed;
+
+const SETTINGS: &[&str] = &[
+    "log.segment.bytes=1048576",
+    "log.cleaner.backoff.ms=500",
+    "offsets.topic.num.partitions=1",
+    "offsets.topic.replication.factor=1",
+    "transaction.state.log.num.partitions=1",
+    "transaction.state.log.replication.factor=1",
+    "transaction.state.log.min.isr=1",
+    "group.initial.rebalance.delay.ms=0",
+];
+const KAFKA: i32 = 1;
+const MILLRACE: i32 = 11;
+const TOPICS: [&str; 3] = ["events", "table", "__consumer_offsets"];
+
+#[test]
+fn consumers_read_the_same_transactions_as_from_kafka() {
+    let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
+        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+    };
+    let kafka = cluster.start_kafka(KAFKA);
+    let mut writer = Writer::start(kafka.address);
+    writer.wait_for("written");
+    cluster.disable_features(kafka.address);
+    writer.continue_to("open");
+    let expected = read_committed(kafka.address);
+    assert_eq!(expected.iter().filter(|line| line.contains(" committed-")).count(), 6000);
+    assert_eq!(expected.len(), 6002, "only committed records and two ends");
+    check_offsets(kafka.address, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+
+    let mut millrace = cluster.start_millrace(MILLRACE);
+    TOPICS.iter().for_each(|topic| cluster.reassign(millrace.address, topic, &[MILLRACE]));
+    // The partition is larger than every fetch limit: the largest is 55 MiB.
+    assert!(files(&millrace.data, "events", &["log"]).len() > 15);
+    check_offsets(millrace.address, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+    assert_same(&read_committed(millrace.address), &expected);
+
+    let arguments = ["describe-producers", "--topic", "events", "--partition", "0"];
+    let producers =
+        cluster.run_tool("org.apache.kafka.tools.TransactionsCommand", millrace.address, &arguments);
+    let starts = producers.lines().skip(1).filter_map(|line| line.split_whitespace().last());
+    let open: Vec<_> =
+        starts.filter(|start| *start != "None").map(|start| format!("end events {start}")).collect();
+    assert!(open.len() == 1 && expected.contains(&open[0]), "{producers}");
+
+    // Kafka's coordinator cannot write the markers to Millrace, so the transaction stays open.
+    writer.continue_to("committed");
+    let arguments = ["--alter", "--topic", "table", "--delete-config", "min.compaction.lag.ms"];
+    let _output = cluster.run_tool("kafka.admin.ConfigCommand", millrace.address, &arguments);
+    until("the table is compacted", || millrace.process.output().contains("log compacted").then_some(()));
+    assert_eq!(millrace.process.terminate(), Some(0));
+    let kinds = ["log", "index", "timeindex", "txnindex", "snapshot"];
+    let dump = cluster.dump_log(&TOPICS.map(|topic| files(&millrace.data, topic, &kinds)).concat());
+    assert!(dump.contains("lastStableOffset") && !dump.contains("isvalid: false"));
+    millrace.restart();
+    let compacted = read_committed(millrace.address);
+    assert_eq!(compacted.len(), 3000 + 100 + 2);
+    assert_eq!(last_values(&compacted), last_values(&expected));
+
+    // The coordinator has kept trying.
+    TOPICS.iter().for_each(|topic| cluster.reassign(kafka.address, topic, &[KAFKA]));
+    until("the transaction ends", || (stable_offset(kafka.address, "pending") == Ok(3000)).then_some(()));
+    check_offsets(kafka.address, Ok(3000));
+    let (open, others): (Vec<_>, Vec<_>) =
+        read_committed(kafka.address).into_iter().partition(|line| line.ends_with(" open"));
+    assert_eq!(open.len(), 200);
+    assert!(others.iter().all(|line| line.starts_with("end ") || compacted.contains(line)));
+}
+
+/// `TransactionalClient.java`, which waits after each step. Killed when dropped.
+struct Writer(Child);
+
+impl Writer {
+    fn start(broker: SocketAddr) -> Self {
+        Self(java("write", broker).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
+    }
+
+    fn wait_for(&mut self, step: &str) {
+        let mut line = String::new();
+        BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+        assert_eq!(line.trim(), step);
+    }
+
+    fn continue_to(&mut self, step: &str) {
+        writeln!(self.0.stdin.as_mut().unwrap()).unwrap();
+        self.wait_for(step);
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        let _ended = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+fn java(action: &str, broker: SocketAddr) -> Command {
+    let libs = paths::kafka_libs().unwrap();
+    let class_path = format!("{}:{}/*", paths::cache().join("java").display(), libs.display());
+    let mut command = Command::new("java");
+    command.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &class_path]);
+    command.args(["TransactionalClient", action, &broker.to_string()]);
+    command
+}
+
+/// The lines that Java's consumer prints. librdkafka must print the same.
+fn read_committed(broker: SocketAddr) -> Vec<String> {
+    let mut python = Command::new(paths::cache().join("venvs/confluent-kafka/bin/python"));
+    python.arg(paths::repository().join("tests/python/clients/read_committed.py")).arg(broker.to_string());
+    let [java, librdkafka] = [java("read", broker), python].map(|mut command| {
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect::<Vec<_>>()
+    });
+    assert_same(&librdkafka, &java);
+    java
+}
+
+#[track_caller]
+fn assert_same(found: &[String], expected: &[String]) {
+    assert_eq!(found.iter().zip(expected).find(|(found, expected)| found != expected), None);
+    assert_eq!(found.len(), expected.len());
+}
+
+/// The last line of each key of the table.
+fn last_values(lines: &[String]) -> BTreeMap<&str, &String> {
+    let table = lines.iter().filter(|line| line.starts_with("table "));
+    table.map(|line| (line.split(' ').nth(2).unwrap(), line)).collect()
+}
+
+/// `pending` is the stable offset of the group in the last transaction. Before that, its offset is 7.
+fn check_offsets(broker: SocketAddr, pending: Result<i64, ErrorCode>) {
+    let expected = [("streams", 1000), ("converted", 77), ("modern", 88), ("pending", pending.unwrap_or(7))];
+    let found = expected.map(|(group, _)| (group, committed(&mut Connection::open(broker), group)));
+    assert_eq!(found, expected.map(|(group, offset)| (group, vec![("events".to_owned(), offset)])));
+    assert_eq!((stable_offset(broker, "streams"), stable_offset(broker, "pending")), (Ok(1000), pending));
+}
+
+fn stable_offset(broker: SocketAddr, group: &str) -> Result<i64, ErrorCode> {
+    let group = OffsetFetchRequestGroup { group_id: group.to_owned(), topics: None, ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
+    let group = Connection::open(broker).request(&request, 8).groups.remove(0);
+    let partition = &group.topics.first().ok_or(group.error_code)?.partitions[0];
+    if partition.error_code.is_ok() { Ok(partition.committed_offset) } else { Err(partition.error_code) }
+}
+
+fn files(data: &Path, topic: &str, extensions: &[&str]) -> Vec<PathBuf> {
+    let paths =
+        std::fs::read_dir(data.join(format!("{topic}-0"))).unwrap().map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| extensions.iter().any(|kind| path.extension().is_some_and(|it| it == *kind)))
+        .collect()
+}
