@@ -19,7 +19,7 @@ pub struct EpochEnd {
 }
 
 /// The leader epochs of a partition, as pairs of epoch and first offset. Both are ascending.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct LeaderEpochs {
     entries: Vec<(i32, i64)>,
     /// Contents of the checkpoint file; `None` if it is missing, empty or damaged.
@@ -122,6 +122,11 @@ impl LeaderEpochs {
         let floor = next.checked_sub(1).map_or(epoch, |at| self.entries[at].0);
         let end_offset = self.entries.get(next).map_or(log_end, |&(_, start)| start);
         Some(EpochEnd { epoch: floor, end_offset })
+    }
+
+    /// The epochs that start within `offsets`, with their first offsets.
+    pub(crate) fn starting_in(&self, offsets: std::ops::Range<i64>) -> impl Iterator<Item = (i32, i64)> {
+        self.entries.iter().copied().filter(move |(_, start)| offsets.contains(start))
     }
 
     /// The epoch of the record at `offset`, or -1.

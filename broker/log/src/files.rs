@@ -245,6 +245,11 @@ impl LogFile {
         Ok(())
     }
 
+    /// Prevents that the file is opened again, because another one is about to get its name.
+    pub(crate) fn forget(&self) {
+        self.state.lock().stage = Stage::Deleted;
+    }
+
     /// Updates the path after the directory was renamed.
     pub(crate) fn update_dir(&self, dir: &Arc<Path>) {
         self.state.lock().dir = Arc::clone(dir);

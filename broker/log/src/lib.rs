@@ -19,6 +19,7 @@ mod segment;
 mod tests;
 mod transactions;
 mod validate;
+mod verify;
 
 pub use compaction::OffsetMap;
 pub use config::LogConfig;
@@ -28,6 +29,7 @@ pub use files::FilePool;
 pub use identity::MetaProperties;
 pub use log::{
     AppendInfo, CleanableRange, CompactionResult, FileRange, Log, OffsetAndTimestamp, OpenLog, ReadRequest,
+    Repair, ScanProgress,
 };
 pub use manager::{CheckedDirs, Intervals, LogDir, LogManager, LogSpec, ManagerConfig};
 pub use names::TopicPartition;

@@ -6,11 +6,14 @@
 
 mod append;
 mod compact;
+mod damage;
 mod flush;
 mod maintenance;
 mod open;
 mod producers;
 mod read;
+mod repair;
+mod segment_list;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -19,8 +22,10 @@ mod view;
 
 pub use append::AppendInfo;
 pub use compact::{CleanableRange, CompactionResult};
+pub use damage::ScanProgress;
 pub use open::OpenLog;
 pub use read::{FileRange, OffsetAndTimestamp, ReadRequest};
+pub use repair::Repair;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,6 +34,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use millrace_protocol::Uuid;
 use parking_lot::{Mutex, RwLock};
 
+use self::damage::ReplicaState;
 use self::flush::FlushState;
 use self::maintenance::MaintenanceLock;
 use self::view::{PositionCache, View};
@@ -57,6 +63,7 @@ pub struct Log {
     /// Changes only under the lock of `view`.
     high_watermark: AtomicI64,
     replicated_offset: AtomicI64,
+    replica: ReplicaState,
 }
 
 /// State for appends and truncation.
@@ -134,6 +141,12 @@ impl Log {
     #[must_use]
     pub fn first_segment_offset(&self) -> i64 {
         self.view.read().segments[0].base_offset()
+    }
+
+    /// Base offset of the segment that receives appends.
+    #[must_use]
+    pub fn active_segment_offset(&self) -> i64 {
+        self.view.read().segments.last().map_or(0, |active| active.base_offset())
     }
 
     /// Offset of the next record.

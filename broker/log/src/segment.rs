@@ -1,6 +1,7 @@
 //! One segment of a log: a log file with its indexes (Kafka's `LogSegment`).
 
 use std::io::{ErrorKind, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,9 +13,13 @@ use crate::LogError;
 use crate::files::{FilePool, LogFile, remove_if_exists};
 use crate::index::{IndexFile, OffsetEntry, TimeEntry};
 use crate::names::{FileKind, Stage, segment_file};
-use crate::scan::{LOOKUP_WINDOW_BYTES, Scan, ScanError};
+use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::transactions::AbortedTransaction;
 use crate::validate::ValidatedBatch;
+use crate::verify::{Cursor, Damage};
+
+/// Further damage of a segment is merged with the last one.
+const DAMAGE_MAX: usize = 64;
 
 /// A timestamp and the last offset of its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,6 +49,8 @@ pub(crate) struct Segment {
     size_bytes: AtomicU64,
     created_ms: i64,
     times: Mutex<Times>,
+    /// Sorted, and without overlaps.
+    damage: Mutex<Vec<Damage>>,
 }
 
 impl Segment {
@@ -66,6 +73,7 @@ impl Segment {
             size_bytes: AtomicU64::new(size_bytes),
             created_ms: now_ms,
             times: Mutex::default(),
+            damage: Mutex::default(),
         }
     }
 
@@ -135,6 +143,110 @@ impl Segment {
         }
         let written = self.log.writer()?.write_all_at(&mut slices, self.size_bytes());
         written.map_err(self.log.storage_error("write"))
+    }
+
+    /// Appends bytes to a segment that is not in use yet.
+    pub(crate) fn append_bytes(&self, bytes: &[u8]) -> Result<(), LogError> {
+        let written = self.log.writer()?.write_all_at(&mut [IoSlice::new(bytes)], self.size_bytes());
+        written.map_err(self.log.storage_error("write"))?;
+        self.set_size_bytes(self.size_bytes() + bytes.len() as u64);
+        Ok(())
+    }
+
+    /// The parts that are known to be damaged.
+    pub(crate) fn damage(&self) -> Vec<Damage> {
+        self.damage.lock().clone()
+    }
+
+    /// Returns whether the damage is new. Bytes without offsets are no damage, because no reader reaches them.
+    pub(crate) fn add_damage(&self, new: Damage) -> bool {
+        let mut all = self.damage.lock();
+        let overlaps = |it: &Damage| it.offsets.start < new.offsets.end && new.offsets.start < it.offsets.end;
+        if new.offsets.is_empty() || all.iter().any(overlaps) {
+            return false;
+        }
+        let at = all.partition_point(|it| it.offsets.start < new.offsets.start);
+        all.insert(at, new);
+        if all.len() > DAMAGE_MAX
+            && let (Some(last), Some(previous)) = (all.pop(), all.last_mut())
+        {
+            (previous.offsets.end, previous.bytes.end) = (last.offsets.end, last.bytes.end);
+        }
+        true
+    }
+
+    /// Forgets the damage that starts within `offsets`.
+    pub(crate) fn remove_damage(&self, offsets: Range<i64>) {
+        self.damage.lock().retain(|it| !offsets.contains(&it.offsets.start));
+    }
+
+    /// The parts of the file before `limit` that are not known to be damaged.
+    pub(crate) fn intact_bytes(&self, from: u64, limit: u64) -> Vec<Range<u64>> {
+        let damage = self.damage.lock();
+        let starts = [0].into_iter().chain(damage.iter().map(|it| it.bytes.end));
+        let ends = damage.iter().map(|it| it.bytes.start).chain([limit]);
+        starts
+            .zip(ends)
+            .map(|(start, end)| start.max(from)..end.min(limit))
+            .filter(|it| !it.is_empty())
+            .collect()
+    }
+
+    /// The place of an indexed batch that ends before `offset`, or the start of the segment. The epoch is unknown.
+    pub(crate) fn cursor_before(&self, offset: i64, limit: u64) -> Result<Cursor, LogError> {
+        let last_offset = |entry: &OffsetEntry| self.base_offset + i64::from(entry.relative_offset);
+        let mut before = offset;
+        // If the batch does not match its entry, one of them is damaged.
+        while let Some(entry) =
+            self.index.last_where(|it| last_offset(it) < before)?.filter(|it| last_offset(it) < before)
+        {
+            let position = u64::from(entry.position);
+            match self.header_at(position, limit) {
+                Ok(header)
+                    if header.last_offset() == last_offset(&entry)
+                        && header.base_offset >= self.base_offset =>
+                {
+                    return Ok(Cursor { position, offset: header.base_offset, epoch: -1 });
+                }
+                Ok(_) | Err(LogError::BadFile { .. }) => before = last_offset(&entry),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Cursor { position: 0, offset: self.base_offset, epoch: -1 })
+    }
+
+    /// The first indexed batch position after `position`.
+    pub(crate) fn indexed_position_after(&self, position: u64) -> Result<Option<u64>, LogError> {
+        let mut found = None;
+        self.index.visit_after(
+            |entry| u64::from(entry.position) <= position,
+            |entry| found.replace(u64::from(entry.position)).is_none(),
+        )?;
+        Ok(found)
+    }
+
+    /// Writes both indexes again from the batch headers.
+    pub(crate) fn rebuild_indexes(&self, index_interval_bytes: u64) -> Result<(), LogError> {
+        self.clear_indexes()?;
+        for bytes in self.intact_bytes(0, self.size_bytes()) {
+            let mut scan = Scan::new(&self.log, bytes.start, bytes.end, FULL_WINDOW_BYTES)?;
+            loop {
+                match scan.try_next_header() {
+                    Ok(Some((position, header))) if self.can_hold(header.last_offset()) => {
+                        self.index_batch(&header, position, index_interval_bytes)?;
+                    }
+                    // Recovery or the next scan handles damage.
+                    Ok(_) | Err(ScanError::Invalid { .. }) => break,
+                    Err(ScanError::Disk(error)) => return Err(error),
+                }
+            }
+        }
+        self.complete_indexes()
+    }
+
+    /// Prevents that readers open the files again, because another segment is about to get their names.
+    pub(crate) fn forget_files(&self) {
+        self.files().for_each(|file| file.forget());
     }
 
     /// Adds a batch at `position` to the indexes (Kafka's `LogSegment.append`).
@@ -234,23 +346,37 @@ impl Segment {
         Ok(self.log.disk().stat(&path).map_err(LogError::storage("stat", &path))?.modified_ms)
     }
 
-    /// Position of the first batch before `limit` whose last offset is `target` or larger.
+    /// Position of the first batch before `limit` whose last offset is `target` or larger, or of the damage that contains it.
     pub(crate) fn locate(&self, target: i64, limit: u64) -> Result<Option<u64>, LogError> {
-        let is_below = |entry: &OffsetEntry| self.base_offset + i64::from(entry.relative_offset) <= target;
-        let from = self.index.last_where(is_below)?.map_or(0, |entry| u64::from(entry.position));
+        let damage = self.damage.lock().iter().rfind(|it| it.offsets.start <= target).cloned();
+        let first = match damage {
+            Some(damage) if target < damage.offsets.end => {
+                return Ok(Some(damage.bytes.start).filter(|it| *it < limit));
+            }
+            damage => damage.map_or(0, |damage| damage.bytes.end),
+        };
+        let last_offset = |entry: &OffsetEntry| self.base_offset + i64::from(entry.relative_offset);
+        let entry = self.index.last_where(|entry| last_offset(entry) <= target)?;
+        let from = entry.map_or(0, |entry| u64::from(entry.position)).max(first);
         let find = |from| self.find_batch(from, limit, |header| header.last_offset() >= target);
         match find(from) {
             // The index is damaged, so search the whole segment.
-            Err(ScanError::Invalid { .. }) if from > 0 => self.log_damaged_index(&find),
-            Ok(_) if from >= limit && limit > 0 => self.log_damaged_index(&find),
+            Err(ScanError::Invalid { .. }) if from > first => self.log_damaged_index(|| find(first)),
+            Ok(_) if from >= limit && limit > first => self.log_damaged_index(|| find(first)),
+            Ok(Some((position, header)))
+                if position == from && from > first && header.base_offset > target =>
+            {
+                self.log_damaged_index(|| find(first))
+            }
             found => found,
         }
+        .map(|found| found.map(|(position, _)| position))
         .map_err(|error| error.into_log_error(&self.log))
     }
 
-    fn log_damaged_index<T>(&self, find: &impl Fn(u64) -> T) -> T {
+    fn log_damaged_index<T>(&self, find: impl Fn() -> T) -> T {
         tracing::warn!(path = %self.index.file().path().display(), "index does not match the log, scanning the segment");
-        find(0)
+        find()
     }
 
     fn find_batch(
@@ -258,11 +384,11 @@ impl Segment {
         from: u64,
         limit: u64,
         matches: impl Fn(&BatchHeader) -> bool,
-    ) -> Result<Option<u64>, ScanError> {
+    ) -> Result<Option<(u64, BatchHeader)>, ScanError> {
         let mut scan = Scan::new(&self.log, from, limit, LOOKUP_WINDOW_BYTES).map_err(ScanError::Disk)?;
         while let Some((position, header)) = scan.try_next_header()? {
             if matches(&header) {
-                return Ok(Some(position));
+                return Ok(Some((position, header)));
             }
         }
         Ok(None)
@@ -297,6 +423,7 @@ impl Segment {
     pub(crate) fn truncate(&self, position: u64, offset: i64) -> Result<(), LogError> {
         self.log.set_len(position)?;
         self.set_size_bytes(position);
+        self.remove_damage(offset..i64::MAX);
         let relative = offset - self.base_offset;
         self.index.truncate_where(|entry| u64::from(entry.position) < position)?;
         self.time_index.truncate_where(|entry| i64::from(entry.relative_offset) < relative)?;

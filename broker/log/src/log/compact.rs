@@ -57,7 +57,7 @@ impl Log {
     /// [`LogError::Storage`].
     pub fn cleanable(&self, now_ms: i64) -> Result<Option<CleanableRange>, LogError> {
         let config = self.config();
-        if !config.retention.policy.compact {
+        if !config.retention.policy.compact || self.needs_repair() {
             return Ok(None);
         }
         let Some(_maintenance) = self.try_lock_maintenance() else { return Ok(None) };
@@ -116,7 +116,7 @@ impl Log {
             return Ok(CompactionResult { incomplete: true, ..result });
         };
         // A truncation may have reopened a transaction since the range was chosen.
-        if range.end > self.last_stable_offset() {
+        if range.end > self.last_stable_offset() || self.needs_repair() {
             return Ok(CompactionResult { incomplete: true, ..result });
         }
         let config = self.config();
@@ -126,10 +126,16 @@ impl Log {
             view.segments[..end.min(view.segments.len() - 1)].to_vec()
         };
         map.clear();
+        // Compaction would give damaged records a new checksum, and remove their earlier values.
+        if self.is_replicated() && !self.verify_before(range.end)? {
+            return Ok(CompactionResult { incomplete: true, ..result });
+        }
         result.incomplete = !self.fill_map(map, &segments, range.first_dirty_offset, &config)?;
         let map_end = (map.latest_offset() + 1).clamp(range.first_dirty_offset, range.end);
         let count = segments.partition_point(|segment| segment.base_offset() < map_end);
         let rules = Filter { map, config: &config, now_ms, replicated_offset: self.replicated_offset() };
+        let last_base = segments[..count].last().map_or(-1, |last| last.base_offset());
+        self.list_segments(|base_offset| base_offset > last_base)?;
         let mut transactions = CleanedTransactions::default();
         for group in groups(&segments[..count], range.end, &config)? {
             let base_offset = group[0].base_offset();
@@ -152,7 +158,16 @@ impl Log {
         result.first_dirty_offset = if result.incomplete { map_end } else { range.end };
         self.maintenance.set_first_dirty_offset(result.first_dirty_offset);
         map.clear();
-        Ok(result)
+        self.list_segments(|_| true).map(|()| result)
+    }
+
+    /// Whether the records before `end` are intact. False if it was interrupted.
+    fn verify_before(&self, end: i64) -> Result<bool, LogError> {
+        let mut offset = self.first_segment_offset();
+        while offset < end.min(self.end_offset()) && !self.maintenance.is_contended() {
+            offset = self.verify(offset, 16 << 20)?.next_offset.max(offset + 1);
+        }
+        Ok(offset >= end && !self.needs_repair())
     }
 
     /// Adds the keys from `first_dirty_offset` on to `map`. Returns `false` if it was interrupted or the map is full.

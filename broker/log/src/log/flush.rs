@@ -164,8 +164,7 @@ impl Log {
     /// # Errors
     /// As [`Log::flush`].
     pub fn flush_inactive_segments(&self) -> Result<(), LogError> {
-        let active_base = self.view.read().segments.last().map_or(0, |active| active.base_offset());
-        self.flush(active_base).map(drop)
+        self.flush(self.active_segment_offset()).map(drop)
     }
 
     /// Flushes everything, completes the indexes and writes a producer snapshot, so that [`Log::open`] with `clean`
@@ -182,7 +181,7 @@ impl Log {
             None => writer.stopped = Some(LogError::Closed),
         }
         drop(writer);
-        self.complete_files().inspect_err(|error| {
+        self.complete_files().and_then(|()| self.list_segments(|_| true)).inspect_err(|error| {
             self.writer.lock().stopped = Some(LogError::Offline(error.to_string()));
         })?;
         self.release_files();

@@ -112,6 +112,19 @@ impl Log {
     /// # Errors
     /// [`LogError::Storage`].
     pub fn apply_retention(&self, now_ms: i64) -> Result<usize, LogError> {
+        self.delete_segments(now_ms, false)
+    }
+
+    /// As [`Log::apply_retention`], and also deletes expired records above the high watermark. If the disks of all replicas are
+    /// full, they cannot be committed, and would keep their whole segment.
+    ///
+    /// # Errors
+    /// [`LogError::Storage`].
+    pub fn apply_retention_on_full_disk(&self, now_ms: i64) -> Result<usize, LogError> {
+        self.delete_segments(now_ms, true)
+    }
+
+    fn delete_segments(&self, now_ms: i64, is_disk_full: bool) -> Result<usize, LogError> {
         let Some(mut deleted_files) = self.try_lock_maintenance() else {
             return Ok(0);
         };
@@ -120,14 +133,17 @@ impl Log {
             let view = self.view.read();
             (view.segments.clone(), view.end_offset)
         };
-        let mut count = self.count_deletable(&segments, end_offset, &config.retention, now_ms)?;
+        let mut count =
+            self.count_deletable(&segments, end_offset, &config.retention, now_ms, is_disk_full)?;
         if count == segments.len() && !self.roll_if_unchanged(end_offset, now_ms)? {
             count -= 1;
         }
         if count == 0 {
             return Ok(0);
         }
-        self.advance_start_offset(segments.get(count).map_or(end_offset, |next| next.base_offset()))?;
+        let start_offset = segments.get(count).map_or(end_offset, |next| next.base_offset());
+        self.list_segments(|base_offset| base_offset >= start_offset)?;
+        self.advance_start_offset(start_offset)?;
         let deleted = &segments[..count];
         self.view.write().segments.drain(..count);
         let remove_at_ms = now_ms.saturating_add(config.retention.file_delete_delay_ms);
@@ -147,6 +163,7 @@ impl Log {
         end_offset: i64,
         retention: &RetentionConfig,
         now_ms: i64,
+        is_disk_full: bool,
     ) -> Result<usize, LogError> {
         let (start_offset, high_watermark) = (self.start_offset(), self.high_watermark());
         let mut excess = match retention.bytes {
@@ -159,15 +176,19 @@ impl Log {
             let is_active = at + 1 == segments.len();
             let next_base = segments.get(at + 1).map_or(end_offset, |next| next.base_offset());
             let size = segment.size_bytes() as i64;
-            if next_base > high_watermark || (is_active && size == 0) {
+            let is_committed = next_base <= high_watermark;
+            if !(is_committed || is_disk_full) || (is_active && size == 0) {
                 return Ok(at);
             }
             let is_below_start = !is_active && next_base <= start_offset;
-            let exceeds_size = excess >= size && excess > 0;
+            let exceeds_size = is_committed && excess >= size && excess > 0;
             let is_expired = retention.policy.delete
                 && retention.ms >= 0
                 && now_ms.saturating_sub(segment.retention_time_ms()?) > retention.ms;
-            if !(is_below_start || exceeds_size || is_expired) {
+            // A repair leaves an empty segment if the other replicas have deleted its records.
+            let is_empty =
+                retention.policy.delete && size == 0 && segment.damage().is_empty() && self.is_replicated();
+            if !(is_below_start || exceeds_size || is_expired || is_empty) {
                 return Ok(at);
             }
             excess -= size;

@@ -1,6 +1,9 @@
 //! Opening a log (Kafka's `LogLoader`). After a clean shutdown only the last batches are read. Otherwise recovery reads
 //! and validates every batch from the recovery point on.
 
+mod missing;
+mod recovery;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,9 +12,11 @@ use std::sync::atomic::AtomicI64;
 use millrace_protocol::Uuid;
 use parking_lot::{Mutex, RwLock};
 
+use super::damage::ReplicaState;
 use super::flush::FlushState;
 use super::maintenance::MaintenanceLock;
 use super::producers::{Restored, list_snapshots, restore_producers, snapshot_offsets};
+use super::segment_list::{self, SegmentList};
 use super::transactions;
 use super::view::{PositionCache, View};
 use super::{Log, Writer};
@@ -22,7 +27,7 @@ use crate::names::{FileKind, Stage, parse_segment_file, segment_file};
 use crate::producers::Producers;
 use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::{Segment, remove_segment};
-use crate::transactions::{TransactionMarker, UnstableOffsets};
+use crate::transactions::UnstableOffsets;
 use crate::{LogError, TopicPartition, identity};
 
 /// Parameters of [`Log::open`]. The offsets come from the data directory's checkpoints.
@@ -58,6 +63,9 @@ struct Loader<'a> {
     segments: Vec<Arc<Segment>>,
     epochs: LeaderEpochs,
     end_offset: i64,
+    /// The leader epoch of the partition, if other brokers have replicas of it.
+    leader_epoch: Option<i32>,
+    list: SegmentList,
 }
 
 impl Log {
@@ -67,10 +75,23 @@ impl Log {
     /// # Errors
     /// [`LogError::Storage`], [`LogError::BadFile`], [`LogError::Interrupted`].
     pub fn open(pool: &Arc<FilePool>, params: OpenLog) -> Result<Self, LogError> {
+        Self::open_replica(pool, params, None)
+    }
+
+    /// As [`Log::open`]. `leader_epoch` is that of the partition if other brokers have replicas of it. Damaged and missing
+    /// records before the checkpoints then do not end the log: they are in [`Log::damaged_offsets`].
+    ///
+    /// # Errors
+    /// As [`Log::open`].
+    pub fn open_replica(
+        pool: &Arc<FilePool>,
+        params: OpenLog,
+        leader_epoch: Option<i32>,
+    ) -> Result<Self, LogError> {
         pool.check_opening()?;
         let (disk, dir) = (pool.disk(), &params.dir);
         let mut is_new_dir = false;
-        let names = match disk.list(dir) {
+        let names: Vec<String> = match disk.list(dir) {
             Ok(entries) => entries.into_iter().map(|entry| entry.name).collect(),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 disk.create_dir_all(dir).map_err(LogError::storage("create", dir))?;
@@ -82,9 +103,13 @@ impl Log {
         let topic_id = identity::read_topic_id(disk, dir)?;
         let epochs = LeaderEpochs::open(disk, dir)?;
         let (segments, end_offset) = (Vec::new(), 0);
-        let mut loader = Loader { pool, dir, params: &params, names, segments, epochs, end_offset };
+        let has_list = names.iter().any(|name| name == segment_list::FILE);
+        let list = if has_list { SegmentList::read(disk, dir)? } else { SegmentList::default() };
+        let mut loader =
+            Loader { pool, dir, params: &params, names, segments, epochs, end_offset, leader_epoch, list };
         let restored = loader.load()?;
         let log = loader.into_log(topic_id, is_new_dir);
+        log.truncate_outdated(log.end_offset());
         if restored.lacks_transactions {
             tracing::info!(partition = %log.partition, "rebuilding the transactions from the log");
             log.rebuild_transactions(&mut log.writer.lock())?;
@@ -99,6 +124,10 @@ impl Loader<'_> {
     fn load(&mut self) -> Result<Restored, LogError> {
         self.finish_deletions_and_swaps()?;
         let without_index = self.find_segments()?;
+        if let Some(leader_epoch) = self.leader_epoch {
+            self.replace_missing_segments()?;
+            self.verify_changed_segments(leader_epoch)?;
+        }
         self.rebuild_lost_epochs();
         let mut snapshots = snapshot_offsets(self.names.iter().map(String::as_str));
         let is_rebuilt = self.rebuild_missing_indexes(&without_index)?;
@@ -110,7 +139,8 @@ impl Loader<'_> {
             return self.create_at(start_offset.max(0), &snapshots);
         }
         // Recovery rebuilds the indexes of the active segment.
-        let has_indexes = without_index.last() != Some(&(self.segments.len() - 1));
+        let has_indexes =
+            without_index.last().copied() != self.segments.last().map(|active| active.base_offset());
         let restored = match self.end_after_clean_shutdown()?.filter(|_| has_indexes) {
             Some(end_offset) => {
                 self.end_offset = end_offset;
@@ -216,8 +246,8 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Lists the segments without opening their files. Returns the positions of those that lack an index.
-    fn find_segments(&mut self) -> Result<Vec<usize>, LogError> {
+    /// Lists the segments without opening their files. Returns the base offsets of those that lack an index.
+    fn find_segments(&mut self) -> Result<Vec<i64>, LogError> {
         let mut found: BTreeMap<i64, Vec<FileKind>> = BTreeMap::new();
         for name in &self.names {
             if let Some((base_offset, kind, Stage::Live)) = parse_segment_file(name) {
@@ -242,7 +272,7 @@ impl Loader<'_> {
             }
             let has_indexes = kinds.contains(&FileKind::Index) && kinds.contains(&FileKind::TimeIndex);
             if size > 0 && !has_indexes {
-                without_index.push(self.segments.len());
+                without_index.push(base_offset);
             }
             self.segments.push(Arc::new(segment));
         }
@@ -251,35 +281,21 @@ impl Loader<'_> {
 
     /// Rebuilds the indexes of these segments, except the active one, which may have no index files yet. Returns whether
     /// there were any.
-    fn rebuild_missing_indexes(&self, positions: &[usize]) -> Result<bool, LogError> {
-        let inactive = &positions[..positions.partition_point(|at| at + 1 < self.segments.len())];
+    fn rebuild_missing_indexes(&self, base_offsets: &[i64]) -> Result<bool, LogError> {
+        let inactive = self.segments.iter().rev().skip(1);
+        let inactive: Vec<_> =
+            inactive.filter(|it| base_offsets.binary_search(&it.base_offset()).is_ok()).collect();
         if inactive.is_empty() {
             return Ok(false);
         }
         // `.txnindex` files may be lost too. They come first, so that the next start repeats this after a crash.
         transactions::rebuild(self.pool, self.dir, &self.segments, self.no_producers())?;
-        inactive.iter().try_for_each(|&at| self.rebuild_indexes(&self.segments[at]))?;
-        Ok(true)
-    }
-
-    fn rebuild_indexes(&self, segment: &Segment) -> Result<(), LogError> {
-        tracing::info!(partition = %self.params.partition, segment = segment.base_offset(), "rebuilding missing indexes");
-        segment.clear_indexes()?;
-        let mut scan = Scan::new(segment.log_file(), 0, segment.size_bytes(), FULL_WINDOW_BYTES)?;
-        loop {
-            match scan.try_next_header() {
-                Ok(Some((position, header))) => {
-                    let interval = self.params.config.segment.index_interval_bytes.into();
-                    segment.index_batch(&header, position, interval)?;
-                }
-                // Above the recovery point a segment may be damaged. Recovery handles that.
-                Ok(None) | Err(ScanError::Invalid { .. }) => break,
-                Err(ScanError::Disk(error)) => return Err(error),
-            }
+        for segment in inactive {
+            tracing::info!(partition = %self.params.partition, segment = segment.base_offset(), "rebuilding missing indexes");
+            segment.rebuild_indexes(self.params.config.segment.index_interval_bytes.into())?;
+            segment.close_files();
         }
-        segment.complete_indexes()?;
-        segment.close_files();
-        Ok(())
+        Ok(true)
     }
 
     /// Reads the leader epochs from the batches if the checkpoint is missing or damaged. Recovery does not do that for
@@ -305,6 +321,10 @@ impl Loader<'_> {
     /// The end of the log after a clean shutdown, or `None` if the log needs recovery.
     fn end_after_clean_shutdown(&self) -> Result<Option<i64>, LogError> {
         let Some(active) = self.segments.last().filter(|_| self.params.clean) else { return Ok(None) };
+        if self.leader_epoch.is_some() && self.list.sizes.get(&active.base_offset()) == Some(&None) {
+            // Recovery finds its damage again.
+            return Ok(None);
+        }
         let size = active.size_bytes();
         let mut end_offset = active.base_offset();
         if size == 0 {
@@ -320,6 +340,9 @@ impl Loader<'_> {
                 Ok(Some((_, header))) if expected.take().is_none_or(|last| last == header.last_offset()) => {
                     end_offset = header.next_offset();
                 }
+                Ok(None) if self.leader_epoch.is_some() && end_offset != self.params.recovery_point => {
+                    break "the log does not end at its checkpoint".to_owned();
+                }
                 Ok(None) if end_offset > active.base_offset() => return Ok(Some(end_offset)),
                 Ok(_) => break "the index does not match the log".to_owned(),
                 Err(ScanError::Disk(error)) => return Err(error),
@@ -332,116 +355,20 @@ impl Loader<'_> {
         Ok(None)
     }
 
-    /// Validates all batches from the segment with the recovery point on and rebuilds indexes, leader epochs and
-    /// producers. Removes everything after the first invalid batch.
-    fn recover(&mut self, snapshots: &[i64]) -> Result<Restored, LogError> {
-        // After a clean shutdown only the active segment is recovered.
-        let recovery_point = if self.params.clean { i64::MAX } else { self.params.recovery_point };
-        let first = self.segments.partition_point(|segment| segment.base_offset() <= recovery_point);
-        let first = first.saturating_sub(1);
-        let base_offset = self.segments[first].base_offset();
-        let mut restored = self.restore_producers(snapshots, &self.segments[..first], base_offset)?;
-        self.epochs.truncate_from_end(base_offset);
-        self.end_offset = base_offset;
-        for at in first..self.segments.len() {
-            let segment = Arc::clone(&self.segments[at]);
-            // A gap between segments means that records were lost, unless compaction removed them. `cleanup.policy` may
-            // have changed since then. Compaction stays below the recovery point, whose checkpoint may be damaged.
-            let gap = segment.base_offset() - self.end_offset;
-            let is_lost =
-                gap > 0 && segment.base_offset() > recovery_point.max(self.params.first_dirty_offset);
-            if gap < 0 || (is_lost && !self.params.config.retention.policy.compact) {
-                self.remove_segments_from(at)?;
-                break;
-            }
-            if !self.recover_segment(at, &segment, &mut restored)? {
-                break;
-            }
-        }
-        self.epochs.save_below(self.pool.disk(), self.dir, self.end_offset)?;
-        Ok(restored)
-    }
-
-    fn remove_segments_from(&mut self, at: usize) -> Result<(), LogError> {
-        // The newest one first, so that a crash leaves no gap.
-        for segment in self.segments.drain(at..).rev() {
-            tracing::warn!(
-                partition = %self.params.partition,
-                base_offset = segment.base_offset(),
-                "removing a segment that does not follow the previous one"
-            );
-            segment.close_files();
-            remove_segment(self.pool, self.dir, segment.base_offset(), Stage::Live)?;
-        }
-        Ok(())
-    }
-
-    /// Validates the segment at position `at`. If it has an invalid batch, removes the later segments, truncates this one,
-    /// and returns `false`.
-    fn recover_segment(
-        &mut self,
-        at: usize,
-        segment: &Segment,
-        restored: &mut Restored,
-    ) -> Result<bool, LogError> {
-        let config = Arc::clone(&self.params.config);
-        let size = segment.size_bytes();
-        segment.clear_indexes()?;
-        self.end_offset = segment.base_offset();
-        let mut scan = Scan::new(segment.log_file(), 0, size, FULL_WINDOW_BYTES)?;
-        let mut aborted = Vec::new();
-        let (valid, reason) = loop {
-            self.pool.check_opening()?;
-            let (position, batch) = match scan.try_next_batch() {
-                Ok(Some(found)) => found,
-                Ok(None) => break (size, None),
-                Err(ScanError::Disk(error)) => return Err(error),
-                Err(ScanError::Invalid { position, error }) => break (position, Some(error.to_string())),
-            };
-            if let Err(error) = batch.validate() {
-                break (position, Some(error.to_string()));
-            }
-            let header = &batch.header;
-            if header.base_offset < self.end_offset || !segment.can_hold(header.last_offset()) {
-                let reason = format!("offset {} does not follow {}", header.base_offset, self.end_offset);
-                break (position, Some(reason));
-            }
-            segment.index_batch(header, position, config.segment.index_interval_bytes.into())?;
-            self.epochs.assign(header.leader_epoch.max(self.epochs.latest()), header.base_offset);
-            aborted.extend(restored.apply(header, TransactionMarker::parse(&batch)));
-            self.end_offset = header.next_offset();
-        };
-        segment.replace_txn_index(&aborted)?;
-        if let Some(reason) = &reason {
-            tracing::warn!(
-                partition = %self.params.partition,
-                segment = segment.base_offset(),
-                position = valid,
-                removed_bytes = size - valid,
-                reason,
-                "truncating the log at an invalid batch"
-            );
-            // Before the truncation: after a crash in between, the next recovery must find the invalid batch again.
-            self.remove_segments_from(at + 1)?;
-            segment.log_file().set_len(valid)?;
-            segment.set_size_bytes(valid);
-            segment.sync_log()?;
-        }
-        segment.complete_indexes()?;
-        segment.close_files();
-        Ok(reason.is_none())
-    }
-
     fn into_log(self, topic_id: Option<Uuid>, is_new_dir: bool) -> Log {
-        let Self { params, end_offset, segments, mut epochs, .. } = self;
+        let listed_end_offset = self.listed_end_offset();
+        let Self { params, end_offset, segments, mut epochs, leader_epoch, ref list, .. } = self;
         let active = Arc::clone(&segments[segments.len() - 1]);
         // An idle log keeps no files open.
         active.close_files();
         let start_offset = params.log_start_offset.max(segments[0].base_offset()).min(end_offset);
         epochs.truncate_from_end(end_offset);
         epochs.truncate_from_start(start_offset);
-        let recovery_point =
-            if params.clean { end_offset } else { params.recovery_point.clamp(0, end_offset) };
+        let recovery_point = if params.clean {
+            end_offset
+        } else {
+            params.recovery_point.max(listed_end_offset).clamp(0, end_offset)
+        };
         let high_watermark = params.high_watermark.clamp(start_offset, end_offset);
         let latest_epoch = epochs.latest();
         let (producers, snapshot_offset) = (Producers::default(), -1);
@@ -463,7 +390,8 @@ impl Loader<'_> {
             position_cache: Mutex::default(),
             flushed: FlushState::new(recovery_point, is_new_dir, params.now_ms),
             high_watermark: AtomicI64::new(high_watermark),
-            replicated_offset: AtomicI64::new(i64::MAX),
+            replicated_offset: AtomicI64::new(if leader_epoch.is_some() { 0 } else { i64::MAX }),
+            replica: ReplicaState::new(leader_epoch.is_some(), list),
         }
     }
 }

@@ -163,18 +163,33 @@ fn replay(restored: &mut Restored, segments: &[Arc<Segment>], to: i64) -> Result
     let first = segments.partition_point(|segment| segment.base_offset() <= from).saturating_sub(1);
     for segment in segments[first..].iter().filter(|segment| segment.size_bytes() > 0) {
         let limit = segment.size_bytes();
-        let position =
-            if segment.base_offset() < from { segment.locate(from, limit)?.unwrap_or(limit) } else { 0 };
-        let mut scan = Scan::new(segment.log_file(), position, limit, FULL_WINDOW_BYTES)?;
-        let log_error = |error: ScanError| error.into_log_error(segment.log_file());
-        while let Some((header, marker)) = scan.try_next_with_marker().map_err(log_error)? {
-            if header.base_offset >= to {
-                return Ok(());
+        let located = if segment.base_offset() < from { segment.locate(from, limit) } else { Ok(Some(0)) };
+        let position = ignore_damage(located)?.flatten().unwrap_or(limit);
+        for bytes in segment.intact_bytes(position, limit) {
+            let mut scan = Scan::new(segment.log_file(), bytes.start, bytes.end, FULL_WINDOW_BYTES)?;
+            let log_error = |error: ScanError| error.into_log_error(segment.log_file());
+            while let Some((header, marker)) =
+                ignore_damage(scan.try_next_with_marker().map_err(log_error))?.flatten()
+            {
+                if header.base_offset >= to {
+                    return Ok(());
+                }
+                restored.apply(&header, marker);
             }
-            restored.apply(&header, marker);
         }
     }
     Ok(())
+}
+
+/// Damage must not prevent that a log is opened, because only an open log can be repaired.
+fn ignore_damage<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
+    match read {
+        Err(error @ LogError::BadFile { .. }) => {
+            tracing::warn!(%error, "some batches of idempotent producers are unknown");
+            Ok(None)
+        }
+        read => read.map(Some),
+    }
 }
 
 /// A snapshot contains only the last batch of each producer. Reads the batches before the snapshot, so that a retry
@@ -184,11 +199,12 @@ fn backfill(restored: &mut Restored, segments: &[Arc<Segment>], log_end: i64) ->
     if producers.is_complete() {
         return Ok(());
     }
-    read_backwards(segments, *snapshot_offset, log_end, |headers| {
+    let read = read_backwards(segments, *snapshot_offset, log_end, |headers| {
         *lacks_transactions |= headers.iter().any(|header| producers.has_ignored(header));
         producers.backfill(headers);
         producers.is_complete()
-    })
+    });
+    ignore_damage(read).map(drop)
 }
 
 /// Passes the batches before `offset` to `visit`, the last ones first, each time as many as [`STEP_BYTES`] contain. Ends when

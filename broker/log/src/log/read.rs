@@ -86,12 +86,29 @@ struct ReadableSegment {
     log_end_offset: i64,
 }
 
+impl ReadableSegment {
+    /// Ends the readable part before the first damage after `offset`. Fails if the record at `offset` is damaged.
+    fn stop_at_damage(&mut self, offset: i64) -> Result<(), LogError> {
+        let Some(damage) = self.segment.damage().into_iter().find(|it| it.offsets.end > offset) else {
+            return Ok(());
+        };
+        if damage.offsets.start <= offset {
+            let reason = format!("the records at the offsets {:?} are damaged or missing", damage.offsets);
+            return Err(LogError::BadFile { path: self.segment.log_file().path(), reason });
+        }
+        if damage.bytes.start < self.end_position {
+            (self.end_position, self.end_offset) = (damage.bytes.start, None);
+        }
+        Ok(())
+    }
+}
+
 impl Log {
     /// Finds the batches from an offset on. The result covers one segment; the next read continues with the next
     /// segment. It is `None` at the end of the log and at the upper bound, or if the first batch is too large.
     ///
     /// # Errors
-    /// [`LogError::OffsetOutOfRange`] outside the log, [`LogError::Storage`].
+    /// [`LogError::OffsetOutOfRange`] outside the log, [`LogError::Storage`]; [`LogError::BadFile`] at damaged records.
     pub fn read(&self, request: &ReadRequest) -> Result<Option<FileRange>, LogError> {
         retry_if_deleted(|| self.try_read(request))
     }
@@ -100,6 +117,7 @@ impl Log {
         let mut offset = request.offset;
         let mut readable = self.readable_segment(offset, request.upper_bound)?;
         while offset < request.upper_bound.min(readable.log_end_offset) {
+            readable.stop_at_damage(offset)?;
             let position = self.position_of(&readable, offset, None)?;
             if let Some(position) = position.filter(|&position| position < readable.end_position) {
                 return self.slice_at(&readable, position, request);

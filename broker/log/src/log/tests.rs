@@ -3,6 +3,7 @@
 mod basics;
 mod compaction;
 mod crashes;
+mod damage;
 mod flushes;
 mod maintenance;
 mod timestamps;

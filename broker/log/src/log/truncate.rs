@@ -45,6 +45,14 @@ impl Log {
     }
 
     fn truncate_segments(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
+        let damage = self.damaged_offsets().into_iter().find(|damaged| damaged.contains(&(offset - 1)));
+        let offset = damage.map_or(offset, |damaged| damaged.start);
+        let base_offset = {
+            let view = self.view.read();
+            view.segments[view.segment_at(offset)].base_offset()
+        };
+        self.truncate_outdated(offset);
+        self.list_segments(|other| other < base_offset)?;
         let (kept, removed) = {
             let mut view = self.view.write();
             let at = view.segment_at(offset);
@@ -71,6 +79,8 @@ impl Log {
     }
 
     fn restart_at(&self, writer: &mut Writer, offset: i64, now_ms: i64) -> Result<(), LogError> {
+        self.clear_outdated();
+        self.list_segments(|_| false)?;
         let old = {
             let mut view = self.view.write();
             view.invalidate();
@@ -101,7 +111,7 @@ impl Log {
         })
     }
 
-    fn restore_producers(
+    pub(super) fn restore_producers(
         &self,
         writer: &mut Writer,
         segments: &[Arc<Segment>],

@@ -63,6 +63,15 @@ impl LogManager {
     /// [`LogError::Storage`], [`LogError::BadFile`]. [`LogError::Offline`] if the log is or may be in a directory that is
     /// offline, because an empty log would hide its records.
     pub fn get_or_create(&self, spec: &LogSpec, now_ms: i64) -> Result<Arc<Log>, LogError> {
+        self.open_replica(spec, None, now_ms)
+    }
+
+    fn open_replica(
+        &self,
+        spec: &LogSpec,
+        leader_epoch: Option<i32>,
+        now_ms: i64,
+    ) -> Result<Arc<Log>, LogError> {
         let partition = &spec.partition;
         let mut states = self.lock_states(partition);
         let (dir_index, exists) = match states.by_partition.get(partition) {
@@ -82,7 +91,7 @@ impl LogManager {
         drop(states);
         let directory = &self.directories[dir_index];
         let usable = if exists { Ok(()) } else { directory.check_mounted(self.pool.disk()) };
-        let opened = usable.and_then(|()| self.open_in(dir_index, spec, now_ms));
+        let opened = usable.and_then(|()| self.open_in(dir_index, spec, leader_epoch, now_ms));
         let state = match &opened {
             Ok(log) => Some(LogState::Open(dir_index, Arc::clone(log))),
             Err(error) => {
@@ -101,6 +110,17 @@ impl LogManager {
     /// Calls [`LogManager::get_or_create`] for many partitions in parallel. Results are in the order of `specs`.
     pub fn create_all(&self, specs: &[LogSpec], now_ms: i64) -> Vec<Result<Arc<Log>, LogError>> {
         parallel_map(self.threads, specs, |spec| self.get_or_create(spec, now_ms))
+    }
+
+    /// As [`LogManager::create_all`], with the second argument of [`Log::open_replica`] for each partition.
+    pub fn open_replicas(
+        &self,
+        specs: &[(LogSpec, Option<i32>)],
+        now_ms: i64,
+    ) -> Vec<Result<Arc<Log>, LogError>> {
+        parallel_map(self.threads, specs, |(spec, leader_epoch)| {
+            self.open_replica(spec, *leader_epoch, now_ms)
+        })
     }
 
     /// Deletes the log of a partition, if any. The files of an open log are removed after `file.delete.delay.ms`.
@@ -186,14 +206,20 @@ impl LogManager {
         }))
     }
 
-    fn open_in(&self, dir_index: usize, spec: &LogSpec, now_ms: i64) -> Result<Arc<Log>, LogError> {
+    fn open_in(
+        &self,
+        dir_index: usize,
+        spec: &LogSpec,
+        leader_epoch: Option<i32>,
+        now_ms: i64,
+    ) -> Result<Arc<Log>, LogError> {
         let LogSpec { partition, topic_id, .. } = spec;
-        let mut log = self.open_log(dir_index, spec, now_ms)?;
+        let mut log = self.open_log(dir_index, spec, leader_epoch, now_ms)?;
         if let Some(other) = log.topic_id().filter(|id| id != topic_id) {
             log.close_for_deletion();
             let stray_dir = self.rename_dir(dir_index, partition, STRAY_DIR_SUFFIX)?;
             tracing::warn!(%partition, topic_id = %other, stray_dir = %stray_dir.display(), "renamed the log of an earlier topic with the same name");
-            log = self.open_log(dir_index, spec, now_ms)?;
+            log = self.open_log(dir_index, spec, leader_epoch, now_ms)?;
         }
         log.set_topic_id(*topic_id)?;
         if let Some(checkpoints) = self.directories[dir_index].checkpoints() {
@@ -202,7 +228,13 @@ impl LogManager {
         Ok(Arc::new(log))
     }
 
-    fn open_log(&self, dir_index: usize, spec: &LogSpec, now_ms: i64) -> Result<Log, LogError> {
+    fn open_log(
+        &self,
+        dir_index: usize,
+        spec: &LogSpec,
+        leader_epoch: Option<i32>,
+        now_ms: i64,
+    ) -> Result<Log, LogError> {
         let (directory, partition) = (&self.directories[dir_index], &spec.partition);
         let Some(checkpoints) = directory.checkpoints() else {
             return Err(LogError::Offline(format!("{} is offline", directory.path().display())));
@@ -225,7 +257,7 @@ impl LogManager {
         };
         drop(checkpoints);
         let expected = params.recovery_point.max(params.high_watermark);
-        let log = Log::open(&self.pool, params)?;
+        let log = Log::open_replica(&self.pool, params, leader_epoch)?;
         if log.end_offset() < expected && log.topic_id().is_none_or(|id| id == spec.topic_id) {
             tracing::warn!(%partition, end = log.end_offset(), expected, "records are missing at the end of the log");
             self.states.lock().shortened.insert(partition.clone());

@@ -1,0 +1,249 @@
+//! The damaged records of a replicated log: how they are found, and what is kept of them. Reads fail there until
+//! [`Repair`](super::Repair) has replaced them, so that no reader skips them.
+
+use std::io::IoSlice;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
+
+use super::Log;
+use super::segment_list::SegmentList;
+use crate::LogError;
+use crate::disk::OpenMode;
+use crate::scan::FULL_WINDOW_BYTES;
+use crate::segment::Segment;
+use crate::verify::{Cursor, Damage, Verified, Verifier};
+
+/// The suffix of files with records that were removed although they may have been acknowledged.
+const REMOVED_SUFFIX: &str = ".removed";
+/// Limits for these files in the directory of a partition.
+const REMOVED_FILES_MAX: usize = 4;
+const REMOVED_BYTES_MAX: u64 = 256 << 20;
+
+/// What a log needs only if other brokers have copies of it.
+#[derive(Debug)]
+pub(super) struct ReplicaState {
+    is_replicated: AtomicBool,
+    /// False if no segment is damaged.
+    may_be_damaged: AtomicBool,
+    /// -1 unless the log is outdated.
+    outdated_to: AtomicI64,
+    /// [`SegmentList::checksum`] of the file.
+    pub(super) list_checksum: AtomicU32,
+}
+
+impl ReplicaState {
+    pub(super) fn new(is_replicated: bool, list: &SegmentList) -> Self {
+        Self {
+            is_replicated: AtomicBool::new(is_replicated),
+            may_be_damaged: AtomicBool::new(is_replicated),
+            outdated_to: AtomicI64::new(list.outdated_to.filter(|_| is_replicated).unwrap_or(-1)),
+            list_checksum: AtomicU32::new(list.checksum()),
+        }
+    }
+}
+
+/// The result of [`Log::verify`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ScanProgress {
+    /// Where the next call continues.
+    pub next_offset: i64,
+    /// How much was read.
+    pub bytes: u64,
+}
+
+impl Log {
+    /// Whether other brokers have copies of this log, from which damage can be repaired.
+    #[must_use]
+    pub fn is_replicated(&self) -> bool {
+        self.replica.is_replicated.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Log::is_replicated`]. A change resets [`Log::replicated_offset`].
+    pub fn set_replicated(&self, is_replicated: bool) {
+        if self.replica.is_replicated.swap(is_replicated, Ordering::AcqRel) != is_replicated {
+            self.set_replicated_offset(if is_replicated { 0 } else { i64::MAX });
+        }
+    }
+
+    /// The offsets whose records are known to be damaged or missing, in ascending order.
+    #[must_use]
+    pub fn damaged_offsets(&self) -> Vec<Range<i64>> {
+        self.damage().into_iter().map(|(_, damage)| damage.offsets).collect()
+    }
+
+    /// Whether records are damaged, missing or outdated.
+    #[must_use]
+    pub fn needs_repair(&self) -> bool {
+        self.outdated_to().is_some() || !self.damage().is_empty()
+    }
+
+    /// The damage after the start of the log.
+    pub(super) fn damage(&self) -> Vec<(Arc<Segment>, Damage)> {
+        if !self.replica.may_be_damaged.load(Ordering::Acquire) {
+            return Vec::new();
+        }
+        // Damage is added under the write lock.
+        let view = self.view.read();
+        let all = view
+            .segments
+            .iter()
+            .flat_map(|it| it.damage().into_iter().map(|damage| (Arc::clone(it), damage)));
+        let found: Vec<_> = all.filter(|(_, damage)| damage.offsets.end > view.start_offset).collect();
+        self.replica.may_be_damaged.store(!found.is_empty(), Ordering::Release);
+        found
+    }
+
+    /// Records that the log may have values whose tombstones other replicas have removed, or the reverse. Compaction stops until
+    /// all records before `end_offset` are replaced with those of one other replica.
+    pub fn mark_outdated(&self, end_offset: i64) {
+        self.replica.outdated_to.fetch_max(end_offset, Ordering::AcqRel);
+    }
+
+    /// The end of the records that [`Log::mark_outdated`] has marked, if there are any.
+    #[must_use]
+    pub fn outdated_to(&self) -> Option<i64> {
+        Some(self.replica.outdated_to.load(Ordering::Acquire)).filter(|offset| *offset >= 0)
+    }
+
+    /// Ends [`Log::mark_outdated`], because the records are replaced, or other replicas are to copy them.
+    pub fn clear_outdated(&self) {
+        self.replica.outdated_to.store(-1, Ordering::Release);
+    }
+
+    /// Lowers the end of the outdated records after a truncation.
+    pub(super) fn truncate_outdated(&self, offset: i64) {
+        self.replica.outdated_to.fetch_min(offset, Ordering::AcqRel);
+    }
+
+    /// Verifies about `max_bytes` of batches from `offset` on, within one segment, and records their damage. Blocks on the
+    /// disk.
+    ///
+    /// # Errors
+    /// [`LogError::Storage`].
+    pub fn verify(&self, offset: i64, max_bytes: u64) -> Result<ScanProgress, LogError> {
+        let (segment, end_offset, size, generation) = {
+            let view = self.view.read();
+            let at = view.segment_at(offset);
+            let end_offset = view.segments.get(at + 1).map_or(view.end_offset, |next| next.base_offset());
+            (Arc::clone(&view.segments[at]), end_offset, view.segments[at].size_bytes(), view.generation)
+        };
+        let end = Cursor {
+            position: size,
+            offset: end_offset,
+            epoch: self.epoch_at(end_offset).max(self.latest_epoch()),
+        };
+        let mut start = segment.cursor_before(offset, size)?;
+        start.epoch = self.epoch_at(start.offset - 1);
+        let mut verifier = Verifier::new(&segment, start, end)?;
+        // The batches before the offset do not count.
+        let mut from = start.position;
+        while verifier.cursor().position - from < max_bytes.max(1) {
+            match verifier.next()? {
+                Some(Verified::Intact(position, batch)) => {
+                    let header = &batch.header;
+                    let is_last = verifier.cursor().position == size;
+                    // Only the checkpoint can show that the epoch of the last batch is too high.
+                    if is_last
+                        && header.base_offset >= self.start_offset()
+                        && header.leader_epoch > self.epoch_at(header.base_offset)
+                    {
+                        let damage =
+                            Damage { offsets: header.base_offset..end_offset, bytes: position..size };
+                        self.add_damage(&segment, damage, generation);
+                    }
+                }
+                Some(Verified::Damaged(damage)) => self.add_damage(&segment, damage, generation),
+                None => return Ok(ScanProgress { next_offset: end_offset, bytes: size - start.position }),
+            }
+            if verifier.cursor().offset <= offset {
+                from = verifier.cursor().position;
+            }
+        }
+        let Cursor { position, offset: next_offset, .. } = verifier.cursor();
+        Ok(ScanProgress { next_offset, bytes: position - start.position })
+    }
+
+    fn add_damage(&self, segment: &Segment, damage: Damage, generation: u64) {
+        let view = self.view.write();
+        // A truncation or a repair has changed the file meanwhile.
+        if view.generation != generation {
+            return;
+        }
+        self.replica.may_be_damaged.store(true, Ordering::Release);
+        let is_new = segment.add_damage(damage.clone());
+        drop(view);
+        if is_new {
+            log_damage(segment, &damage);
+        }
+    }
+
+    /// Copies the committed records from `offset` on to a file beside the segments, before a truncation removes them.
+    pub fn keep_aside_from(&self, offset: i64) {
+        let segments = {
+            let view = self.view.read();
+            view.segments[view.segment_at(offset)..].to_vec()
+        };
+        let parts = segments.iter().map(|segment| {
+            let size = segment.size_bytes();
+            (&**segment, segment.locate(offset, size).map_or(0, |found| found.unwrap_or(size))..size)
+        });
+        self.keep_aside(offset, &parts.collect::<Vec<_>>());
+    }
+
+    /// Copies parts of segments to a file, as far as the limits and the free space allow, and logs the result.
+    pub(super) fn keep_aside(&self, offset: i64, parts: &[(&Segment, Range<u64>)]) {
+        let (disk, path) = (self.pool.disk(), self.dir.join(format!("{offset:020}{REMOVED_SUFFIX}")));
+        let copy = || {
+            let files =
+                disk.list(&self.dir)?.into_iter().filter(|entry| entry.name.ends_with(REMOVED_SUFFIX));
+            let limit = REMOVED_BYTES_MAX.min(disk.space(&self.dir)?.free_bytes / 4);
+            if files.count() >= REMOVED_FILES_MAX || disk.stat(&path).is_ok() {
+                return Err(std::io::Error::other("earlier files of this kind must be deleted first"));
+            }
+            let (file, mut written) = (disk.open(&path, OpenMode::Truncate)?, 0);
+            for (segment, bytes) in parts {
+                let bytes = bytes.start..bytes.end.min(bytes.start + limit - written);
+                let copied = read_chunks(segment, bytes, |chunk| {
+                    file.write_all_at(&mut [IoSlice::new(chunk)], written)
+                        .map_err(LogError::storage("write", &path))?;
+                    written += chunk.len() as u64;
+                    Ok(())
+                });
+                copied.map_err(std::io::Error::other)?;
+            }
+            file.sync_data().map(|()| written)
+        };
+        if parts.iter().any(|(_, bytes)| !bytes.is_empty()) {
+            match copy() {
+                Ok(bytes) => tracing::warn!(path = %path.display(), bytes, "kept a copy of removed records"),
+                Err(error) => {
+                    tracing::error!(path = %path.display(), %error, "cannot keep a copy of removed records")
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn log_damage(segment: &Segment, damage: &Damage) {
+    let what = if damage.bytes.is_empty() { "missing" } else { "damaged" };
+    tracing::error!(path = %segment.log_file().path().display(), offsets = ?damage.offsets, "records are {what}");
+}
+
+/// Passes a part of a segment's file to `visit`.
+pub(super) fn read_chunks(
+    segment: &Segment,
+    bytes: Range<u64>,
+    mut visit: impl FnMut(&[u8]) -> Result<(), LogError>,
+) -> Result<(), LogError> {
+    let mut buffer = Vec::new();
+    for position in bytes.clone().step_by(FULL_WINDOW_BYTES) {
+        buffer.resize(FULL_WINDOW_BYTES.min((bytes.end - position) as usize), 0);
+        if segment.log_file().read_at(&mut buffer, position)? < buffer.len() {
+            let reason = "the file has become shorter".to_owned();
+            return Err(LogError::BadFile { path: segment.log_file().path(), reason });
+        }
+        visit(&buffer)?;
+    }
+    Ok(())
+}

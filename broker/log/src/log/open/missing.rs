@@ -1,0 +1,72 @@
+//! Compares the segments of a replicated log with their list.
+
+use std::sync::Arc;
+
+use super::Loader;
+use crate::LogError;
+use crate::log::damage::log_damage;
+use crate::names::Stage;
+use crate::segment::Segment;
+use crate::verify::{Cursor, Damage, Verified, Verifier};
+
+impl Loader<'_> {
+    /// Puts an empty segment in the place of each missing one, so that the log keeps its start and nothing is skipped. Records
+    /// that are missing at the end need none: the replica copies them like new ones.
+    pub(super) fn replace_missing_segments(&mut self) -> Result<(), LogError> {
+        let Some(active) = self.segments.last().map(|it| it.base_offset()) else { return Ok(()) };
+        for (&base_offset, size) in self.list.sizes.range_mut(..active) {
+            let Err(at) = self.segments.binary_search_by_key(&base_offset, |it| it.base_offset()) else {
+                continue;
+            };
+            // An earlier version, which does not know the list, may have compacted it into the previous one.
+            let previous = self.segments[..at].last().filter(|it| it.size_bytes() > 0);
+            if previous.is_some_and(|it| matches!(it.locate(base_offset, it.size_bytes()), Ok(Some(_)))) {
+                continue;
+            }
+            let empty = Segment::create(self.pool, self.dir, base_offset, Stage::Live, self.params.now_ms)?;
+            self.segments.insert(at, Arc::new(empty));
+            *size = None;
+        }
+        Ok(())
+    }
+
+    /// Verifies the inactive segments that do not have the size in the list.
+    pub(super) fn verify_changed_segments(&self, leader_epoch: i32) -> Result<(), LogError> {
+        for pair in self.segments.windows(2) {
+            let (segment, size) = (&pair[0], pair[0].size_bytes());
+            if self.list.sizes.get(&segment.base_offset()).is_none_or(|listed| *listed == Some(size)) {
+                continue;
+            }
+            let start = Cursor { position: 0, offset: segment.base_offset(), epoch: -1 };
+            let end = Cursor { position: size, offset: pair[1].base_offset(), epoch: leader_epoch };
+            let mut verifier = Verifier::new(segment, start, end)?;
+            while let Some(verified) = verifier.next()? {
+                self.pool.check_opening()?;
+                if let Verified::Damaged(damage) = verified {
+                    add_damage(segment, damage);
+                }
+            }
+            add_damage(segment, Damage { offsets: verifier.cursor().offset..end.offset, bytes: size..size });
+            segment.close_files();
+        }
+        Ok(())
+    }
+
+    /// The records before this offset are in listed segments, so they were flushed.
+    pub(super) fn listed_end_offset(&self) -> i64 {
+        if self.leader_epoch.is_none() {
+            return 0;
+        }
+        let is_listed = |pair: &&[Arc<Segment>]| match self.list.sizes.get(&pair[0].base_offset()) {
+            Some(size) => size.is_some() || pair[0].size_bytes() == 0,
+            None => false,
+        };
+        self.segments.windows(2).rfind(is_listed).map_or(0, |pair| pair[1].base_offset())
+    }
+}
+
+pub(super) fn add_damage(segment: &Segment, damage: Damage) {
+    if segment.add_damage(damage.clone()) {
+        log_damage(segment, &damage);
+    }
+}

@@ -1,0 +1,146 @@
+//! Recovery after an unclean shutdown: validates the batches that may not have reached the disk.
+
+use std::sync::Arc;
+
+use super::Loader;
+use super::missing::add_damage;
+use crate::LogError;
+use crate::epochs::LeaderEpochs;
+use crate::log::producers::Restored;
+use crate::names::Stage;
+use crate::segment::{Segment, remove_segment};
+use crate::transactions::TransactionMarker;
+use crate::verify::{Cursor, Damage, Verified, Verifier};
+
+impl Loader<'_> {
+    /// Validates all batches from the segment with the recovery point on and rebuilds indexes, leader epochs and
+    /// producers. Removes everything after the first invalid batch, unless other replicas can replace it.
+    pub(super) fn recover(&mut self, snapshots: &[i64]) -> Result<Restored, LogError> {
+        // After a clean shutdown only the active segment is recovered.
+        let recovery_point = if self.params.clean {
+            i64::MAX
+        } else {
+            self.params.recovery_point.max(self.listed_end_offset())
+        };
+        let first = self.segments.partition_point(|segment| segment.base_offset() <= recovery_point);
+        let first = first.saturating_sub(1);
+        let base_offset = self.segments[first].base_offset();
+        let mut restored = self.restore_producers(snapshots, &self.segments[..first], base_offset)?;
+        let saved_epochs = self.epochs.clone();
+        self.epochs.truncate_from_end(base_offset);
+        self.end_offset = base_offset;
+        for at in first..self.segments.len() {
+            let segment = Arc::clone(&self.segments[at]);
+            // A gap between segments means that records were lost, unless compaction removed them. `cleanup.policy` may
+            // have changed since then. Compaction stays below the recovery point, whose checkpoint may be damaged.
+            let gap = segment.base_offset() - self.end_offset;
+            let is_lost =
+                gap > 0 && segment.base_offset() > recovery_point.max(self.params.first_dirty_offset);
+            if is_lost && self.is_replaceable(segment.base_offset()) {
+                let (previous, offsets) =
+                    (Arc::clone(&self.segments[at - 1]), self.end_offset..segment.base_offset());
+                let size = previous.size_bytes();
+                self.keep_damage(&previous, Damage { offsets, bytes: size..size }, &saved_epochs);
+            } else if gap < 0
+                || (is_lost && (self.leader_epoch.is_some() || !self.params.config.retention.policy.compact))
+            {
+                self.remove_segments_from(at)?;
+                break;
+            }
+            if !self.recover_segment(at, &segment, &mut restored, &saved_epochs)? {
+                break;
+            }
+        }
+        self.epochs.save_below(self.pool.disk(), self.dir, self.end_offset)?;
+        Ok(restored)
+    }
+
+    /// Whether another replica should have the records before `offset`, because they are committed or were flushed long ago.
+    /// Later ones may be the result of an interrupted write.
+    fn is_replaceable(&self, offset: i64) -> bool {
+        self.leader_epoch.is_some() && offset <= self.params.recovery_point.max(self.params.high_watermark)
+    }
+
+    fn keep_damage(&mut self, segment: &Segment, damage: Damage, saved_epochs: &LeaderEpochs) {
+        for (epoch, start_offset) in saved_epochs.starting_in(damage.offsets.clone()) {
+            self.epochs.assign(epoch.max(self.epochs.latest()), start_offset);
+        }
+        self.end_offset = damage.offsets.end;
+        add_damage(segment, damage);
+    }
+
+    fn remove_segments_from(&mut self, at: usize) -> Result<(), LogError> {
+        // The newest one first, so that a crash leaves no gap.
+        for segment in self.segments.drain(at..).rev() {
+            tracing::warn!(
+                partition = %self.params.partition,
+                base_offset = segment.base_offset(),
+                "removing a segment that does not follow the previous one"
+            );
+            segment.close_files();
+            remove_segment(self.pool, self.dir, segment.base_offset(), Stage::Live)?;
+        }
+        Ok(())
+    }
+
+    /// Validates the segment at position `at`. If it has an invalid batch, removes the later segments, truncates this one,
+    /// and returns `false`.
+    fn recover_segment(
+        &mut self,
+        at: usize,
+        segment: &Segment,
+        restored: &mut Restored,
+        saved_epochs: &LeaderEpochs,
+    ) -> Result<bool, LogError> {
+        let config = Arc::clone(&self.params.config);
+        let size = segment.size_bytes();
+        segment.clear_indexes()?;
+        segment.remove_damage(i64::MIN..i64::MAX);
+        self.end_offset = segment.base_offset();
+        let start = Cursor { position: 0, offset: self.end_offset, epoch: self.epochs.latest() };
+        let next_base = self.segments.get(at + 1).map(|next| next.base_offset());
+        // Only a replica can afford to distrust a gap before its last batch.
+        let unknown = if self.leader_epoch.is_some() { i64::MAX } else { i64::MAX - 1 };
+        let offset = next_base.filter(|_| self.leader_epoch.is_some()).unwrap_or(unknown);
+        let end = Cursor { position: size, offset, epoch: self.leader_epoch.unwrap_or(i32::MAX) };
+        let mut verifier = Verifier::new(segment, start, end)?;
+        let mut aborted = Vec::new();
+        let valid = loop {
+            self.pool.check_opening()?;
+            let (position, batch) = match verifier.next()? {
+                Some(Verified::Intact(position, batch)) => (position, batch),
+                Some(Verified::Damaged(damage))
+                    if self.is_replaceable(damage.offsets.end) && !damage.offsets.is_empty() =>
+                {
+                    self.keep_damage(segment, damage, saved_epochs);
+                    continue;
+                }
+                Some(Verified::Damaged(damage)) => break damage.bytes.start,
+                None => break size,
+            };
+            let header = &batch.header;
+            segment.index_batch(header, position, config.segment.index_interval_bytes.into())?;
+            self.epochs.assign(header.leader_epoch.max(self.epochs.latest()), header.base_offset);
+            aborted.extend(restored.apply(header, TransactionMarker::parse(&batch)));
+            self.end_offset = header.next_offset();
+        };
+        segment.replace_txn_index(&aborted)?;
+        if valid < size {
+            tracing::warn!(
+                partition = %self.params.partition,
+                segment = segment.base_offset(),
+                position = valid,
+                removed_bytes = size - valid,
+                "truncating the log at an invalid batch"
+            );
+            // Before the truncation: after a crash in between, the next recovery must find the invalid batch again.
+            self.remove_segments_from(at + 1)?;
+            segment.log_file().set_len(valid)?;
+            segment.set_size_bytes(valid);
+            segment.sync_log()?;
+        }
+        segment.complete_indexes()?;
+        segment.close_files();
+        Ok(valid == size)
+    }
+}

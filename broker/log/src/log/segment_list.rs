@@ -1,0 +1,127 @@
+//! The list of the flushed, inactive segments of a replicated log. It shows that a file is missing or too short; a gap in the
+//! offsets does not, because compaction leaves gaps too. A segment leaves the list before it is deleted or changed.
+//!
+//! The file is text. Its first line is the version and the CRC-32C of the rest. Each further line is `BASE_OFFSET SIZE`,
+//! `BASE_OFFSET damaged` or `END_OFFSET outdated`.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+
+use millrace_protocol::records::crc32c;
+
+use super::Log;
+use crate::LogError;
+use crate::disk::{Disk, read_file, write_file};
+use crate::error::SYNC;
+use crate::files::remove_if_exists;
+
+pub(super) const FILE: &str = "segment-list";
+
+#[derive(Debug, Default)]
+pub(super) struct SegmentList {
+    /// The size of each segment by base offset; `None` if it is damaged.
+    pub(super) sizes: BTreeMap<i64, Option<u64>>,
+    /// See [`Log::mark_outdated`].
+    pub(super) outdated_to: Option<i64>,
+}
+
+impl SegmentList {
+    /// Reads the list. It is empty if the file is missing or damaged.
+    pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<Self, LogError> {
+        let path = dir.join(FILE);
+        let bytes = match read_file(disk, &path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
+            bytes => bytes.map_err(LogError::storage("read", &path))?,
+        };
+        Ok(Self::parse(&String::from_utf8_lossy(&bytes)).unwrap_or_else(|| {
+            tracing::warn!(path = %path.display(), "ignoring a damaged list of segments");
+            Self::default()
+        }))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let (_, lines) = text.split_once('\n').filter(|(first, rest)| *first == first_line(rest))?;
+        let mut list = Self::default();
+        for line in lines.lines() {
+            let (offset, state) = line.split_once(' ')?;
+            match state {
+                "outdated" => list.outdated_to = Some(offset.parse().ok()?),
+                size => drop(list.sizes.insert(offset.parse().ok()?, size.parse().ok())),
+            }
+        }
+        Some(list)
+    }
+
+    fn lines(&self) -> String {
+        let mut text = self.outdated_to.map_or_else(String::new, |offset| format!("{offset} outdated\n"));
+        for (base_offset, size) in &self.sizes {
+            // Writing to a string cannot fail.
+            let _ = match size {
+                Some(size) => writeln!(text, "{base_offset} {size}"),
+                None => writeln!(text, "{base_offset} damaged"),
+            };
+        }
+        text
+    }
+
+    /// Changes with the contents, and is 0 for an empty list.
+    pub(super) fn checksum(&self) -> u32 {
+        crc32c(self.lines().as_bytes())
+    }
+}
+
+fn first_line(rest: &str) -> String {
+    format!("0 {:08x}", crc32c(rest.as_bytes()))
+}
+
+impl Log {
+    /// Adds the segments that were flushed since the last call to the list.
+    pub(crate) fn update_segment_list(&self) -> Result<(), LogError> {
+        match self.try_lock_maintenance() {
+            Some(_maintenance) => self.list_segments(|_| true),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the list with the segments whose base offset matches, if it has changed. The caller holds the maintenance lock.
+    pub(super) fn list_segments(&self, is_listed: impl Fn(i64) -> bool) -> Result<(), LogError> {
+        let mut list = SegmentList::default();
+        if self.is_replicated() {
+            list.outdated_to = self.outdated_to();
+            let (view, recovery_point) = (self.view.read(), self.recovery_point());
+            for (at, segment) in
+                view.segments.iter().enumerate().filter(|(_, it)| is_listed(it.base_offset()))
+            {
+                let is_final =
+                    view.segments.get(at + 1).is_some_and(|next| next.base_offset() <= recovery_point);
+                let size = segment.damage().is_empty().then(|| segment.size_bytes());
+                if is_final || size.is_none() {
+                    list.sizes.insert(segment.base_offset(), size);
+                }
+            }
+        }
+        let (lines, disk, path) = (list.lines(), self.pool.disk(), self.dir.join(FILE));
+        let checksum = crc32c(lines.as_bytes());
+        if self.replica.list_checksum.load(Ordering::Acquire) == checksum {
+            return Ok(());
+        }
+        let text = format!("{}\n{lines}", first_line(&lines));
+        let is_written = !lines.is_empty()
+            && match write_file(disk, &path, text.as_bytes(), true) {
+                // It must be possible to delete segments on a full disk. The list returns when there is space.
+                Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
+                    false
+                }
+                written => written.map(|()| true).map_err(LogError::storage("write", &path))?,
+            };
+        if !is_written {
+            remove_if_exists(disk, &path)?;
+            disk.sync_dir(&self.dir).map_err(LogError::storage(SYNC, &self.dir))?;
+        }
+        self.replica.list_checksum.store(if is_written { checksum } else { 0 }, Ordering::Release);
+        Ok(())
+    }
+}

@@ -1,0 +1,213 @@
+//! Damaged and missing records of a replicated log, and their repair from another one.
+
+use std::io::IoSlice;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use crate::disk::{Disk, OpenMode, read_file};
+use crate::tests::*;
+use crate::{AppendOptions, Log, LogError, OpenLog, ReadRequest};
+
+const BATCHES: i64 = 40;
+const LEADER_EPOCH: i32 = 3;
+
+/// A replica with two records in each batch, several segments with several index entries, and four leader epochs.
+fn replica() -> (Fixture, Arc<Log>) {
+    let fixture =
+        Fixture::with(|config| (config.segment.bytes, config.segment.index_interval_bytes) = (1000, 200));
+    let log = open(&fixture, false, 0);
+    for n in 0..BATCHES {
+        let options = AppendOptions { leader_epoch: n as i32 / 12, ..CLIENT };
+        log.append(producer_batch(1, 2 * n as i32, &[&format!("a{n}"), &format!("b{n}")]), &options).unwrap();
+    }
+    log.advance_high_watermark(i64::MAX);
+    (fixture, log)
+}
+
+fn open(fixture: &Fixture, clean: bool, high_watermark: i64) -> Arc<Log> {
+    let recovery_point = if clean { high_watermark } else { 0 };
+    let params = OpenLog { clean, recovery_point, high_watermark, ..fixture.params.clone() };
+    Arc::new(Log::open_replica(&fixture.pool, params, Some(LEADER_EPOCH)).unwrap())
+}
+
+fn restart(fixture: &mut Fixture, clean: bool) -> Arc<Log> {
+    fixture.disk.kill();
+    fixture.restart();
+    open(fixture, clean, 2 * BATCHES)
+}
+
+fn segments(fixture: &Fixture) -> Vec<PathBuf> {
+    let names = fixture.files().into_iter().filter(|name| name.ends_with(".log"));
+    names.map(|name| fixture.params.dir.join(name)).collect()
+}
+
+fn contents(fixture: &Fixture) -> Vec<u8> {
+    segments(fixture).iter().flat_map(|path| read_file(&fixture.disk, path).unwrap()).collect()
+}
+
+fn flip(fixture: &Fixture, segment: usize, position: usize, bit: u8) {
+    let path = &segments(fixture)[segment];
+    let byte = read_file(&fixture.disk, path).unwrap()[position] ^ 1 << bit;
+    let file = fixture.disk.open(path, OpenMode::ReadWrite).unwrap();
+    file.write_all_at(&mut [IoSlice::new(&[byte])], position as u64).unwrap();
+}
+
+fn scan(log: &Log) {
+    let mut offset = log.start_offset();
+    while offset < log.end_offset() {
+        offset = log.verify(offset, 300).unwrap().next_offset;
+    }
+}
+
+fn read(log: &Log, offset: i64) -> ReadRequest {
+    ReadRequest { offset, max_bytes: 300, upper_bound: log.end_offset(), min_one_batch: true }
+}
+
+fn repair(log: &Arc<Log>, source: &Log) -> Result<(), LogError> {
+    for offsets in log.damaged_offsets() {
+        let mut repair = log.repair_damage(offsets.start, NOW_MS).unwrap();
+        while !repair.remaining().is_empty() {
+            let records = source.read_bytes(&read(source, repair.remaining().start));
+            assert!(repair.append(records, source.high_watermark())?);
+        }
+        repair.finish()?;
+    }
+    Ok(())
+}
+
+/// Copies what a follower lacks at its end.
+fn catch_up(log: &Log, leader: &Log) {
+    while log.end_offset() < leader.end_offset() {
+        log.append_as_follower(leader.read_bytes(&read(leader, log.end_offset())), NOW_MS).unwrap();
+    }
+}
+
+#[test]
+fn a_flipped_bit_anywhere_is_found_and_repaired() {
+    let (intact, source) = replica();
+    let sizes: Vec<_> =
+        segments(&intact).iter().map(|path| intact.disk.stat(path).unwrap().len as usize).collect();
+    let mut random = fastrand::Rng::with_seed(1);
+    for segment in [1, sizes.len() - 1] {
+        for position in 0..sizes[segment] {
+            let (clean, bit) = (random.bool(), random.u8(..8));
+            let (mut fixture, log) = replica();
+            if clean {
+                log.close().unwrap();
+            }
+            flip(&fixture, segment, position, bit);
+            let log = restart(&mut fixture, clean);
+            let what = format!("bit {bit} of byte {position} in segment {segment}, clean: {clean}");
+            assert!(log.end_offset() <= 2 * BATCHES && log.latest_epoch() <= LEADER_EPOCH, "{what}");
+            assert!(segment > 1 || log.end_offset() == 2 * BATCHES, "{what}: later records are lost");
+            scan(&log);
+            repair(&log, &source).unwrap();
+            catch_up(&log, &source);
+            assert_eq!(log.values(), source.values(), "{what}");
+            // At the start or end of an epoch, a batch may have the epoch of its neighbour, which changes no record.
+            let differences = contents(&fixture).into_iter().zip(contents(&intact)).filter(|(a, b)| a != b);
+            assert!(differences.count() == 0 || bit < 2, "{what}");
+        }
+    }
+}
+
+#[test]
+fn missing_and_shortened_segments_are_not_skipped() {
+    let (intact, source) = replica();
+    let (mut fixture, log) = replica();
+    log.close().unwrap();
+    let paths = segments(&fixture);
+    fixture.disk.remove_file(&paths[0]).unwrap();
+    let first_batch = source.read_bytes(&ReadRequest { max_bytes: 1, ..read(&source, 50) }).len();
+    fixture.disk.open(&paths[2], OpenMode::ReadWrite).unwrap().set_len(first_batch as u64).unwrap();
+    // The damage is still known after further restarts.
+    for clean in [true, false, true] {
+        let log = restart(&mut fixture, clean);
+        let damaged = log.damaged_offsets();
+        assert_eq!((log.start_offset(), damaged.len(), log.end_offset()), (0, 2, 2 * BATCHES));
+        for offsets in damaged {
+            assert!(matches!(log.read(&read(&log, offsets.start)), Err(LogError::BadFile { .. })));
+            assert!(log.read(&read(&log, offsets.end)).unwrap().is_some());
+        }
+        log.close().unwrap();
+    }
+    repair(&restart(&mut fixture, true), &source).unwrap();
+    assert_eq!(contents(&fixture), contents(&intact));
+    assert!(!restart(&mut fixture, false).needs_repair());
+}
+
+#[test]
+fn a_power_failure_during_a_repair_hides_no_damage() {
+    let (_, source) = replica();
+    for changes in 0.. {
+        let (mut fixture, log) = replica();
+        log.close().unwrap();
+        fixture.disk.remove_file(&segments(&fixture)[1]).unwrap();
+        let log = restart(&mut fixture, true);
+        fixture.disk.halt_after(changes);
+        let is_repaired = repair(&log, &source).is_ok();
+        fixture.disk.crash(changes as u64);
+        let log = restart(&mut fixture, false);
+        repair(&log, &source).unwrap();
+        assert_eq!(log.values(), source.values(), "after {changes} changes");
+        if is_repaired {
+            break;
+        }
+    }
+}
+
+#[test]
+fn deleted_and_truncated_segments_are_not_missed() {
+    let (mut fixture, log) = replica();
+    log.flush(i64::MAX).unwrap();
+    log.update_segment_list().unwrap();
+    log.delete_records(30).unwrap();
+    assert_eq!(log.apply_retention(NOW_MS).unwrap(), 1);
+    log.truncate_to(50, NOW_MS).unwrap();
+    for _ in 0..30 {
+        log.put(&["other"]);
+    }
+    assert!(!restart(&mut fixture, false).needs_repair());
+}
+
+#[test]
+fn records_of_another_leader_do_not_replace_damage() {
+    let (fixture, log) = replica();
+    flip(&fixture, 2, 70, 0);
+    scan(&log);
+    let diverged = Fixture::new().open();
+    for _ in 0..BATCHES {
+        diverged.put(&["x", "y"]);
+    }
+    let mut repair = log.repair_damage(log.damaged_offsets()[0].start, NOW_MS).unwrap();
+    let records = diverged.read_bytes(&read(&diverged, repair.remaining().start));
+    assert!(!repair.append(records, 24).unwrap());
+    assert!(matches!(repair.finish(), Err(LogError::Interrupted)));
+}
+
+#[test]
+fn records_that_no_replica_has_are_kept_aside() {
+    let (fixture, log) = replica();
+    flip(&fixture, 0, 70, 0);
+    let damaged = read_file(&fixture.disk, &segments(&fixture)[0]).unwrap();
+    scan(&log);
+    let mut repair = log.repair_damage(0, NOW_MS).unwrap();
+    repair.skip_to(2);
+    repair.finish().unwrap();
+    assert_eq!((log.values().len(), &*log.values()[0]), (2 * BATCHES as usize - 2, "a1"));
+    let aside = read_file(&fixture.disk, &fixture.params.dir.join("00000000000000000000.removed")).unwrap();
+    assert!(aside.len() > 70 && damaged.starts_with(&aside));
+}
+
+#[test]
+fn a_full_disk_deletes_expired_records_that_are_not_committed() {
+    let log = Fixture::with(|config| config.retention.ms = 1000).open();
+    for _ in 0..3 {
+        log.put(&["value"]);
+    }
+    log.advance_high_watermark(2);
+    assert_eq!(log.apply_retention(NOW_MS + 2000).unwrap(), 0);
+    assert_eq!(log.apply_retention_on_full_disk(NOW_MS).unwrap(), 0);
+    assert_eq!(log.apply_retention_on_full_disk(NOW_MS + 2000).unwrap(), 1);
+    assert_eq!((log.start_offset(), log.size_bytes()), (3, 0));
+}

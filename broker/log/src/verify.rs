@@ -1,0 +1,141 @@
+//! Finds the damaged parts of a segment. The checksum of a batch does not cover its offset, length and leader epoch, so these
+//! are compared with the neighbours.
+
+use std::ops::Range;
+
+use millrace_protocol::records::{Batch, BatchHeader};
+
+use crate::LogError;
+use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
+use crate::segment::Segment;
+
+/// Records of a segment that cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Damage {
+    /// From the end of the last intact batch to the start of the next one.
+    pub(crate) offsets: Range<i64>,
+    /// The positions in the file. Empty if the records are missing at its end.
+    pub(crate) bytes: Range<u64>,
+}
+
+/// A place between two batches.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Cursor {
+    pub(crate) position: u64,
+    /// The next batch starts at this offset or later.
+    pub(crate) offset: i64,
+    /// The leader epoch of the previous batch, or -1.
+    pub(crate) epoch: i32,
+}
+
+pub(crate) enum Verified {
+    /// A batch and its position.
+    Intact(u64, Batch),
+    Damaged(Damage),
+}
+
+/// An iteration over the batches of a segment that continues after damage.
+pub(crate) struct Verifier<'a> {
+    segment: &'a Segment,
+    scan: Scan<'a>,
+    cursor: Cursor,
+    /// The size of the file, and the highest offset and epoch that may follow its last batch. If the offset is unknown
+    /// (`i64::MAX`), the last batch must not follow a gap.
+    end: Cursor,
+}
+
+impl<'a> Verifier<'a> {
+    pub(crate) fn new(segment: &'a Segment, start: Cursor, end: Cursor) -> Result<Self, LogError> {
+        let scan = Scan::new(segment.log_file(), start.position, end.position, FULL_WINDOW_BYTES)?;
+        Ok(Self { segment, scan, cursor: start, end })
+    }
+
+    pub(crate) fn cursor(&self) -> Cursor {
+        self.cursor
+    }
+
+    pub(crate) fn next(&mut self) -> Result<Option<Verified>, LogError> {
+        let Cursor { position, offset, .. } = self.cursor;
+        if position >= self.end.position {
+            return Ok(None);
+        }
+        let batch = valid(self.scan.try_next_batch())?.map(|(_, batch)| batch);
+        let mut resume = batch.as_ref().map(|batch| position + batch.bytes.len() as u64);
+        if let Some(batch) = batch.filter(|batch| self.is_possible(batch)) {
+            let (header, after) = (batch.header, position + batch.bytes.len() as u64);
+            let is_usual = header.base_offset == offset && header.leader_epoch == self.cursor.epoch;
+            let next =
+                if is_usual { None } else { self.batch_at(after)?.filter(|next| next.validate().is_ok()) };
+            if is_usual || self.fits_before(&header, next.as_ref().map(|next| &next.header)) {
+                self.cursor =
+                    Cursor { position: after, offset: header.next_offset(), epoch: header.leader_epoch };
+                return Ok(Some(Verified::Intact(position, batch)));
+            }
+            // It may be the next batch that is wrong.
+            resume = Some(after + next.map_or(0, |next| next.bytes.len() as u64));
+        }
+        let next = self.next_intact(resume)?;
+        self.scan = Scan::new(self.segment.log_file(), next.position, self.end.position, FULL_WINDOW_BYTES)?;
+        self.cursor = next;
+        Ok(Some(Verified::Damaged(Damage { offsets: offset..next.offset, bytes: position..next.position })))
+    }
+
+    fn is_possible(&self, batch: &Batch) -> bool {
+        let header = &batch.header;
+        batch.validate().is_ok()
+            && header.base_offset >= self.cursor.offset
+            && header.last_offset() < self.end.offset
+            && self.segment.can_hold(header.last_offset())
+    }
+
+    /// Whether a batch after a gap, or with another epoch, agrees with what follows it.
+    fn fits_before(&self, header: &BatchHeader, next: Option<&BatchHeader>) -> bool {
+        let has_gap = header.base_offset > self.cursor.offset;
+        let is_offset_right = !has_gap
+            || next.map_or(self.end.offset < i64::MAX, |next| header.next_offset() <= next.base_offset);
+        // Epochs can decrease for good after `recover-quorum`. Only a single batch that differs is wrong.
+        let epochs = self.cursor.epoch..=next.map_or(self.end.epoch, |next| next.leader_epoch);
+        is_offset_right && (epochs.is_empty() || epochs.contains(&header.leader_epoch))
+    }
+
+    fn batch_at(&self, position: u64) -> Result<Option<Batch>, LogError> {
+        let mut scan = Scan::new(self.segment.log_file(), position, self.end.position, LOOKUP_WINDOW_BYTES)?;
+        Ok(valid(scan.try_next_batch())?.map(|(_, batch)| batch))
+    }
+
+    /// The first intact batch after damage: at `guess`, or in the index. A search for headers could find one inside a record.
+    fn next_intact(&self, guess: Option<u64>) -> Result<Cursor, LogError> {
+        let intact_at = |position| {
+            let is_later =
+                |batch: &Batch| self.is_possible(batch) && batch.header.base_offset > self.cursor.offset;
+            let batch = self.batch_at(position)?.filter(is_later);
+            Ok::<_, LogError>(batch.map(|it| Cursor {
+                position,
+                offset: it.header.base_offset,
+                ..self.cursor
+            }))
+        };
+        if let Some(found) = guess.map(intact_at).transpose()?.flatten() {
+            return Ok(found);
+        }
+        let mut position = self.cursor.position;
+        while let Some(indexed) =
+            self.segment.indexed_position_after(position)?.filter(|it| *it < self.end.position)
+        {
+            position = indexed;
+            if let Some(found) = intact_at(position)? {
+                return Ok(found);
+            }
+        }
+        Ok(self.end)
+    }
+}
+
+/// Treats invalid bytes like the end of the file.
+fn valid<T>(read: Result<Option<T>, ScanError>) -> Result<Option<T>, LogError> {
+    match read {
+        Ok(found) => Ok(found),
+        Err(ScanError::Invalid { .. }) => Ok(None),
+        Err(ScanError::Disk(error)) => Err(error),
+    }
+}
