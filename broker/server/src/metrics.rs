@@ -30,6 +30,8 @@ pub(crate) struct Metrics {
     unclean_elections: IntCounter,
     isr_expands: IntCounter,
     isr_shrinks: IntCounter,
+    pub(crate) repairs: IntCounter,
+    pub(crate) lost_records: IntCounter,
     topics: RwLock<BTreeMap<Arc<str>, Arc<TopicMetrics>>>,
     ready: AtomicBool,
 }
@@ -87,6 +89,14 @@ impl Metrics {
             "kafka_server_replicamanager_isrshrinks_total",
             "How often replicas of a partition that this broker leads fell out of sync.",
         )?;
+        let repairs = total(
+            "millrace_repairs_total",
+            "Damaged, missing or outdated ranges of records that this broker has copied from other replicas.",
+        )?;
+        let lost_records = total(
+            "millrace_lost_records_total",
+            "Committed records that this broker has removed, because no replica had them intact or its leader lacked them.",
+        )?;
         let options = HistogramOpts::new(
             "millrace_request_duration_seconds",
             "Time from the last byte of a request to its response, except for the time that a Fetch waits for records.",
@@ -105,6 +115,8 @@ impl Metrics {
             unclean_elections,
             isr_expands,
             isr_shrinks,
+            repairs,
+            lost_records,
             topics: RwLock::default(),
             ready: AtomicBool::new(false),
         })

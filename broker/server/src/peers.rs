@@ -166,7 +166,12 @@ impl Peers {
         }
     }
 
-    fn known_address(&self, image: &ClusterImage, node_id: i32) -> Result<NodeAddress, ClientError> {
+    /// As [`Peers::address`], with an error for the log.
+    pub(crate) fn known_address(
+        &self,
+        image: &ClusterImage,
+        node_id: i32,
+    ) -> Result<NodeAddress, ClientError> {
         let unknown = || ClientError::Unknown { what: format!("an address of broker {node_id}") };
         self.address(image, node_id).ok_or_else(unknown)
     }

@@ -31,11 +31,21 @@ pub struct DescribeReplicasResponseReplica {
     pub current_leader_epoch: i32,
     /// The leader epoch of the last batch, or -1.
     pub last_epoch: i32,
+    pub start_offset: i64,
     pub end_offset: i64,
     /// The records before this offset are committed and flushed.
     pub durable_offset: i64,
     /// Compaction may have removed tombstones before this offset.
     pub cleaned_offset: i64,
-    /// The number of offsets before the end whose records are damaged or missing.
-    pub damaged_offsets: i64,
+    /// The offsets whose records are damaged or missing, in ascending order.
+    pub damaged: Vec<OffsetRange>,
+    /// Whether the log may have values that other replicas have deleted.
+    pub is_outdated: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct OffsetRange {
+    pub start: i64,
+    /// The offset after the last one.
+    pub end: i64,
 }

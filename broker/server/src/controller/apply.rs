@@ -79,8 +79,9 @@ impl MetadataApplier {
     /// The replicas that could be elected although they lack records or cannot be opened.
     pub(super) fn incomplete_replicas(&self, image: &ClusterImage) -> Vec<ResignReplicasRequestReplica> {
         let incomplete = image.topics.on_broker(self.node_id).filter(|(topic, index, partition)| {
-            let has_lost_records =
-                |it: Arc<Partition>| self.partitions.logs().has_lost_end(it.log().partition());
+            let has_lost_records = |it: Arc<Partition>| {
+                self.partitions.logs().has_lost_end(it.log().partition()) || it.log().needs_repair()
+            };
             partition.replicas.len() > 1
                 && (partition.isr.contains(&self.node_id) || partition.elr.contains(&self.node_id))
                 && self.partitions.replica(topic.id, *index).map_or(true, has_lost_records)

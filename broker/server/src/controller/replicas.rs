@@ -138,7 +138,7 @@ impl Controller {
                             let end = LogEnd {
                                 epoch: it.last_epoch,
                                 offset: it.end_offset,
-                                damaged_offsets: it.damaged_offsets,
+                                damaged_offsets: it.damaged.iter().map(|range| range.end - range.start).sum(),
                             };
                             let (broker_epoch, leader_epoch) =
                                 (response.broker_epoch, it.current_leader_epoch);

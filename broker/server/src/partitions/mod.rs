@@ -21,3 +21,7 @@ pub(crate) use partition::{
 };
 pub(crate) use table::{FetchRegistration, Partitions, Replica, TopicRef};
 pub(crate) use waiters::FetchWaiter;
+
+/// The replica id in a Fetch request for a repair, which reads any replica up to its end. Apache Kafka and earlier versions treat
+/// it like that of a consumer.
+pub(crate) const REPAIRING_REPLICA_ID: i32 = -2;

@@ -3,7 +3,7 @@
 //! `millrace-replication` on the leader, and from the leader on a follower.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
 use millrace_log::{
     AppendOptions, AppendOrigin, EpochEnd, FileRange, Log, LogError, OffsetAndTimestamp, ReadRequest,
@@ -26,12 +26,14 @@ use crate::blocking;
 use crate::clock::{now_ms, steady_ms};
 use crate::metrics::TopicMetrics;
 
+mod damage;
 mod replicas;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use millrace_replication::leader::OffsetAndEpoch;
 
+use self::damage::Health;
 pub(crate) use self::replicas::FetchOutcome;
 use self::replicas::Replicas;
 
@@ -105,6 +107,7 @@ pub(crate) struct Partition {
     replica_lag: AtomicI64,
     /// Consumers that wait for the high watermark.
     waiters: Waiters,
+    health: Health,
     metrics: Arc<TopicMetrics>,
     scheduled_log: Arc<ScheduledLog>,
     flushes: Arc<FlushSchedule>,
@@ -126,6 +129,7 @@ impl Partition {
             topic_id,
             scheduled_log: ScheduledLog::new(Arc::clone(&log)),
             flushes,
+            health: Health::of(&log),
             waiters: Waiters::new(Arc::clone(&log)),
             log,
             data_dir,

@@ -82,6 +82,7 @@ impl Replica {
     /// Applies the settings and the leadership. Returns whether a new leader epoch has begun.
     fn apply_to(&self, partition: &Partition) -> bool {
         partition.log().update_config(Arc::clone(&self.config));
+        partition.log().set_replicated(self.leadership.is_replicated);
         partition.set_throttled(self.throttled);
         // Raise the minimum before the leadership changes, and lower it afterwards: a replaced leader must not commit more records.
         partition.raise_min_insync_replicas(self.min_insync_replicas);
@@ -303,7 +304,25 @@ impl Partitions {
         let offline =
             self.data_dirs.iter().filter(|data_dir| !data_dir.check(self.dir_failure(data_dir))).count();
         self.publish_offline_dirs();
+        if offline > 0 {
+            self.apply_retention_on_full_disks();
+        }
         offline == 0 && self.has_disk_failures.swap(false, Ordering::AcqRel)
+    }
+
+    fn apply_retention_on_full_disks(&self) {
+        for partition in self.all().iter().filter(|it| it.log().is_replicated()) {
+            if matches!(partition.data_dir().error(), Some(DiskError::Full { .. })) {
+                // The regular retention logs errors.
+                let _ = partition.log().apply_retention_on_full_disk(now_ms());
+            }
+        }
+    }
+
+    /// Stops or continues to copy a partition, because of a repair.
+    pub(crate) fn set_held(&self, partition: &Partition, is_held: bool) {
+        partition.health().is_held.store(is_held, Ordering::Release);
+        self.leaderships.send_replace(());
     }
 
     /// Sets the directories in which a write hangs. Takes no lock that such a write may hold.
@@ -365,13 +384,13 @@ impl Partitions {
             table.insert_offline(replica);
             failed.push((replica.partition(), LogError::Offline("the disk is full".to_owned())));
         }
-        let specs = new.iter().map(|replica| LogSpec {
-            partition: replica.partition(),
-            topic_id: replica.topic_id,
-            config: Arc::clone(&replica.config),
-            dir: replica.dir,
+        let specs = new.iter().map(|replica| {
+            let Leadership { is_replicated, leader_epoch, .. } = replica.leadership;
+            let (partition, config) = (replica.partition(), Arc::clone(&replica.config));
+            let spec = LogSpec { partition, topic_id: replica.topic_id, config, dir: replica.dir };
+            (spec, is_replicated.then_some(leader_epoch))
         });
-        let logs = self.logs.create_all(&specs.collect::<Vec<_>>(), now_ms());
+        let logs = self.logs.open_replicas(&specs.collect::<Vec<_>>(), now_ms());
         for (replica, log) in new.into_iter().zip(logs) {
             match log.and_then(|log| self.create(replica, log)) {
                 Ok(partition) => table.insert(replica, partition),

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_client::ClientError;
@@ -13,6 +14,7 @@ use millrace_protocol::messages::fetch::{
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::follower::FetchPosition;
+use prometheus::IntCounter;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -63,6 +65,7 @@ struct Fetcher {
     forgotten: Vec<Key>,
     /// Size of the records in the last response for partitions that are throttled.
     throttled_bytes: usize,
+    lost_records: IntCounter,
 }
 
 /// The fetch session at the leader (KIP-227). Epoch 0 requests a new one, which replaces the one with this id.
@@ -118,12 +121,14 @@ async fn wait_for_change(leaderships: &mut watch::Receiver<()>, is_changed: impl
 }
 
 /// The partitions that this broker copies from `leader_id`, with their leader epochs. Excludes partitions on a disk that has
-/// failed or is full, because the leader would wait for them.
+/// failed or is full, because the leader would wait for them, and those that are being repaired.
 fn followed_partitions(partitions: &Partitions, leader_id: i32) -> Vec<(Arc<Partition>, i32)> {
     let with_epochs = partitions.all().into_iter().filter_map(|partition| {
         let leadership = partition.leadership();
-        let is_followed =
-            !leadership.is_leader && leadership.leader_id == leader_id && !partition.data_dir().is_offline();
+        let is_followed = !leadership.is_leader
+            && leadership.leader_id == leader_id
+            && !partition.data_dir().is_offline()
+            && !partition.health().is_held.load(Ordering::Acquire);
         is_followed.then_some((partition, leadership.leader_epoch))
     });
     let mut followed: Vec<_> = with_epochs.collect();
@@ -175,6 +180,7 @@ async fn fetch(
         paused: BTreeSet::new(),
         forgotten: Vec::new(),
         throttled_bytes: 0,
+        lost_records: services.metrics.lost_records.clone(),
     };
     loop {
         if let Some(until) = fetcher.all_paused_until() {
@@ -321,14 +327,20 @@ impl Fetcher {
         }
         let has_failed = match partition.handle_fetched(&sent, &data, records) {
             Ok(FetchOutcome::Continue) => None,
+            Ok(FetchOutcome::Truncated(lost)) => {
+                self.lost_records.inc_by(lost);
+                None
+            }
             Ok(FetchOutcome::Failed(code)) => Some(code.message().to_owned()),
             Ok(FetchOutcome::OutOfRange) => {
                 let latest = self.list_offset(&partition, &sent, LATEST).await?;
                 let earliest = self.list_offset(&partition, &sent, EARLIEST).await?;
                 match (earliest, latest) {
-                    (Ok(start), Ok(end)) => {
-                        partition.continue_in_range(&sent, start, end).err().map(describe)
-                    }
+                    (Ok(start), Ok(end)) => partition
+                        .continue_in_range(&sent, start, end)
+                        .map(|lost| self.lost_records.inc_by(lost))
+                        .err()
+                        .map(describe),
                     (Err(code), _) | (_, Err(code)) => Some(code.message().to_owned()),
                 }
             }

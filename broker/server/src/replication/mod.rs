@@ -1,11 +1,15 @@
 //! Replication between brokers: copies the partitions that other brokers lead, reports changes of in-sync replicas to the
-//! controller, and starts elections if this node is the controller. A broker without other brokers starts none of these tasks.
+//! controller, repairs replicas, and starts elections if this node is the controller. A broker without other brokers starts none
+//! of these tasks.
 
 mod elections;
 mod fetcher;
 mod isolation;
 mod isr;
 mod recovery;
+mod repair;
+mod scan;
+mod tombstones;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -32,21 +36,24 @@ pub(crate) async fn run(services: Arc<Services>, tasks: TaskTracker, shutdown: C
         metadata.borrow_and_update();
         for broker in services.metadata.load().brokers.values().filter(|broker| broker.id != node_id) {
             if leaders.is_empty() {
-                let isr = isr::run(Arc::clone(&services));
-                tasks.spawn(shutdown.clone().run_until_cancelled_owned(isr));
-                let elections = run_elections(Arc::clone(&services));
-                tasks.spawn(shutdown.clone().run_until_cancelled_owned(elections));
-                let isolation = isolation::run(Arc::clone(&services));
-                tasks.spawn(shutdown.clone().run_until_cancelled_owned(isolation));
+                spawn(&tasks, &shutdown, isr::run(Arc::clone(&services)));
+                spawn(&tasks, &shutdown, run_elections(Arc::clone(&services)));
+                spawn(&tasks, &shutdown, isolation::run(Arc::clone(&services)));
+                spawn(&tasks, &shutdown, repair::run(Arc::clone(&services)));
+                spawn(&tasks, &shutdown, scan::run(Arc::clone(&services)));
+                spawn(&tasks, &shutdown, tombstones::run(Arc::clone(&services)));
                 crate::watchdog::start(&services);
             }
             if leaders.insert(broker.id) {
-                let fetcher = fetcher::run(broker.id, Arc::clone(&services));
-                tasks.spawn(shutdown.clone().run_until_cancelled_owned(fetcher));
+                spawn(&tasks, &shutdown, fetcher::run(broker.id, Arc::clone(&services)));
             }
         }
         if metadata.changed().await.is_err() {
             return;
         }
     }
+}
+
+fn spawn(tasks: &TaskTracker, shutdown: &CancellationToken, task: impl Future<Output = ()> + Send + 'static) {
+    tasks.spawn(shutdown.clone().run_until_cancelled_owned(task));
 }

@@ -8,6 +8,7 @@ use millrace_log::FileRange;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::fetch::{
     EpochEndOffset, FetchRequest, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, PartitionData,
+    ReplicaState,
 };
 use millrace_protocol::records::legacy::{self, ConversionBudget};
 use millrace_protocol::wire::RecordSet;
@@ -19,7 +20,7 @@ use crate::blocking::CpuPool;
 use crate::config::{LiveConfig, ReplicationConfig};
 use crate::partitions::{
     ChangedPartitions, Failure, FetchContext, FetchIsolation, FetchRegistration, FetchSessions, FetchWaiter,
-    Partition, Partitions, Session, SessionPartition, TopicKey, TopicRef,
+    Partition, Partitions, REPAIRING_REPLICA_ID, Session, SessionPartition, TopicKey, TopicRef,
 };
 
 #[cfg(test)]
@@ -54,6 +55,8 @@ struct Fetch {
     version: i16,
     /// The broker that sent the request; `None` for clients.
     follower: Option<Follower>,
+    /// Whether another broker reads to repair its replica.
+    is_repair: bool,
     /// The consumer's rack, if `replica.selector.class` is set.
     rack: Option<String>,
     read_committed: bool,
@@ -124,7 +127,7 @@ pub(super) fn fetch(
     config: &LiveConfig,
     cpu_pool: &CpuPool,
     context: &RequestContext,
-    request: FetchRequest,
+    mut request: FetchRequest,
 ) -> Handled<FetchResponse> {
     let version = context.api_version;
     let config = config.load();
@@ -132,6 +135,12 @@ pub(super) fn fetch(
     // On other listeners, a client could pretend to be a follower, and records would count as replicated.
     let is_broker = *context.peer.listener == *config.cluster.inter_broker_listener;
     let follower = if is_broker { follower(version, &request) } else { None };
+    if let Some(follower) = follower {
+        partitions.isr_manager().fetch_arrived(follower.node_id);
+    }
+    if !is_broker {
+        request.replica_state = ReplicaState::default();
+    }
     match start(partitions, sessions, bytes_max, context, follower, &config.replication, request) {
         FirstRead::Complete(reply) if !reply.needs_conversion(version) => {
             Handled::Done(reply.into_result(Duration::ZERO))
@@ -191,6 +200,7 @@ fn start(
         context: fetch_context,
         version,
         follower,
+        is_repair: request.replica_state.replica_id == REPAIRING_REPLICA_ID,
         rack: Some(request.rack_id).filter(|rack| replication.reads_by_rack && !rack.is_empty()),
         read_committed: follower.is_none() && request.isolation_level == READ_COMMITTED,
         throttled_rate: replication.leader_throttled_rate,
@@ -268,6 +278,7 @@ impl Fetch {
     fn isolation(&self) -> FetchIsolation {
         match self.follower {
             Some(_) => FetchIsolation::LogEnd,
+            None if self.is_repair => FetchIsolation::LogEnd,
             None if self.read_committed => FetchIsolation::LastStable,
             None => FetchIsolation::HighWatermark,
         }
@@ -453,6 +464,11 @@ impl Fetch {
         let limit = remaining_bytes.min(usize::try_from(request.partition_max_bytes).unwrap_or(0));
         let is_first_with_records = bytes_before == 0;
         let may_exceed_limit = is_first_with_records && self.version >= FIRST_WITH_SOFT_LIMIT;
+        let is_suspect =
+            |follower: Follower| partition.must_verify_for(follower.node_id, request.fetch_offset);
+        if (limit > 0 || may_exceed_limit) && (self.is_repair || self.follower.is_some_and(is_suspect)) {
+            partition.verify(request.fetch_offset, limit);
+        }
         let read = if self.version < FIRST_WITH_BATCHES {
             let limit = limit.min(LEGACY_BYTES_MAX.saturating_sub(bytes_before));
             partition.read(request.fetch_offset, limit, is_first_with_records, self.isolation())
@@ -468,6 +484,9 @@ impl Fetch {
         match read {
             Ok(records) => records.filter(|records| may_exceed_limit || records.len <= limit),
             Err(failure) => {
+                if failure.code == ErrorCode::KAFKA_STORAGE_ERROR {
+                    partition.verify(request.fetch_offset, limit);
+                }
                 // Only the leader knows all offsets. Consumers return to it after this error.
                 let may_exist =
                     failure.code == ErrorCode::OFFSET_OUT_OF_RANGE && !partition.leadership().is_leader;

@@ -113,9 +113,9 @@ fn route(services: &Arc<Services>, context: RequestContext, body: Reader) -> Res
     match context.api_key {
         ApiKey::Produce => execute(services, context, body, |s, c, r| produce::produce(&s.partitions, &s.cpu_pool, &s.turned_away, &c, r).map(move |r| current_leader::add_to_produce(&s.controller, &c, r))),
         ApiKey::Fetch if context.peer.is_for_controller => execute(services, context, body, |s, c, r| {
-            if controller::reads_metadata(&r) { controller::fetch_metadata(Arc::clone(&s.controller), r) } else { replicas::note_follower(&s, &c, &r); fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r) }
+            if controller::reads_metadata(&r) { controller::fetch_metadata(Arc::clone(&s.controller), r) } else { fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r) }
         }),
-        ApiKey::Fetch => execute(services, context, body, |s, c, r| { replicas::note_follower(&s, &c, &r); fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r).map(move |r| current_leader::add_to_fetch(&s.controller, &c, r)) }),
+        ApiKey::Fetch => execute(services, context, body, |s, c, r| fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r).map(move |r| current_leader::add_to_fetch(&s.controller, &c, r))),
         ApiKey::InitProducerId => execute(services, context, body, |s, _, r| H::pending(async move { produce::init_producer_id(&s.producer_ids, &s.controller, r).await })),
 
         ApiKey::ListOffsets => execute(services, context, body, |s, c, r| partitions::list_offsets(&s.partitions, &s.cpu_pool, c, r)),

@@ -1,9 +1,12 @@
 //! DescribeReplicas: which records the replicas of this broker have.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_replicas::{
     DescribeReplicasRequest, DescribeReplicasRequestReplica, DescribeReplicasResponse,
-    DescribeReplicasResponseReplica,
+    DescribeReplicasResponseReplica, OffsetRange,
 };
 
 use super::context::RequestContext;
@@ -18,7 +21,7 @@ pub(super) async fn describe_replicas(
 ) -> DescribeReplicasResponse {
     let broker_epoch = services.controller.broker_epoch();
     let may_flush = *context.peer.listener == *services.config.load().cluster.inter_broker_listener;
-    let partitions = std::sync::Arc::clone(&services.partitions);
+    let partitions = Arc::clone(&services.partitions);
     let replicas = blocking::run(move || {
         let replicas = request.replicas.iter().map(|replica| {
             describe(&partitions, replica, may_flush).unwrap_or_else(|error_code| {
@@ -50,17 +53,17 @@ fn describe(
         error_code: ErrorCode::NONE,
         current_leader_epoch,
         last_epoch: log.epoch_at(end_offset - 1),
+        start_offset: log.start_offset(),
         end_offset,
         durable_offset: log.recovery_point().min(log.high_watermark()),
-        cleaned_offset: log.first_dirty_offset(),
-        damaged_offsets: 0,
+        cleaned_offset: log
+            .first_dirty_offset()
+            .min(partition.health().cleaned_offset.load(Ordering::Acquire)),
+        damaged: log
+            .damaged_offsets()
+            .into_iter()
+            .map(|it| OffsetRange { start: it.start, end: it.end })
+            .collect(),
+        is_outdated: log.outdated_to().is_some(),
     })
-}
-
-pub(super) fn note_follower(
-    services: &Services,
-    _: &RequestContext,
-    request: &millrace_protocol::messages::fetch::FetchRequest,
-) {
-    services.partitions.isr_manager().fetch_arrived(request.replica_state.replica_id);
 }

@@ -38,6 +38,7 @@ pub(super) fn scrape(
     if let Some(services) = services {
         broker(&mut exposition, services);
         disks(&mut exposition, &services.partitions);
+        repairs(&mut exposition, &services.partitions);
         disk_io(&mut exposition);
         quorum::write_metrics(&mut exposition, &services.controller);
         let image = services.metadata.load();
@@ -152,6 +153,20 @@ fn broker(exposition: &mut Exposition, services: &Services) {
         "millrace_open_files",
         "Number of open log files.",
         services.partitions.logs().pool().open_count(),
+    );
+}
+
+fn repairs(exposition: &mut Exposition, partitions: &Partitions) {
+    let all = partitions.all();
+    exposition.write_gauge(
+        "millrace_damaged_partitions",
+        "Number of this broker's replicas with damaged, missing or outdated records that are not repaired yet.",
+        all.iter().filter(|it| it.log().needs_repair()).count(),
+    );
+    exposition.write_gauge(
+        "millrace_compaction_delayed_partitions",
+        "Number of this broker's replicas whose tombstones stay because another replica does not answer.",
+        all.iter().filter(|it| it.health().is_compaction_delayed.load(Ordering::Relaxed)).count(),
     );
 }
 

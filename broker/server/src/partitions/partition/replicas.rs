@@ -26,6 +26,8 @@ pub(super) struct Replicas {
     leader: Leader,
     /// The fetch session of each follower.
     sessions: Vec<(i32, Arc<SessionEntry>)>,
+    /// The offset of the last read of each follower.
+    read_offsets: Vec<(i32, i64)>,
     /// Whether consumers read this partition from followers (KIP-392). These learn a new high watermark at once.
     has_read_replicas: bool,
     waiting: Vec<(OffsetAndEpoch, oneshot::Sender<Result<(), ErrorCode>>)>,
@@ -54,6 +56,8 @@ impl Replicas {
 pub(crate) enum FetchOutcome {
     /// Fetch again.
     Continue,
+    /// Fetch again. This many committed records were removed.
+    Truncated(u64),
     /// Ask the leader for the start and end of its log, and call [`Partition::continue_in_range`].
     OutOfRange,
     /// Fetch again after a delay.
@@ -89,6 +93,19 @@ impl Partition {
             && self.replicas.lock().as_ref().is_some_and(|it| !it.leader.partition().isr.contains(&id))
     }
 
+    /// Whether the batches for a follower must be verified: they are old, or it has not accepted them before.
+    pub(crate) fn must_verify_for(&self, id: i32, offset: i64) -> bool {
+        let Some(replicas) = &mut *self.replicas.lock() else { return false };
+        let PartitionState { isr, replicas: assigned, .. } = replicas.leader.partition();
+        if offset >= self.log.end_offset() || !assigned.contains(&id) {
+            return false;
+        }
+        let is_repeated = replicas.read_offsets.contains(&(id, offset));
+        replicas.read_offsets.retain(|(other, _)| *other != id);
+        replicas.read_offsets.push((id, offset));
+        is_repeated || !isr.contains(&id)
+    }
+
     /// Applies the metadata to the progress of the followers. The caller has locked `leadership`.
     pub(super) fn update_replicas(&self, new: &Leadership, state: &PartitionState, is_newer: bool) {
         let mut replicas = self.replicas.lock();
@@ -115,6 +132,7 @@ impl Partition {
         let new = Replicas {
             leader,
             sessions: Vec::new(),
+            read_offsets: Vec::new(),
             has_read_replicas: false,
             waiting: Vec::new(),
             uncommitted_bytes: 0,
@@ -420,8 +438,10 @@ impl Partition {
                 self.append_fetched(data, records_to_append(&records, sent.leader_epoch))?
             }
             FetchResult::Truncate(offset) => {
-                tracing::info!(partition = %self.log.partition(), offset, end = current.fetch_offset, "truncating");
-                self.log.truncate_to(offset, now_ms()).map_err(|error| self.log_failure(error))?;
+                return self
+                    .truncate(offset)
+                    .map(FetchOutcome::Truncated)
+                    .map_err(|error| self.log_failure(error));
             }
             FetchResult::OutOfRange => return Ok(FetchOutcome::OutOfRange),
             FetchResult::Obsolete => {}
@@ -465,21 +485,22 @@ impl Partition {
         }
     }
 
-    /// Continues after [`FetchOutcome::OutOfRange`], given the start and end of the leader's log. Blocks on the disk.
+    /// Continues after [`FetchOutcome::OutOfRange`], given the start and end of the leader's log. Returns the number of
+    /// committed records that were truncated. Blocks on the disk.
     pub(crate) fn continue_in_range(
         &self,
         sent: &FetchPosition,
         leader_start_offset: i64,
         leader_end_offset: i64,
-    ) -> Result<(), Failure> {
+    ) -> Result<u64, Failure> {
         let leadership = self.leadership.read();
         if self.position(&leadership).as_ref() != Some(sent) {
-            return Ok(());
+            return Ok(0);
         }
         let done = match resolve_out_of_range(sent.fetch_offset, leader_start_offset, leader_end_offset) {
-            OutOfRange::Truncate(offset) => self.log.truncate_to(offset, now_ms()),
-            OutOfRange::Restart(offset) => self.log.truncate_fully(offset, now_ms()),
-            OutOfRange::Retry => Ok(()),
+            OutOfRange::Truncate(offset) => self.truncate(offset),
+            OutOfRange::Restart(offset) => self.log.truncate_fully(offset, now_ms()).map(|()| 0),
+            OutOfRange::Retry => Ok(0),
         };
         done.map_err(|error| self.log_failure(error))
     }

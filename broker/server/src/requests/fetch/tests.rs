@@ -69,6 +69,7 @@ impl Fixture {
         let uses_ids = version >= FIRST_WITH_IDS;
         let context = self.sessions.context(request, uses_ids, follower.is_some()).unwrap();
         Fetch {
+            is_repair: false,
             partitions: Arc::clone(&self.partitions),
             context,
             version,

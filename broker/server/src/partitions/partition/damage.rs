@@ -1,0 +1,58 @@
+//! What a partition does about damaged records: it verifies what other brokers copy, and stays out of the ISR during a repair.
+
+use super::*;
+
+/// The state of a replica between the checks of `replication/repair.rs` and `replication/tombstones.rs`.
+#[derive(Debug)]
+pub(crate) struct Health {
+    /// The replica does not fetch, so that it does not join the ISR before it is repaired.
+    pub(crate) is_held: AtomicBool,
+    /// The end of the log when it was opened, until it was compared with the other replicas. Then -1.
+    pub(crate) unchecked_end_offset: AtomicI64,
+    /// Compaction was never allowed to remove tombstones from this offset on.
+    pub(crate) cleaned_offset: AtomicI64,
+    /// Compaction keeps tombstones because a replica does not answer.
+    pub(crate) is_compaction_delayed: AtomicBool,
+}
+
+impl Health {
+    pub(super) fn of(log: &Log) -> Self {
+        let has_records = log.is_replicated() && log.size_bytes() > 0;
+        Self {
+            is_held: AtomicBool::new(!log.damaged_offsets().is_empty()),
+            unchecked_end_offset: AtomicI64::new(if has_records { log.end_offset() } else { -1 }),
+            cleaned_offset: AtomicI64::new(log.first_dirty_offset()),
+            is_compaction_delayed: AtomicBool::new(false),
+        }
+    }
+}
+
+impl Partition {
+    pub(crate) fn health(&self) -> &Health {
+        &self.health
+    }
+
+    /// Verifies the batches that a read at `offset` returns, so that it stops before damage. Blocks on the disk.
+    pub(crate) fn verify(&self, offset: i64, max_bytes: usize) {
+        let log = &self.log;
+        let is_known = || log.damaged_offsets().iter().any(|damaged| damaged.contains(&offset));
+        if log.is_replicated() && (log.start_offset()..log.end_offset()).contains(&offset) && !is_known() {
+            // The read that follows reports errors of the disk.
+            let _ = log.verify(offset, max_bytes as u64);
+        }
+    }
+
+    /// Truncates the log of a follower. Returns the number of removed records that were committed: after an unclean election,
+    /// this may be their last copy.
+    pub(super) fn truncate(&self, offset: i64) -> Result<u64, LogError> {
+        let (partition, high_watermark) = (self.log.partition(), self.high_watermark());
+        let committed = offset.max(self.log.start_offset())..high_watermark;
+        tracing::info!(%partition, offset, end = self.log.end_offset(), "truncating");
+        if !committed.is_empty() {
+            tracing::error!(%partition, offsets = ?committed, "removing committed records, because the leader does not have them");
+            blocking::in_place(|| self.log.keep_aside_from(offset));
+        }
+        self.log.truncate_to(offset, now_ms())?;
+        Ok(u64::try_from(committed.end - committed.start).unwrap_or(0))
+    }
+}

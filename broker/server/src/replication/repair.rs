@@ -1,0 +1,281 @@
+//! Repairs damaged, missing and outdated records of this broker's replicas with those of other brokers. A leader first hands
+//! over, if another replica has the records.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use millrace_client::ClientError;
+use millrace_log::{LogError, Repair};
+use millrace_metadata::image::NO_LEADER;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_replicas::{
+    DescribeReplicasRequestReplica, DescribeReplicasResponseReplica, OffsetRange,
+};
+use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
+use tracing::{debug, error, info, warn};
+
+use crate::blocking;
+use crate::clock::now_ms;
+use crate::partitions::{Partition, REPAIRING_REPLICA_ID};
+use crate::rate_limit::RateLimited;
+use crate::requests::Services;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+static NOT_REPAIRED: RateLimited = RateLimited::new(Duration::from_secs(30));
+
+#[derive(Debug, thiserror::Error)]
+enum RepairError {
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error("no running broker has an intact copy of offset {0}")]
+    NoCopy(i64),
+}
+
+/// What is known of another replica.
+enum OtherReplica {
+    Described(DescribeReplicasResponseReplica),
+    /// Its broker runs, but lacks DescribeReplicas.
+    Unknown,
+    Absent,
+}
+
+impl OtherReplica {
+    /// The first offset from `offset` on that the replica has, or may have.
+    fn first_from(&self, offset: i64) -> Option<i64> {
+        let Self::Described(log) = self else { return Some(offset) };
+        let skip =
+            |offset, it: &OffsetRange| if (it.start..it.end).contains(&offset) { it.end } else { offset };
+        Some(log.damaged.iter().fold(offset.max(log.start_offset), skip))
+            .filter(|first| *first < log.end_offset)
+    }
+
+    fn can_send(&self, offset: i64) -> bool {
+        !matches!(self, Self::Absent) && self.first_from(offset) == Some(offset)
+    }
+}
+
+struct Repairer<'a> {
+    services: &'a Services,
+    partition: &'a Partition,
+    /// By broker.
+    others: Vec<(i32, OtherReplica)>,
+}
+
+/// Runs until it is cancelled.
+pub(super) async fn run(services: Arc<Services>) {
+    loop {
+        for partition in services.partitions.all() {
+            if partition.log().needs_repair() && !partition.data_dir().is_offline() {
+                let repairer = Repairer::describe(&services, &partition).await;
+                if let Err(error) = repairer.repair().await
+                    && let Some(suppressed) = NOT_REPAIRED.admit()
+                {
+                    warn!(partition = %partition.log().partition(), suppressed, "cannot repair the replica yet: {error}");
+                }
+            }
+            // If the repair has failed, it is better to have this replica in sync than not.
+            if partition.health().is_held.load(Ordering::Acquire)
+                && partition.leadership().leader_id != NO_LEADER
+            {
+                services.partitions.set_held(&partition, false);
+            }
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+impl<'a> Repairer<'a> {
+    async fn describe(services: &'a Services, partition: &'a Partition) -> Self {
+        let (image, own_id) = (services.metadata.load(), services.controller.node_id());
+        let (topic_id, partition_index) = (partition.topic_id(), partition.index());
+        let assigned = image.topics.by_id(topic_id).and_then(|topic| topic.partition(partition_index));
+        let others = assigned.into_iter().flat_map(|it| &it.replicas).filter(|id| **id != own_id);
+        let describe = async |id: i32| {
+            if !image.is_active(id) {
+                return (id, OtherReplica::Absent);
+            }
+            let replicas =
+                vec![DescribeReplicasRequestReplica { topic_id, partition_index, flush_offset: -1 }];
+            let other = match services.peers.describe_replicas(&image, id, replicas).await {
+                Ok(Some(mut response)) => response
+                    .replicas
+                    .pop()
+                    .filter(|it| it.error_code.is_ok())
+                    .map_or(OtherReplica::Absent, OtherReplica::Described),
+                Ok(None) => OtherReplica::Unknown,
+                Err(_) => OtherReplica::Absent,
+            };
+            (id, other)
+        };
+        let others: Vec<_> = others.copied().map(describe).collect();
+        Self { services, partition, others: join_all(others).await }
+    }
+
+    async fn repair(&self) -> Result<(), RepairError> {
+        let log = self.partition.log();
+        let mut result = Ok(());
+        for offsets in log.damaged_offsets() {
+            if let Some(repair) = log.repair_damage(offsets.start, now_ms()) {
+                result = result.and(self.replace_damage(repair).await);
+            }
+        }
+        result?;
+        match log.outdated_to() {
+            // Until then, the records may still be truncated.
+            Some(end) if end <= log.high_watermark() => self.replace_outdated(end).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Takes each batch from any replica that has it. Records are given up only if all replicas say that they lack them.
+    async fn replace_damage(&self, mut repair: Repair) -> Result<(), RepairError> {
+        let (name, offsets) = (self.partition.log().partition(), repair.remaining());
+        if self.others.iter().any(|(_, other)| other.can_send(offsets.start)) {
+            self.hand_over().await;
+        }
+        let mut lost = 0;
+        'batches: while let Some(offset) = repair.remaining().next() {
+            for (id, _) in self.others.iter().filter(|(_, other)| other.can_send(offset)) {
+                let has_copied;
+                (repair, has_copied) = self.copy_from(*id, repair).await?;
+                if has_copied {
+                    continue 'batches;
+                }
+            }
+            let next = self
+                .others
+                .iter()
+                .filter_map(|(_, other)| other.first_from(offset))
+                .fold(offsets.end, i64::min);
+            if next == offset {
+                return Err(RepairError::NoCopy(offset));
+            }
+            let is_deleted = |(_, other): &(_, OtherReplica)| matches!(other, OtherReplica::Described(it) if it.start_offset >= next);
+            if !self.others.iter().any(is_deleted) {
+                lost += next - offset;
+            }
+            repair.skip_to(next);
+        }
+        blocking::run(move || repair.finish()).await?;
+        let metrics = &self.services.metrics;
+        if lost > 0 {
+            error!(partition = %name, ?offsets, lost, "records are lost, because no replica has an intact copy");
+            metrics.lost_records.inc_by(lost.unsigned_abs());
+        } else {
+            info!(partition = %name, ?offsets, "repaired damaged records");
+            metrics.repairs.inc();
+        }
+        Ok(())
+    }
+
+    /// Takes all records before `end` from one replica, because the compaction of two replicas differs.
+    async fn replace_outdated(&self, end: i64) -> Result<(), RepairError> {
+        let log = self.partition.log();
+        let mut offset = log.start_offset();
+        let is_source = |(_, other): &&(_, OtherReplica)| match other {
+            OtherReplica::Described(it) => {
+                it.damaged.is_empty() && !it.is_outdated && it.start_offset <= offset && it.end_offset >= end
+            }
+            OtherReplica::Unknown => true,
+            OtherReplica::Absent => false,
+        };
+        let leadership = self.partition.leadership();
+        let Some((id, _)) =
+            self.others.iter().filter(is_source).max_by_key(|(id, _)| *id == leadership.leader_id)
+        else {
+            if !leadership.is_leader
+                || self.others.iter().any(|(_, other)| matches!(other, OtherReplica::Absent))
+            {
+                return Err(RepairError::NoCopy(offset));
+            }
+            // No replica is better, so the others copy this one.
+            log.clear_outdated();
+            return Ok(());
+        };
+        self.hand_over().await;
+        while let Some(mut repair) = blocking::in_place(|| log.repair_outdated(offset, now_ms()))? {
+            while let Some(next) = repair.remaining().next() {
+                let has_copied;
+                (repair, has_copied) = self.copy_from(*id, repair).await?;
+                if !has_copied {
+                    return Err(RepairError::NoCopy(next));
+                }
+            }
+            offset = repair.remaining().end;
+            blocking::run(move || repair.finish()).await?;
+        }
+        log.clear_outdated();
+        info!(partition = %log.partition(), end, from = id, "replaced outdated records");
+        self.services.metrics.repairs.inc();
+        Ok(())
+    }
+
+    /// Lets another in-sync replica lead, if this one does.
+    async fn hand_over(&self) {
+        let (partition, leadership) = (self.partition, self.partition.leadership());
+        if leadership.is_leader {
+            self.services.partitions.set_held(partition, true);
+            let replica = ResignReplicasRequestReplica {
+                topic_id: partition.topic_id(),
+                partition_index: partition.index(),
+                leader_epoch: leadership.leader_epoch,
+            };
+            if let Err(error) = self.services.controller.resign(vec![replica], false).await {
+                debug!("cannot hand over a damaged partition: {error}");
+            }
+        }
+    }
+
+    /// Adds the next batches of a broker's replica. Returns whether there were any.
+    async fn copy_from(&self, broker: i32, mut repair: Repair) -> Result<(Repair, bool), LogError> {
+        match self.fetch(broker, repair.remaining().start).await {
+            Ok(Some((records, high_watermark))) => {
+                blocking::run(move || {
+                    repair.append(records, high_watermark).map(|has_copied| (repair, has_copied))
+                })
+                .await
+            }
+            Ok(None) => Ok((repair, false)),
+            Err(error) => {
+                debug!(broker, "cannot fetch records for a repair: {error}");
+                Ok((repair, false))
+            }
+        }
+    }
+
+    /// The batches of a replica from `fetch_offset` on, and its high watermark.
+    async fn fetch(
+        &self,
+        broker: i32,
+        fetch_offset: i64,
+    ) -> Result<Option<(bytes::Bytes, i64)>, ClientError> {
+        let bytes_max = self.services.config.load().replication.fetch_bytes_max;
+        let partition = FetchPartition {
+            partition: self.partition.index(),
+            fetch_offset,
+            partition_max_bytes: bytes_max,
+            ..FetchPartition::default()
+        };
+        let topic = FetchTopic {
+            topic_id: self.partition.topic_id(),
+            partitions: vec![partition],
+            ..FetchTopic::default()
+        };
+        let request = FetchRequest {
+            replica_state: ReplicaState { replica_id: REPAIRING_REPLICA_ID, replica_epoch: -1 },
+            max_bytes: bytes_max,
+            topics: vec![topic],
+            ..FetchRequest::default()
+        };
+        let address = self.services.peers.known_address(&self.services.metadata.load(), broker)?;
+        let response = self.services.peers.call(&address, request, FETCH_TIMEOUT).await?;
+        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
+        let data = data.filter(|data| data.error_code == ErrorCode::NONE);
+        Ok(data.and_then(|data| Some((data.records?.in_memory()?.clone(), data.high_watermark))))
+    }
+}
