@@ -91,7 +91,8 @@ async fn hand_over(services: &Services, proposals: &mut IsrProposals) {
     let (config, image) = (Arc::clone(&services.config.load()), services.metadata.load());
     let followers = services.partitions.isr_manager();
     // Slow followers fetch, and would not lead better.
-    let is_cut_off = |id: &i32| !followers.has_fetched_within(*id, config.replication.lag_time_max / 2);
+    let is_cut_off =
+        |id: &i32| !followers.has_fetched_within(*id, config.replication.lag_time_max.mul_f64(0.9));
     let replicas = proposals.iter().filter_map(|(&(topic_id, partition_index), proposal)| {
         let isr = &image.topics.by_id(topic_id)?.partition(partition_index)?.isr;
         let mut others = isr.iter().filter(|id| **id != config.node_id);

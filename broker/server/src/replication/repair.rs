@@ -1,6 +1,7 @@
 //! Repairs damaged, missing and outdated records of this broker's replicas with those of other brokers. A leader first hands
 //! over, if another replica has the records.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -15,6 +16,7 @@ use millrace_protocol::messages::describe_replicas::{
 };
 use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
+use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use crate::blocking;
@@ -24,6 +26,8 @@ use crate::rate_limit::RateLimited;
 use crate::requests::Services;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// If a repair keeps failing, it is better to have the replica in sync than not.
+const HELD_MAX: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 static NOT_REPAIRED: RateLimited = RateLimited::new(Duration::from_secs(30));
@@ -68,7 +72,10 @@ struct Repairer<'a> {
 
 /// Runs until it is cancelled.
 pub(super) async fn run(services: Arc<Services>) {
+    // Since when each held replica could have followed a leader, by topic id and partition.
+    let mut held_since = HashMap::new();
     loop {
+        let mut still_held = HashMap::new();
         for partition in services.partitions.all() {
             if partition.log().needs_repair() && !partition.data_dir().is_offline() {
                 let repairer = Repairer::describe(&services, &partition).await;
@@ -78,13 +85,18 @@ pub(super) async fn run(services: Arc<Services>) {
                     warn!(partition = %partition.log().partition(), suppressed, "cannot repair the replica yet: {error}");
                 }
             }
-            // If the repair has failed, it is better to have this replica in sync than not.
-            if partition.health().is_held.load(Ordering::Acquire)
-                && partition.leadership().leader_id != NO_LEADER
-            {
-                services.partitions.set_held(&partition, false);
+            if partition.health().is_held.load(Ordering::Acquire) {
+                let key = (partition.topic_id(), partition.index());
+                let has_leader = partition.leadership().leader_id != NO_LEADER;
+                let since = held_since.get(&key).copied().filter(|_| has_leader).unwrap_or_else(Instant::now);
+                if partition.log().needs_repair() && since.elapsed() < HELD_MAX {
+                    still_held.insert(key, since);
+                } else {
+                    services.partitions.set_held(&partition, false);
+                }
             }
         }
+        held_since = still_held;
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
@@ -126,9 +138,8 @@ impl<'a> Repairer<'a> {
         }
         result?;
         match log.outdated_to() {
-            // Until then, the records may still be truncated.
-            Some(end) if end <= log.high_watermark() => self.replace_outdated(end).await,
-            _ => Ok(()),
+            Some(end) => self.replace_outdated(end).await,
+            None => Ok(()),
         }
     }
 
