@@ -142,6 +142,100 @@ tests:
               summary: 'partitions of a/main may have lost records: their new leader may lack some'
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceuncleanleaderelection
 
+  - name: MillraceMetadataUnsupported fires only for the affected broker
+    interval: 1m
+    input_series:
+      - series: millrace_unsupported_metadata{namespace="a", pod="main-broker-0", kind="acls"}
+        values: 0x4 1x80
+      - series: millrace_unsupported_metadata{namespace="a", pod="main-broker-1", kind="acls"}
+        values: 0x85
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceMetadataUnsupported
+      - eval_time: 7m
+        alertname: MillraceMetadataUnsupported
+        exp_alerts:
+          - exp_labels: { namespace: a, pod: main-broker-0, kind: acls, severity: critical }
+            exp_annotations:
+              summary: the cluster of a/main-broker-0 has acls that Millrace does not support
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracemetadataunsupported
+
+  - name: MillraceReplicasRepaired fires only for the affected broker
+    interval: 1m
+    input_series:
+      - series: millrace_repairs_total{namespace="a", pod="main-broker-0"}
+        values: 0x4 1x80
+      - series: millrace_repairs_total{namespace="a", pod="main-broker-1"}
+        values: 0x85
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceReplicasRepaired
+      - eval_time: 7m
+        alertname: MillraceReplicasRepaired
+        exp_alerts:
+          - exp_labels: { namespace: a, pod: main-broker-0, severity: warning }
+            exp_annotations:
+              summary: a/main-broker-0 has repaired damaged or missing records from other replicas
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracereplicasrepaired
+      - eval_time: 80m
+        alertname: MillraceReplicasRepaired
+
+  - name: MillraceReplicasDamaged fires only for the affected broker
+    interval: 1m
+    input_series:
+      - series: millrace_damaged_partitions{namespace="a", pod="main-broker-0"}
+        values: 0x4 1x80
+      - series: millrace_damaged_partitions{namespace="a", pod="main-broker-1"}
+        values: 0x85
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: MillraceReplicasDamaged
+      - eval_time: 12m
+        alertname: MillraceReplicasDamaged
+        exp_alerts:
+          - exp_labels: { namespace: a, pod: main-broker-0, severity: critical }
+            exp_annotations:
+              summary: a/main-broker-0 has 1 damaged replicas that it cannot repair
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracereplicasdamaged
+
+  - name: MillraceRecordsLost fires only for the affected broker
+    interval: 1m
+    input_series:
+      - series: millrace_lost_records_total{namespace="a", pod="main-broker-0"}
+        values: 0x4 1x80
+      - series: millrace_lost_records_total{namespace="a", pod="main-broker-1"}
+        values: 0x85
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceRecordsLost
+      - eval_time: 7m
+        alertname: MillraceRecordsLost
+        exp_alerts:
+          - exp_labels: { namespace: a, pod: main-broker-0, severity: critical }
+            exp_annotations:
+              summary: a/main-broker-0 has removed records that may have been acknowledged
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracerecordslost
+      - eval_time: 80m
+        alertname: MillraceRecordsLost
+
+  - name: MillraceCompactionDelayed fires only for the affected broker
+    interval: 1m
+    input_series:
+      - series: millrace_compaction_delayed_partitions{namespace="a", pod="main-broker-0"}
+        values: 0x4 1x80
+      - series: millrace_compaction_delayed_partitions{namespace="a", pod="main-broker-1"}
+        values: 0x85
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: MillraceCompactionDelayed
+      - eval_time: 70m
+        alertname: MillraceCompactionDelayed
+        exp_alerts:
+          - exp_labels: { namespace: a, pod: main-broker-0, severity: warning }
+            exp_annotations:
+              summary: a/main-broker-0 keeps the tombstones of 1 partitions for an absent replica
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecompactiondelayed
+
   - name: A disk with less than 15 % of free space is low
     interval: 1m
     input_series:
