@@ -158,6 +158,14 @@ impl Repair {
                 staged
             }
         };
+        let size =
+            staged.size_bytes() + self.pending.len() as u64 + (self.segment.size_bytes() - self.bytes.end);
+        if size > u32::MAX.into() {
+            let reason =
+                "the missing records do not fit into one segment: remove the directory of the partition"
+                    .to_owned();
+            return Err(LogError::BadFile { path: self.segment.log_file().path(), reason });
+        }
         staged.append_bytes(&std::mem::take(&mut self.pending))?;
         Ok(staged)
     }

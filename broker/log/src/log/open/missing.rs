@@ -14,7 +14,14 @@ impl Loader<'_> {
     /// that are missing at the end need none: the replica copies them like new ones.
     pub(super) fn replace_missing_segments(&mut self) -> Result<(), LogError> {
         let Some(active) = self.segments.last().map(|it| it.base_offset()) else { return Ok(()) };
-        for (&base_offset, size) in self.list.sizes.range_mut(..active) {
+        // A segment is listed only after its flush. The leader epochs show where the log has started from the first record on.
+        if let Some((_, start_offset)) = self.epochs.starting_in(0..self.segments[0].base_offset()).next()
+            && self.list.sizes.range(..=start_offset).next().is_none()
+            && self.params.log_start_offset < self.segments[0].base_offset()
+        {
+            self.list.sizes.insert(start_offset, None);
+        }
+        for (&base_offset, _) in self.list.sizes.range(..active) {
             let Err(at) = self.segments.binary_search_by_key(&base_offset, |it| it.base_offset()) else {
                 continue;
             };
@@ -25,7 +32,6 @@ impl Loader<'_> {
             }
             let empty = Segment::create(self.pool, self.dir, base_offset, Stage::Live, self.params.now_ms)?;
             self.segments.insert(at, Arc::new(empty));
-            *size = None;
         }
         Ok(())
     }
@@ -57,10 +63,8 @@ impl Loader<'_> {
         if self.leader_epoch.is_none() {
             return 0;
         }
-        let is_listed = |pair: &&[Arc<Segment>]| match self.list.sizes.get(&pair[0].base_offset()) {
-            Some(size) => size.is_some() || pair[0].size_bytes() == 0,
-            None => false,
-        };
+        let is_listed =
+            |pair: &&[Arc<Segment>]| self.list.sizes.get(&pair[0].base_offset()).is_some_and(Option::is_some);
         self.segments.windows(2).rfind(is_listed).map_or(0, |pair| pair[1].base_offset())
     }
 }

@@ -36,7 +36,9 @@ impl Loader<'_> {
             let gap = segment.base_offset() - self.end_offset;
             let is_lost =
                 gap > 0 && segment.base_offset() > recovery_point.max(self.params.first_dirty_offset);
-            if is_lost && self.is_replaceable(segment.base_offset()) {
+            let is_known =
+                gap > 0 && self.list.sizes.get(&self.segments[at - 1].base_offset()) == Some(&None);
+            if is_known || is_lost && self.is_replaceable(segment.base_offset()) {
                 let (previous, offsets) =
                     (Arc::clone(&self.segments[at - 1]), self.end_offset..segment.base_offset());
                 let size = previous.size_bytes();

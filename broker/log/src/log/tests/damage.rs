@@ -211,3 +211,13 @@ fn a_full_disk_deletes_expired_records_that_are_not_committed() {
     assert_eq!(log.apply_retention_on_full_disk(NOW_MS + 2000).unwrap(), 1);
     assert_eq!((log.start_offset(), log.size_bytes()), (3, 0));
 }
+
+#[test]
+fn a_first_segment_that_is_missing_before_its_flush_is_not_skipped() {
+    let (_, source) = replica();
+    let (mut fixture, _) = replica();
+    fixture.disk.remove_file(&segments(&fixture)[0]).unwrap();
+    let log = restart(&mut fixture, false);
+    repair(&log, &source).unwrap();
+    assert_eq!(log.values(), source.values());
+}
