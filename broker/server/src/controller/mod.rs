@@ -198,6 +198,8 @@ pub(crate) struct Controller {
     has_checked_logs: AtomicBool,
     /// The epoch of this broker's registration. Until it registers, that of the previous one, or -1 ([`previous_epoch`]).
     broker_epoch: AtomicI64,
+    /// When a leader has last handed over a partition through this controller.
+    handed_over_at: parking_lot::Mutex<Option<Instant>>,
     /// The epoch of the controller to which this broker has sent its features again.
     features_sent_to: AtomicI32,
     /// The ids of the data directories that have failed or are full.
@@ -240,6 +242,7 @@ impl Controller {
             written: Mutex::new(Written::new(image)),
             sessions: Sessions::new(settings.cluster.session_timeout),
             broker_epoch: AtomicI64::new(registration.previous_epoch),
+            handed_over_at: parking_lot::Mutex::default(),
             features_sent_to: AtomicI32::new(-1),
             incarnation_id: parking_lot::Mutex::new(registration.incarnation_id),
             has_checked_logs: AtomicBool::new(false),

@@ -16,12 +16,14 @@ use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeade
 use millrace_protocol::messages::resign_replicas::{
     ResignReplicasRequest, ResignReplicasRequestReplica, ResignReplicasResponse,
 };
+use tokio::time::Instant;
 
 use super::broker::check;
 use super::{Controller, ControllerError};
 
 /// How long a broker waits for the controller, which it asks again later.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
+const HANDOVER_RECENT: Duration = Duration::from_secs(15 * 60);
 /// The value of `ElectLeadersRequest::election_type` for an unclean election.
 const UNCLEAN: i8 = 1;
 
@@ -52,9 +54,19 @@ impl Controller {
     pub(crate) async fn handle_resignation(&self, request: &ResignReplicasRequest) -> ResignReplicasResponse {
         let is_responsive = |id| id == self.node_id() || self.sessions.is_responsive(id);
         match self.decide(|image, _| resign_replicas(image, request, is_responsive)).await {
-            Ok((response, _)) => response,
+            Ok((response, has_changed)) => {
+                if has_changed && !request.has_lost_records {
+                    *self.handed_over_at.lock() = Some(Instant::now());
+                }
+                response
+            }
             Err(error) => ResignReplicasResponse { error_code: error.code(), ..Default::default() },
         }
+    }
+
+    /// Whether a leader has handed over recently. The cause may last, so the preferred leaders do not return yet.
+    pub(crate) fn has_recent_handover(&self) -> bool {
+        self.handed_over_at.lock().is_some_and(|at| at.elapsed() < HANDOVER_RECENT)
     }
 
     /// Elects leaders for partitions without an eligible replica. With each partition comes whether the controller has waited

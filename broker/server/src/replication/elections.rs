@@ -38,7 +38,7 @@ pub(super) async fn run(services: Arc<Services>) {
             }
             () = is_due => true,
         };
-        if services.controller.is_active() {
+        if services.controller.is_active() && !services.controller.has_recent_handover() {
             let image = services.metadata.load();
             let preferred = if is_balancing { preferred_elections(&image, ELECTIONS_MAX) } else { None };
             if let Some(request) = preferred {

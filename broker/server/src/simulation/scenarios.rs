@@ -6,8 +6,8 @@ use millrace_client::{
     Admin, AlterConfigOp, AlterOp, Backoff, Client, CommittedOffset, ConfigResource, ElectionType, NewTopic,
     PartitionView, Producer, ProducerConfig, Record, ResourceKind,
 };
-use millrace_log::disk::Disk as _;
 use millrace_log::disk::sim::Call;
+use millrace_log::disk::{Disk as _, read_file, write_file};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::metadata::MetadataRequest;
 use millrace_tests::records::{fetch_request, idempotent_batch, produce_request};
@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::cluster::DATA_DIRS;
 use super::network::HostId;
+use super::topic::{COMPACTED, Nodes, PARTITION, STEP_MAX, Topic, scenario, seconds};
 use super::workload::{Produced, committed_offset, connect};
 use super::*;
 
@@ -597,4 +598,99 @@ async fn replaced_leader(mut cluster: Cluster) {
     assert_eq!(fetch(old, 2).await, ErrorCode::NOT_LEADER_OR_FOLLOWER);
     assert_eq!(produce(old, 2).await, ErrorCode::NETWORK_EXCEPTION, "the connection is closed");
     assert_eq!(fetch(new, 9).await, ErrorCode::OFFSET_OUT_OF_RANGE);
+}
+
+/// Batches are in flight while the ISR is too small for a moment. librdkafka answers OUT_OF_ORDER_SEQUENCE_NUMBER with a new
+/// epoch, in which it sends stored batches again.
+#[test]
+fn batches_after_a_refused_one_are_refused_with_the_same_error() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let topic = Topic::create(&mut cluster, &[2, 3, 4], &["min.insync.replicas=3"]).await;
+        let connection = connect(&cluster.client(), 2).await.unwrap();
+        let metadata = connection.send(MetadataRequest { topics: None, ..MetadataRequest::default() });
+        let topic_id = metadata.await.unwrap().topics[0].topic_id;
+        let send = async |producer, sequence| {
+            let mut request = produce_request("t", 0, -1, Some(idempotent_batch(producer, 0, sequence, 1)));
+            request.topic_data[0].topic_id = topic_id;
+            let response = &connection.send(request).await.unwrap().responses[0].partition_responses[0];
+            if response.error_code.is_ok() { Ok(response.base_offset) } else { Err(response.error_code) }
+        };
+        // A new leader holds such batches back anyway.
+        sleep(seconds(61)).await;
+        assert_eq!(send(7, 0).await, Ok(0));
+        cluster.network.cut(4, 2);
+        let kill = async {
+            sleep(Duration::from_millis(200)).await;
+            cluster.crash_broker(4, Crash::Kill);
+        };
+        assert_eq!(tokio::join!(send(7, 1), kill).0, Err(ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND));
+        let refused = Err(ErrorCode::NOT_ENOUGH_REPLICAS);
+        assert_eq!([send(7, 1).await, send(7, 2).await, send(8, 0).await], [refused; 3]);
+        cluster.network.repair();
+        cluster.start_broker(4);
+        topic.in_sync().await;
+        assert_eq!([send(7, 3).await, send(8, 1).await], [refused; 2]);
+        for (offset, (producer, sequence)) in (1..).zip([(7, 1), (7, 2), (7, 3), (8, 0), (8, 1)]) {
+            assert_eq!(send(producer, sequence).await, Ok(offset));
+        }
+        assert_eq!(send(7, 9).await, Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+    });
+}
+
+/// After an unclean election, the returning replica has the only copy of committed records.
+#[test]
+fn committed_records_that_a_follower_truncates_are_kept_aside() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let settings = ["min.insync.replicas=1", "unclean.leader.election.enable=true"];
+        let mut topic = Topic::create(&mut cluster, &[2, 3], &settings).await;
+        topic.write(&mut cluster, seconds(1)).await;
+        cluster.stop_broker(3).await;
+        let common = cluster.batches(3, PARTITION).unwrap();
+        topic.write(&mut cluster, seconds(1)).await;
+        cluster.stop_broker(2).await;
+        let lost = cluster.batches(2, PARTITION).unwrap().split_off(common.len());
+        cluster.start_broker(3);
+        topic.wait_for(STEP_MAX, "an unclean election", |state| state.leader == Some(3)).await;
+        cluster.start_broker(2);
+        topic.in_sync().await;
+        let name = format!("{}/{PARTITION}/{:020}.removed", DATA_DIRS[0], lost[0].header.base_offset);
+        let expected: Vec<u8> = lost.iter().flat_map(|batch| batch.bytes.to_vec()).collect();
+        assert_eq!(read_file(cluster.disk(2), Path::new(&name)).unwrap(), expected);
+    });
+}
+
+/// The other replicas remove tombstones that this one had flushed, but its copy lacks.
+#[test]
+fn deleted_keys_stay_deleted_when_a_replica_is_restored_from_an_old_copy() {
+    scenario(Nodes::Four, &["log.cleaner.backoff.ms=500"], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &COMPACTED).await;
+        topic.write(&mut cluster, seconds(3)).await;
+        cluster.stop_broker(4).await;
+        let copy = cluster.backup(4, Path::new("/"));
+        cluster.start_broker(4);
+        topic.write(&mut cluster, seconds(15)).await;
+        cluster.stop_broker(4).await;
+        cluster.restore(4, &copy);
+        cluster.start_broker(4);
+        topic.check(&mut cluster).await;
+    });
+}
+
+/// Earlier versions kept the broker epoch in a file of its own. The first start of this one must still count as clean.
+#[test]
+fn a_clean_shutdown_of_an_earlier_version_keeps_a_replica_eligible() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        for id in [4, 3, 2] {
+            cluster.stop_broker(id).await;
+        }
+        let (disk, dir) = (cluster.disk(2), Path::new(DATA_DIRS[0]));
+        let marker = read_file(disk, &dir.join(".kafka_cleanshutdown")).unwrap();
+        let epoch = &serde_json::from_slice::<serde_json::Value>(&marker).unwrap()["brokerEpoch"];
+        write_file(disk, &dir.join(".boot_id"), format!("{epoch}\nboot\n").as_bytes(), true).unwrap();
+        write_file(disk, &dir.join(".kafka_cleanshutdown"), br#"{"version":0,"brokerEpoch":-1}"#, true)
+            .unwrap();
+        cluster.start_broker(2);
+        topic.wait_for(STEP_MAX, "a leader", |state| state.leader == Some(2)).await;
+    });
 }
