@@ -112,20 +112,22 @@ fn partitions_stay_writable_when_the_only_controller_has_ended() {
     }
 }
 
-/// Makes the disks of all replicas fail for a minute, one shortly after the other. Each replica may lead once.
+/// Makes the disks of all replicas fail for 100 s, one shortly after the other. Leadership may move at first, and must then stay.
 fn all_disks_fail(fail: fn(&Cluster, HostId)) {
     scenario(Nodes::Four, &["leader.imbalance.check.interval.seconds=5"], async move |mut cluster| {
         let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
-        let before = topic.state().await;
         let producer = topic.start_producer(&mut cluster, seconds(8), 0);
         for id in [2, 3, 4] {
             sleep(seconds(2)).await;
             fail(&cluster, id);
         }
-        sleep(seconds(60)).await;
-        let after = topic.state().await;
-        assert!(after.leader.is_some(), "{after:?}");
-        assert!(after.leader_epoch - before.leader_epoch <= 3, "the leaders circle: {after:?}");
+        let mut leaders = Vec::new();
+        for _ in 0..100 {
+            leaders.extend(topic.state().await.leader);
+            sleep(seconds(1)).await;
+        }
+        let late = &leaders[50..];
+        assert!(late.len() > 40 && late.iter().all(|id| *id == late[0]), "the leaders circle: {leaders:?}");
         [2, 3, 4].into_iter().for_each(|id| cluster.repair_disk(id));
         topic.join(producer).await;
         topic.check(&mut cluster).await;
