@@ -41,6 +41,7 @@ fn deleted_segments(settings: &'static [&str]) {
                 if is_killed { cluster.crash_broker(id, Crash::Kill) } else { cluster.stop_broker(id).await }
             }
             remove_oldest_and_middle_segment(&cluster, 2);
+            topic.wait_for(STEP_MAX, "that 2 does not lead", |state| state.leader != Some(2)).await;
             ended.iter().rev().for_each(|id| cluster.start_broker(*id));
             topic.move_leader(2).await;
             // It may lead only with all records.
