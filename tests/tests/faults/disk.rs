@@ -91,6 +91,10 @@ impl Disk {
         self.filler = None;
     }
 
+    pub(super) fn sync(&self) {
+        rustix::fs::syncfs(File::open(&self.path).unwrap()).unwrap();
+    }
+
     /// Loses everything that is only in the page cache, as a power loss does. No process may use the disk.
     pub(super) fn lose_unsynced(&self) {
         run("python3", &["-c", SHUT_DOWN, &self.path]);

@@ -37,18 +37,7 @@ pub(super) fn isolate(test: &str) -> bool {
         return true;
     }
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    // If this process is killed, the kernel kills the other one, too.
-    let unshare = || {
-        let mut command = Command::new("setpriv");
-        command.args(["--pdeathsig", "KILL", "unshare", "--net", "--mount"]);
-        command
-    };
-    let probe = ["--pid", "--fork", "--mount-proc", "ip", "link", "add", BRIDGE, "type", "bridge"];
-    if !unshare().args(probe).output().is_ok_and(|output| output.status.success()) {
-        paths::report_skipped(
-            "random-faults",
-            "cannot create network namespaces (not root, or no iproute2?)",
-        );
+    if !can_isolate() {
         return false;
     }
     let confirmation = tempfile::NamedTempFile::new().unwrap();
@@ -58,6 +47,34 @@ pub(super) fn isolate(test: &str) -> bool {
     assert!(command.status().unwrap().success(), "see above");
     assert_eq!(std::fs::read_to_string(confirmation).unwrap(), test, "no test has this name");
     false
+}
+
+fn unshare() -> Command {
+    let mut command = Command::new("setpriv");
+    // If this process is killed, the kernel kills the other one, too.
+    command.args(["--pdeathsig", "KILL", "unshare", "--net", "--mount"]);
+    command
+}
+
+/// Notes that tests are left out if this machine cannot create the namespaces.
+fn can_isolate() -> bool {
+    let probe = ["--pid", "--fork", "--mount-proc", "ip", "link", "add", BRIDGE, "type", "bridge"];
+    let works = unshare().args(probe).output().is_ok_and(|output| output.status.success());
+    if !works {
+        paths::report_skipped(
+            "random-faults",
+            "cannot create network namespaces (not root, or no iproute2?)",
+        );
+    }
+    works
+}
+
+#[test]
+fn isolate_fails_if_it_runs_no_test() {
+    if can_isolate() {
+        let panic = std::panic::catch_unwind(|| isolate("misspelled")).unwrap_err();
+        assert!(panic.downcast_ref::<String>().unwrap().contains("no test has this name"));
+    }
 }
 
 /// The address of a host.

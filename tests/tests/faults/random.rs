@@ -273,7 +273,7 @@ fn wait_repaired(brokers: &mut Brokers, settled: Settled, bulk_records: i64) {
     wait_for(brokers, "all replicas are complete", |brokers| {
         for id in brokers.ids() {
             let damaged = metric(address(id, HTTP_PORT), "millrace_damaged_partitions");
-            if damaged.is_some_and(|count| count != 0.0) {
+            if damaged != Some(0.0) {
                 return Err(format!("millrace_damaged_partitions of broker {id} is {damaged:?}"));
             }
         }

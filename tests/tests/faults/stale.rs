@@ -91,7 +91,7 @@ fn lose_page_cache() {
     let Some(mut brokers) = Brokers::start("lost-page-cache", &layout) else { return };
     brokers.create_topic(TOPIC, &[[leader, follower]], &[]);
     // The broker has been running for a while: all files but the records are on the disk.
-    rustix::fs::syncfs(std::fs::File::open(&brokers.cluster.broker(leader).data).unwrap()).unwrap();
+    brokers.disk(leader).sync();
     let values: Vec<_> = (0..1000).map(|number| format!("record {number}")).collect();
     let mut connection = brokers.connect(leader);
     values.iter().for_each(|value| write(&mut connection, -1, value));
