@@ -172,6 +172,8 @@ impl Test {
                     &backup(id),
                     &[TOPIC, COMPACTED, BULK, OFFSETS],
                 );
+                // The broker takes the files that it finds for durable, also in a later power loss.
+                self.brokers.disk(id).sync();
             }
             Fault::Backlog => {
                 self.brokers.kill(id);
