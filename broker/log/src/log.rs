@@ -77,6 +77,8 @@ struct Writer {
     producers: Producers,
     /// Offset of the latest producer snapshot, or -1.
     snapshot_offset: i64,
+    /// Whether records were appended since the log was opened. A flush does not write their index entries.
+    has_appended: bool,
     /// Why the log no longer accepts appends.
     stopped: Option<LogError>,
 }

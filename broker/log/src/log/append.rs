@@ -194,7 +194,7 @@ impl Log {
         for aborted in completed.iter().filter_map(|transaction| transaction.aborted) {
             self.index_aborted(&writer.active, aborted);
         }
-        writer.end_offset = last.next_offset();
+        (writer.end_offset, writer.has_appended) = (last.next_offset(), true);
         let log_start_offset = {
             let mut view = self.view.write();
             writer.active.set_size_bytes(position);

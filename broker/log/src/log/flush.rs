@@ -191,7 +191,7 @@ impl Log {
     fn complete_files(&self) -> Result<(), LogError> {
         let mut writer = self.writer.lock();
         let (active, end_offset) = (Arc::clone(&writer.active), writer.end_offset);
-        let is_dirty = self.flushed.recovery_point() < end_offset;
+        let is_dirty = writer.has_appended || self.flushed.recovery_point() < end_offset;
         if is_dirty {
             active.complete_indexes()?;
         }

@@ -372,7 +372,15 @@ impl Loader<'_> {
         let high_watermark = params.high_watermark.clamp(start_offset, end_offset);
         let latest_epoch = epochs.latest();
         let (producers, snapshot_offset) = (Producers::default(), -1);
-        let writer = Writer { active, end_offset, latest_epoch, producers, snapshot_offset, stopped: None };
+        let writer = Writer {
+            active,
+            end_offset,
+            latest_epoch,
+            producers,
+            snapshot_offset,
+            has_appended: false,
+            stopped: None,
+        };
         let recent_appends = PositionCache::default();
         let unstable = UnstableOffsets::default();
         let view = View { segments, start_offset, end_offset, unstable, recent_appends, generation: 0 };

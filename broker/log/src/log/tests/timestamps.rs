@@ -108,3 +108,18 @@ fn log_append_time_replaces_wrong_timestamps() {
     }
     assert!(log.records_from(0, 1 << 20).iter().all(|record| record.timestamp_ms == NOW_MS));
 }
+
+#[test]
+fn a_flushed_log_keeps_its_largest_timestamp_after_a_clean_shutdown() {
+    let mut fixture = Fixture::new();
+    for timestamp_ms in [NOW_MS, NOW_MS + 1000] {
+        let log = fixture.open_clean();
+        log.append(batch_at(timestamp_ms, &["value"]), &CLIENT).unwrap();
+        if timestamp_ms > NOW_MS {
+            log.flush(i64::MAX).unwrap();
+        }
+        log.close().unwrap();
+        fixture.restart();
+    }
+    assert_eq!(fixture.open_clean().max_timestamp().unwrap().unwrap().timestamp_ms, NOW_MS + 1000);
+}
