@@ -215,16 +215,6 @@ impl Segment {
         Ok(Cursor { position: 0, offset: self.base_offset, epoch: -1 })
     }
 
-    /// The first indexed batch position after `position`.
-    pub(crate) fn indexed_position_after(&self, position: u64) -> Result<Option<u64>, LogError> {
-        let mut found = None;
-        self.index.visit_after(
-            |entry| u64::from(entry.position) <= position,
-            |entry| found.replace(u64::from(entry.position)).is_none(),
-        )?;
-        Ok(found)
-    }
-
     /// Writes both indexes again from the batch headers.
     pub(crate) fn rebuild_indexes(&self, index_interval_bytes: u64) -> Result<(), LogError> {
         self.clear_indexes()?;

@@ -3,11 +3,14 @@
 
 use std::ops::Range;
 
-use millrace_protocol::records::{Batch, BatchHeader};
+use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, BatchHeader};
 
 use crate::LogError;
 use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::Segment;
+
+/// How much a search for the next batch reads at a time.
+const SEARCH_BYTES: usize = 64 << 10;
 
 /// Records of a segment that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -103,31 +106,43 @@ impl<'a> Verifier<'a> {
         Ok(valid(scan.try_next_batch())?.map(|(_, batch)| batch))
     }
 
-    /// The first intact batch after damage: at `guess`, or in the index. A search for headers could find one inside a record.
+    /// The first intact batch after damage: at `guess`, or wherever a search finds one.
     fn next_intact(&self, guess: Option<u64>) -> Result<Cursor, LogError> {
-        let intact_at = |position| {
-            let is_later =
-                |batch: &Batch| self.is_possible(batch) && batch.header.base_offset > self.cursor.offset;
-            let batch = self.batch_at(position)?.filter(is_later);
-            Ok::<_, LogError>(batch.map(|it| Cursor {
-                position,
-                offset: it.header.base_offset,
-                ..self.cursor
-            }))
+        let is_later = |header: &BatchHeader| {
+            header.base_offset > self.cursor.offset && self.segment.can_hold(header.base_offset)
         };
-        if let Some(found) = guess.map(intact_at).transpose()?.flatten() {
-            return Ok(found);
-        }
-        let mut position = self.cursor.position;
-        while let Some(indexed) =
-            self.segment.indexed_position_after(position)?.filter(|it| *it < self.end.position)
+        let intact_at = |position| {
+            Ok::<_, LogError>(
+                self.batch_at(position)?.filter(|batch| is_later(&batch.header) && self.is_possible(batch)),
+            )
+        };
+        let cursor =
+            |position, batch: Batch| Cursor { position, offset: batch.header.base_offset, ..self.cursor };
+        if let Some(position) = guess
+            && let Some(batch) = intact_at(position)?
         {
-            position = indexed;
-            if let Some(found) = intact_at(position)? {
-                return Ok(found);
+            return Ok(cursor(position, batch));
+        }
+        let mut window = vec![0; SEARCH_BYTES + BATCH_HEADER_BYTES - 1];
+        for start in (self.cursor.position + 1..self.end.position).step_by(SEARCH_BYTES) {
+            let read = self.segment.log_file().read_at(&mut window, start)?;
+            for (position, bytes) in (start..).zip(window[..read].windows(BATCH_HEADER_BYTES)) {
+                if BatchHeader::parse(bytes).is_ok_and(|header| is_later(&header))
+                    && let Some(batch) = intact_at(position)?
+                    && self.is_followed(position, &batch.header)?
+                {
+                    return Ok(cursor(position, batch));
+                }
             }
         }
         Ok(self.end)
+    }
+
+    /// Whether the file ends after a batch, or has a later one there. Otherwise the batch may be the value of a record.
+    fn is_followed(&self, position: u64, header: &BatchHeader) -> Result<bool, LogError> {
+        let after = position + header.size_bytes() as u64;
+        Ok(after == self.end.position
+            || self.batch_at(after)?.is_some_and(|next| next.header.base_offset >= header.next_offset()))
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use millrace_client::config::ClientConfig;
@@ -46,6 +47,8 @@ pub(crate) struct Peers {
     listener: String,
     /// The brokers whose partitions this one copies, and when they have closed the connection.
     leaders: Mutex<BTreeMap<i32, Option<Instant>>>,
+    /// By leader: whether its fetcher is storing a response.
+    storing: Mutex<BTreeMap<i32, Arc<AtomicBool>>>,
     /// Opens the connections instead of TCP.
     connector: Option<Arc<dyn Connector>>,
 }
@@ -59,12 +62,24 @@ impl Peers {
         client.connect = Backoff { first: CONNECT_TIMEOUT, longest: CONNECT_TIMEOUT };
         client.connector.clone_from(&connector);
         let listener = config.cluster.inter_broker_listener.clone();
-        Self { pool: Pool::new(Arc::new(client)), client_id, listener, leaders: Mutex::default(), connector }
+        Self {
+            pool: Pool::new(Arc::new(client)),
+            client_id,
+            listener,
+            leaders: Mutex::default(),
+            storing: Mutex::default(),
+            connector,
+        }
     }
 
     /// Records that the connection to a broker was opened, or closed by that broker.
     pub(crate) fn set_connected(&self, node_id: i32, is_connected: bool) {
         self.leaders.lock().insert(node_id, (!is_connected).then(Instant::now));
+    }
+
+    /// The flag that the fetcher for a leader sets while it stores a response.
+    pub(crate) fn storing_responses(&self, leader: i32) -> Arc<AtomicBool> {
+        Arc::clone(self.storing.lock().entry(leader).or_default())
     }
 
     /// Whether this broker copies partitions of others.

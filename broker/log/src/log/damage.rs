@@ -3,13 +3,16 @@
 
 use std::io::IoSlice;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
+
+use parking_lot::Mutex;
 
 use super::Log;
 use super::segment_list::SegmentList;
 use crate::LogError;
-use crate::disk::OpenMode;
+use crate::disk::{Disk, OpenMode};
 use crate::scan::FULL_WINDOW_BYTES;
 use crate::segment::Segment;
 use crate::verify::{Cursor, Damage, Verified, Verifier};
@@ -28,16 +31,24 @@ pub(super) struct ReplicaState {
     may_be_damaged: AtomicBool,
     /// -1 unless the log is outdated.
     outdated_to: AtomicI64,
+    /// A repair has replaced transactions, so the `.txnindex` files must be rebuilt.
+    pub(super) has_stale_transactions: AtomicBool,
+    pub(super) led: Mutex<Option<(i64, i32)>>,
+    /// The directory did not exist when the log was opened.
+    is_new: bool,
     /// [`SegmentList::checksum`] of the file.
     pub(super) list_checksum: AtomicU32,
 }
 
 impl ReplicaState {
-    pub(super) fn new(is_replicated: bool, list: &SegmentList) -> Self {
+    pub(super) fn new(is_replicated: bool, is_new: bool, list: &SegmentList) -> Self {
         Self {
             is_replicated: AtomicBool::new(is_replicated),
             may_be_damaged: AtomicBool::new(is_replicated),
             outdated_to: AtomicI64::new(list.outdated_to.filter(|_| is_replicated).unwrap_or(-1)),
+            has_stale_transactions: AtomicBool::new(list.has_stale_transactions),
+            led: Mutex::new(list.led),
+            is_new,
             list_checksum: AtomicU32::new(list.checksum()),
         }
     }
@@ -64,6 +75,12 @@ impl Log {
         if self.replica.is_replicated.swap(is_replicated, Ordering::AcqRel) != is_replicated {
             self.set_replicated_offset(if is_replicated { 0 } else { i64::MAX });
         }
+    }
+
+    /// Whether the log was created by this process and has no records, as after a disk was replaced.
+    #[must_use]
+    pub fn is_new(&self) -> bool {
+        self.replica.is_new && self.end_offset() == 0
     }
 
     /// The offsets whose records are known to be damaged or missing, in ascending order.
@@ -111,8 +128,9 @@ impl Log {
         self.replica.outdated_to.store(-1, Ordering::Release);
     }
 
-    /// Lowers the end of the outdated records after a truncation.
-    pub(super) fn truncate_outdated(&self, offset: i64) {
+    /// Forgets what is known about the records from `offset` on.
+    pub(super) fn truncate_replica_state(&self, offset: i64) {
+        self.replica.led.lock().take_if(|(end_offset, _)| *end_offset > offset);
         self.replica.outdated_to.fetch_min(offset, Ordering::AcqRel);
     }
 
@@ -188,38 +206,37 @@ impl Log {
             let size = segment.size_bytes();
             (&**segment, segment.locate(offset, size).map_or(0, |found| found.unwrap_or(size))..size)
         });
-        self.keep_aside(offset, &parts.collect::<Vec<_>>());
+        keep_aside(self.pool.disk(), &self.dir, offset, &parts.collect::<Vec<_>>());
     }
+}
 
-    /// Copies parts of segments to a file, as far as the limits and the free space allow, and logs the result.
-    pub(super) fn keep_aside(&self, offset: i64, parts: &[(&Segment, Range<u64>)]) {
-        let (disk, path) = (self.pool.disk(), self.dir.join(format!("{offset:020}{REMOVED_SUFFIX}")));
-        let copy = || {
-            let files =
-                disk.list(&self.dir)?.into_iter().filter(|entry| entry.name.ends_with(REMOVED_SUFFIX));
-            let limit = REMOVED_BYTES_MAX.min(disk.space(&self.dir)?.free_bytes / 4);
-            if files.count() >= REMOVED_FILES_MAX || disk.stat(&path).is_ok() {
-                return Err(std::io::Error::other("earlier files of this kind must be deleted first"));
-            }
-            let (file, mut written) = (disk.open(&path, OpenMode::Truncate)?, 0);
-            for (segment, bytes) in parts {
-                let bytes = bytes.start..bytes.end.min(bytes.start + limit - written);
-                let copied = read_chunks(segment, bytes, |chunk| {
-                    file.write_all_at(&mut [IoSlice::new(chunk)], written)
-                        .map_err(LogError::storage("write", &path))?;
-                    written += chunk.len() as u64;
-                    Ok(())
-                });
-                copied.map_err(std::io::Error::other)?;
-            }
-            file.sync_data().map(|()| written)
-        };
-        if parts.iter().any(|(_, bytes)| !bytes.is_empty()) {
-            match copy() {
-                Ok(bytes) => tracing::warn!(path = %path.display(), bytes, "kept a copy of removed records"),
-                Err(error) => {
-                    tracing::error!(path = %path.display(), %error, "cannot keep a copy of removed records")
-                }
+/// Copies parts of segments to a file, as far as the limits and the free space allow, and logs the result.
+pub(super) fn keep_aside(disk: &dyn Disk, dir: &Path, offset: i64, parts: &[(&Segment, Range<u64>)]) {
+    let path = dir.join(format!("{offset:020}{REMOVED_SUFFIX}"));
+    let copy = || {
+        let files = disk.list(dir)?.into_iter().filter(|entry| entry.name.ends_with(REMOVED_SUFFIX));
+        let limit = REMOVED_BYTES_MAX.min(disk.space(dir)?.free_bytes / 4);
+        if files.count() >= REMOVED_FILES_MAX || disk.stat(&path).is_ok() {
+            return Err(std::io::Error::other("earlier files of this kind must be deleted first"));
+        }
+        let (file, mut written) = (disk.open(&path, OpenMode::Truncate)?, 0);
+        for (segment, bytes) in parts {
+            let bytes = bytes.start..bytes.end.min(bytes.start + limit - written);
+            let copied = read_chunks(segment, bytes, |chunk| {
+                file.write_all_at(&mut [IoSlice::new(chunk)], written)
+                    .map_err(LogError::storage("write", &path))?;
+                written += chunk.len() as u64;
+                Ok(())
+            });
+            copied.map_err(std::io::Error::other)?;
+        }
+        file.sync_data().map(|()| written)
+    };
+    if parts.iter().any(|(_, bytes)| !bytes.is_empty()) {
+        match copy() {
+            Ok(bytes) => tracing::warn!(path = %path.display(), bytes, "kept a copy of removed records"),
+            Err(error) => {
+                tracing::error!(path = %path.display(), %error, "cannot keep a copy of removed records")
             }
         }
     }

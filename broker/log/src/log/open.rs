@@ -7,7 +7,7 @@ mod recovery;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_protocol::Uuid;
 use parking_lot::{Mutex, RwLock};
@@ -109,8 +109,8 @@ impl Log {
             Loader { pool, dir, params: &params, names, segments, epochs, end_offset, leader_epoch, list };
         let restored = loader.load()?;
         let log = loader.into_log(topic_id, is_new_dir);
-        log.truncate_outdated(log.end_offset());
-        if restored.lacks_transactions {
+        log.truncate_replica_state(log.end_offset());
+        if restored.lacks_transactions || log.replica.has_stale_transactions.load(Ordering::Acquire) {
             tracing::info!(partition = %log.partition, "rebuilding the transactions from the log");
             log.rebuild_transactions(&mut log.writer.lock())?;
         } else {
@@ -399,7 +399,7 @@ impl Loader<'_> {
             flushed: FlushState::new(recovery_point, is_new_dir, params.now_ms),
             high_watermark: AtomicI64::new(high_watermark),
             replicated_offset: AtomicI64::new(if leader_epoch.is_some() { 0 } else { i64::MAX }),
-            replica: ReplicaState::new(leader_epoch.is_some(), list),
+            replica: ReplicaState::new(leader_epoch.is_some(), is_new_dir, list),
         }
     }
 }

@@ -4,12 +4,13 @@
 use std::io::IoSlice;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use millrace_protocol::records::{Batch, Batches};
 
 use super::Log;
-use super::damage::read_chunks;
+use super::damage::{keep_aside, read_chunks};
 use crate::LogError;
 use crate::files::remove_if_exists;
 use crate::names::{FileKind, Stage, segment_file};
@@ -135,6 +136,8 @@ impl Repair {
             self.next_offset = header.next_offset();
         }
         if self.pending.len() > MEMORY_MAX {
+            // Ends a compaction, which uses the same file names. No other one starts before the repair is over.
+            drop(self.log.maintenance.lock());
             self.write_pending()?;
         }
         Ok(self.next_offset > before)
@@ -187,7 +190,11 @@ impl Repair {
             return Err(LogError::Interrupted);
         }
         if self.has_lost_records {
-            log.keep_aside(self.offsets.start, &[(&self.segment, self.bytes.clone())]);
+            keep_aside(log.pool.disk(), &log.dir, self.offsets.start, &[(&self.segment, self.bytes.clone())]);
+        }
+        if self.has_transactions {
+            log.replica.has_stale_transactions.store(true, Ordering::Release);
+            log.list_segments(|_| true)?;
         }
         let is_same_size =
             self.staged.is_none() && self.pending.len() as u64 == self.bytes.end - self.bytes.start;
@@ -202,7 +209,7 @@ impl Repair {
             log.maintenance.set_first_dirty_offset(log.first_dirty_offset().min(self.offsets.start));
         }
         let mut writer = log.writer.lock();
-        let restored = if self.has_transactions {
+        let restored = if log.replica.has_stale_transactions.load(Ordering::Acquire) {
             log.rebuild_transactions(&mut writer)
         } else if self.offsets.end > writer.snapshot_offset {
             let (segments, end_offset) = (log.view.read().segments.clone(), writer.end_offset);

@@ -2,7 +2,7 @@
 //! offsets does not, because compaction leaves gaps too. A segment leaves the list before it is deleted or changed.
 //!
 //! The file is text. Its first line is the version and the CRC-32C of the rest. Each further line is `BASE_OFFSET SIZE`,
-//! `BASE_OFFSET damaged` or `END_OFFSET outdated`.
+//! `BASE_OFFSET damaged`, `0 transactions`, `END_OFFSET outdated` or `END_OFFSET led EPOCH`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -26,6 +26,10 @@ pub(super) struct SegmentList {
     pub(super) sizes: BTreeMap<i64, Option<u64>>,
     /// See [`Log::mark_outdated`].
     pub(super) outdated_to: Option<i64>,
+    /// The `.txnindex` files must be rebuilt.
+    pub(super) has_stale_transactions: bool,
+    /// See [`Log::save_leadership`]: the end offset and the epoch.
+    pub(super) led: Option<(i64, i32)>,
 }
 
 impl SegmentList {
@@ -48,7 +52,11 @@ impl SegmentList {
         for line in lines.lines() {
             let (offset, state) = line.split_once(' ')?;
             match state {
+                "transactions" => list.has_stale_transactions = true,
                 "outdated" => list.outdated_to = Some(offset.parse().ok()?),
+                led if led.starts_with("led ") => {
+                    list.led = Some((offset.parse().ok()?, led[4..].parse().ok()?))
+                }
                 size => drop(list.sizes.insert(offset.parse().ok()?, size.parse().ok())),
             }
         }
@@ -57,6 +65,8 @@ impl SegmentList {
 
     fn lines(&self) -> String {
         let mut text = self.outdated_to.map_or_else(String::new, |offset| format!("{offset} outdated\n"));
+        text.extend(self.has_stale_transactions.then_some("0 transactions\n"));
+        text.extend(self.led.map(|(offset, epoch)| format!("{offset} led {epoch}\n")));
         for (base_offset, size) in &self.sizes {
             // Writing to a string cannot fail.
             let _ = match size {
@@ -78,8 +88,37 @@ fn first_line(rest: &str) -> String {
 }
 
 impl Log {
-    /// Adds the segments that were flushed since the last call to the list.
-    pub(crate) fn update_segment_list(&self) -> Result<(), LogError> {
+    /// Saves that this replica leads in `epoch` and may commit records that a leader in between has replaced with its own. That
+    /// leader's log has the later batches, but must not win an election (figure 8 of the Raft paper). Rarely writes anything.
+    ///
+    /// # Errors
+    /// [`LogError::Storage`].
+    pub fn save_leadership(&self, epoch: i32) -> Result<(), LogError> {
+        let end_offset = self.end_offset();
+        if self.high_watermark() == end_offset || epoch <= self.epoch_at(end_offset - 1).saturating_add(1) {
+            return Ok(());
+        }
+        let _maintenance = self.maintenance.lock();
+        *self.replica.led.lock() = Some((end_offset, epoch));
+        self.list_segments(|_| true)
+    }
+
+    /// The latest leader epoch in which the log was as it is now: that of its last batch, or of [`Log::save_leadership`].
+    #[must_use]
+    pub fn end_epoch(&self) -> i32 {
+        self.epoch_at(self.end_offset() - 1).max(self.led().map_or(-1, |(_, epoch)| epoch))
+    }
+
+    fn led(&self) -> Option<(i64, i32)> {
+        let led = *self.replica.led.lock();
+        led.filter(|(end_offset, _)| *end_offset == self.end_offset())
+    }
+
+    /// Saves which segments are flushed, damaged or outdated, unless retention or compaction is running.
+    ///
+    /// # Errors
+    /// [`LogError::Storage`].
+    pub fn update_segment_list(&self) -> Result<(), LogError> {
         match self.try_lock_maintenance() {
             Some(_maintenance) => self.list_segments(|_| true),
             None => Ok(()),
@@ -90,7 +129,8 @@ impl Log {
     pub(super) fn list_segments(&self, is_listed: impl Fn(i64) -> bool) -> Result<(), LogError> {
         let mut list = SegmentList::default();
         if self.is_replicated() {
-            list.outdated_to = self.outdated_to();
+            list.has_stale_transactions = self.replica.has_stale_transactions.load(Ordering::Acquire);
+            (list.outdated_to, list.led) = (self.outdated_to(), self.led());
             let (view, recovery_point) = (self.view.read(), self.recovery_point());
             for (at, segment) in
                 view.segments.iter().enumerate().filter(|(_, it)| is_listed(it.base_offset()))

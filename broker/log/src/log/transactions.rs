@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::producers::{Restored, list_snapshots};
 use super::{FileRange, Log, ReadRequest, Writer};
@@ -110,12 +111,14 @@ impl Log {
         let restored = Restored::new(self.config().producers.count_max, self.high_watermark());
         let restored = rebuild(&self.pool, &self.dir, &segments, restored)?;
         self.set_producers(writer, restored);
+        // Markers may be in the damage that is left.
+        self.replica.has_stale_transactions.fetch_and(!self.damage().is_empty(), Ordering::AcqRel);
         Ok(())
     }
 }
 
 /// Applies all batches to `restored`, which is empty. Replaces the `.txnindex` of each segment and the snapshot at its
-/// start, and removes later snapshots. An invalid batch ends its segment.
+/// start, and removes later snapshots. Known damage is skipped; another invalid batch ends its segment.
 pub(super) fn rebuild(
     pool: &FilePool,
     dir: &Path,
@@ -137,12 +140,14 @@ pub(super) fn rebuild(
             write_snapshot(disk, &snapshot(segment.base_offset()), &restored.producers)?;
         }
         let mut aborted = Vec::new();
-        let mut scan = Scan::new(segment.log_file(), 0, segment.size_bytes(), FULL_WINDOW_BYTES)?;
-        loop {
-            match scan.try_next_with_marker() {
-                Ok(Some((header, marker))) => aborted.extend(restored.apply(&header, marker)),
-                Ok(None) | Err(ScanError::Invalid { .. }) => break,
-                Err(ScanError::Disk(error)) => return Err(error),
+        for bytes in segment.intact_bytes(0, segment.size_bytes()) {
+            let mut scan = Scan::new(segment.log_file(), bytes.start, bytes.end, FULL_WINDOW_BYTES)?;
+            loop {
+                match scan.try_next_with_marker() {
+                    Ok(Some((header, marker))) => aborted.extend(restored.apply(&header, marker)),
+                    Ok(None) | Err(ScanError::Invalid { .. }) => break,
+                    Err(ScanError::Disk(error)) => return Err(error),
+                }
             }
         }
         segment.replace_txn_index(&aborted)?;

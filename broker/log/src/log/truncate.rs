@@ -51,7 +51,7 @@ impl Log {
             let view = self.view.read();
             view.segments[view.segment_at(offset)].base_offset()
         };
-        self.truncate_outdated(offset);
+        self.truncate_replica_state(offset);
         self.list_segments(|other| other < base_offset)?;
         let (kept, removed) = {
             let mut view = self.view.write();
@@ -79,7 +79,7 @@ impl Log {
     }
 
     fn restart_at(&self, writer: &mut Writer, offset: i64, now_ms: i64) -> Result<(), LogError> {
-        self.clear_outdated();
+        self.truncate_replica_state(-1);
         self.list_segments(|_| false)?;
         let old = {
             let mut view = self.view.write();

@@ -14,6 +14,8 @@ use crate::record::MetadataRecord;
 /// Values of `BrokerRegistrationChangeRecord`.
 const ON: i8 = 1;
 const OFF: i8 = -1;
+/// Added to the leader epochs when a quorum continues from a node that may not know the last elections.
+const UNKNOWN_EPOCHS_MAX: i32 = 10_000;
 
 /// Handles a heartbeat. A broker is unfenced when it has applied its own registration; it need not reach the end of the
 /// log, which may grow faster (KAFKA-13959). A broker that wants to stop may do so when it leads no partition.
@@ -84,6 +86,18 @@ pub fn fence_others(image: &ClusterImage, remaining: i32) -> Vec<MetadataRecord>
             let partition_id = *partition_id;
             Some(r::PartitionChangeRecord { topic_id: topic.id, partition_id, ..record }.into())
         }));
+    }
+    // The logs may have leader epochs that the lost controllers have assigned.
+    let Ok((fenced, _)) = image.apply(&records) else { return records };
+    for record in fenced.snapshot_records() {
+        if let MetadataRecord::Partition(mut partition) = record {
+            partition.leader_epoch = partition.leader_epoch.saturating_add(UNKNOWN_EPOCHS_MAX);
+            if partition.isr == [remaining] {
+                // If it was not shut down cleanly, the partition must not wait for lost brokers for ever.
+                partition.eligible_leader_replicas = None;
+            }
+            records.push(MetadataRecord::Partition(partition));
+        }
     }
     records
 }

@@ -173,7 +173,7 @@ impl<'a> PartitionChange<'a> {
             return (*leader, false);
         }
         let others: Vec<i32> = match election {
-            Election::Recovered(id) => vec![*id],
+            Election::Recovered(id) => return (*id, true),
             Election::Unclean => [&partition.last_known_elr[..], replicas].concat(),
             _ if complete.is_empty() && replicas.len() == 1 => replicas.clone(),
             _ => Vec::new(),

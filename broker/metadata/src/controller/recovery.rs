@@ -23,14 +23,18 @@ pub struct ReplicaLog {
 }
 
 /// The end of a replica's log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogEnd {
-    /// The leader epoch of the last batch, or -1.
+    /// The latest leader epoch in which the log was as it is now, or -1.
     pub epoch: i32,
     /// The offset after the last batch.
     pub offset: i64,
     /// The number of earlier offsets whose records are damaged or missing. They can be copied from a shorter log.
     pub damaged_offsets: i64,
+    /// The start of the log. Earlier records were committed.
+    pub start_offset: i64,
+    /// Whether the log is missing or was just created, so that it says nothing about what the replica had.
+    pub is_new: bool,
 }
 
 /// What the controller does with a partition that [`needs_recovery`].
@@ -68,18 +72,20 @@ pub fn recover_partition(
     has_timed_out: bool,
 ) -> Option<Recovery> {
     let partition = topic.partition(index).filter(|it| needs_recovery(image, settings, topic, it))?;
-    let has_answered = |id: &i32| current(image, partition, logs).any(|log| log.broker_id == *id);
-    let absent: Vec<i32> = partition.replicas.iter().copied().filter(|id| !has_answered(id)).collect();
+    let answer = |id: &i32| current(image, partition, logs).find(|log| log.broker_id == *id);
+    let absent: Vec<i32> = partition.replicas.iter().copied().filter(|id| answer(id).is_none()).collect();
+    let has_log = |id: &i32| answer(id).is_some_and(|log| log.end.is_none_or(|end| !end.is_new));
+    let unknown = partition
+        .replicas
+        .iter()
+        .filter(|id| answer(id).and_then(|log| log.end).is_none_or(|end| end.is_new));
     let change = PartitionChange::of(image, topic, partition);
-    let is_enough = if partition.isr_or_elr().is_empty() {
-        absent.is_empty()
-            || has_timed_out
-                && (partition.last_known_elr.iter().any(has_answered)
-                    || change.min_insync_replicas().is_some_and(|min| absent.len() < min)
-                    || settings.allows_unclean_election(image, &topic.name))
-    } else {
-        true
-    };
+    let is_enough = absent.is_empty()
+        || !partition.isr_or_elr().is_empty()
+        || has_timed_out
+            && (partition.last_known_elr.iter().any(has_log)
+                || change.min_insync_replicas().is_some_and(|min| unknown.count() < min)
+                || settings.allows_unclean_election(image, &topic.name));
     let longest = longest_log(image, partition, logs).filter(|_| is_enough);
     let record =
         longest.and_then(|id| PartitionChange { election: Election::Recovered(id), ..change }.record());
@@ -91,7 +97,7 @@ pub fn recover_partition(
     })
 }
 
-/// The answers that still hold, of the brokers that can lead.
+/// The answers that still hold.
 fn current<'a>(
     image: &'a ClusterImage,
     partition: &'a PartitionImage,
@@ -101,11 +107,12 @@ fn current<'a>(
         log.leader_epoch == partition.leader_epoch
             && image.broker(log.broker_id).is_some_and(|broker| broker.epoch == log.broker_epoch)
             && partition.replicas.contains(&log.broker_id)
-            && can_lead(image, partition, log.broker_id)
+            && image.is_active(log.broker_id)
     })
 }
 
-/// The broker with the highest epoch and end offset. If the log of the last leader is unknown, it wins, as in Kafka.
+/// The broker with the highest epoch and end offset. If the log of the last leader is unknown, it wins, as in Kafka. A log on
+/// a full disk can win, because it can be read.
 pub(super) fn longest_log(
     image: &ClusterImage,
     partition: &PartitionImage,
@@ -115,7 +122,14 @@ pub(super) fn longest_log(
         let was_leader = partition.last_known_elr.contains(&log.broker_id);
         let end = log.end.map(|end| (end.epoch, end.offset, Reverse(end.damaged_offsets)));
         let preference = partition.replicas.iter().position(|id| *id == log.broker_id);
-        (was_leader && end.is_none(), end, Reverse(preference))
+        (was_leader && end.is_none(), end, can_lead(image, partition, log.broker_id), Reverse(preference))
     };
-    current(image, partition, logs).max_by_key(rank).map(|log| log.broker_id)
+    // A log whose records are all deleted has no epoch.
+    let start_offset =
+        current(image, partition, logs).filter_map(|log| Some(log.end?.start_offset)).max().unwrap_or(0);
+    let is_candidate = |log: &&ReplicaLog| match log.end {
+        Some(end) if !end.is_new => end.offset >= start_offset,
+        end => can_lead(image, partition, log.broker_id) && (end.is_none() || start_offset == 0),
+    };
+    current(image, partition, logs).filter(is_candidate).max_by_key(rank).map(|log| log.broker_id)
 }

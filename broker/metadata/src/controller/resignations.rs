@@ -10,13 +10,13 @@ use super::Decision;
 use super::partition_change::{PartitionChange, can_lead};
 use crate::image::ClusterImage;
 
-/// Handles a ResignReplicas request. `is_responsive` says whether a broker has just sent a heartbeat: a leader must not hand over
-/// to one that has died, but is not fenced yet.
+/// Handles a ResignReplicas request. `would_lead_better` says whether a broker answers and its disk works: a leader must not hand
+/// over to one that has died or hangs, but is not fenced yet.
 #[must_use]
 pub fn resign_replicas(
     image: &ClusterImage,
     request: &ResignReplicasRequest,
-    is_responsive: impl Fn(i32) -> bool,
+    would_lead_better: impl Fn(i32) -> bool,
 ) -> Decision<ResignReplicasResponse> {
     let id = request.broker_id;
     if image.broker(id).is_none_or(|broker| broker.epoch != request.broker_epoch) {
@@ -31,7 +31,7 @@ pub fn resign_replicas(
             change.remove_from_isr_and_elr(id);
         } else {
             change.isr.retain(|other| *other != id);
-            let is_successor = |other: &i32| can_lead(image, partition, *other) && is_responsive(*other);
+            let is_successor = |other: &i32| can_lead(image, partition, *other) && would_lead_better(*other);
             if (partition.leader, partition.leader_epoch) != (id, replica.leader_epoch)
                 || !change.isr.iter().any(is_successor)
             {

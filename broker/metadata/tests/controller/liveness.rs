@@ -136,7 +136,7 @@ fn after_crash_of_all(running: &[i32]) -> ClusterImage {
 
 fn log(image: &ClusterImage, broker_id: i32, epoch: i32, offset: i64, damaged_offsets: i64) -> ReplicaLog {
     let broker_epoch = image.broker(broker_id).expect("registered").epoch;
-    let end = Some(LogEnd { epoch, offset, damaged_offsets });
+    let end = Some(LogEnd { epoch, offset, damaged_offsets, ..LogEnd::default() });
     ReplicaLog { broker_id, broker_epoch, leader_epoch: state(image).1, end }
 }
 
@@ -177,6 +177,27 @@ fn the_controller_waits_for_replicas_that_may_have_more_records() {
     assert_eq!(recover(&restarted, &[first, second, last_leader], false), Err(vec![3]));
     let outdated = ReplicaLog { leader_epoch: first.leader_epoch - 1, ..first };
     assert_eq!(recover(&image, &[outdated, second, last_leader], false), Err(vec![1]));
+}
+
+#[test]
+fn empty_logs_count_only_for_what_they_prove() {
+    let image = after_crash_of_all(&[1, 2, 3]);
+    let with_end = |id, end| ReplicaLog { end, ..log(&image, id, 0, 0, 0) };
+    let replaced = |id| with_end(id, Some(LogEnd { epoch: -1, is_new: true, ..LogEnd::default() }));
+    let stale = log(&image, 1, 0, 400, 0);
+    assert_eq!(recover(&image, &[stale, replaced(2)], true), Err(vec![3]));
+    assert_eq!(recover(&image, &[stale, with_end(2, None)], true), Err(vec![3]));
+    assert_eq!(recover(&image, &[stale, replaced(3)], true), Err(vec![2]));
+    assert_eq!(recover(&image, &[stale, replaced(2), replaced(3)], false), Ok(1));
+    let expired = LogEnd { epoch: -1, offset: 1000, start_offset: 1000, ..LogEnd::default() };
+    assert_eq!(recover(&image, &[stale, with_end(2, Some(expired)), replaced(3)], false), Ok(2));
+}
+
+#[test]
+fn the_longest_log_leads_although_its_disk_is_full() {
+    let image = after_crash_of_all(&[1, 2, 3]);
+    let image = after(&image, &report(&image, 2));
+    assert_eq!(recover(&image, &[1, 2, 3].map(|id| log(&image, id, 1, i64::from(id == 2), 0)), false), Ok(2));
 }
 
 fn resign(image: &ClusterImage, broker_id: i32, has_lost_records: bool, responsive: &[i32]) -> ClusterImage {

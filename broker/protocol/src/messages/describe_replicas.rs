@@ -29,7 +29,7 @@ pub struct DescribeReplicasResponseReplica {
     pub error_code: ErrorCode,
     /// The leader epoch according to the broker's metadata.
     pub current_leader_epoch: i32,
-    /// The leader epoch of the last batch, or -1.
+    /// The latest leader epoch in which the log was as it is now, or -1.
     pub last_epoch: i32,
     pub start_offset: i64,
     pub end_offset: i64,
@@ -41,6 +41,10 @@ pub struct DescribeReplicasResponseReplica {
     pub damaged: Vec<OffsetRange>,
     /// Whether the log may have values that other replicas have deleted.
     pub is_outdated: bool,
+    /// Whether the log is missing, or was just created. The replica may have had records on an earlier disk.
+    pub is_new: bool,
+    /// Whether the broker is storing a response of the leader. Then it is not the network that keeps it from fetching.
+    pub is_storing: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]

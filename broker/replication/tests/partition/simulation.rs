@@ -243,7 +243,7 @@ impl Simulation {
         let leader_epoch = self.partition().leader_epoch;
         let logs = self.processes.iter().map(|(id, Process { node, broker_epoch, .. })| {
             let offset = node.log.end_offset();
-            let end = Some(LogEnd { epoch: node.log.epoch_at(offset - 1), offset, damaged_offsets: 0 });
+            let end = Some(LogEnd { epoch: node.log.epoch_at(offset - 1), offset, ..LogEnd::default() });
             ReplicaLog { broker_id: *id, broker_epoch: *broker_epoch, leader_epoch, end }
         });
         self.controller.recover(&logs.collect::<Vec<_>>());

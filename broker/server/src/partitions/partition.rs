@@ -216,6 +216,11 @@ impl Partition {
         }
         if new.is_leader && is_newer {
             self.log.assign_epoch(new.leader_epoch);
+            if new.is_replicated
+                && let Err(error) = self.log.save_leadership(new.leader_epoch)
+            {
+                self.log_failure(error);
+            }
         }
         if new.is_leader && !new.is_replicated {
             self.log.advance_high_watermark(self.log.end_offset());

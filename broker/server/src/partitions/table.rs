@@ -322,6 +322,11 @@ impl Partitions {
     /// Stops or continues to copy a partition, because of a repair.
     pub(crate) fn set_held(&self, partition: &Partition, is_held: bool) {
         partition.health().is_held.store(is_held, Ordering::Release);
+        self.update_fetchers();
+    }
+
+    /// Lets the fetchers check which partitions they copy.
+    pub(crate) fn update_fetchers(&self) {
         self.leaderships.send_replace(());
     }
 
@@ -344,9 +349,13 @@ impl Partitions {
         }
     }
 
-    /// Whether some partitions may be [stranded](Partition::is_stranded).
-    pub(crate) fn may_be_stranded(&self) -> bool {
-        !self.isr_manager.unreachable().is_empty() || self.data_dirs.iter().any(|data_dir| data_dir.is_hung())
+    /// Whether a disk hangs, or neither the controller nor any other broker can be reached.
+    pub(crate) fn is_impaired(&self) -> bool {
+        let unreachable = self.isr_manager.unreachable();
+        let reachable =
+            || self.isr_manager.active_brokers().keys().filter(|id| !unreachable.contains(id)).count();
+        !unreachable.is_empty() && reachable() <= 1
+            || self.data_dirs.iter().any(|data_dir| data_dir.is_hung())
     }
 
     /// Ends the requests that wait for stranded partitions. Returns the number of these partitions.

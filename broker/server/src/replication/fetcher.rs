@@ -128,7 +128,7 @@ fn followed_partitions(partitions: &Partitions, leader_id: i32) -> Vec<(Arc<Part
         let is_followed = !leadership.is_leader
             && leadership.leader_id == leader_id
             && !partition.data_dir().is_offline()
-            && !partition.health().is_held.load(Ordering::Acquire);
+            && !partition.is_held();
         is_followed.then_some((partition, leadership.leader_epoch))
     });
     let mut followed: Vec<_> = with_epochs.collect();
@@ -156,6 +156,8 @@ async fn fetch(
     session: &mut FetchSession,
     failures: &mut u32,
 ) -> ClientError {
+    let is_storing = services.peers.storing_responses(leader_id);
+    is_storing.store(false, Ordering::Release);
     let connection = match services.peers.connect(&services.metadata.load(), leader_id).await {
         Ok(connection) => connection,
         Err(error) => return error,
@@ -208,7 +210,9 @@ async fn fetch(
             }
         };
         *failures = 0;
+        is_storing.store(true, Ordering::Release);
         let handled = fetcher.handle(response).await;
+        is_storing.store(false, Ordering::Release);
         *session = fetcher.session;
         if let Err(error) = handled {
             return error;

@@ -1,7 +1,7 @@
 //! Repairs damaged, missing and outdated records of this broker's replicas with those of other brokers. A leader first hands
 //! over, if another replica has the records.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use millrace_protocol::messages::describe_replicas::{
 };
 use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, info, warn};
 
 use crate::blocking;
@@ -26,7 +27,9 @@ use crate::rate_limit::RateLimited;
 use crate::requests::Services;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// If a repair keeps failing, it is better to have the replica in sync than not.
+/// Maximum number of partitions that are repaired at the same time.
+const REPAIRS_MAX: usize = 4;
+/// If a repair takes longer, or keeps failing, it is better to have the replica in sync than not.
 const HELD_MAX: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -72,32 +75,50 @@ struct Repairer<'a> {
 
 /// Runs until it is cancelled.
 pub(super) async fn run(services: Arc<Services>) {
-    // Since when each held replica could have followed a leader, by topic id and partition.
+    // By topic id and partition: since when each held replica could have followed a leader.
     let mut held_since = HashMap::new();
+    let (mut repairs, mut in_progress) = (JoinSet::new(), HashSet::new());
+    let key = |partition: &Partition| (partition.topic_id(), partition.index());
+    let mut waiting: Vec<Arc<Partition>> = Vec::new();
+    let mut check = tokio::time::interval(CHECK_INTERVAL);
+    check.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let mut still_held = HashMap::new();
-        for partition in services.partitions.all() {
-            if partition.log().needs_repair() && !partition.data_dir().is_offline() {
-                let repairer = Repairer::describe(&services, &partition).await;
-                if let Err(error) = repairer.repair().await
+        tokio::select! {
+            biased;
+            Some(Ok(done)) = repairs.join_next() => drop(in_progress.remove(&done)),
+            _ = check.tick() => {
+                let all = services.partitions.all();
+                let held = all.iter().filter(|it| it.health().is_held.load(Ordering::Acquire));
+                let still_held = held.filter_map(|partition| {
+                    let has_leader = partition.leadership().leader_id != NO_LEADER;
+                    let since = held_since.get(&key(partition)).copied().filter(|_| has_leader).unwrap_or_else(Instant::now);
+                    let stays = partition.log().needs_repair() && since.elapsed() < HELD_MAX;
+                    if !stays {
+                        services.partitions.set_held(partition, false);
+                    }
+                    stays.then(|| (key(partition), since))
+                });
+                held_since = still_held.collect();
+                if waiting.is_empty() {
+                    waiting = all;
+                    waiting.retain(|it| it.log().needs_repair() && !it.data_dir().is_offline() && !in_progress.contains(&key(it)));
+                }
+            }
+        }
+        while in_progress.len() < REPAIRS_MAX
+            && let Some(partition) = waiting.pop()
+        {
+            in_progress.insert(key(&partition));
+            let services = Arc::clone(&services);
+            repairs.spawn(async move {
+                if let Err(error) = Repairer::describe(&services, &partition).await.repair().await
                     && let Some(suppressed) = NOT_REPAIRED.admit()
                 {
                     warn!(partition = %partition.log().partition(), suppressed, "cannot repair the replica yet: {error}");
                 }
-            }
-            if partition.health().is_held.load(Ordering::Acquire) {
-                let key = (partition.topic_id(), partition.index());
-                let has_leader = partition.leadership().leader_id != NO_LEADER;
-                let since = held_since.get(&key).copied().filter(|_| has_leader).unwrap_or_else(Instant::now);
-                if partition.log().needs_repair() && since.elapsed() < HELD_MAX {
-                    still_held.insert(key, since);
-                } else {
-                    services.partitions.set_held(&partition, false);
-                }
-            }
+                key(&partition)
+            });
         }
-        held_since = still_held;
-        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 

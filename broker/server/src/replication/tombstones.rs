@@ -9,8 +9,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use millrace_metadata::image::{ClusterImage, PartitionImage};
 use millrace_protocol::messages::describe_replicas::DescribeReplicasRequestReplica;
+use tokio::time::Instant;
 use tracing::warn;
 
+use crate::blocking;
 use crate::partitions::Partition;
 use crate::requests::Services;
 
@@ -32,7 +34,9 @@ struct Answers {
 pub(super) async fn run(services: Arc<Services>) {
     loop {
         let image = services.metadata.load();
-        let compacted = services.partitions.all().into_iter().filter_map(|partition| {
+        let all = services.partitions.all();
+        let had_unchecked = all.iter().any(|partition| is_unchecked(partition));
+        let compacted = all.into_iter().filter_map(|partition| {
             let log = partition.log();
             let is_relevant = log.is_replicated()
                 && log.config().retention.policy.compact
@@ -49,9 +53,19 @@ pub(super) async fn run(services: Arc<Services>) {
         for ((partition, _), answers) in compacted.iter().zip(ask(&services, &image, &compacted).await) {
             apply(partition, answers);
         }
-        let is_urgent = compacted.into_iter().any(|(partition, _)| is_unchecked(&partition));
-        let interval = if is_urgent { INTERVAL_MIN } else { services.config.load().log.cleaner.back_off };
-        tokio::time::sleep(interval.max(INTERVAL_MIN)).await;
+        if had_unchecked {
+            services.partitions.update_fetchers();
+        }
+        // A log can also be opened later, when its disk works again.
+        let due = Instant::now() + services.config.load().log.cleaner.back_off;
+        loop {
+            tokio::time::sleep(INTERVAL_MIN).await;
+            if Instant::now() >= due
+                || services.partitions.all().iter().any(|partition| is_unchecked(partition))
+            {
+                break;
+            }
+        }
     }
 }
 
@@ -124,6 +138,9 @@ fn apply(partition: &Partition, answers: Answers) {
     if is_outdated {
         warn!(partition = %log.partition(), "the replica may have missed tombstones, and is copied again");
         log.mark_outdated(opened_end.min(log.end_offset()));
+        if let Err(error) = blocking::in_place(|| log.update_segment_list()) {
+            warn!(partition = %log.partition(), "{error}");
+        }
     }
     if is_outdated || answers.has_leader_answered {
         health.unchecked_end_offset.store(-1, Ordering::Release);

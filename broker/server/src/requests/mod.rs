@@ -107,7 +107,7 @@ fn route(services: &Arc<Services>, context: RequestContext, body: Reader) -> Res
         // The sender looks for the active controller and tries again. If this node sent the request on, it could circulate.
         return Ok(Dispatched::Done(Err("this node is not the active controller".to_owned())));
     }
-    if matches!(context.api_key, ApiKey::ApiVersions | ApiKey::Metadata) && services.partitions.may_be_stranded() && services.turned_away.contains(&context) {
+    if matches!(context.api_key, ApiKey::ApiVersions | ApiKey::Metadata) && services.partitions.is_impaired() && services.turned_away.contains(&context) {
         return Ok(Dispatched::Done(Err(turned_away::REASON.to_owned())));
     }
     match context.api_key {

@@ -84,7 +84,8 @@ pub(super) fn produce(
     let topics = validate_request(partitions, context, request);
     let appends =
         || topics.iter().flat_map(|topic| &topic.partitions).filter_map(|it| it.input.as_ref().ok());
-    if appends().any(|(partition, _)| partition.is_stranded(acks == ACKS_ALL)) {
+    // If other partitions still replicate, the stranded ones only get an error.
+    if partitions.is_impaired() && appends().any(|(partition, _)| partition.is_stranded(false)) {
         turned_away.insert(context);
         return Handled::Done(HandlerResult::Close(
             ErrorCode::NOT_LEADER_OR_FOLLOWER,
@@ -176,6 +177,9 @@ fn append_all(topics: Vec<TopicAppends>, acks: i16, peer: &Peer) -> (ProduceResp
         let responses = topic.partitions.into_iter().enumerate().map(|(partition_position, append_to)| {
             let PartitionAppend { index, sequence, input } = append_to;
             let appended = input.and_then(|(partition, records)| {
+                if partition.is_stranded(acks == ACKS_ALL) {
+                    return Err(Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, turned_away::REASON));
+                }
                 if acks == ACKS_ALL {
                     partition.check_insync_replicas()?;
                 }

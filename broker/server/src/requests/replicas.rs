@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use millrace_metadata::image::{DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_replicas::{
     DescribeReplicasRequest, DescribeReplicasRequestReplica, DescribeReplicasResponse,
@@ -12,38 +13,61 @@ use millrace_protocol::messages::describe_replicas::{
 use super::context::RequestContext;
 use super::services::Services;
 use crate::blocking;
-use crate::partitions::Partitions;
+use crate::partitions::Leadership;
 
 pub(super) async fn describe_replicas(
-    services: &Services,
+    services: &Arc<Services>,
     context: &RequestContext,
     request: DescribeReplicasRequest,
 ) -> DescribeReplicasResponse {
     let broker_epoch = services.controller.broker_epoch();
     let may_flush = *context.peer.listener == *services.config.load().cluster.inter_broker_listener;
-    let partitions = Arc::clone(&services.partitions);
+    let services = Arc::clone(services);
     let replicas = blocking::run(move || {
         let replicas = request.replicas.iter().map(|replica| {
-            describe(&partitions, replica, may_flush).unwrap_or_else(|error_code| {
-                DescribeReplicasResponseReplica { error_code, ..Default::default() }
-            })
+            describe(&services, replica, may_flush)
+                .or_else(|error_code| describe_replaced(&services, replica).ok_or(error_code))
+                .unwrap_or_else(|error_code| DescribeReplicasResponseReplica {
+                    error_code,
+                    ..Default::default()
+                })
         });
         replicas.collect()
     });
     DescribeReplicasResponse { broker_epoch, replicas: replicas.await }
 }
 
+/// A replica without a log, because its data directory was replaced.
+fn describe_replaced(
+    services: &Services,
+    replica: &DescribeReplicasRequestReplica,
+) -> Option<DescribeReplicasResponseReplica> {
+    let (image, logs) = (services.metadata.load(), services.partitions.logs());
+    let partition = image.topics.by_id(replica.topic_id)?.partition(replica.partition_index)?;
+    let directory = partition.directory(services.controller.node_id())?;
+    let is_assigned = ![DIRECTORY_UNASSIGNED, DIRECTORY_MIGRATING].contains(&directory);
+    let online = logs.dir_ids();
+    (is_assigned && online.len() == logs.dirs().len() && !online.contains(&directory)).then(|| {
+        DescribeReplicasResponseReplica {
+            current_leader_epoch: partition.leader_epoch,
+            last_epoch: -1,
+            is_new: true,
+            ..Default::default()
+        }
+    })
+}
+
 fn describe(
-    partitions: &Partitions,
+    services: &Services,
     replica: &DescribeReplicasRequestReplica,
     may_flush: bool,
 ) -> Result<DescribeReplicasResponseReplica, ErrorCode> {
-    let partition = partitions.replica(replica.topic_id, replica.partition_index)?;
+    let partition = services.partitions.replica(replica.topic_id, replica.partition_index)?;
     if partition.data_dir().is_hung() {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);
     }
     // First, because the log can change in an earlier epoch.
-    let current_leader_epoch = partition.leader_epoch();
+    let Leadership { leader_id, leader_epoch: current_leader_epoch, .. } = partition.leadership();
     let log = partition.log();
     if may_flush {
         log.flush(replica.flush_offset).map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
@@ -52,7 +76,7 @@ fn describe(
     Ok(DescribeReplicasResponseReplica {
         error_code: ErrorCode::NONE,
         current_leader_epoch,
-        last_epoch: log.epoch_at(end_offset - 1),
+        last_epoch: log.end_epoch(),
         start_offset: log.start_offset(),
         end_offset,
         durable_offset: log.recovery_point().min(log.high_watermark()),
@@ -64,6 +88,8 @@ fn describe(
             .into_iter()
             .map(|it| OffsetRange { start: it.start, end: it.end })
             .collect(),
+        is_new: log.is_new(),
+        is_storing: services.peers.storing_responses(leader_id).load(Ordering::Acquire),
         is_outdated: log.outdated_to().is_some(),
     })
 }

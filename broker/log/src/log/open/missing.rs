@@ -21,11 +21,21 @@ impl Loader<'_> {
         {
             self.list.sizes.insert(start_offset, None);
         }
-        for (&base_offset, _) in self.list.sizes.range(..active) {
+        // An earlier version, which does not know the list, may have deleted old segments.
+        let first_epoch =
+            self.epochs.starting_in(0..i64::MAX).next().map_or(0, |(_, start_offset)| start_offset);
+        let first =
+            self.list.sizes.range(..=first_epoch).next_back().map_or(0, |(base_offset, _)| *base_offset);
+        let first = if self.segments[0].base_offset() <= first_epoch {
+            first.max(self.segments[0].base_offset())
+        } else {
+            first
+        };
+        for (&base_offset, _) in self.list.sizes.range(first.min(active)..active) {
             let Err(at) = self.segments.binary_search_by_key(&base_offset, |it| it.base_offset()) else {
                 continue;
             };
-            // An earlier version, which does not know the list, may have compacted it into the previous one.
+            // Or it may have compacted this one into the previous one.
             let previous = self.segments[..at].last().filter(|it| it.size_bytes() > 0);
             if previous.is_some_and(|it| matches!(it.locate(base_offset, it.size_bytes()), Ok(Some(_)))) {
                 continue;

@@ -6,6 +6,7 @@ use super::Loader;
 use super::missing::add_damage;
 use crate::LogError;
 use crate::epochs::LeaderEpochs;
+use crate::log::damage::keep_aside;
 use crate::log::producers::Restored;
 use crate::names::Stage;
 use crate::segment::{Segment, remove_segment};
@@ -135,6 +136,11 @@ impl Loader<'_> {
                 removed_bytes = size - valid,
                 "truncating the log at an invalid batch"
             );
+            if self.is_replaceable(self.end_offset + 1) {
+                let later = self.segments[at + 1..].iter().map(|it| (&**it, 0..it.size_bytes()));
+                let parts: Vec<_> = [(segment, valid..size)].into_iter().chain(later).collect();
+                keep_aside(self.pool.disk(), self.dir, self.end_offset, &parts);
+            }
             // Before the truncation: after a crash in between, the next recovery must find the invalid batch again.
             self.remove_segments_from(at + 1)?;
             segment.log_file().set_len(valid)?;

@@ -221,3 +221,29 @@ fn a_first_segment_that_is_missing_before_its_flush_is_not_skipped() {
     repair(&log, &source).unwrap();
     assert_eq!(log.values(), source.values());
 }
+
+/// Figure 8 of the Raft paper: the leader of epoch 4 had other records at the end, and this one commits its own in epoch 5.
+#[test]
+fn a_leader_without_batches_in_its_epoch_remembers_the_epoch() {
+    let (mut fixture, log) = replica();
+    log.set_high_watermark(2 * BATCHES - 2);
+    log.assign_epoch(5);
+    log.save_leadership(5).unwrap();
+    let log = restart(&mut fixture, false);
+    assert_eq!(log.end_epoch(), 5);
+    log.truncate_to(2 * BATCHES - 2, NOW_MS).unwrap();
+    log.append(batch(&["x", "y"]), &AppendOptions { leader_epoch: 4, ..CLIENT }).unwrap();
+    assert_eq!(log.end_epoch(), 4);
+}
+
+#[test]
+fn recovery_keeps_the_committed_batches_after_a_damaged_header() {
+    let (_, source) = replica();
+    let (mut fixture, _) = replica();
+    let active = fixture.disk.open(segments(&fixture).last().unwrap(), OpenMode::ReadWrite).unwrap();
+    active.write_all_at(&mut [IoSlice::new(&[0; 100])], 0).unwrap();
+    let log = restart(&mut fixture, false);
+    assert_eq!((log.end_offset(), log.damaged_offsets().len()), (2 * BATCHES, 1));
+    repair(&log, &source).unwrap();
+    assert_eq!(log.values(), source.values());
+}

@@ -7,7 +7,7 @@ use super::*;
 pub(crate) struct Health {
     /// The replica does not fetch, so that it does not join the ISR before it is repaired.
     pub(crate) is_held: AtomicBool,
-    /// The end of the log when it was opened, until it was compared with the other replicas. Then -1.
+    /// The end of a compacted log when it was opened, until it was compared with the other replicas. Then -1.
     pub(crate) unchecked_end_offset: AtomicI64,
     /// Compaction was never allowed to remove tombstones from this offset on.
     pub(crate) cleaned_offset: AtomicI64,
@@ -17,7 +17,8 @@ pub(crate) struct Health {
 
 impl Health {
     pub(super) fn of(log: &Log) -> Self {
-        let has_records = log.is_replicated() && log.size_bytes() > 0;
+        let has_records =
+            log.is_replicated() && log.config().retention.policy.compact && log.size_bytes() > 0;
         Self {
             is_held: AtomicBool::new(!log.damaged_offsets().is_empty()),
             unchecked_end_offset: AtomicI64::new(if has_records { log.end_offset() } else { -1 }),
@@ -32,13 +33,20 @@ impl Partition {
         &self.health
     }
 
+    /// Whether this replica must not fetch yet: it is being repaired, or is compacted and may be outdated. Afterwards, its end
+    /// would not show that any more.
+    pub(crate) fn is_held(&self) -> bool {
+        self.health.is_held.load(Ordering::Acquire)
+            || self.health.unchecked_end_offset.load(Ordering::Acquire) >= 0
+    }
+
     /// Verifies the batches that a read at `offset` returns, so that it stops before damage. Blocks on the disk.
     pub(crate) fn verify(&self, offset: i64, max_bytes: usize) {
         let log = &self.log;
         let is_known = || log.damaged_offsets().iter().any(|damaged| damaged.contains(&offset));
         if log.is_replicated() && (log.start_offset()..log.end_offset()).contains(&offset) && !is_known() {
             // The read that follows reports errors of the disk.
-            let _ = log.verify(offset, max_bytes as u64);
+            let _ = blocking::in_place(|| log.verify(offset, max_bytes as u64));
         }
     }
 
