@@ -24,7 +24,8 @@ impl fmt::Display for Unsupported {
         let Self::Feature { name, level } = self else {
             return f.write_str(
                 "the cluster has ACLs, which Millrace does not enforce: every client that reaches this node could read, \
-                 write and delete all topics; use only nodes of Apache Kafka, or remove all ACLs with kafka-acls.sh --remove",
+                 write and delete all topics; use only nodes of Apache Kafka, or remove all ACLs with kafka-acls.sh --remove \
+                 --bootstrap-controller",
             );
         };
         write!(f, "the cluster has {name}={level}, which Millrace does not support; ")?;

@@ -1,7 +1,9 @@
 //! A cluster of Apache Kafka with feature levels or ACLs that Millrace lacks refuses new nodes of Millrace, and keeps its members.
 
 use std::net::SocketAddr;
+use std::process::Command;
 
+use millrace_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use millrace_tests::{
     CONTROLLER_ID, Connection, Millrace, MixedCluster, local_address, metadata, metric, paths, quorum, until,
 };
@@ -63,11 +65,18 @@ fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
     cluster.disable_features(kafka.address);
     broker.restart();
     assert_eq!((metric(http, ACLS), metric(http, FEATURES)), (Some(0.0), Some(0.0)));
-    let change_acl = |change| {
-        let acl = [change, "--force", "--allow-principal", "User:a", "--operation", "Read", "--topic", "t"];
-        let _output = cluster.run_tool("org.apache.kafka.tools.AclCommand", kafka.address, &acl);
+    // Kafka's tool may send this to the broker of Millrace, which rejects it.
+    let acl = AclCreation {
+        resource_type: 2,
+        resource_name: "t".to_owned(),
+        resource_pattern_type: 3,
+        principal: "User:a".to_owned(),
+        host: "*".to_owned(),
+        operation: 3,
+        permission_type: 3,
     };
-    change_acl("--add");
+    let created = Connection::open(kafka.address).request(&CreateAclsRequest { creations: vec![acl] }, 2);
+    assert!(created.results[0].error_code.is_ok(), "{created:?}");
     let assert_reported = |broker: &Millrace| {
         until("the member reports the ACL", || {
             let is_logged = broker.process.output().contains("has ACLs, which Millrace does not enforce");
@@ -87,7 +96,13 @@ fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
     broker.restart();
     assert_reported(&broker);
 
-    change_acl("--remove");
+    let (_, servers) = servers.split_once('=').unwrap();
+    let mut remove = Command::new("java");
+    remove.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(paths::kafka_libs().unwrap().join("*"));
+    remove.args(["org.apache.kafka.tools.AclCommand", "--remove", "--force", "--topic", "t"]);
+    let removed =
+        remove.args(["--bootstrap-controller", servers.split(',').next().unwrap()]).output().unwrap();
+    assert!(removed.status.success(), "{removed:?}");
     until("the member reports no ACL", || (metric(http, ACLS) == Some(0.0)).then_some(()));
     new_controller.respawn();
     until("the controller is a voter", || (members(kafka.address).1 == [21, CONTROLLER_ID]).then_some(()));
