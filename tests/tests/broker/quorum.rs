@@ -1,5 +1,7 @@
 //! Three controllers: the others replace the active one when it is killed, stopped or silent, and nothing is lost.
 
+mod repair;
+
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 

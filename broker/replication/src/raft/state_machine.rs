@@ -58,6 +58,8 @@ pub struct Raft {
     state: QuorumState,
     role: Role,
     is_voter: bool,
+    /// See [`Raft::replace_voter`].
+    is_replacement: bool,
     high_watermark: i64,
     /// The high watermark in the last response of the leader, which can be above the end of this log.
     leader_high_watermark: i64,
@@ -89,6 +91,7 @@ impl Raft {
             state,
             role: Role::Unattached,
             is_voter: false,
+            is_replacement: false,
             high_watermark: log.start_offset(),
             leader_high_watermark: 0,
             fetch: None,
@@ -107,6 +110,12 @@ impl Raft {
         raft
     }
 
+    /// Declares that this replica replaces one with the same node id that has lost records. Until it has caught up with a
+    /// leader, it is no voter of a static list, which has no directory ids to tell the two apart.
+    pub fn replace_voter(&mut self) {
+        self.is_replacement = true;
+    }
+
     /// Handles an event. The caller carries out the actions in their order before it passes the next event.
     pub fn handle(&mut self, event: Event, log: &impl LogView, now: u64) -> Vec<Action> {
         // A removed voter takes part in elections until the removal is committed. If only its log has that record, no other
@@ -114,6 +123,7 @@ impl Raft {
         let is_uncommitted = log.voters_offset() >= self.high_watermark;
         let previous = if is_uncommitted { log.previous_voters() } else { &[] };
         self.is_voter = log.voters().iter().chain(previous).any(|voter| self.is_self(voter));
+        let before = (self.state.epoch, self.high_watermark);
         match event {
             Event::Tick => {}
             Event::Request { id, request } => self.handle_request(id, request, log, now),
@@ -138,6 +148,13 @@ impl Raft {
         } else {
             self.tick_follower(log, now);
         }
+        assert!(
+            self.state.epoch >= before.0,
+            "the epoch went back from {} to {}",
+            before.0,
+            self.state.epoch
+        );
+        assert!(self.high_watermark >= before.1, "the high watermark went back from {}", before.1);
         std::mem::take(&mut self.actions)
     }
 
@@ -262,6 +279,9 @@ impl Raft {
     }
 
     fn is_self(&self, voter: &ReplicaKey) -> bool {
+        if self.is_replacement {
+            return *voter == self.replica;
+        }
         voter.matches(&self.replica) || !is_on(Rule::DirectoryId) && voter.id == self.replica.id
     }
 
@@ -272,6 +292,12 @@ impl Raft {
     }
 
     fn store(&mut self, state: QuorumState) {
+        let keeps_vote = self.state.voted.is_none_or(|voted| state.voted == Some(voted));
+        assert!(
+            state.epoch > self.state.epoch || keeps_vote || !is_on(Rule::OneVote),
+            "{state:?} replaces {:?}",
+            self.state
+        );
         self.state = state;
         self.actions.push(Action::Store(state));
     }
@@ -487,12 +513,23 @@ impl Raft {
         *has_fetched = true;
         self.election_at = now + self.timeouts.fetch_ms;
         self.leader_high_watermark = high_watermark.unwrap_or_default();
+        if matches!(result, Fetched::UpToDate | Fetched::Records)
+            && high_watermark.is_some_and(|committed| committed <= log.end().offset)
+        {
+            self.is_replacement = false;
+        }
         match result {
             Fetched::UpToDate => {
                 self.fetch = None;
                 self.advance_high_watermark(log);
             }
             Fetched::Records => self.actions.push(Action::Append),
+            // A leader has no records of a later epoch.
+            Fetched::Snapshot(snapshot) if snapshot.epoch > self.state.epoch => {
+                self.leader_high_watermark = 0;
+                self.fetch = None;
+                self.fetch_at = now + RETRY_BACKOFF_MS;
+            }
             Fetched::Snapshot(snapshot) => self.actions.push(Action::FetchSnapshot { leader, snapshot }),
             Fetched::Diverging(end) => {
                 let own = log.end_of_epoch(end.epoch);
@@ -582,7 +619,9 @@ impl Raft {
 
     fn start_election(&mut self, log: &impl LogView, now: u64) {
         let is_new = is_on(Rule::NewEpoch) || self.state.voted != Some(self.replica);
-        let epoch = self.state.epoch + i32::from(is_new);
+        let Some(epoch) = self.state.epoch.checked_add(i32::from(is_new)) else {
+            return self.change_role(Role::Unattached, now);
+        };
         self.store(QuorumState { epoch, voted: Some(self.replica) });
         self.change_role(Role::Candidate(vec![self.replica.id]), now);
         self.ask_for_votes(log, false);
@@ -619,6 +658,13 @@ impl Raft {
             return;
         }
         let granted = granted.clone();
+        assert_eq!(self.state.voted, Some(self.replica), "a leader has voted for itself");
+        assert!(
+            log.end().epoch <= self.state.epoch,
+            "{:?} is after the new epoch {}",
+            log.end(),
+            self.state.epoch
+        );
         self.change_role(Role::Leader(Leader::new(log.end().offset, now)), now);
         let (epoch, own) = (self.state.epoch, self.replica.id);
         self.actions.push(Action::Lead { epoch, granted });
@@ -637,6 +683,7 @@ impl Raft {
         let offset = leader.majority_offset(log, &own);
         let is_own_epoch = offset > leader.epoch_start || !is_on(Rule::OwnEpochCommit);
         if is_own_epoch && leader.high_watermark.is_none_or(|known| offset > known) {
+            assert!(offset <= log.end().offset, "offset {offset} is committed after {:?}", log.end());
             leader.high_watermark = Some(offset);
             if offset > self.high_watermark {
                 self.high_watermark = offset;

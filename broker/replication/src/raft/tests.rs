@@ -347,6 +347,77 @@ fn a_replaced_disk_does_not_vote_under_the_old_identity() {
 }
 
 #[test]
+fn a_replacement_is_no_voter_of_a_static_list_until_it_has_caught_up() {
+    let voters: Vec<_> = (0..3).map(|id| ReplicaKey { id, directory_id: Uuid::ZERO }).collect();
+    let mut simulation = Simulation::with_voters(1, voters.clone(), 0);
+    simulation.commit_everywhere(3000).unwrap();
+    let (key, log) = (simulation.nodes[0].key, &simulation.nodes[0].log);
+    let (end, epoch) = (log.end(), log.end().epoch);
+    let mut raft = Raft::new(key, QuorumState::default(), log, Timeouts::default(), 1, 0);
+    raft.replace_voter();
+    let is_granted = |raft: &mut Raft, epoch| {
+        let request =
+            Request::Vote { voter: voters[0], epoch, candidate: voters[1], log_end: end, pre_vote: false };
+        let actions = raft.handle(Event::Request { id: 1, request }, log, 5000);
+        actions.iter().any(|action| matches!(action, Action::Store(QuorumState { voted: Some(_), .. })))
+    };
+    // It looks for the leader instead of starting an election.
+    let mut actions = raft.handle(Event::Tick, log, 5000);
+    for high_watermark in [None, Some(end.offset + 1), Some(end.offset)] {
+        let Some(Action::Send { request: request @ Request::Fetch(_), .. }) = actions.pop() else {
+            panic!("{actions:?}");
+        };
+        assert!(!is_granted(&mut raft, epoch + 1));
+        let content = Content::Fetched { high_watermark, result: Fetched::UpToDate };
+        let response = Response { error: ErrorCode::NONE, epoch, leader: Some(2), content };
+        actions = raft.handle(Event::Response { request, response }, log, 5000);
+    }
+    assert!(is_granted(&mut raft, epoch + 1));
+}
+
+/// KAFKA-17067.
+#[test]
+fn an_observer_does_not_become_a_candidate() {
+    let mut simulation = Simulation::new(1, 3, 1);
+    simulation.commit_everywhere(3000).unwrap();
+    let (key, log) = (simulation.nodes[3].key, &simulation.nodes[3].log);
+    let (epoch, candidate) = (log.end().epoch + 1, simulation.nodes[0].key);
+    let mut raft = Raft::new(key, QuorumState::default(), log, Timeouts::default(), 1, 0);
+    let vote = Request::Vote { voter: key, epoch, candidate, log_end: log.end(), pre_vote: false };
+    let end = Request::EndQuorumEpoch { epoch, leader: 0, successors: vec![key] };
+    let events = [vote, end].map(|request| [Event::Request { id: 1, request }, Event::Tick]);
+    for (event, now) in events.into_iter().flatten().zip((0..).step_by(5000)) {
+        let actions = raft.handle(event, log, now);
+        assert!(
+            !actions
+                .iter()
+                .any(|action| matches!(action, Action::Send { request: Request::Vote { .. }, .. }))
+        );
+    }
+    assert_eq!(raft.epoch(), epoch);
+}
+
+/// KAFKA-16531: with its own Fetch counted, the leader would keep a majority, and the others would not replace it.
+#[test]
+fn a_leader_that_removes_itself_resigns_without_a_majority_of_the_others() {
+    let (mut simulation, leader) = three_voters(1).unwrap();
+    simulation.isolate((leader + 1) % 3);
+    let key = simulation.nodes[leader].key;
+    simulation.change_voters(leader, VoterChange::Remove(key)).unwrap();
+    simulation.run_until(2000, "the leader resigns", |quorum| quorum.nodes[leader].leads.is_none()).unwrap();
+}
+
+#[test]
+fn the_last_epoch_in_a_request_does_not_overflow() {
+    let (simulation, _) = three_voters(1).unwrap();
+    let (key, log) = (simulation.nodes[0].key, &simulation.nodes[0].log);
+    let mut raft = Raft::new(key, QuorumState::default(), log, Timeouts::default(), 1, 0);
+    let request = Request::EndQuorumEpoch { epoch: i32::MAX, leader: 1, successors: vec![key] };
+    raft.handle(Event::Request { id: 1, request }, log, 0);
+    assert_eq!((raft.epoch(), raft.leader()), (i32::MAX, None));
+}
+
+#[test]
 fn a_leader_that_removes_itself_leads_until_that_is_committed() {
     let (mut simulation, leader) = three_voters(1).unwrap();
     let (follower, slow) = ((leader + 1) % 3, (leader + 2) % 3);

@@ -2,14 +2,12 @@
 //! its actions. One task owns the state machine; the others send it events and watch its status.
 
 use std::collections::HashMap;
-use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_client::ClientError;
 use millrace_client::net::NodeAddress;
-use millrace_log::LogError;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::control_records::{Endpoint, KRaftVersionFeature, VotersRecordVoter};
 use millrace_replication::raft::{
@@ -37,6 +35,8 @@ const EVENTS_MAX: usize = 1024;
 const FETCH_WAIT_MS: u64 = 250;
 /// How long a stopping node waits for its requests to the other nodes.
 const RESIGN_MAX: Duration = Duration::from_millis(500);
+/// How long a node waits until it tries again to store a vote or a snapshot.
+const STORE_PAUSE: Duration = Duration::from_millis(200);
 
 static REJECTED: RateLimited = RateLimited::new(Duration::from_secs(10));
 static FAILED: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -88,6 +88,8 @@ enum Input {
         epoch: i32,
         position: OffsetAndEpoch,
         bytes: Bytes,
+        /// The Fetch whose response named the snapshot.
+        request: Request,
     },
     /// Asks for the progress of the other replicas.
     Describe(oneshot::Sender<Vec<Progress>>),
@@ -126,7 +128,9 @@ impl Quorum {
         cluster_id: &str,
         spawn: impl FnOnce(Driver),
     ) -> Result<Self, ControllerError> {
-        let own = with_version(own);
+        let replacement = storage.replacement();
+        let voter_directory_id = replacement.map_or(own.voter_directory_id, |new| new.directory_id);
+        let own = with_version(VotersRecordVoter { voter_directory_id, ..own });
         let replicas = Arc::new(Replicas::new(peers, cluster_id, key_of(&own), Arc::clone(&storage)));
         let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX / 4);
         let timeouts = Timeouts {
@@ -144,11 +148,16 @@ impl Quorum {
             && state == QuorumState::default()
             && voters.offset < 0
             && storage.end().offset > 0;
-        if is_moved || was_alone {
+        if (is_moved || was_alone) && !storage.had_other_voters() {
             // No other node can have newer metadata.
             storage.append_voters(storage.end().epoch + 1, vec![own.clone()], now_ms())?;
         }
-        let raft = Raft::new(key_of(&own), state, &ReplicaLog::new(&storage), timeouts, fastrand::u64(..), 0);
+        let mut raft =
+            Raft::new(key_of(&own), state, &ReplicaLog::new(&storage), timeouts, fastrand::u64(..), 0);
+        if replacement.is_some() && !storage.voters().keys.contains(&key_of(&own)) {
+            raft.replace_voter();
+        }
+        storage.reserve_space();
         let (inputs, received) = mpsc::channel(EVENTS_MAX);
         let (status, watched) = watch::channel(QuorumStatus { voters_offset: -1, ..QuorumStatus::default() });
         let failure = Arc::new(OnceLock::new());
@@ -156,6 +165,8 @@ impl Quorum {
         let mut driver = Driver {
             own: own.clone(),
             raft,
+            stored: state,
+            unstored: None,
             storage: Arc::clone(&storage),
             replicas: Arc::clone(&replicas),
             inputs: inputs.clone(),
@@ -337,6 +348,10 @@ impl LogView for ReplicaLog<'_> {
 pub(super) struct Driver {
     own: VotersRecordVoter,
     raft: Raft,
+    /// The last vote on disk.
+    stored: QuorumState,
+    /// A vote for which the disk has no space. The replica is silent until it is stored.
+    unstored: Option<QuorumState>,
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
     inputs: mpsc::Sender<Input>,
@@ -352,10 +367,7 @@ pub(super) struct Driver {
 
 /// Whether the disk of the metadata log has failed. A full disk may have space again later.
 fn has_failed(error: &ControllerError) -> bool {
-    let ControllerError::Log(error) = error else { return false };
-    let is_full =
-        matches!(error, LogError::Storage { kind: ErrorKind::StorageFull | ErrorKind::QuotaExceeded, .. });
-    error.is_storage() && !is_full
+    matches!(error, ControllerError::Log(error) if error.is_storage()) && !error.is_disk_full()
 }
 
 fn report_append(error: &ControllerError) {
@@ -369,6 +381,9 @@ impl Driver {
     pub(super) async fn run(mut self) {
         loop {
             let input = match self.raft.deadline() {
+                _ if self.unstored.is_some() => {
+                    tokio::time::timeout(STORE_PAUSE, self.received.recv()).await.ok().flatten()
+                }
                 Some(at) => {
                     let at = self.started + Duration::from_millis(at.max(self.now() + 1));
                     tokio::time::timeout_at(at, self.received.recv()).await.ok().flatten()
@@ -389,6 +404,14 @@ impl Driver {
     }
 
     fn accept(&mut self, input: Input) -> Result<(), ControllerError> {
+        if let Some(state) = self.unstored {
+            if !self.store(state)? {
+                return Ok(());
+            }
+            // The actions after the vote were dropped, so this node must not lead in its epoch.
+            self.handle(Event::Resign, &Bytes::new())?;
+            return Ok(());
+        }
         match input {
             Input::Event(event) => self.handle(event, &Bytes::new()),
             Input::Response { request, response, records } => {
@@ -402,12 +425,25 @@ impl Driver {
                 self.waiting.insert(self.last_id, response);
                 self.handle(Event::Request { id: self.last_id, request }, &Bytes::new())
             }
-            Input::Snapshot { leader, epoch, position, bytes } => {
+            Input::Snapshot { leader, epoch, position, bytes, request } => {
                 // After an election, the new leader decides what this replica needs.
                 if (self.raft.leader(), self.raft.epoch()) != (Some(leader), epoch) {
                     return Ok(());
                 }
-                blocking::in_place(|| self.storage.install_snapshot(position, &bytes, now_ms()))?;
+                if let Err(error) =
+                    blocking::in_place(|| self.storage.install_snapshot(position, &bytes, now_ms()))
+                {
+                    if has_failed(&error) || self.storage.snapshot() == Some(position) {
+                        return Err(error);
+                    }
+                    report_append(&error);
+                    let inputs = self.inputs.clone();
+                    self.requests.spawn(async move {
+                        tokio::time::sleep(STORE_PAUSE).await;
+                        let _ = inputs.send(Input::Event(Event::Failed { request, refused: false })).await;
+                    });
+                    return Ok(());
+                }
                 info!(offset = position.offset, "installed a metadata snapshot");
                 self.handle(Event::Synced { end_offset: position.offset }, &Bytes::new())
             }
@@ -463,7 +499,9 @@ impl Driver {
         let (epoch, voters) = (self.raft.epoch(), voters.collect());
         let appended = blocking::in_place(|| {
             // The only voter has not stored its vote, and now others can ask for it.
-            self.storage.write_quorum_state(&QuorumState { epoch, voted: Some(key_of(&self.own)) })?;
+            let state = QuorumState { epoch, voted: Some(key_of(&self.own)) };
+            self.storage.write_quorum_state(&state)?;
+            self.stored = state;
             self.storage.append_voters(epoch, voters, now_ms())
         });
         Ok((epoch, appended?))
@@ -483,7 +521,14 @@ impl Driver {
                 match action {
                     // A stored vote prevents a second leader in the same epoch, which needs another voter. The epoch is in the log.
                     Action::Store(_) if self.is_only_voter() => {}
-                    Action::Store(state) => blocking::in_place(|| storage.write_quorum_state(&state))?,
+                    Action::Store(state) => {
+                        if !self.store(state)? {
+                            // The other actions depend on the vote. For the other nodes, their messages are lost.
+                            *leading = None;
+                            self.waiting.clear();
+                            break;
+                        }
+                    }
                     Action::Send { to, request } => {
                         if let Request::Fetch(Fetch { log_end, .. }) = &request
                             && !storage.is_flushed(log_end.offset)
@@ -508,8 +553,9 @@ impl Driver {
                         }
                     }
                     Action::Append => {
+                        let epoch = self.raft.epoch();
                         let appended =
-                            blocking::in_place(|| storage.append_replicated(records.clone(), now_ms()));
+                            blocking::in_place(|| storage.append_replicated(records, epoch, now_ms()));
                         next = match appended {
                             Ok(end_offset) => Some(Event::Synced { end_offset }),
                             Err(error) if has_failed(&error) => return Err(error),
@@ -541,11 +587,16 @@ impl Driver {
                         });
                         next = match appended {
                             Ok(end_offset) => Some(Event::Synced { end_offset }),
-                            Err(error) if has_failed(&error) || storage.voters().keys.len() == 1 => {
+                            Err(error)
+                                if has_failed(&error)
+                                    || !error.is_disk_full() && storage.voters().keys.len() == 1 =>
+                            {
                                 return Err(error);
                             }
                             Err(error) => {
-                                error!("this node cannot be the active controller: {error}");
+                                if FAILED.admit().is_some() {
+                                    error!("this node cannot be the active controller: {error}");
+                                }
                                 Some(Event::Resign)
                             }
                         };
@@ -564,7 +615,27 @@ impl Driver {
             }
         }
         self.publish_status();
+        let own = key_of(&self.own);
+        let has_other_voters = storage.voters().keys.iter().any(|voter| !voter.matches(&own));
+        storage.update_checkpoint(has_other_voters.then_some(&self.stored));
         Ok(())
+    }
+
+    /// Stores a vote or an epoch. Returns `false` if the disk is full.
+    fn store(&mut self, state: QuorumState) -> Result<bool, ControllerError> {
+        match blocking::in_place(|| self.storage.write_quorum_state(&state)) {
+            Ok(()) => (self.stored, self.unstored) = (state, None),
+            Err(error) if error.is_disk_full() => {
+                if FAILED.admit().is_some() {
+                    error!(
+                        "this node takes no part in the metadata quorum until its disk has space: {error}"
+                    );
+                }
+                self.unstored = Some(state);
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(self.unstored.is_none())
     }
 
     /// Also false while the removal of other voters may not be committed.
@@ -622,7 +693,7 @@ impl Driver {
                 let _ = inputs.send(Input::Event(Event::SnapshotProgress)).await;
             };
             let input = match replicas.fetch_snapshot(leader, epoch, position, progress).await {
-                Ok(bytes) => Input::Snapshot { leader, epoch, position, bytes },
+                Ok(bytes) => Input::Snapshot { leader, epoch, position, bytes, request },
                 Err(error) => {
                     warn!("cannot read a snapshot of the cluster's metadata: {error}");
                     Input::Event(Event::Failed { request, refused: false })

@@ -43,10 +43,12 @@ pub(crate) fn recover_quorum(
     let mut own =
         VotersRecordVoter { voter_id: id, voter_directory_id: directory_id, ..VotersRecordVoter::default() };
     let configured = VoterSet::configured(&settings.cluster.quorum, &own);
+    // First, because opening a damaged log would remove the records after the damage.
+    let image = read_image(&*disk, &settings.log.metadata.dir)?;
     let storage = Storage::open(Arc::clone(&disk), &settings.log.metadata, configured, now_ms())?;
     let (end, voters, written_at_ms) = (storage.end(), storage.voters(), storage.last_timestamp_ms()?);
     let others: Vec<i32> = voters.keys.iter().map(|voter| voter.id).filter(|voter| *voter != id).collect();
-    let image = read_image(&*disk, &settings.log.metadata.dir)?;
+    own.voter_directory_id = storage.replacement().map_or(directory_id, |new| new.directory_id);
     let is_only_on_others = |partition: &PartitionImage| {
         let complete = [&partition.isr[..], &partition.elr].concat();
         let replicas = if complete.is_empty() { &partition.last_known_elr } else { &complete };
@@ -59,6 +61,7 @@ pub(crate) fn recover_quorum(
     let only_on_others = only_on_others.collect();
     if is_confirmed && !others.is_empty() {
         let epoch = end.epoch.max(storage.read_quorum_state()?.epoch) + UNKNOWN_EPOCHS_MAX;
+        storage.remove_checkpoint()?;
         let records = fence_others(&image, id);
         if !records.is_empty() {
             *storage.lock_leadership() = Some(epoch);

@@ -1,14 +1,19 @@
 //! The metadata log `__cluster_metadata-0`, its snapshots and the state of the quorum, in Kafka's file formats. A snapshot
 //! contains the whole image, so that the records before it can be deleted.
 
+mod checkpoint;
 mod repair;
+mod reserve;
+mod scan;
+#[cfg(test)]
+mod tests;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_log::disk::{Disk, OpenMode, read_file, write_file};
-use millrace_log::{FilePool, Log, LogConfig, OpenLog, ReadRequest, TopicPartition};
+use millrace_log::{FilePool, Log, LogConfig, LogError, OpenLog, ReadRequest, TopicPartition};
 use millrace_metadata::MetadataRecord;
 use millrace_metadata::image::CLUSTER_METADATA_TOPIC;
 use millrace_protocol::messages::control_records::{
@@ -18,12 +23,18 @@ use millrace_protocol::messages::control_records::{
 use millrace_protocol::records::{Batch, BatchBuilder, BatchOptions, Batches};
 use millrace_protocol::wire::{EncodeError, Reader, Writer};
 use millrace_protocol::{Message, Uuid};
+use millrace_replication::follower::records_to_append;
 use millrace_replication::raft::{OffsetAndEpoch, QuorumState, ReplicaKey};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
+use tracing::{debug, warn};
 
+use self::checkpoint::Checkpoint;
+use self::repair::Replacement;
+use self::reserve::ReservingDisk;
 use super::ControllerError;
 use super::voters::{VoterHistory, VoterSet};
+use crate::blocking;
 use crate::config::MetadataLogConfig;
 
 /// Maximum size of a decompressed batch.
@@ -52,8 +63,15 @@ const KRAFT_VERSION_WITH_VOTERS: i16 = 1;
 pub(crate) struct Storage {
     log: Log,
     pool: Arc<FilePool>,
+    disk: ReservingDisk,
+    /// `metadata.log.dir`.
+    metadata_dir: PathBuf,
     /// The position of the newest snapshot.
     snapshot: Mutex<Option<OffsetAndEpoch>>,
+    /// Locked while a snapshot is written or installed.
+    changing_snapshot: Mutex<()>,
+    checkpoint: Mutex<Option<Checkpoint>>,
+    replacement: Option<Replacement>,
     voters: Mutex<VoterHistory>,
     /// The epoch in which this node is the active controller. Locked while the quorum handles an event, so that no other task
     /// changes the log.
@@ -68,9 +86,10 @@ impl Storage {
         configured_voters: VoterSet,
         now_ms: i64,
     ) -> Result<Self, ControllerError> {
-        let pool = FilePool::new(disk, OPEN_FILES_MAX);
+        let disk = ReservingDisk::new(disk, &settings.dir);
+        let pool = FilePool::new(Arc::new(disk.clone()), OPEN_FILES_MAX);
         let partition = TopicPartition::new(CLUSTER_METADATA_TOPIC, 0);
-        let dir = settings.dir.join(partition.dir_name());
+        let dir = log_dir(&settings.dir);
         let snapshot = files(pool.disk(), &dir, SNAPSHOT_SUFFIX)?.pop().map(|(position, _)| position);
         let mut config = LogConfig::default();
         // Records are deleted only after a snapshot.
@@ -91,8 +110,28 @@ impl Storage {
             now_ms,
         };
         let log = Log::open(&pool, open)?;
-        let voters = Mutex::new(VoterHistory::new(configured_voters));
-        let storage = Self { log, pool, snapshot: Mutex::new(snapshot), voters, leading: Mutex::default() };
+        // The node crashed while it replaced its log with the snapshot (Kafka's `truncateToLatestSnapshot`). `Log::open` has
+        // replaced a log that ends earlier.
+        if let Some(snapshot) = snapshot
+            && log.end_offset() > snapshot.offset
+            && (log.latest_epoch() < snapshot.epoch || log.start_offset() == log.end_offset())
+        {
+            warn!(offset = snapshot.offset, "removing metadata records that a snapshot has replaced");
+            log.truncate_fully(snapshot.offset, now_ms)?;
+        }
+        let checkpoint = Checkpoint::read(&disk, &settings.dir);
+        let storage = Self {
+            checkpoint: Mutex::new(checkpoint.map_err(|error| ControllerError::file(&settings.dir, &error))?),
+            replacement: Replacement::read(&disk, &settings.dir)?,
+            log,
+            pool,
+            disk,
+            metadata_dir: settings.dir.clone(),
+            snapshot: Mutex::new(snapshot),
+            changing_snapshot: Mutex::default(),
+            voters: Mutex::new(VoterHistory::new(configured_voters)),
+            leading: Mutex::default(),
+        };
         storage.read_voters()?;
         Ok(storage)
     }
@@ -149,8 +188,10 @@ impl Storage {
 
     /// The offset of the next record, and the epoch of the last one.
     pub(crate) fn end(&self) -> OffsetAndEpoch {
-        let epoch = self.snapshot().map_or(0, |snapshot| snapshot.epoch).max(self.log.latest_epoch());
-        OffsetAndEpoch { offset: self.log.end_offset(), epoch }
+        let offset = self.log.end_offset();
+        // Not the latest epoch of the log, which may be that of a failed append.
+        let epoch = self.snapshot().map_or(0, |snapshot| snapshot.epoch).max(self.log.epoch_at(offset - 1));
+        OffsetAndEpoch { offset, epoch }
     }
 
     /// See [`LogView::end_of_epoch`](millrace_replication::raft::LogView::end_of_epoch).
@@ -183,6 +224,11 @@ impl Storage {
         if *leading != Some(epoch) || self.log.end_offset() != base_offset {
             return Err(ControllerError::NotController);
         }
+        assert!(
+            epoch >= self.end().epoch,
+            "the leader of epoch {epoch} has a log that ends at {:?}",
+            self.end()
+        );
         // The batch already has its offset and epoch.
         self.log.append_as_follower(batch, now_ms)?;
         Ok(())
@@ -230,34 +276,49 @@ impl Storage {
         now_ms: i64,
     ) -> Result<i64, ControllerError> {
         let batch = encode_control(&voters_records(voters)?, self.log.end_offset(), epoch, now_ms)?;
-        self.append_replicated(batch, now_ms)
+        self.append_replicated(&batch, epoch, now_ms)
     }
 
-    /// Appends batches of the active controller. Returns the end of the log, which is durable.
-    pub(super) fn append_replicated(&self, records: Bytes, now_ms: i64) -> Result<i64, ControllerError> {
-        let end_offset = self.append_batches(records, now_ms)?;
+    /// Appends the batches in a response of the active controller of `epoch`. Returns the end of the log, which is durable.
+    pub(super) fn append_replicated(
+        &self,
+        records: &Bytes,
+        epoch: i32,
+        now_ms: i64,
+    ) -> Result<i64, ControllerError> {
+        let end_offset = self.append_batches(records_to_append(records, epoch), now_ms)?;
         self.log.flush(end_offset)?;
         Ok(end_offset)
     }
 
     fn append_batches(&self, records: Bytes, now_ms: i64) -> Result<i64, ControllerError> {
-        // The last batch can be incomplete.
-        let (mut complete, mut changes) = (0, Vec::new());
-        for batch in Batches::new(records.clone()).complete() {
+        let (mut end, mut changes) = (self.end(), Vec::new());
+        for batch in Batches::new(records.clone()) {
             let batch = batch?;
-            complete += batch.bytes.len();
+            let (base_offset, epoch) = (batch.header.base_offset, batch.header.leader_epoch);
+            // No checksum covers these fields, and the metadata log has no gaps.
+            if base_offset != end.offset || epoch < end.epoch {
+                let reason = format!(
+                    "a batch at offset {base_offset} in epoch {epoch} cannot follow offset {} in epoch {}",
+                    end.offset, end.epoch
+                );
+                return Err(LogError::InvalidRecord(reason).into());
+            }
+            end = OffsetAndEpoch { offset: batch.header.next_offset(), epoch };
             changes.extend(voters_in(&batch)?);
         }
-        self.log.append_as_follower(records.slice(..complete), now_ms)?;
+        self.log.append_as_follower(records, now_ms)?;
         changes.into_iter().for_each(|voters| self.voters.lock().add(voters));
         Ok(self.log.end_offset())
     }
 
     /// Deletes the records from `offset` on, because the active controller does not have them.
     pub(super) fn truncate(&self, offset: i64, now_ms: i64) -> Result<(), ControllerError> {
+        self.lower_checkpoint(offset)?;
         self.log.truncate_to(offset, now_ms)?;
         self.voters.lock().truncate(offset);
-        Ok(())
+        // After a power failure, a removed segment could otherwise follow the new records.
+        self.disk.sync_dir(self.log.dir()).map_err(|error| write_error(self.log.dir(), &error))
     }
 
     /// Advances the high watermark to `offset`.
@@ -372,6 +433,11 @@ impl Storage {
         replicated_offset: i64,
         now_ms: i64,
     ) -> Result<(), ControllerError> {
+        let _changing = self.changing_snapshot.lock();
+        // A snapshot of the active controller was installed after the image was read.
+        if self.snapshot().is_some_and(|newest| newest.offset > end_offset) {
+            return Ok(());
+        }
         let epoch = self.log.epoch_at(end_offset - 1).max(self.snapshot().map_or(0, |older| older.epoch));
         let header = SnapshotHeaderRecord { version: 0, last_contained_log_timestamp: now_ms };
         let mut control_records = vec![control(SNAPSHOT_HEADER, &header)?];
@@ -395,16 +461,19 @@ impl Storage {
         Ok(())
     }
 
-    /// Replaces the log with a snapshot from the active controller.
+    /// Replaces the log with a snapshot from the active controller. After an error, the log is unchanged unless
+    /// [`Storage::snapshot`] returns `position`.
     pub(super) fn install_snapshot(
         &self,
         position: OffsetAndEpoch,
         bytes: &Bytes,
         now_ms: i64,
     ) -> Result<(), ControllerError> {
-        for batch in Batches::new(bytes.clone()) {
-            batch?.validate()?;
+        if !scan::is_complete_snapshot(Batches::new(bytes.clone())) {
+            return Err(LogError::InvalidRecord("the snapshot is damaged or incomplete".to_owned()).into());
         }
+        let _changing = self.changing_snapshot.lock();
+        self.lower_checkpoint(position.offset)?;
         let voters = voters_of_snapshot(Batches::new(bytes.clone()))?;
         self.add_snapshot(position, bytes)?;
         self.log.truncate_fully(position.offset, now_ms)?;
@@ -416,10 +485,14 @@ impl Storage {
 
     fn add_snapshot(&self, position: OffsetAndEpoch, bytes: &[u8]) -> Result<(), ControllerError> {
         let (disk, path) = (self.pool.disk(), self.snapshot_path(position));
-        write_file(disk, &path, bytes, true).map_err(|error| ControllerError::file(&path, &error))?;
+        if let Err(error) = write_file(disk, &path, bytes, true) {
+            // The next snapshot has another name, so the part that was written would stay on a full disk.
+            let _may_not_exist = disk.remove_file(&path.with_extension("checkpoint.tmp"));
+            return Err(write_error(&path, &error));
+        }
         *self.snapshot.lock() = Some(position);
-        for (older, path) in files(disk, self.log.dir(), SNAPSHOT_SUFFIX)? {
-            if older.offset < position.offset {
+        for (other, path) in files(disk, self.log.dir(), SNAPSHOT_SUFFIX)? {
+            if other != position {
                 disk.remove_file(&path).map_err(|error| ControllerError::file(&path, &error))?;
             }
         }
@@ -430,30 +503,76 @@ impl Storage {
         self.log.dir().join(format!("{offset:020}-{epoch:010}{SNAPSHOT_SUFFIX}"))
     }
 
-    /// Deletes the files of segments that were replaced by a snapshot.
+    /// Deletes the files of segments that were replaced by a snapshot, and reserves space again.
     pub(super) fn delete_obsolete(&self, now_ms: i64) -> Result<(), ControllerError> {
         self.log.remove_deleted_files(now_ms)?;
+        self.reserve_space();
         Ok(())
+    }
+
+    /// Reserves space for the time when other files have filled the disk.
+    pub(super) fn reserve_space(&self) {
+        if let Err(error) = self.disk.refill() {
+            debug!("cannot reserve space for the metadata log: {error}");
+        }
+    }
+
+    // Detection and repair of losses
+
+    /// The identity of this replica, if it has lost records or a vote at some time.
+    pub(crate) fn replacement(&self) -> Option<Replacement> {
+        self.replacement
+    }
+
+    /// Whether the quorum had another voter when this node ran last.
+    pub(super) fn had_other_voters(&self) -> bool {
+        self.checkpoint.lock().is_some()
+    }
+
+    /// Notes the end of the durable records and the stored vote, so that the next start detects their loss. Without other
+    /// voters, `state` is `None`. Blocks on the disk only if something has changed.
+    pub(super) fn update_checkpoint(&self, state: Option<&QuorumState>) {
+        let mut saved = self.checkpoint.lock();
+        let durable = self.log.recovery_point().min(self.log.end_offset());
+        let end_offset = saved.map_or(0, |saved| saved.end_offset).max(durable);
+        let next = state.map(|state| Checkpoint::new(end_offset, state));
+        // A node without records may still have to create the cluster.
+        if next == *saved || saved.is_none() && end_offset == 0 {
+            return;
+        }
+        let written = blocking::in_place(|| match next {
+            Some(next) => next.write(&self.disk, &self.metadata_dir, saved.is_none()),
+            None => Checkpoint::remove(&self.disk, &self.metadata_dir),
+        });
+        match written {
+            Ok(()) => *saved = next,
+            Err(error) => debug!("cannot write the checkpoint of the metadata log: {error}"),
+        }
+    }
+
+    /// Notes that the records from `offset` on are removed on purpose.
+    fn lower_checkpoint(&self, offset: i64) -> Result<(), ControllerError> {
+        if let Some(saved) = &mut *self.checkpoint.lock() {
+            saved.end_offset = saved.end_offset.min(offset);
+            let written = saved.write(&self.disk, &self.metadata_dir, true);
+            written.map_err(|error| write_error(&self.metadata_dir, &error))?;
+        }
+        Ok(())
+    }
+
+    /// Notes that this node is about to become the only voter.
+    pub(super) fn remove_checkpoint(&self) -> Result<(), ControllerError> {
+        *self.checkpoint.lock() = None;
+        Checkpoint::remove(&self.disk, &self.metadata_dir)
+            .map_err(|error| write_error(&self.metadata_dir, &error))
     }
 
     // The state of the quorum (Kafka's `FileQuorumStateStore`)
 
     /// Reads the last vote. Returns the default if this node has never voted.
     pub(super) fn read_quorum_state(&self) -> Result<QuorumState, ControllerError> {
-        let path = self.log.dir().join(QUORUM_STATE_FILE);
-        let text = match read_file(self.pool.disk(), &path) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(QuorumState::default()),
-            text => text.map_err(|error| ControllerError::file(&path, &error))?,
-        };
-        let parse = || {
-            let state: Value = serde_json::from_slice(&text).ok()?;
-            let number = |name: &str| state[name].as_i64().and_then(|number| i32::try_from(number).ok());
-            let voted_id = number("votedId").filter(|id| *id >= 0);
-            let directory = state["votedDirectoryId"].as_str().and_then(|id| id.parse().ok());
-            let voted = voted_id.map(|id| ReplicaKey { id, directory_id: directory.unwrap_or_default() });
-            Some(QuorumState { epoch: number("leaderEpoch")?, voted })
-        };
-        parse().ok_or_else(|| ControllerError::Damaged { path: path.display().to_string(), offset: 0 })
+        let path = self.log.dir().join(QUORUM_STATE_FILE).display().to_string();
+        read_quorum_state(&self.disk, self.log.dir())?.ok_or(ControllerError::Damaged { path, offset: 0 })
     }
 
     /// Replaces the last vote, durably.
@@ -469,8 +588,42 @@ impl Storage {
             "createdBy": "millrace",
         });
         let written = write_file(self.pool.disk(), &path, text.to_string().as_bytes(), true);
-        written.map_err(|error| ControllerError::file(&path, &error))
+        written.map_err(|error| write_error(&path, &error))
     }
+}
+
+impl ControllerError {
+    /// Whether the disk of the metadata log is full. It may have space again later.
+    pub(super) fn is_disk_full(&self) -> bool {
+        matches!(self, Self::Log(LogError::Storage { kind, .. }) if reserve::is_full(*kind))
+    }
+}
+
+fn write_error(path: &Path, error: &std::io::Error) -> ControllerError {
+    let (kind, reason) = (error.kind(), error.to_string());
+    LogError::Storage { path: path.to_owned(), action: "write", kind, reason }.into()
+}
+
+/// The directory of the log in `metadata.log.dir`.
+fn log_dir(metadata_dir: &Path) -> PathBuf {
+    metadata_dir.join(TopicPartition::new(CLUSTER_METADATA_TOPIC, 0).dir_name())
+}
+
+/// Reads the last vote in the directory of the log. `None` if the file is damaged.
+fn read_quorum_state(disk: &dyn Disk, dir: &Path) -> Result<Option<QuorumState>, ControllerError> {
+    let path = dir.join(QUORUM_STATE_FILE);
+    let text = match read_file(disk, &path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            return Ok(Some(QuorumState::default()));
+        }
+        text => text.map_err(|error| ControllerError::file(&path, &error))?,
+    };
+    let Ok(state) = serde_json::from_slice::<Value>(&text) else { return Ok(None) };
+    let number = |name: &str| state[name].as_i64().and_then(|number| i32::try_from(number).ok());
+    let voted_id = number("votedId").filter(|id| *id >= 0);
+    let directory = state["votedDirectoryId"].as_str().and_then(|id| id.parse().ok());
+    let voted = voted_id.map(|id| ReplicaKey { id, directory_id: directory.unwrap_or_default() });
+    Ok(number("leaderEpoch").map(|epoch| QuorumState { epoch, voted }))
 }
 
 fn encode(
@@ -541,44 +694,18 @@ fn voters_of_snapshot(mut batches: Batches) -> Result<Option<Vec<VotersRecordVot
 
 /// Reads the newest snapshot and the records after it. Changes nothing on disk, so that the broker can still refuse to
 /// start.
-pub(super) fn read(disk: &dyn Disk, log_dir: &Path) -> Result<Vec<MetadataRecord>, ControllerError> {
-    let dir = log_dir.join(TopicPartition::new(CLUSTER_METADATA_TOPIC, 0).dir_name());
-    let mut records = Vec::new();
-    let mut next = 0;
-    if let Some((position, path)) = files(disk, &dir, SNAPSHOT_SUFFIX)?.pop() {
-        records = read_records_of(disk, &path)?;
-        next = position.offset;
-    }
-    for (_, path) in files(disk, &dir, SEGMENT_SUFFIX)? {
-        let mut batches =
-            read_batches(disk, &path)?.map(|batch| batch.ok().filter(|batch| batch.validate().is_ok()));
-        while let Some(batch) = batches.next() {
-            let Some(batch) = batch else {
-                // Almost every batch is synced before the next one, so only the last can be incomplete. Opening the log
-                // removes it.
-                let is_torn = !batches.any(|later| later.is_some());
-                let path = path.display().to_string();
-                return if is_torn {
-                    Ok(records)
-                } else {
-                    Err(ControllerError::Damaged { path, offset: next })
-                };
-            };
-            if batch.header.base_offset >= next {
-                decode(&batch, &mut records)?;
-                next = batch.header.next_offset();
-            }
-        }
-    }
-    Ok(records)
+pub(super) fn read(disk: &dyn Disk, metadata_dir: &Path) -> Result<Vec<MetadataRecord>, ControllerError> {
+    Ok(scan::read(disk, metadata_dir)??.records)
 }
 
-/// Whether the directory has a snapshot or a segment with records.
-pub(super) fn has_records(disk: &dyn Disk, log_dir: &Path) -> Result<bool, ControllerError> {
-    let dir = log_dir.join(TopicPartition::new(CLUSTER_METADATA_TOPIC, 0).dir_name());
+/// Whether the directory has a snapshot or a segment with records, or had records that are lost.
+pub(super) fn has_records(disk: &dyn Disk, metadata_dir: &Path) -> Result<bool, ControllerError> {
+    let dir = log_dir(metadata_dir);
     let segments = files(disk, &dir, SEGMENT_SUFFIX)?;
     let has_bytes = |path: &Path| disk.stat(path).is_ok_and(|file| file.len > 0);
-    Ok(segments.iter().any(|(_, path)| has_bytes(path)) || !files(disk, &dir, SNAPSHOT_SUFFIX)?.is_empty())
+    Ok(segments.iter().any(|(_, path)| has_bytes(path))
+        || !files(disk, &dir, SNAPSHOT_SUFFIX)?.is_empty()
+        || Checkpoint::read(disk, metadata_dir).is_ok_and(|checkpoint| checkpoint.is_some()))
 }
 
 fn read_batches(disk: &dyn Disk, path: &Path) -> Result<Batches, ControllerError> {
@@ -591,7 +718,9 @@ fn read_batches(disk: &dyn Disk, path: &Path) -> Result<Batches, ControllerError
 fn read_records_of(disk: &dyn Disk, snapshot: &Path) -> Result<Vec<MetadataRecord>, ControllerError> {
     let mut records = Vec::new();
     for batch in read_batches(disk, snapshot)? {
-        decode(&batch?, &mut records)?;
+        let batch = batch?;
+        batch.validate()?;
+        decode(&batch, &mut records)?;
     }
     Ok(records)
 }
@@ -633,196 +762,4 @@ fn files(
     let mut found: Vec<_> = found.collect();
     found.sort_by_key(|(position, _)| position.offset);
     Ok(found)
-}
-
-#[cfg(test)]
-mod tests {
-    use millrace_log::disk::OsDisk;
-    use millrace_protocol::messages::metadata_records::FeatureLevelRecord;
-
-    use super::*;
-
-    fn open(dir: &Path) -> Storage {
-        let settings = MetadataLogConfig {
-            dir: dir.to_owned(),
-            segment_bytes: 1 << 20,
-            segment_ms: i64::MAX,
-            snapshot_bytes: 1 << 20,
-        };
-        Storage::open(Arc::new(OsDisk), &settings, VoterSet::new(-1, Vec::new()), 0).unwrap()
-    }
-
-    /// Opens the log as the leader of `epoch`.
-    fn open_as_leader(dir: &Path, epoch: i32) -> Storage {
-        let storage = open(dir);
-        *storage.lock_leadership() = Some(epoch);
-        storage
-    }
-
-    fn append(storage: &Storage, epoch: i32, numbers: &[i16]) -> i64 {
-        let base_offset = storage.end().offset;
-        let records: Vec<_> = numbers.iter().copied().map(level).collect();
-        storage.append(epoch, base_offset, &records, 0).unwrap();
-        storage.flush(storage.end().offset).unwrap();
-        base_offset
-    }
-
-    fn level(number: i16) -> MetadataRecord {
-        FeatureLevelRecord { name: "metadata.version".into(), feature_level: number }.into()
-    }
-
-    fn levels(records: &[MetadataRecord]) -> Vec<i16> {
-        let levels = records.iter().map(|record| match record {
-            MetadataRecord::FeatureLevel(level) => level.feature_level,
-            other => panic!("unexpected {other:?}"),
-        });
-        levels.collect()
-    }
-
-    #[test]
-    fn records_survive_an_unclean_stop() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open_as_leader(dir.path(), 1);
-        assert_eq!(append(&storage, 1, &[1, 2]), 0);
-        assert_eq!(append(&storage, 1, &[3]), 2);
-        drop(storage);
-        assert_eq!(levels(&read(&OsDisk, dir.path()).unwrap()), [1, 2, 3]);
-        assert_eq!(open(dir.path()).end(), OffsetAndEpoch { offset: 3, epoch: 1 });
-        assert_eq!(levels(&read(&OsDisk, dir.path()).unwrap()), [1, 2, 3]);
-    }
-
-    #[test]
-    fn only_the_leader_of_the_epoch_appends() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open_as_leader(dir.path(), 2);
-        for (epoch, base_offset) in [(1, 0), (2, 1)] {
-            let rejected = storage.append(epoch, base_offset, &[level(1)], 0);
-            assert!(matches!(rejected, Err(ControllerError::NotController)), "{epoch} at {base_offset}");
-        }
-        *storage.lock_leadership() = None;
-        assert!(storage.append(2, 0, &[level(1)], 0).is_err());
-        assert_eq!(storage.end().offset, 0);
-    }
-
-    #[test]
-    fn an_incomplete_last_batch_is_removed_and_other_damage_is_an_error() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open_as_leader(dir.path(), 1);
-        for number in 1..=3 {
-            append(&storage, 1, &[number]);
-        }
-        drop(storage);
-        let log = dir.path().join("__cluster_metadata-0/00000000000000000000.log");
-        let whole = std::fs::read(&log).unwrap();
-        let damage = |batch: usize| {
-            let mut bytes = whole.clone();
-            bytes[whole.len() / 3 * batch - 2] ^= 1;
-            std::fs::write(&log, bytes).unwrap();
-        };
-        for batch in [1, 2] {
-            damage(batch);
-            let error = read(&OsDisk, dir.path()).unwrap_err().to_string();
-            assert!(error.contains(&format!("damaged at offset {}", batch - 1)), "{error}");
-        }
-        damage(3);
-        assert_eq!(levels(&read(&OsDisk, dir.path()).unwrap()), [1, 2]);
-        assert_eq!(open(dir.path()).end().offset, 2);
-    }
-
-    #[test]
-    fn a_snapshot_replaces_the_records_before_it() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open_as_leader(dir.path(), 3);
-        for number in 0..10 {
-            append(&storage, 3, &[number]);
-        }
-        storage.commit(10);
-        // A replica still needs the last records.
-        storage.write_snapshot(&[level(9)], 10, 8, 0).unwrap();
-        assert_eq!((storage.start_offset(), storage.end_of_epoch(3).offset), (8, 10));
-        storage.write_snapshot(&[level(9)], 10, 10, 0).unwrap();
-        assert_eq!(storage.size_bytes(), 0);
-        append(&storage, 3, &[10]);
-        drop(storage);
-        let storage = open(dir.path());
-        assert_eq!(levels(&read(&OsDisk, dir.path()).unwrap()), [9, 10]);
-        assert_eq!(storage.end(), OffsetAndEpoch { offset: 11, epoch: 3 });
-        assert_eq!(storage.snapshot(), Some(OffsetAndEpoch { offset: 10, epoch: 3 }));
-        assert_eq!(storage.end_of_epoch(2), OffsetAndEpoch { offset: 10, epoch: 0 });
-
-        // Another node continues with the same snapshot.
-        let (part, size) =
-            storage.read_snapshot_part(storage.snapshot().unwrap(), 0, 1 << 20).unwrap().unwrap();
-        assert_eq!(part.len() as u64, size);
-        let other_dir = tempfile::tempdir().unwrap();
-        let other = open_as_leader(other_dir.path(), 1);
-        append(&other, 1, &[7]);
-        other.install_snapshot(storage.snapshot().unwrap(), &part, 0).unwrap();
-        assert_eq!(other.end(), OffsetAndEpoch { offset: 10, epoch: 3 });
-        other.append_replicated(storage.read(10, i64::MAX, 1 << 20).unwrap(), 0).unwrap();
-        assert_eq!(levels(&read(&OsDisk, other_dir.path()).unwrap()), [9, 10]);
-    }
-
-    #[test]
-    fn the_log_and_its_snapshots_list_the_voters() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open_as_leader(dir.path(), 1);
-        let append = |storage: &Storage, ids: &[i32]| {
-            let voters = ids.iter().map(|id| VotersRecordVoter { voter_id: *id, ..Default::default() });
-            storage.append_voters(1, voters.collect(), 0).unwrap();
-        };
-        let listed = |storage: &Storage| (storage.voters().offset, storage.voters().ids());
-        assert_eq!(listed(&storage), (-1, String::new()));
-        // The first of two records is the feature level.
-        append(&storage, &[1]);
-        append(&storage, &[1, 2]);
-        assert_eq!(listed(&storage), (3, "1, 2".to_owned()));
-        drop(storage);
-        let storage = open_as_leader(dir.path(), 1);
-        assert_eq!(listed(&storage), (3, "1, 2".to_owned()));
-        storage.truncate(2, 0).unwrap();
-        assert_eq!(listed(&storage), (1, "1".to_owned()));
-        append(&storage, &[1, 3]);
-        storage.commit(4);
-        storage.write_snapshot(&[level(9)], 4, 4, 0).unwrap();
-        drop(storage);
-        let storage = open(dir.path());
-        assert_eq!(listed(&storage), (3, "1, 3".to_owned()));
-
-        let (position, other_dir) = (storage.snapshot().unwrap(), tempfile::tempdir().unwrap());
-        let (snapshot, _) = storage.read_snapshot_part(position, 0, 1 << 20).unwrap().unwrap();
-        let other = open(other_dir.path());
-        other.install_snapshot(position, &snapshot, 0).unwrap();
-        assert_eq!(listed(&other), (3, "1, 3".to_owned()));
-        assert_eq!(levels(&read(&OsDisk, other_dir.path()).unwrap()), [9]);
-    }
-
-    #[test]
-    fn epochs_end_where_the_next_one_starts() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open(dir.path());
-        for epoch in [2, 5] {
-            *storage.lock_leadership() = Some(epoch);
-            append(&storage, epoch, &[1, 2]);
-        }
-        let end = |epoch| {
-            let OffsetAndEpoch { offset, epoch } = storage.end_of_epoch(epoch);
-            (offset, epoch)
-        };
-        assert_eq!([1, 2, 4, 5, 9].map(end), [(0, 0), (2, 2), (2, 2), (4, 5), (4, 5)]);
-        storage.truncate(2, 0).unwrap();
-        assert_eq!(storage.end(), OffsetAndEpoch { offset: 2, epoch: 2 });
-    }
-
-    #[test]
-    fn the_last_vote_is_read_again() {
-        let dir = tempfile::tempdir().unwrap();
-        let storage = open(dir.path());
-        assert_eq!(storage.read_quorum_state().unwrap(), QuorumState::default());
-        let voted = Some(ReplicaKey { id: 2, directory_id: Uuid([7; 16]) });
-        for state in [QuorumState { epoch: 5, voted }, QuorumState { epoch: 6, voted: None }] {
-            storage.write_quorum_state(&state).unwrap();
-            assert_eq!(storage.read_quorum_state().unwrap(), state);
-        }
-    }
 }

@@ -42,6 +42,11 @@ pub(super) fn write_metrics(exposition: &mut Exposition, controller: &Controller
     ] {
         exposition.write_gauge(name, help, value);
     }
+    exposition.write_gauge(
+        "millrace_metadata_log_repairs",
+        "How often this node has started with a damaged or incomplete metadata log or vote, since its disk was new.",
+        quorum.storage().replacement().map_or(0, |replacement| replacement.repairs),
+    );
     let unsupported = controller.image().unsupported();
     let acls = usize::from(unsupported.contains(&Unsupported::Acls));
     exposition.start_gauge(

@@ -1,5 +1,6 @@
 //! Segments and snapshots of the metadata log.
 
+use millrace_log::disk::sim::{Call, SimDisk};
 use millrace_metadata::MetadataRecord;
 use millrace_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -66,6 +67,37 @@ async fn segments_and_snapshots_have_the_configured_size_and_age() {
         write_metadata(&services, partition).await;
     }
     stop(&services, TaskTracker::new(), TaskTracker::new()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_controller_waits_for_space_on_a_full_disk() {
+    let (fixture, disk) = (Fixture::new(), SimDisk::new());
+    let open = async || {
+        let (config, metrics) = (fixture.config(), Arc::new(Metrics::new().unwrap()));
+        let settings = Arc::clone(&config.load());
+        let sockets = bind_all(&settings).await.unwrap();
+        let checked = check_dirs(Arc::new(disk.for_process()), &settings, 100).unwrap();
+        let peers = Arc::new(Peers::new(&settings, None));
+        open_services(checked, &config, &sockets.listeners, peers, levels(), metrics, 100).unwrap()
+    };
+    let services = open().await;
+    open_partitions(&services).await.unwrap();
+    create(&services, "before", 1).await;
+    stop(&services, TaskTracker::new(), TaskTracker::new()).await.unwrap();
+    disk.kill();
+    disk.set_capacity(disk.used_bytes());
+    // Another process takes the space that the reserve frees for records.
+    disk.fail(Call::Write, "0.log", rustix::io::Errno::NOSPC.raw_os_error(), 0, usize::MAX);
+
+    let services = open().await;
+    let first = services.controller.quorum().status().epoch;
+    let mut status = services.controller.quorum().subscribe();
+    let retried = tokio::time::timeout(TIMEOUT, status.wait_for(|status| status.epoch > first)).await;
+    assert_eq!(retried.unwrap().unwrap().leader, None);
+    disk.clear_faults();
+    open_partitions(&services).await.unwrap();
+    create(&services, "after", 1).await;
+    assert!(services.metadata.load().topics.by_name("before").is_some());
 }
 
 /// KIP-868. The first controller of Apache Kafka can fail while it writes the first records of a cluster.
