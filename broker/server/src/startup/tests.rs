@@ -1,6 +1,7 @@
 //! A broker without sockets, on a disk whose reads can be delayed.
 
 mod directories;
+mod kafka_fixes;
 mod metadata_log;
 
 use std::fmt::Debug;
