@@ -46,6 +46,7 @@ const SNAPSHOT_BATCH_RECORDS: usize = 1024;
 const SNAPSHOT_SUFFIX: &str = ".checkpoint";
 const SEGMENT_SUFFIX: &str = ".log";
 const QUORUM_STATE_FILE: &str = "quorum-state";
+const EPOCHS_FILE: &str = "leader-epoch-checkpoint";
 const OPEN_FILES_MAX: usize = 16;
 
 /// Types of control records (Kafka's `ControlRecordType`).
@@ -91,6 +92,9 @@ impl Storage {
         let partition = TopicPartition::new(CLUSTER_METADATA_TOPIC, 0);
         let dir = log_dir(&settings.dir);
         let snapshot = files(pool.disk(), &dir, SNAPSHOT_SUFFIX)?.pop().map(|(position, _)| position);
+        // Recovery would remove batches that contradict this file, which has no checksum. It is rebuilt from them instead.
+        let epochs = dir.join(EPOCHS_FILE);
+        repair::ignore_missing(disk.remove_file(&epochs)).map_err(|error| write_error(&epochs, &error))?;
         let mut config = LogConfig::default();
         // Records are deleted only after a snapshot.
         config.retention.ms = -1;
