@@ -168,7 +168,7 @@ impl<'a> Repairer<'a> {
     async fn replace_damage(&self, mut repair: Repair) -> Result<(), RepairError> {
         let (name, offsets) = (self.partition.log().partition(), repair.remaining());
         if self.others.iter().any(|(_, other)| other.can_send(offsets.start)) {
-            self.hand_over().await;
+            self.resign(false).await;
         }
         let mut lost = 0;
         'batches: while let Some(offset) = repair.remaining().next() {
@@ -187,6 +187,9 @@ impl<'a> Repairer<'a> {
             if next == offset {
                 return Err(RepairError::NoCopy(offset));
             }
+            if self.partition.is_unacknowledged(offset) {
+                return self.withdraw(offset).await;
+            }
             let is_deleted = |(_, other): &(_, OtherReplica)| matches!(other, OtherReplica::Described(it) if it.start_offset >= next);
             if !self.others.iter().any(is_deleted) {
                 lost += next - offset;
@@ -203,6 +206,22 @@ impl<'a> Repairer<'a> {
             metrics.repairs.inc();
         }
         Ok(())
+    }
+
+    /// Removes a damaged batch that this leader has not acknowledged, and all after it. With a gap instead, their producers would
+    /// be told that all are stored. Only a replica that does not lead can truncate its log.
+    async fn withdraw(&self, offset: i64) -> Result<(), RepairError> {
+        let mut metadata = self.services.metadata.subscribe();
+        let resigned = async {
+            self.resign(true).await;
+            metadata.wait_for(|_| !self.partition.leadership().is_leader).await.is_ok()
+        };
+        let has_resigned = tokio::time::timeout(HELD_MAX, resigned).await == Ok(true);
+        if has_resigned && blocking::in_place(|| self.partition.withdraw(offset))? {
+            Ok(())
+        } else {
+            Err(RepairError::NoCopy(offset))
+        }
     }
 
     /// Takes all records before `end` from one replica, because the compaction of two replicas differs.
@@ -229,7 +248,7 @@ impl<'a> Repairer<'a> {
             log.clear_outdated();
             return Ok(());
         };
-        self.hand_over().await;
+        self.resign(false).await;
         while let Some(mut repair) = blocking::in_place(|| log.repair_outdated(offset, now_ms()))? {
             while let Some(next) = repair.remaining().next() {
                 let has_copied;
@@ -247,8 +266,8 @@ impl<'a> Repairer<'a> {
         Ok(())
     }
 
-    /// Lets another in-sync replica lead, if this one does.
-    async fn hand_over(&self) {
+    /// Lets another replica lead, if this one does.
+    async fn resign(&self, has_lost_records: bool) {
         let (partition, leadership) = (self.partition, self.partition.leadership());
         if leadership.is_leader {
             self.services.partitions.set_held(partition, true);
@@ -257,7 +276,7 @@ impl<'a> Repairer<'a> {
                 partition_index: partition.index(),
                 leader_epoch: leadership.leader_epoch,
             };
-            if let Err(error) = self.services.controller.resign(vec![replica], false).await {
+            if let Err(error) = self.services.controller.resign(vec![replica], has_lost_records).await {
                 debug!("cannot hand over a damaged partition: {error}");
             }
         }

@@ -14,6 +14,7 @@ use millrace_tests::records::{fetch_request, idempotent_batch, produce_request};
 use tokio::sync::watch;
 
 use super::cluster::DATA_DIRS;
+use super::files::Field;
 use super::network::HostId;
 use super::topic::{COMPACTED, Nodes, PARTITION, STEP_MAX, Topic, scenario, seconds};
 use super::workload::{Produced, committed_offset, connect};
@@ -692,5 +693,22 @@ fn a_clean_shutdown_of_an_earlier_version_keeps_a_replica_eligible() {
             .unwrap();
         cluster.start_broker(2);
         topic.wait_for(STEP_MAX, "a leader", |state| state.leader == Some(2)).await;
+    });
+}
+
+/// The leader has the only copy of a batch, and it is damaged before a follower gets it. The producer must send it again.
+#[test]
+fn a_batch_that_is_damaged_before_it_is_copied_is_not_acknowledged() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        let producer = topic.start_producer(&mut cluster, seconds(3), 0);
+        sleep(seconds(1)).await;
+        [3, 4].into_iter().for_each(|id| cluster.network.cut(id, 2));
+        sleep(seconds(1)).await;
+        let copied = [3, 4].map(|id| cluster.stored_batches(id, PARTITION).len()).into_iter().max().unwrap();
+        cluster.flip_field(2, &cluster.stored_batches(2, PARTITION)[copied], Field::Records);
+        cluster.network.repair();
+        topic.join(producer).await;
+        topic.check(&mut cluster).await;
     });
 }

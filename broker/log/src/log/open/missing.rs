@@ -21,6 +21,16 @@ impl Loader<'_> {
         {
             self.list.sizes.insert(start_offset, None);
         }
+        // A power failure can take the epochs of a young log too. Retention has hardly deleted what no checkpoint covers.
+        let is_young =
+            (self.params.recovery_point + 1..i32::MAX.into()).contains(&self.segments[0].base_offset());
+        if is_young
+            && self.epochs.latest() < 0
+            && self.list.sizes.is_empty()
+            && self.params.log_start_offset <= 0
+        {
+            self.list.sizes.insert(0, None);
+        }
         // An earlier version, which does not know the list, may have deleted old segments.
         let first_epoch =
             self.epochs.starting_in(0..i64::MAX).next().map_or(0, |(_, start_offset)| start_offset);

@@ -50,6 +50,24 @@ impl Partition {
         }
     }
 
+    /// Whether this broker has appended the record at `offset` as the current leader, and has not committed it.
+    pub(crate) fn is_unacknowledged(&self, offset: i64) -> bool {
+        let leadership = self.leadership();
+        leadership.is_leader
+            && offset >= self.high_watermark()
+            && self.log.epoch_at(offset) == leadership.leader_epoch
+    }
+
+    /// Truncates the log at damage that no other replica has copied. Returns false if this broker leads the partition.
+    pub(crate) fn withdraw(&self, offset: i64) -> Result<bool, LogError> {
+        let leadership = self.leadership.read();
+        let is_damaged = self.log.damaged_offsets().iter().any(|damaged| damaged.contains(&offset));
+        if !leadership.is_leader && is_damaged {
+            self.truncate(offset)?;
+        }
+        Ok(!leadership.is_leader)
+    }
+
     /// Truncates the log of a follower. Returns the number of removed records that were committed: after an unclean election,
     /// this may be their last copy.
     pub(super) fn truncate(&self, offset: i64) -> Result<u64, LogError> {
