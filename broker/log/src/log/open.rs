@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_protocol::Uuid;
+use millrace_protocol::records::Batch;
 use parking_lot::{Mutex, RwLock};
 
 use super::damage::ReplicaState;
@@ -25,9 +26,10 @@ use crate::epochs::LeaderEpochs;
 use crate::files::{FilePool, remove_if_exists};
 use crate::names::{FileKind, Stage, parse_segment_file, segment_file};
 use crate::producers::Producers;
-use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
+use crate::scan::{LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::{Segment, remove_segment};
 use crate::transactions::UnstableOffsets;
+use crate::verify::{Cursor, Verified, Verifier};
 use crate::{LogError, TopicPartition, identity};
 
 /// Parameters of [`Log::open`]. The offsets come from the data directory's checkpoints.
@@ -301,15 +303,24 @@ impl Loader<'_> {
     /// Reads the leader epochs from the batches if the checkpoint is missing or damaged. Recovery does not do that for
     /// batches below the recovery point.
     fn rebuild_lost_epochs(&mut self) {
-        if self.epochs.latest() >= 0 || self.segments.iter().all(|segment| segment.size_bytes() == 0) {
+        let epoch_max = self.leader_epoch.unwrap_or(i32::MAX);
+        if (0..=epoch_max).contains(&self.epochs.latest())
+            || self.segments.iter().all(|segment| segment.size_bytes() == 0)
+        {
             return;
         }
+        self.epochs.truncate_from_end(0);
         tracing::info!(partition = %self.params.partition, "rebuilding leader epochs from the log");
         for segment in &self.segments {
+            // The checksum does not cover the epoch, and a wrong one could win an election.
+            let start = Cursor { position: 0, offset: segment.base_offset(), epoch: self.epochs.latest() };
+            let end = Cursor { position: segment.size_bytes(), offset: i64::MAX - 1, epoch: epoch_max };
             // Recovery handles segments that cannot be read.
-            if let Ok(mut scan) = Scan::new(segment.log_file(), 0, segment.size_bytes(), FULL_WINDOW_BYTES) {
-                while let Ok(Some((_, header))) = scan.try_next_header() {
-                    if header.leader_epoch > self.epochs.latest() {
+            if let Ok(mut verifier) = Verifier::new(segment, start, end) {
+                while let Ok(Some(verified)) = verifier.next() {
+                    if let Verified::Intact(_, Batch { header, .. }) = verified
+                        && header.leader_epoch > self.epochs.latest()
+                    {
                         self.epochs.assign(header.leader_epoch, header.base_offset);
                     }
                 }

@@ -60,7 +60,11 @@ impl Loader<'_> {
     pub(super) fn verify_changed_segments(&self, leader_epoch: i32) -> Result<(), LogError> {
         for pair in self.segments.windows(2) {
             let (segment, size) = (&pair[0], pair[0].size_bytes());
-            if self.list.sizes.get(&segment.base_offset()).is_none_or(|listed| *listed == Some(size)) {
+            let is_changed = match self.list.sizes.get(&segment.base_offset()) {
+                Some(listed) => *listed != Some(size),
+                None => self.has_unexplained_gap(segment, pair[1].base_offset()),
+            };
+            if !is_changed {
                 continue;
             }
             let start = Cursor { position: 0, offset: segment.base_offset(), epoch: -1 };
@@ -76,6 +80,19 @@ impl Loader<'_> {
             segment.close_files();
         }
         Ok(())
+    }
+
+    /// Whether a flushed segment that is not listed ends before the next one starts, although it was not compacted. The list may
+    /// be lost, or the broker was killed before it wrote the list.
+    fn has_unexplained_gap(&self, segment: &Segment, next_base: i64) -> bool {
+        // Compaction removes the first segments from the list while it runs.
+        let is_suspect = (self.params.first_dirty_offset + 1..=self.params.recovery_point)
+            .contains(&next_base)
+            && self.list.sizes.range(next_base..).next().is_none();
+        let has_gap =
+            is_suspect && !matches!(segment.locate(next_base - 1, segment.size_bytes()), Ok(Some(_)));
+        segment.close_files();
+        has_gap
     }
 
     /// The records before this offset are in listed segments, so they were flushed.

@@ -247,3 +247,20 @@ fn recovery_keeps_the_committed_batches_after_a_damaged_header() {
     repair(&log, &source).unwrap();
     assert_eq!(log.values(), source.values());
 }
+
+#[test]
+fn damage_is_found_although_the_small_files_are_lost_too() {
+    let (intact, source) = replica();
+    let (mut fixture, log) = replica();
+    log.close().unwrap();
+    flip(&fixture, 0, 15, 7);
+    fixture.disk.remove_file(&segments(&fixture)[2]).unwrap();
+    for name in ["segment-list", "leader-epoch-checkpoint"] {
+        fixture.disk.remove_file(&fixture.params.dir.join(name)).unwrap();
+    }
+    let log = restart(&mut fixture, true);
+    assert_eq!((log.end_epoch(), log.damaged_offsets().len()), (LEADER_EPOCH, 1));
+    scan(&log);
+    repair(&log, &source).unwrap();
+    assert_eq!(contents(&fixture), contents(&intact));
+}
