@@ -14,7 +14,7 @@ use rustix::process::Signal;
 use super::clients::Target;
 use super::disk::Disk;
 use super::network::{self, Host, address};
-use super::{RECOVERY_MAX, TOPIC};
+use super::{POLL_INTERVAL, RECOVERY_MAX, TOPIC};
 
 pub(super) const PORT: u16 = 9092;
 pub(super) const CONTROLLER_PORT: u16 = 9093;
@@ -184,6 +184,7 @@ impl Brokers {
         for id in self.ids() {
             let what = format!("all replicas are in sync according to broker {id}");
             until_within(RECOVERY_MAX, &what, || {
+                std::thread::sleep(POLL_INTERVAL);
                 self.assert_running();
                 Connection::try_open(address(id, PORT))?.is_ready().then_some(())?;
                 let metadata = self.metadata(id);

@@ -40,6 +40,9 @@ const PARTITIONS: i32 = 6;
 /// With default settings, a client waits up to a minute for a response, and a group 45 s for a member.
 const RECOVERY_MAX: Duration = Duration::from_secs(150);
 
+/// The pause between requests that wait for a condition, so that they do not load the brokers.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
 const SETTINGS: &[&str] = &[
     "min.insync.replicas=2",
     "offsets.topic.replication.factor=3",
@@ -96,6 +99,7 @@ fn read(metadata: &MetadataResponse, topic: &str, partition: i32) -> BTreeMap<i6
 }
 
 fn committed_offsets(target: &Target) -> BTreeMap<i32, i64> {
+    std::thread::sleep(POLL_INTERVAL);
     let offsets = Runtime::new().unwrap().block_on(async {
         let client = KafkaClient::new(ClientConfig::new(&target.bootstrap_servers)).unwrap();
         Admin::new(client).list_group_offsets(&target.group, None).await.unwrap()
