@@ -8,6 +8,9 @@ use millrace_protocol::records::{Batch, Batches};
 use super::cluster::Cluster;
 use super::network::HostId;
 
+/// The directory of the metadata log.
+pub(super) const METADATA: &str = "__cluster_metadata-0";
+
 /// The latest value of each key that is not deleted.
 pub(super) type Table = BTreeMap<Bytes, Bytes>;
 
@@ -102,6 +105,16 @@ pub(super) fn compare_partitions(cluster: &Cluster, partitions: &[(&str, Cleanup
     partitions
         .iter()
         .try_for_each(|(partition, cleanup)| compare_replicas(cluster, partition, &brokers, *cleanup))
+}
+
+/// Compares the metadata logs from the latest start on, because a node may have received a snapshot.
+pub(super) fn compare_metadata(cluster: &Cluster) -> Result<(), String> {
+    let logs = cluster.brokers().into_iter().map(|id| valid_batches(cluster, id, METADATA));
+    let mut logs = logs.collect::<Result<Vec<_>, _>>()?;
+    let start = logs.iter().filter_map(|log| log.first()).map(|first| first.header.base_offset).max();
+    logs.iter_mut().for_each(|log| log.retain(|batch| Some(batch.header.base_offset) >= start));
+    let compared = logs.windows(2).try_for_each(|pair| compare_bytes(&pair[0], &pair[1]));
+    compared.map_err(|difference| format!("the metadata logs differ: {difference}"))
 }
 
 fn compare_bytes(one: &[Batch], other: &[Batch]) -> Result<(), String> {

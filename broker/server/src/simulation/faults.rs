@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::PARTITIONS;
-use super::checks::{compare_partitions, end_offset, valid_batches};
+use super::checks::{METADATA, compare_partitions, end_offset, valid_batches};
 use super::cluster::{CLIENT_PORT, CONTROLLER_PORT, Cluster, Crash, DATA_DIRS};
 use super::files::Field;
 use super::network::{HostId, Ports};
@@ -17,7 +17,6 @@ use super::workload::{Consumed, Leaders};
 
 /// Environment variable: the kinds of faults, separated by commas. Without it, the seed chooses some.
 const KINDS: &str = "MILLRACE_SIMULATION_FAULTS";
-const METADATA: &str = "__cluster_metadata-0";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -45,10 +44,12 @@ pub(super) enum Kind {
     SmallFile,
     /// The directory of a partition, or the whole disk, is replaced with an earlier copy.
     Restore,
+    /// The metadata log of a stopped broker is damaged, shortened or removed.
+    Metadata,
 }
 
 impl Kind {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::Stop,
         Self::Kill,
         Self::Power,
@@ -64,6 +65,7 @@ impl Kind {
         Self::Remove,
         Self::SmallFile,
         Self::Restore,
+        Self::Metadata,
     ];
 
     /// The kinds of one run. With only some of them, each one occurs several times and meets the others.
@@ -93,6 +95,8 @@ pub(super) struct Injector<'a> {
     flushes: bool,
     /// The brokers that may have lost acknowledged records, until all replicas are equal again.
     damaged: BTreeSet<HostId>,
+    /// The only voter whose metadata log may be damaged or outdated, because a majority must keep theirs.
+    damaged_voter: Option<HostId>,
     backups: BTreeMap<HostId, Vec<(PathBuf, Backup)>>,
     /// When stopped brokers start, and when the faults of disks and the network end.
     restarts: BTreeMap<HostId, Instant>,
@@ -114,6 +118,7 @@ impl<'a> Injector<'a> {
             consumed,
             flushes,
             damaged: BTreeSet::new(),
+            damaged_voter: None,
             backups: BTreeMap::new(),
             restarts: BTreeMap::new(),
             disk_repairs: BTreeMap::new(),
@@ -228,6 +233,7 @@ impl<'a> Injector<'a> {
             Kind::Restore if !self.backups.contains_key(&id) || self.random.u32(..4) == 0 => {
                 self.back_up(id).await
             }
+            Kind::Metadata => self.damage_metadata(id).await,
             _ if !self.may_damage(id) => {}
             Kind::Flip if self.random.bool() => self.flip(id),
             Kind::Flip | Kind::Shorten | Kind::Remove | Kind::SmallFile | Kind::Restore => {
@@ -379,14 +385,37 @@ impl<'a> Injector<'a> {
     }
 
     fn restore(&mut self, id: HostId) {
-        let Some((dir, backup)) = self.random.choice(&self.backups[&id]) else { return };
-        // A majority must keep what this voter has acknowledged.
+        let Some((dir, backup)) = self.random.choice(&self.backups[&id]).cloned() else { return };
+        if dir != Path::new("/") || self.may_damage_voter(id) {
+            self.cluster.restore(id, &backup);
+        }
+    }
+
+    /// Whether a stopped voter may lose metadata: the others must have all that it has acknowledged.
+    fn may_damage_voter(&mut self, id: HostId) -> bool {
         let last = |id| {
             let batches = valid_batches(self.cluster, id, METADATA).ok()?;
             Some((batches.last()?.header.leader_epoch, end_offset(&batches)))
         };
-        if dir != Path::new("/") || self.others(id).into_iter().all(|other| last(other) >= last(id)) {
-            self.cluster.restore(id, backup);
+        last(id).is_some()
+            && self.others(id).into_iter().all(|other| last(other) >= last(id))
+            && *self.damaged_voter.get_or_insert(id) == id
+    }
+
+    async fn damage_metadata(&mut self, id: HostId) {
+        let is_clean = self.random.bool();
+        self.end_broker(id, is_clean).await;
+        let Some(stored) = self.random.choice(self.cluster.stored_batches(id, METADATA)) else { return };
+        if !self.may_damage_voter(id) {
+            return;
+        }
+        let field = self.random.choice(Field::ALL).unwrap();
+        let byte = stored.position + self.random.usize(field.bytes(stored.batch.bytes.len()));
+        match self.random.u32(..5) {
+            0 => self.cluster.remove_segment(id, &stored.segment),
+            1 => self.cluster.shorten(id, &stored.segment, stored.position),
+            2 => self.cluster.shorten(id, &stored.segment, byte),
+            _ => self.cluster.flip_bit(id, &stored.segment, byte * 8 + self.random.usize(..8)),
         }
     }
 }

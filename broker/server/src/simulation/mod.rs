@@ -30,7 +30,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::checks::{Cleanup, Table, check_table, compare_partitions};
+use self::checks::{Cleanup, Table, check_table, compare_metadata, compare_partitions};
 use self::cluster::{Cluster, Crash};
 use self::faults::{Injector, Kind};
 use self::seeds::{run, simulate};
@@ -150,6 +150,7 @@ async fn random_faults(seed: u64) {
         panic!("no progress of {waits_for} after the faults: {compared:?}\n{:?}", leaders.lock());
     };
     within(RECOVERY_MAX, async || compare_partitions(&cluster, &PARTITIONS)).await;
+    within(RECOVERY_MAX, async || compare_metadata(&cluster)).await;
     assert!(watchers.try_join_next().is_none(), "two brokers were leaders in the same epoch");
     watchers.shutdown().await;
     for id in cluster.brokers().into_iter().rev() {
