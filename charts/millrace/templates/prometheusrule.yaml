@@ -93,7 +93,7 @@ spec:
             runbook_url: {{ $runbook }}#millracemetadataunsupported
         - alert: MillraceReplicasRepaired
           # The second part is for a broker that has counted before its first scrape.
-          expr: increase(millrace_repairs_total[1h]) > 0 or (millrace_repairs_total > 0 unless millrace_repairs_total offset 1h)
+          expr: increase(millrace_repairs_total[1h]) > 0 or (millrace_repairs_total > 0 unless millrace_repairs_total offset 1h) or delta(millrace_metadata_log_repairs[1h]) > 0
           labels:
             severity: warning
           annotations:

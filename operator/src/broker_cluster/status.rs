@@ -174,7 +174,7 @@ pub fn data_losses(before: &BrokerClusterStatus, after: &BrokerClusterStatus) ->
         let (old, new) = (last_directory(before, broker.id)?, broker.directory_id.as_ref()?);
         let note = format!(
             "broker {} has an empty disk: its data directory changed from {old} to {new}. Records without another replica \
-             are lost",
+             are lost, unless its log says that it has only copied damaged metadata again",
             broker.id
         );
         (old != *new).then_some(note)

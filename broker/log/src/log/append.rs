@@ -167,14 +167,15 @@ impl Log {
         {
             writer.active.ensure_txn_index().count()?;
         }
+        writer.active.write(batches).inspect_err(|error| self.undo_write(writer, error))?;
         for ValidatedBatch { header, .. } in batches {
             self.record_epoch(writer, header.leader_epoch, header.base_offset);
         }
         // The first records create the checkpoint of the epochs, without which recovery would read all batches.
         if writer.active.size_bytes() == 0 && !self.epochs.read().has_file() {
-            self.epochs.write().save(self.pool.disk(), &self.dir, false)?;
+            // If this fails, the next flush writes it.
+            let _ = self.epochs.write().save(self.pool.disk(), &self.dir, false);
         }
-        writer.active.write(batches).inspect_err(|error| self.undo_write(writer, error))?;
 
         let start_position = writer.active.size_bytes();
         let mut position = start_position;

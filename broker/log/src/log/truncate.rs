@@ -108,7 +108,9 @@ impl Log {
         segments.iter().try_for_each(|segment| {
             segment.close_files();
             remove_segment(&self.pool, &self.dir, segment.base_offset(), Stage::Live)
-        })
+        })?;
+        // They must not return after a power failure, behind other records.
+        segments.first().map_or(Ok(()), |removed| removed.log_file().sync_dir())
     }
 
     pub(super) fn restore_producers(

@@ -230,7 +230,10 @@ fn lock_error(path: &Path, error: io::Error) -> LogError {
 fn reject_kafka_metadata(disk: &dyn Disk, path: &Path, metadata_log: &str) -> Result<(), LogError> {
     let file = path.join(metadata_log).join(QUORUM_STATE_FILE);
     match read_text(disk, &file)? {
-        Some(text) if !text.contains(QUORUM_STATE_WRITER) => Err(LogError::written_by_kafka(path)),
+        // A damaged file is not Kafka's.
+        Some(text) if text.trim_end().ends_with('}') && !text.contains(QUORUM_STATE_WRITER) => {
+            Err(LogError::written_by_kafka(path))
+        }
         _ => Ok(()),
     }
 }

@@ -185,8 +185,12 @@ impl Controller {
                     self.wait_until_applied(epoch + 1).await;
                     return Ok(());
                 }
-                // If the disk of the only controller fails, trying again does not help.
-                Err(error) if self.quorum.voters().keys.len() == 1 && self.is_active() => return Err(error),
+                // If the disk of the only controller fails, trying again does not help, unless it is only full.
+                Err(error)
+                    if self.quorum.voters().keys.len() == 1 && self.is_active() && !error.is_disk_full() =>
+                {
+                    return Err(error);
+                }
                 Err(error) => {
                     if let Some(suppressed) = UNREACHABLE.admit() {
                         warn!(suppressed, "cannot register with the controller: {error}");

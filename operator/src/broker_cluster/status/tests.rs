@@ -221,7 +221,7 @@ fn lost_data_is_reported_once() {
     let observation = fixture.observation.as_mut().unwrap();
     observation.quorum.directories = [(0, Uuid([8; 16]))].into();
     let after = fixture.status();
-    expect!["broker 0 has an empty disk: its data directory changed from BwcHBwcHBwcHBwcHBwcHBw to CAgICAgICAgICAgICAgICA. Records without another replica are lost"]
+    expect!["broker 0 has an empty disk: its data directory changed from BwcHBwcHBwcHBwcHBwcHBw to CAgICAgICAgICAgICAgICA. Records without another replica are lost, unless its log says that it has only copied damaged metadata again"]
         .assert_eq(&data_losses(&unreachable, &after).join("\n"));
     assert_eq!(data_losses(&after, &after), [""; 0]);
     fixture.observation.as_mut().unwrap().id = "xyz".into();

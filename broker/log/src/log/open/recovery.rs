@@ -100,7 +100,10 @@ impl Loader<'_> {
         segment.clear_indexes()?;
         segment.remove_damage(i64::MIN..i64::MAX);
         self.end_offset = segment.base_offset();
-        let start = Cursor { position: 0, offset: self.end_offset, epoch: self.epochs.latest() };
+        // The checkpoint of the epochs has no checksum, so it counts only if the first batch agrees.
+        let first = segment.header_at(0, size).ok().map(|header| header.leader_epoch);
+        let epoch = first.filter(|epoch| *epoch == saved_epochs.epoch_at(self.end_offset)).unwrap_or(-1);
+        let start = Cursor { position: 0, offset: self.end_offset, epoch };
         let next_base = self.segments.get(at + 1).map(|next| next.base_offset());
         // Only a replica can afford to distrust a gap before its last batch.
         let unknown = if self.leader_epoch.is_some() { i64::MAX } else { i64::MAX - 1 };
