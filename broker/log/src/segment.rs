@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use millrace_protocol::records::BatchHeader;
+use millrace_protocol::records::{BatchHeader, RecordsError};
 use parking_lot::Mutex;
 
 use crate::LogError;
@@ -319,7 +319,11 @@ impl Segment {
             Some(first_ms) => Ok(first_ms),
             None if self.size_bytes() == 0 => Ok(-1),
             None => {
-                let first_ms = self.header_at(0, self.size_bytes())?.max_timestamp;
+                let first_ms = match self.header_at(0, self.size_bytes()) {
+                    // Appends must continue until the damage is found and repaired.
+                    Err(LogError::BadFile { .. }) => -1,
+                    header => header?.max_timestamp,
+                };
                 self.times.lock().first_ms = Some(first_ms);
                 Ok(first_ms)
             }
@@ -348,7 +352,7 @@ impl Segment {
         let last_offset = |entry: &OffsetEntry| self.base_offset + i64::from(entry.relative_offset);
         let entry = self.index.last_where(|entry| last_offset(entry) <= target)?;
         let from = entry.map_or(0, |entry| u64::from(entry.position)).max(first);
-        let find = |from| self.find_batch(from, limit, |header| header.last_offset() >= target);
+        let find = |from| self.find_batch(from, limit, target);
         match find(from) {
             // The index is damaged, so search the whole segment.
             Err(ScanError::Invalid { .. }) if from > first => self.log_damaged_index(|| find(first)),
@@ -373,13 +377,29 @@ impl Segment {
         &self,
         from: u64,
         limit: u64,
-        matches: impl Fn(&BatchHeader) -> bool,
+        target: i64,
     ) -> Result<Option<(u64, BatchHeader)>, ScanError> {
         let mut scan = Scan::new(&self.log, from, limit, LOOKUP_WINDOW_BYTES).map_err(ScanError::Disk)?;
+        let mut expected = None;
         while let Some((position, header)) = scan.try_next_header()? {
-            if matches(&header) {
+            if header.last_offset() >= target {
+                // The checksum does not cover the offset. If it is too high, the reader would skip records.
+                let follows_gap = header.base_offset > expected.unwrap_or(target);
+                if follows_gap
+                    && scan
+                        .try_next_header()
+                        .ok()
+                        .flatten()
+                        .is_some_and(|(_, next)| next.base_offset < header.next_offset())
+                {
+                    return Err(ScanError::Invalid {
+                        position,
+                        error: RecordsError::InvalidBatch("its offset is too high"),
+                    });
+                }
                 return Ok(Some((position, header)));
             }
+            expected = Some(header.next_offset());
         }
         Ok(None)
     }

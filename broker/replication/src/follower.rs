@@ -88,6 +88,20 @@ pub fn records_to_append(records: &Bytes, leader_epoch: i32) -> Bytes {
     records.slice(..length)
 }
 
+/// The position in `records` of the first batch that follows a gap above the high watermark. Compaction leaves no such gap, so
+/// the offset of the batch, which its checksum does not cover, may be damaged.
+#[must_use]
+pub fn unexpected_gap(records: &Bytes, fetch_offset: i64, high_watermark: i64) -> Option<usize> {
+    let (mut position, mut expected) = (0, fetch_offset);
+    for batch in Batches::new(records.clone()).map_while(Result::ok) {
+        if batch.header.base_offset > expected.max(high_watermark) {
+            return Some(position);
+        }
+        (position, expected) = (position + batch.bytes.len(), batch.header.next_offset());
+    }
+    None
+}
+
 /// The offset where the logs diverge (`AbstractFetcherThread.getOffsetTruncationState`). If the follower does not have the
 /// epoch that the leader names, it keeps its earlier epochs only, and the next Fetch compares these (KIP-279).
 fn truncation_offset(

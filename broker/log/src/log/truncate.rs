@@ -45,6 +45,10 @@ impl Log {
     }
 
     fn truncate_segments(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
+        if self.is_replicated() {
+            // The search for the offset must not fail at damage that is not known yet.
+            self.verify(offset, 1)?;
+        }
         let damage = self.damaged_offsets().into_iter().find(|damaged| damaged.contains(&(offset - 1)));
         let offset = damage.map_or(offset, |damaged| damaged.start);
         let base_offset = {

@@ -187,7 +187,7 @@ impl<'a> Repairer<'a> {
             if next == offset {
                 return Err(RepairError::NoCopy(offset));
             }
-            if self.partition.is_unacknowledged(offset) {
+            if self.is_uncommitted(offset) {
                 return self.withdraw(offset).await;
             }
             let is_deleted = |(_, other): &(_, OtherReplica)| matches!(other, OtherReplica::Described(it) if it.start_offset >= next);
@@ -208,9 +208,25 @@ impl<'a> Repairer<'a> {
         Ok(())
     }
 
+    /// Whether the record at `offset` was never committed, and this replica can give up leading to remove it.
+    fn is_uncommitted(&self, offset: i64) -> bool {
+        let (log, leadership) = (self.partition.log(), self.partition.leadership());
+        // After a crash, the high watermark is too low.
+        let is_of_this_leader = leadership.is_leader && log.epoch_at(offset) == leadership.leader_epoch;
+        let never_had = |(_, other): &(_, OtherReplica)| matches!(other, OtherReplica::Described(it) if !it.is_new && it.end_offset <= offset);
+        offset >= log.high_watermark()
+            && (is_of_this_leader || self.others.iter().all(never_had))
+            && !self.others.is_empty()
+            && self.services.metadata.load().is_elr_enabled()
+    }
+
     /// Removes a damaged batch that this leader has not acknowledged, and all after it. With a gap instead, their producers would
     /// be told that all are stored. Only a replica that does not lead can truncate its log.
     async fn withdraw(&self, offset: i64) -> Result<(), RepairError> {
+        if !self.partition.leadership().is_leader {
+            // The leader will tell this replica to truncate.
+            return Err(RepairError::NoCopy(offset));
+        }
         let mut metadata = self.services.metadata.subscribe();
         let resigned = async {
             self.resign(true).await;

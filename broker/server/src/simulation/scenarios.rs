@@ -712,3 +712,21 @@ fn a_batch_that_is_damaged_before_it_is_copied_is_not_acknowledged() {
         topic.check(&mut cluster).await;
     });
 }
+
+/// The follower is in sync, so the leader does not verify what it sends at first.
+#[test]
+fn an_in_sync_follower_does_not_jump_to_a_damaged_offset() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        let producer = topic.start_producer(&mut cluster, seconds(3), 0);
+        sleep(seconds(1)).await;
+        cluster.network.cut(4, 2);
+        sleep(seconds(1)).await;
+        let last = cluster.stored_batches(3, PARTITION).len() - 1;
+        let stored = &cluster.stored_batches(2, PARTITION)[last];
+        cluster.flip_bit(2, &stored.segment, stored.position * 8 + 6);
+        cluster.network.repair();
+        topic.join(producer).await;
+        topic.check(&mut cluster).await;
+    });
+}

@@ -1,5 +1,7 @@
 //! What a partition does about damaged records: it verifies what other brokers copy, and stays out of the ISR during a repair.
 
+use millrace_replication::follower::FetchPosition;
+
 use super::*;
 
 /// The state of a replica between the checks of `replication/repair.rs` and `replication/tombstones.rs`.
@@ -13,6 +15,8 @@ pub(crate) struct Health {
     pub(crate) cleaned_offset: AtomicI64,
     /// Compaction keeps tombstones because a replica does not answer.
     pub(crate) is_compaction_delayed: AtomicBool,
+    /// The last Fetch whose response was refused because it began with a gap.
+    pub(super) refused_gap: Mutex<Option<FetchPosition>>,
 }
 
 impl Health {
@@ -24,6 +28,7 @@ impl Health {
             unchecked_end_offset: AtomicI64::new(if has_records { log.end_offset() } else { -1 }),
             cleaned_offset: AtomicI64::new(log.first_dirty_offset()),
             is_compaction_delayed: AtomicBool::new(false),
+            refused_gap: Mutex::default(),
         }
     }
 }
@@ -50,19 +55,12 @@ impl Partition {
         }
     }
 
-    /// Whether this broker has appended the record at `offset` as the current leader, and has not committed it.
-    pub(crate) fn is_unacknowledged(&self, offset: i64) -> bool {
-        let leadership = self.leadership();
-        leadership.is_leader
-            && offset >= self.high_watermark()
-            && self.log.epoch_at(offset) == leadership.leader_epoch
-    }
-
     /// Truncates the log at damage that no other replica has copied. Returns false if this broker leads the partition.
     pub(crate) fn withdraw(&self, offset: i64) -> Result<bool, LogError> {
         let leadership = self.leadership.read();
         let is_damaged = self.log.damaged_offsets().iter().any(|damaged| damaged.contains(&offset));
         if !leadership.is_leader && is_damaged {
+            self.log.keep_aside_from(offset);
             self.truncate(offset)?;
         }
         Ok(!leadership.is_leader)

@@ -9,6 +9,7 @@ use millrace_log::AppendInfo;
 use millrace_protocol::messages::fetch::{EpochEndOffset, PartitionData};
 use millrace_replication::follower::{
     FetchPosition, FetchResult, OutOfRange, handle_fetched, records_to_append, resolve_out_of_range,
+    unexpected_gap,
 };
 use millrace_replication::leader::{Context, IsrProposal, IsrResponse, Leader, ReplicaFetch};
 use tokio::sync::oneshot;
@@ -435,7 +436,15 @@ impl Partition {
         };
         match handle_fetched(sent, &current, data, end_offset_for_epoch) {
             FetchResult::Append => {
-                self.append_fetched(data, records_to_append(&records, sent.leader_epoch))?
+                let mut records = records_to_append(&records, sent.leader_epoch);
+                match unexpected_gap(&records, sent.fetch_offset, data.high_watermark) {
+                    // The leader verifies what is fetched twice. Then the gap is real, and the high watermark is old.
+                    Some(0) if self.health.refused_gap.lock().replace(*sent) == Some(*sent) => {}
+                    Some(0) => return Ok(FetchOutcome::Failed(ErrorCode::CORRUPT_MESSAGE)),
+                    Some(position) => records.truncate(position),
+                    None => {}
+                }
+                self.append_fetched(data, records)?;
             }
             FetchResult::Truncate(offset) => {
                 return self
