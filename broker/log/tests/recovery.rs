@@ -248,3 +248,16 @@ fn a_wrong_index_is_detected_after_a_clean_shutdown() {
         assert_eq!(values(&log).len() as i32, BATCHES * RECORDS, "{entry:?}");
     }
 }
+
+#[test]
+fn a_log_continues_without_a_batch_that_no_replica_has() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Arc::new(open(dir.path(), 0));
+    (0..3).for_each(|number| assert_eq!(append(&log, number), i64::from(number * RECORDS)));
+    fs::File::options().write(true).open(last_segment(dir.path())).unwrap().write_all_at(b"?", 70).unwrap();
+    log.verify(0, u64::MAX).unwrap();
+    let mut repair = log.repair_damage(0, NOW_MS).unwrap();
+    repair.skip_to(RECORDS.into());
+    repair.finish().unwrap();
+    assert_eq!(values(&log).len(), 2 * RECORDS as usize);
+}

@@ -104,6 +104,8 @@ impl DiskFile for OsFile {
         // IOV_MAX. A write may also take fewer bytes than it was given.
         const SLICES_MAX: usize = 1024;
         let mut rest = bufs;
+        // Writing only empty slices would look like a failure.
+        IoSlice::advance_slices(&mut rest, 0);
         let mut position = offset;
         while !rest.is_empty() {
             let now = rest.len().min(SLICES_MAX);

@@ -82,9 +82,12 @@ impl Inode {
 #[derive(Debug, Clone)]
 pub struct Backup {
     root: PathBuf,
-    /// The contents and modification time of each file; `None` for a directory.
-    entries: Vec<(PathBuf, Option<(Vec<u8>, i64)>)>,
+    /// `None` for a directory.
+    entries: Vec<(PathBuf, Option<SavedFile>)>,
 }
+
+/// The contents and modification time of a file.
+type SavedFile = (Vec<u8>, i64);
 
 /// The inode of each file; `None` for a directory.
 type Names = BTreeMap<PathBuf, Option<u64>>;

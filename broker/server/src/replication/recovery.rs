@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::controller::{Recovery, needs_recovery};
+use millrace_metadata::image::{ClusterImage, NO_LEADER};
 use millrace_protocol::Uuid;
 use tokio::time::Instant;
 use tracing::{debug, warn};
@@ -18,6 +19,9 @@ use crate::requests::Services;
 const PAUSE: Duration = Duration::from_millis(250);
 /// How long the controller waits before it logs for which brokers. They usually start together.
 const SILENCE: Duration = Duration::from_secs(5);
+
+/// Topic id and partition number.
+type Key = (Uuid, i32);
 
 /// Runs until it is cancelled.
 pub(super) async fn run(services: Arc<Services>) {
@@ -34,14 +38,24 @@ pub(super) async fn run(services: Arc<Services>) {
                 return;
             }
         } else if services.controller.is_active() {
-            let is_overdue = waiting_since.values().any(|since| since.elapsed() >= SILENCE);
+            let image = services.metadata.load();
             let timeout = services.config.load().replication.recovery_timeout;
-            let partitions = waiting_since
-                .iter()
-                .map(|((id, index, _), since)| ((*id, *index), since.elapsed() >= timeout));
-            match services.controller.recover(&partitions.collect()).await {
-                Ok(decisions) => log(&services, &decisions, || is_overdue && log_limit.admit().is_some()),
-                Err(error) => debug!("cannot elect leaders: {error}"),
+            // The brokers that each partition waits for.
+            let (mut recoverable, mut waiting) = (BTreeMap::new(), BTreeMap::new());
+            for (&(topic_id, index, _), since) in &waiting_since {
+                let Some(topic) = image.topics.by_id(topic_id) else { continue };
+                let Some(partition) = topic.partition(index) else { continue };
+                if with_settings(&services, |settings| needs_recovery(&image, settings, topic, partition)) {
+                    recoverable.insert((topic_id, index), since.elapsed() >= timeout);
+                } else {
+                    waiting.insert((topic_id, index), partition.isr_or_elr().to_vec());
+                }
+            }
+            if !recoverable.is_empty() {
+                waiting.extend(recover(&services, &recoverable).await);
+            }
+            if waiting_since.values().any(|since| since.elapsed() >= SILENCE) && log_limit.admit().is_some() {
+                log_waiting(&image, &waiting);
             }
         } else {
             // A new controller waits as long as the first one, because it may follow a restart of all nodes.
@@ -51,42 +65,52 @@ pub(super) async fn run(services: Arc<Services>) {
     }
 }
 
+/// The replicated partitions without a leader, with their leader epochs. A sole replica leads when its broker returns.
 fn leaderless(services: &Services) -> Vec<(Uuid, i32, i32)> {
     let image = services.metadata.load();
-    with_settings(services, |settings| {
-        let found = image.topics.iter().flat_map(|topic| {
-            let found = topic.partitions.iter().filter(|(_, it)| needs_recovery(&image, settings, topic, it));
-            found.map(|(index, partition)| (topic.id, *index, partition.leader_epoch))
-        });
-        found.collect()
-    })
+    let found = image.topics.iter().flat_map(|topic| {
+        let found = topic.partitions.iter().filter(|(_, it)| it.leader == NO_LEADER && it.replicas.len() > 1);
+        found.map(|(index, partition)| (topic.id, *index, partition.leader_epoch))
+    });
+    found.collect()
 }
 
-fn log(services: &Services, decisions: &[((Uuid, i32), Recovery)], is_due: impl FnOnce() -> bool) {
-    let waiting = decisions.iter().filter_map(|(key, recovery)| match recovery {
-        Recovery::WaitFor(brokers) => Some((key, brokers)),
-        Recovery::Elect(_) => None,
-    });
-    let waiting: Vec<_> = waiting.collect();
-    if waiting.len() < decisions.len() {
-        let partitions = decisions.len() - waiting.len();
-        warn!(
-            partitions,
-            "elected the longest logs, because no replica was known to have all committed records"
-        );
-    }
-    let image = services.metadata.load();
-    if let Some(((topic_id, index), _)) = waiting.first()
-        && let Some(topic) = image.topics.by_id(*topic_id)
-        && is_due()
+/// Returns the partitions that still have no leader, with the brokers that they wait for.
+async fn recover(services: &Services, partitions: &BTreeMap<Key, bool>) -> BTreeMap<Key, Vec<i32>> {
+    let decisions = services.controller.recover(partitions).await;
+    let (mut elected, mut waiting) = (Vec::new(), BTreeMap::new());
+    for (key, recovery) in
+        decisions.inspect_err(|error| debug!("cannot elect leaders: {error}")).unwrap_or_default()
     {
-        let brokers: BTreeSet<_> = waiting.iter().flat_map(|(_, brokers)| *brokers).collect();
+        match recovery {
+            Recovery::Elect(_) => elected.push(key),
+            Recovery::WaitFor(brokers) => drop(waiting.insert(key, brokers)),
+        }
+    }
+    if let Some(first) = elected.first() {
         warn!(
-            "{} partitions, such as {}-{index}, have no leader until the brokers {brokers:?} answer, which may have more \
-             records than the others; to continue without those records, run: millrace kafka-leader-election \
-             --bootstrap-server HOST:PORT --election-type unclean --all-topic-partitions",
-            waiting.len(),
-            topic.name
+            "elected the longest logs of {} partitions, such as {}, because no replica was known to have all committed records",
+            elected.len(),
+            name(&services.metadata.load(), *first)
         );
     }
+    waiting
+}
+
+fn log_waiting(image: &ClusterImage, waiting: &BTreeMap<Key, Vec<i32>>) {
+    let Some(first) = waiting.keys().next() else { return };
+    let brokers: BTreeSet<_> = waiting.values().flatten().collect();
+    let brokers: Vec<_> = brokers.into_iter().map(i32::to_string).collect();
+    warn!(
+        "{} partitions, such as {}, have no leader, because these brokers may have more records than the others: {}. Start \
+         them. To continue without those records, run with --bootstrap-server: millrace kafka-leader-election \
+         --election-type unclean --all-topic-partitions",
+        waiting.len(),
+        name(image, *first),
+        brokers.join(", ")
+    );
+}
+
+fn name(image: &ClusterImage, (topic_id, index): Key) -> String {
+    format!("{}-{index}", image.topics.by_id(topic_id).map_or("", |topic| &topic.name))
 }

@@ -464,6 +464,14 @@ fn problems(services: &Services, image: &ClusterImage, topics: &[TopicRow]) -> V
             add(level, format!("{what}: {total} of {}{others}", first.name), help);
         }
     }
+    let damaged: Vec<_> = partitions.all().into_iter().filter(|it| it.log().needs_repair()).collect();
+    if let Some(first) = damaged.iter().map(|it| it.log().partition()).min() {
+        add(
+            "error",
+            format!("replicas with damaged or missing records: {}, such as {first}", damaged.len()),
+            "The broker copies them from other replicas, which must be running. Until then, consumers may wait there.",
+        );
+    }
     if services.controller.quorum().status().leader.is_none() {
         add(
             "error",
