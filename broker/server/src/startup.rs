@@ -10,8 +10,6 @@ use axum::serve::Listener as _;
 use millrace_client::net::Connector;
 use millrace_http::LimitedListener;
 use millrace_log::disk::Disk;
-#[cfg(test)]
-use millrace_log::disk::OsDisk;
 use millrace_log::{CheckedDirs, Intervals, LogManager, ManagerConfig};
 use millrace_metadata::controller::{Registration, supported_features};
 use millrace_metadata::image::EndpointImage;
@@ -34,7 +32,7 @@ use crate::metrics::Metrics;
 use crate::net::ByteBudget;
 use crate::partitions::{FetchSessions, Partitions};
 use crate::peers::Peers;
-use crate::requests::{Services, create_configured_topics};
+use crate::requests::{Services, TurnedAway, create_configured_topics};
 use crate::watchdog::WatchedDisk;
 use crate::{descriptors, maintenance};
 
@@ -291,7 +289,7 @@ fn open_services(
         budget: ByteBudget::new(limits.queued_request_bytes_max),
         connections: Arc::new(ConnectionLimits::new(connections_max)),
         client_sockets: Arc::default(),
-        turned_away: Default::default(),
+        turned_away: TurnedAway::default(),
         cpu_pool: CpuPool::new(cpu_threads),
         producer_ids: ProducerIds::new(settings.node_id),
         config: Arc::clone(config),

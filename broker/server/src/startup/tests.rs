@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use millrace_log::disk::{DirEntry, DiskFile, FileStat, OpenMode};
+use millrace_log::disk::{DirEntry, DiskFile, FileStat, OpenMode, OsDisk};
 use millrace_protocol::header::{
     RequestHeader, ResponseHeader, request_header_version, response_header_version,
 };
