@@ -60,10 +60,9 @@ impl Loader<'_> {
     pub(super) fn verify_changed_segments(&self, leader_epoch: i32) -> Result<(), LogError> {
         for pair in self.segments.windows(2) {
             let (segment, size) = (&pair[0], pair[0].size_bytes());
-            let is_changed = match self.list.sizes.get(&segment.base_offset()) {
-                Some(listed) => *listed != Some(size),
-                None => self.has_unexplained_gap(segment, pair[1].base_offset()),
-            };
+            let is_changed =
+                self.list.sizes.get(&segment.base_offset()).is_some_and(|listed| *listed != Some(size))
+                    || self.has_unexplained_gap(segment, pair[1].base_offset());
             if !is_changed {
                 continue;
             }
@@ -82,17 +81,14 @@ impl Loader<'_> {
         Ok(())
     }
 
-    /// Whether a flushed segment that is not listed ends before the next one starts, although it was not compacted. The list may
-    /// be lost, or the broker was killed before it wrote the list.
+    /// Whether a flushed segment ends before the next one starts, although it was not compacted, and the next one is not listed.
+    /// The list may be lost, or the broker was killed before it wrote the list.
     fn has_unexplained_gap(&self, segment: &Segment, next_base: i64) -> bool {
         // Compaction removes the first segments from the list while it runs.
         let is_suspect = (self.params.first_dirty_offset + 1..=self.params.recovery_point)
             .contains(&next_base)
             && self.list.sizes.range(next_base..).next().is_none();
-        let has_gap =
-            is_suspect && !matches!(segment.locate(next_base - 1, segment.size_bytes()), Ok(Some(_)));
-        segment.close_files();
-        has_gap
+        is_suspect && ends_before(segment, next_base)
     }
 
     /// The records before this offset are in listed segments, so they were flushed.
@@ -100,10 +96,20 @@ impl Loader<'_> {
         if self.leader_epoch.is_none() {
             return 0;
         }
-        let is_listed =
-            |pair: &&[Arc<Segment>]| self.list.sizes.get(&pair[0].base_offset()).is_some_and(Option::is_some);
+        let is_listed = |pair: &&[Arc<Segment>]| {
+            let next_base = pair[1].base_offset();
+            self.list.sizes.get(&pair[0].base_offset()).is_some_and(Option::is_some)
+                // A segment that was not listed yet may be missing between the two.
+                && (next_base <= self.params.recovery_point.max(self.params.first_dirty_offset) || !ends_before(&pair[0], next_base))
+        };
         self.segments.windows(2).rfind(is_listed).map_or(0, |pair| pair[1].base_offset())
     }
+}
+
+fn ends_before(segment: &Segment, offset: i64) -> bool {
+    let found = segment.locate(offset - 1, segment.size_bytes());
+    segment.close_files();
+    !matches!(found, Ok(Some(_)))
 }
 
 pub(super) fn add_damage(segment: &Segment, damage: Damage) {

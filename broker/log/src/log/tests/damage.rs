@@ -222,6 +222,21 @@ fn a_first_segment_that_is_missing_before_its_flush_is_not_skipped() {
     assert_eq!(log.values(), source.values());
 }
 
+#[test]
+fn a_segment_that_is_missing_between_its_flush_and_its_listing_is_not_skipped() {
+    let (_, source) = replica();
+    for is_in_checkpoint in [true, false] {
+        let (mut fixture, log) = replica();
+        log.flush(2 * BATCHES).unwrap();
+        let second = log.view.read().segments[1].base_offset();
+        log.list_segments(|base_offset| base_offset < second).unwrap();
+        fixture.disk.remove_file(&segments(&fixture)[1]).unwrap();
+        let log = restart(&mut fixture, is_in_checkpoint);
+        repair(&log, &source).unwrap();
+        assert_eq!(log.values(), source.values());
+    }
+}
+
 /// Figure 8 of the Raft paper: the leader of epoch 4 had other records at the end, and this one commits its own in epoch 5.
 #[test]
 fn a_leader_without_batches_in_its_epoch_remembers_the_epoch() {
