@@ -68,7 +68,7 @@ impl Controller {
     /// The files cannot be read, or something is lost and cannot be copied from another node.
     pub(crate) fn check_log(disk: &dyn Disk, settings: &ServerConfig) -> Result<CheckedLog, ControllerError> {
         let quorum = &settings.cluster.quorum;
-        let checked = check(disk, &settings.log.metadata.dir, quorum.is_voter)?;
+        let checked = check(disk, &settings.log.metadata.dir, quorum.is_voter.then_some(settings.node_id))?;
         match &checked.loss {
             Some(Loss { reason, .. }) if quorum.is_only_voter() => Err(ControllerError::File {
                 path: checked.metadata_dir.display().to_string(),
@@ -82,10 +82,11 @@ impl Controller {
     }
 }
 
+/// `voter_id` is the id of this node if it is a controller.
 pub(super) fn check(
     disk: &dyn Disk,
     metadata_dir: &Path,
-    is_voter: bool,
+    voter_id: Option<i32>,
 ) -> Result<CheckedLog, ControllerError> {
     let checkpoint =
         Checkpoint::read(disk, metadata_dir).map_err(|error| ControllerError::file(metadata_dir, &error))?;
@@ -93,7 +94,7 @@ pub(super) fn check(
     let contents = match scan::read(disk, metadata_dir)? {
         Ok(contents) => contents,
         // This node may have the only copy.
-        Err(damage) if is_voter && checkpoint.is_none() => return Err(damage.into()),
+        Err(damage) if voter_id.is_some() && checkpoint.is_none() => return Err(damage.into()),
         Err(damage) => {
             return checked(
                 ClusterImage::new(""),
@@ -104,6 +105,8 @@ pub(super) fn check(
     let (image, _) = ClusterImage::new("").apply(&MetadataTransaction::default().filter(contents.records))?;
     let Some(checkpoint) = checkpoint else { return checked(image, None) };
     let (end, acknowledged) = (contents.end, checkpoint.end_offset);
+    let replacement = Replacement::read(disk, metadata_dir);
+    let is_alone = voter_id.is_some_and(|id| contents.voter_ids.iter().eq([&id]));
     let (reason, keeps_log) = match read_quorum_state(disk, &log_dir(metadata_dir))? {
         _ if end.offset < acknowledged => (
             format!("the metadata log ends at offset {}, but had records up to {acknowledged}", end.offset),
@@ -118,7 +121,11 @@ pub(super) fn check(
             format!("the metadata log has epoch {}, but the last election had {}", end.epoch, state.epoch),
             false,
         ),
-        _ if Replacement::read(disk, metadata_dir).is_err() => (format!("{FILE} is damaged"), true),
+        _ if replacement.is_err() => (format!("{FILE} is damaged"), true),
+        // Even a torn checkpoint shows that there are other voters. This node would elect itself, and start a second history.
+        _ if is_alone && matches!(replacement, Ok(None)) => {
+            ("the metadata log ends before the other controllers have joined".to_owned(), true)
+        }
         _ => return checked(image, None),
     };
     checked(image, Some(Loss { reason, keeps_log }))

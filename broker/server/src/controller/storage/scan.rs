@@ -1,5 +1,6 @@
 //! Reads and verifies the files of the metadata log without changing them, so that a node can still refuse to start.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use millrace_log::disk::Disk;
@@ -7,7 +8,7 @@ use millrace_metadata::MetadataRecord;
 use millrace_protocol::records::{Batch, Batches};
 use millrace_replication::raft::OffsetAndEpoch;
 
-use super::{SEGMENT_SUFFIX, SNAPSHOT_SUFFIX, decode, files, log_dir, read_batches};
+use super::{SEGMENT_SUFFIX, SNAPSHOT_SUFFIX, decode, files, log_dir, read_batches, voters_in};
 use crate::controller::ControllerError;
 
 /// The newest snapshot and the records after it.
@@ -15,6 +16,15 @@ use crate::controller::ControllerError;
 pub(super) struct Contents {
     pub(super) records: Vec<MetadataRecord>,
     pub(super) end: OffsetAndEpoch,
+    /// The nodes that were voters at some time.
+    pub(super) voter_ids: BTreeSet<i32>,
+}
+
+impl Contents {
+    fn add(&mut self, batch: &Batch) -> Result<(), ControllerError> {
+        self.voter_ids.extend(voters_in(batch)?.iter().flat_map(|voters| &voters.keys).map(|key| key.id));
+        decode(batch, &mut self.records)
+    }
 }
 
 /// Damage that no crash explains.
@@ -69,7 +79,7 @@ pub(super) fn read(
         if !is_complete_snapshot(Batches::new(batches.rest().clone())) {
             return Ok(Err(Damage::Snapshot { path: path.clone() }));
         }
-        batches.into_iter().try_for_each(|batch| decode(&batch?, &mut contents.records))?;
+        batches.into_iter().try_for_each(|batch| contents.add(&batch?))?;
         contents.end = *position;
     }
     let segments = files(disk, &dir, SEGMENT_SUFFIX)?;
@@ -86,7 +96,7 @@ pub(super) fn read(
     }
     for batch in batches {
         if batch.header.base_offset >= contents.end.offset {
-            decode(&batch, &mut contents.records)?;
+            contents.add(&batch)?;
             contents.end =
                 OffsetAndEpoch { offset: batch.header.next_offset(), epoch: batch.header.leader_epoch };
         }
@@ -101,17 +111,26 @@ fn read_segments(
 ) -> Result<Result<Vec<Batch>, Damage>, ControllerError> {
     let mut all = Vec::new();
     let mut end = segments.first().map_or_else(OffsetAndEpoch::default, |(first, _)| *first);
+    let mut has_elections = false;
     for (start, path) in segments {
         if start.offset != end.offset {
             break;
         }
         let mut batches = read_batches(disk, path)?.map(|batch| intact(batch.ok()));
         while let Some(batch) = batches.next() {
+            // Each epoch from 1 on starts with a control batch, except in the logs of versions without a quorum.
+            let has_possible_epoch = |batch: &Batch| {
+                let (epoch, is_control) = (batch.header.leader_epoch, batch.header.attributes.is_control());
+                if has_elections && !is_control {
+                    epoch == end.epoch
+                } else {
+                    epoch >= end.epoch.max(is_control.into())
+                }
+            };
             match batch {
                 // No checksum covers offset and epoch.
-                Some(batch)
-                    if batch.header.base_offset == end.offset && batch.header.leader_epoch >= end.epoch =>
-                {
+                Some(batch) if batch.header.base_offset == end.offset && has_possible_epoch(&batch) => {
+                    has_elections |= batch.header.attributes.is_control();
                     end = OffsetAndEpoch {
                         offset: batch.header.next_offset(),
                         epoch: batch.header.leader_epoch,

@@ -12,7 +12,7 @@ const VOTE: QuorumState =
     QuorumState { epoch: 7, voted: Some(ReplicaKey { id: 2, directory_id: Uuid([7; 16]) }) };
 
 fn open_on(disk: &SimDisk) -> Result<Storage, ControllerError> {
-    // A segment has room for three batches.
+    // Three batches fit into a segment.
     let settings =
         MetadataLogConfig { dir: DIR.into(), segment_bytes: 330, segment_ms: i64::MAX, snapshot_bytes: 0 };
     Storage::open(Arc::new(disk.for_process()), &settings, VoterSet::new(-1, Vec::new()), 0)
@@ -43,7 +43,7 @@ fn voter(epochs: &[i32]) -> (SimDisk, Storage) {
 
 /// Starts as a node does. Returns the log, and the levels in it, which must be those that were read before it was opened.
 fn start(disk: &SimDisk) -> (Storage, Vec<i16>) {
-    repair::check(disk, Path::new(DIR), true).unwrap().repair(disk).unwrap();
+    repair::check(disk, Path::new(DIR), Some(1)).unwrap().repair(disk).unwrap();
     let before = levels(&read(disk, Path::new(DIR)).unwrap());
     let storage = open_on(disk).unwrap();
     let (mut records, OffsetAndEpoch { mut offset, .. }) = storage.read_snapshot().unwrap();
@@ -225,6 +225,42 @@ fn no_flipped_bit_and_no_shortened_or_missing_file_goes_unnoticed() {
     assert!(repairs > 1_000, "{repairs}");
 }
 
+/// Node 1 has created the cluster and added node 2. Returns the size of its segment before that.
+fn founder() -> (SimDisk, PathBuf, usize) {
+    let (disk, storage) = voter(&[]);
+    let segment = log_dir(Path::new(DIR)).join("00000000000000000000.log");
+    let voter = |voter_id| VotersRecordVoter { voter_id, ..VotersRecordVoter::default() };
+    storage.append_voters(1, vec![voter(1)], 0).unwrap();
+    copy(&storage, &[1]).unwrap();
+    let size = read_file(&disk, &segment).unwrap().len();
+    storage.append_voters(1, vec![voter(1), voter(2)], 0).unwrap();
+    storage.update_checkpoint(Some(&VOTE));
+    (disk, segment, size)
+}
+
+#[test]
+fn a_log_that_ends_before_the_second_voter_does_not_elect_itself() {
+    let (disk, segment, size) = founder();
+    write_file(&disk, &Path::new(DIR).join("metadata-replica-checkpoint"), b"torn", true).unwrap();
+    assert_eq!(start(&disk).0.replacement(), None);
+    for (_, path) in files(&disk, segment.parent().unwrap(), ".log").unwrap().iter().skip(1) {
+        disk.remove_file(path).unwrap();
+    }
+    disk.open(&segment, OpenMode::ReadWrite).unwrap().set_len(size as u64).unwrap();
+    let replacement = start(&disk).0.replacement();
+    assert!(replacement.is_some());
+    assert_eq!(start(&disk).0.replacement(), replacement);
+}
+
+#[test]
+fn a_lowered_epoch_in_the_first_batch_of_an_epoch_is_damage() {
+    let (disk, segment, _) = founder();
+    let file = disk.open(&segment, OpenMode::ReadWrite).unwrap();
+    // The last byte of the epoch.
+    file.write_all_at(&mut [IoSlice::new(&[0])], 15).unwrap();
+    assert!(start(&disk).0.replacement().is_some());
+}
+
 fn voter_with_damaged_snapshot() -> (SimDisk, PathBuf) {
     let (disk, storage) = voter_with_snapshot();
     let path = storage.snapshot_path(storage.snapshot().unwrap());
@@ -234,7 +270,7 @@ fn voter_with_damaged_snapshot() -> (SimDisk, PathBuf) {
 
 #[test]
 fn a_crash_during_a_repair_does_not_restore_the_old_identity() {
-    let repair = |disk: &SimDisk, _| repair::check(disk, Path::new(DIR), true)?.repair(disk);
+    let repair = |disk: &SimDisk, _| repair::check(disk, Path::new(DIR), Some(1))?.repair(disk);
     crash_at_each_write(voter_with_damaged_snapshot, repair, |disk, _| {
         let (storage, found) = start(disk);
         assert!(storage.replacement().is_some() && found.is_empty());
@@ -248,7 +284,7 @@ fn a_crash_during_a_repair_does_not_restore_the_old_identity() {
 fn the_only_voter_does_not_set_its_log_aside() {
     let (disk, path) = voter_with_damaged_snapshot();
     Checkpoint::remove(&disk, Path::new(DIR)).unwrap();
-    let error = repair::check(&disk, Path::new(DIR), true).unwrap_err().to_string();
+    let error = repair::check(&disk, Path::new(DIR), Some(1)).unwrap_err().to_string();
     assert!(
         error.starts_with(path.to_str().unwrap()) && error.ends_with("restore it from a backup"),
         "{error}"
