@@ -23,13 +23,13 @@ pub(super) const COMPACTED_CONFIGS: &[(&str, &str)] = &[
 pub(super) const BULK: &str = "bulk";
 pub(super) const BULK_PARTITIONS: i32 = 24;
 pub(super) const BULK_CONFIGS: &[(&str, &str)] = &[("retention.bytes", "3000000")];
-/// So many records are fewer bytes than retention keeps.
+/// Retention keeps more bytes than these records have.
 pub(super) const BULK_RECORDS_KEPT: i64 = 29;
 /// For each partition, twice `replica.fetch.max.bytes`. Some leader has more than `replica.fetch.response.max.bytes`.
 const BACKLOG_RECORDS: i32 = 22;
 const BACKLOG_RECORD_BYTES: usize = 100_000;
 
-/// A key is written so many times, and never again. Every other key ends with a tombstone.
+/// How often each key is written. Every other key ends with a tombstone.
 const VERSIONS: u64 = 3;
 /// The number of new keys between two versions of a key: about two seconds.
 const KEYS_BETWEEN_VERSIONS: u64 = 100;

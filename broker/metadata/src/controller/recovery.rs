@@ -59,7 +59,7 @@ pub fn needs_recovery(
 }
 
 /// Elects the replica with the longest log when all have answered. After `unclean.recovery.timeout.ms` (`has_timed_out`),
-/// fewer are enough: if they include the last leader, or so many that one of them had each committed record.
+/// fewer are enough: if they include the last leader, or one replica with each committed record.
 ///
 /// A topic that allows unclean elections does not wait for an in-sync or eligible replica that is down, as in Kafka.
 #[must_use]
