@@ -538,6 +538,45 @@ spec:
           annotations:
             summary: 'partitions of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} may have lost records: their new leader may lack some'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceuncleanleaderelection
+        - alert: MillraceMetadataUnsupported
+          expr: millrace_unsupported_metadata > 0
+          labels:
+            severity: critical
+          annotations:
+            summary: 'the cluster of {{ $labels.namespace }}/{{ $labels.pod }} has {{ $labels.kind }} that Millrace does not support'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracemetadataunsupported
+        - alert: MillraceReplicasRepaired
+          # The second part is for a broker that has counted before its first scrape.
+          expr: increase(millrace_repairs_total[1h]) > 0 or (millrace_repairs_total > 0 unless millrace_repairs_total offset 1h) or delta(millrace_metadata_log_repairs[1h]) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $labels.namespace }}/{{ $labels.pod }} has repaired damaged or missing records from other replicas'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracereplicasrepaired
+        - alert: MillraceReplicasDamaged
+          expr: millrace_damaged_partitions > 0
+          for: 5m
+          labels:
+            severity: critical
+          annotations:
+            summary: '{{ $labels.namespace }}/{{ $labels.pod }} has {{ $value }} damaged replicas that it cannot repair'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracereplicasdamaged
+        - alert: MillraceRecordsLost
+          # The second part is for a broker that has counted before its first scrape.
+          expr: increase(millrace_lost_records_total[1h]) > 0 or (millrace_lost_records_total > 0 unless millrace_lost_records_total offset 1h)
+          labels:
+            severity: critical
+          annotations:
+            summary: '{{ $labels.namespace }}/{{ $labels.pod }} has removed records that may have been acknowledged'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracerecordslost
+        - alert: MillraceCompactionDelayed
+          expr: millrace_compaction_delayed_partitions > 0
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $labels.namespace }}/{{ $labels.pod }} keeps the tombstones of {{ $value }} partitions for an absent replica'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecompactiondelayed
         - alert: MillraceDiskLow
           expr: millrace_disk_free_bytes / millrace_disk_size_bytes < 0.15
           for: 5m
