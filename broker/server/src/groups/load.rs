@@ -88,12 +88,17 @@ async fn committed(
     partition: &Arc<Partition>,
     end: OffsetAndEpoch,
 ) -> Result<(), Failure> {
+    let is_temporary = |code| match code {
+        ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND => true,
+        // A leader that is cut off may remain the leader, and then nothing starts another load.
+        ErrorCode::NOT_LEADER_OR_FOLLOWER => coordinator
+            .partition()
+            .is_ok_and(|it| Arc::ptr_eq(&it, partition) && it.leader_epoch() == end.epoch),
+        _ => false,
+    };
     loop {
         match partition.committed(end).await {
-            Err(failure)
-                if failure.code == ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
-                    && coordinator.is_loading(end.epoch) =>
-            {
+            Err(failure) if is_temporary(failure.code) && coordinator.is_loading(end.epoch) => {
                 tokio::time::sleep(RETRY).await;
             }
             result => return result,
