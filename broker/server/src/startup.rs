@@ -156,9 +156,9 @@ pub(crate) async fn run_in(
             create_configured_topics(&services.controller, &services.config).await;
         }
         log_ready(&settings, &for_clients, http_address);
-        for_clients.into_iter().for_each(accept);
         services.metrics.set_ready(true);
         started_services.get_or_init(|| Arc::clone(&services));
+        for_clients.into_iter().for_each(accept);
         tokio::select! {
             () = shutdown.cancelled() => services.controller.leave().await,
             error = services.controller.failed() => started = Some(Err(error.into())),
