@@ -277,7 +277,8 @@ impl Drop for Running {
 #[test]
 fn full_disk_is_reported_and_service_resumes_with_free_space() {
     let settings = ["log.segment.delete.delay.ms=0"];
-    let Some(one) = OneDisk::start("full-disk-reports", 6, &settings) else { return };
+    // 1 MiB of it is reserved for the metadata log.
+    let Some(one) = OneDisk::start("full-disk-reports", 7, &settings) else { return };
     one.broker.create_topic("large", &[]);
     one.broker.create_topic("small", &[]);
     assert_eq!(one.page("/readyz"), (200, "ok\n".to_owned()));
@@ -307,7 +308,7 @@ fn full_disk_is_reported_and_service_resumes_with_free_space() {
     assert!(String::from_utf8(directories).unwrap().contains("disk full"));
     assert_eq!(one.page("/readyz"), (200, format!("ok\n{full}\n")));
     assert_eq!(one.of_directory("millrace_disk_writable"), 0.0);
-    assert_eq!(one.of_directory("millrace_disk_size_bytes"), f64::from(6 << 20));
+    assert_eq!(one.of_directory("millrace_disk_size_bytes"), f64::from(7 << 20));
     assert!(one.of_directory("millrace_storage_errors_total") >= 1.0);
     assert_eq!(read_all(&mut one.broker.connect(), "large").len(), acknowledged, "records can be read");
 

@@ -48,7 +48,7 @@ pub(super) fn find(connection: &mut Connection, group: &str) -> ErrorCode {
     connection.request(&request, 4).coordinators[0].error_code
 }
 
-fn commit_request(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
+pub(super) fn commit_request(group: &str, topic: &str, offset: i64) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
     let topic = OffsetCommitRequestTopic { name: topic.to_owned(), partitions: vec![partition] };
     OffsetCommitRequest { group_id: group.to_owned(), topics: vec![topic], ..Default::default() }

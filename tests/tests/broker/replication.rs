@@ -19,7 +19,7 @@ use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
-use super::groups::{commit, committed, heartbeat_to, member_of};
+use super::groups::{commit, commit_request, committed, heartbeat_to, member_of};
 
 /// An acknowledged record is on two brokers at least.
 const SETTINGS: &[&str] = &["min.insync.replicas=2"];
@@ -327,7 +327,9 @@ fn commits_that_cannot_be_replicated_fail() {
     let mut client = cluster.broker(coordinator).connect();
     assert_eq!(commit(&mut client, &group, "t", 1), ErrorCode::NONE);
     cluster.broker_mut(1).process.kill();
-    assert_eq!(commit(&mut client, &group, "t", 2), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    let error = client.request(&commit_request(&group, "t", 2), 7).topics[0].partitions[0].error_code;
+    // The commit times out, or the broker notices first that it is cut off. After both, clients look for the coordinator.
+    assert!([ErrorCode::COORDINATOR_NOT_AVAILABLE, ErrorCode::NOT_COORDINATOR].contains(&error), "{error:?}");
 }
 
 #[test]

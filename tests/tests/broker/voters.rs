@@ -152,7 +152,9 @@ fn a_quorum_continues_from_one_node_after_the_others_were_lost() {
         cluster.partition(1, "t").filter(|partition| partition.leader_id == 3)
     });
     assert!(consume(&cluster, 3, "t").into_iter().eq(0..100));
-    assert_eq!(cluster.partition(1, "lost").map(|partition| partition.leader_id), Some(-1));
+    until("a partition without any copy continues with an empty log", || {
+        cluster.partition(1, "lost").filter(|partition| partition.isr_nodes.len() == 2)
+    });
 }
 
 #[test]

@@ -20,6 +20,9 @@ const UNSTABLE: [(&str, &str); 8] = [
     ("InitProducerIdResponse", "ongoing_txn_producer_epoch"),
 ];
 
+/// The files with messages that Kafka does not have.
+const OWN: [&str; 2] = ["describe_replicas.rs", "resign_replicas.rs"];
+
 /// Name and type of each field of a structure, in order.
 type Fields = Vec<(String, String)>;
 
@@ -127,6 +130,7 @@ fn sources() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let messages = root.join("messages").read_dir().expect("the declarations");
     let paths = messages.map(|entry| entry.expect("a file").path()).chain([root.join("header.rs")]);
+    let paths = paths.filter(|path| !OWN.iter().any(|name| path.ends_with(name)));
     paths.map(|path| std::fs::read_to_string(path).expect("a source")).collect()
 }
 

@@ -29,7 +29,8 @@ use millrace_tests::Connection;
 use super::{Case, PRESENT};
 
 /// APIs that only one of the two brokers lists, with the reason.
-const NOT_COMPARED: [(&str, &[i16]); 5] = [
+const NOT_COMPARED: [(&str, &[i16]); 6] = [
+    ("DescribeReplicas, which only Millrace has", &[1000]),
     ("client metrics, which Kafka lists when a plug-in takes them", &[71, 72]),
     ("transactions", &[24, 25, 26, 27, 28, 65]),
     ("groups of KIP-848, streams groups", &[68, 69, 88, 89]),
