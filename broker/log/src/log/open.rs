@@ -402,7 +402,8 @@ impl Loader<'_> {
             pool: Arc::clone(self.pool),
             config: RwLock::new(Arc::clone(&params.config)),
             topic_id: Mutex::new(topic_id),
-            maintenance: MaintenanceLock::new(params.first_dirty_offset),
+            // Lost records return from another replica, which may not have compacted them.
+            maintenance: MaintenanceLock::new(params.first_dirty_offset.min(end_offset)),
             writer: Mutex::new(writer),
             epochs: RwLock::new(epochs),
             view: RwLock::new(view),

@@ -237,6 +237,13 @@ fn a_segment_that_is_missing_between_its_flush_and_its_listing_is_not_skipped() 
     }
 }
 
+#[test]
+fn records_that_replace_lost_ones_do_not_count_as_compacted() {
+    let mut fixture = Fixture::with(|config| config.retention.policy.compact = true);
+    fixture.params.first_dirty_offset = 100;
+    assert_eq!(open(&fixture, false, 100).first_dirty_offset(), 0);
+}
+
 /// Figure 8 of the Raft paper: the leader of epoch 4 had other records at the end, and this one commits its own in epoch 5.
 #[test]
 fn a_leader_without_batches_in_its_epoch_remembers_the_epoch() {
