@@ -17,7 +17,7 @@ use crate::clock::now_ms;
 use crate::config::ServerConfig;
 
 /// Added to the epoch of a recovered quorum, because the remaining node may not know the last elections.
-const UNKNOWN_EPOCHS_MAX: i32 = 10_000;
+pub(super) const UNKNOWN_EPOCHS_MAX: i32 = 10_000;
 
 /// The metadata on one node, after the majority of the controllers was lost.
 #[derive(Debug)]

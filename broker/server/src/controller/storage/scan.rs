@@ -10,6 +10,7 @@ use millrace_replication::raft::OffsetAndEpoch;
 
 use super::{SEGMENT_SUFFIX, SNAPSHOT_SUFFIX, decode, files, log_dir, read_batches, voters_in};
 use crate::controller::ControllerError;
+use crate::controller::recovery::UNKNOWN_EPOCHS_MAX;
 
 /// The newest snapshot and the records after it.
 #[derive(Debug, Default)]
@@ -122,7 +123,8 @@ fn read_segments(
             let has_possible_epoch = |batch: &Batch| {
                 let (epoch, is_control) = (batch.header.leader_epoch, batch.header.attributes.is_control());
                 if has_elections && !is_control {
-                    epoch == end.epoch
+                    // `recover-quorum` skips epochs, and starts with other records.
+                    epoch == end.epoch || epoch >= end.epoch.saturating_add(UNKNOWN_EPOCHS_MAX)
                 } else {
                     epoch >= end.epoch.max(is_control.into())
                 }
