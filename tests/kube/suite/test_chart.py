@@ -114,7 +114,9 @@ def prometheus_operator(shell):
     for name in missing:
         definition = CACHE / "definitions" / f"monitoring.coreos.com_{name.split('.')[0]}.yaml"
         shell.run(f"kubectl apply --server-side -f {definition}")
-        shell.run(f"kubectl wait --for=condition=Established crd/{name} --timeout=30s")
+        # `kubectl wait --for=condition` fails at once while the conditions of a new definition are null.
+        established = f"kubectl get crd {name} -o jsonpath='{{.status.conditions[?(@.type==\"Established\")].status}}'"
+        until(f"{name} is established", lambda: shell.try_run(established).out.strip() == "True", 30, 0.2)
     yield
     for name in missing:
         shell.run(f"kubectl delete crd {name} --timeout=60s")
