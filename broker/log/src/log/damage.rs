@@ -36,6 +36,9 @@ pub(super) struct ReplicaState {
     pub(super) led: Mutex<Option<(i64, i32)>>,
     /// The directory did not exist when the log was opened.
     is_new: bool,
+    pub(super) is_incomplete: AtomicBool,
+    cleaned_elsewhere: AtomicI64,
+    pub(super) has_lowered_dirty_offset: AtomicBool,
     /// [`SegmentList::checksum`] of the file.
     pub(super) list_checksum: AtomicU32,
 }
@@ -49,6 +52,9 @@ impl ReplicaState {
             has_stale_transactions: AtomicBool::new(list.has_stale_transactions),
             led: Mutex::new(list.led),
             is_new,
+            is_incomplete: AtomicBool::new(list.is_incomplete),
+            cleaned_elsewhere: AtomicI64::new(list.cleaned_to.unwrap_or(0)),
+            has_lowered_dirty_offset: AtomicBool::new(list.dirty_from.is_some()),
             list_checksum: AtomicU32::new(list.checksum()),
         }
     }
@@ -81,6 +87,39 @@ impl Log {
     #[must_use]
     pub fn is_new(&self) -> bool {
         self.replica.is_new && self.end_offset() == 0
+    }
+
+    /// Whether the log may lack records that this replica has acknowledged.
+    #[must_use]
+    pub fn is_incomplete(&self) -> bool {
+        self.is_new() || self.replica.is_incomplete.load(Ordering::Acquire)
+    }
+
+    /// Sets [`Log::is_incomplete`]. [`Log::update_segment_list`] saves it.
+    pub fn set_incomplete(&self, is_incomplete: bool) {
+        self.replica.is_incomplete.store(is_incomplete, Ordering::Release);
+    }
+
+    /// The offset before which this log may have been copied from one whose tombstones were removed.
+    #[must_use]
+    pub fn cleaned_elsewhere(&self) -> i64 {
+        self.replica.cleaned_elsewhere.load(Ordering::Acquire)
+    }
+
+    /// Raises [`Log::cleaned_elsewhere`]. [`Log::update_segment_list`] saves it.
+    pub fn raise_cleaned_elsewhere(&self, offset: i64) {
+        self.replica.cleaned_elsewhere.fetch_max(offset.min(self.end_offset()), Ordering::AcqRel);
+    }
+
+    /// Lets compaction read the records from `offset` on again: they will come from a replica that may not have compacted
+    /// them. The list of segments must be written before they do. Returns whether anything has changed.
+    pub(super) fn lower_first_dirty_offset(&self, offset: i64) -> bool {
+        let is_lower = offset < self.first_dirty_offset();
+        if is_lower {
+            self.maintenance.set_first_dirty_offset(offset);
+            self.replica.has_lowered_dirty_offset.store(true, Ordering::Release);
+        }
+        is_lower
     }
 
     /// The offsets whose records are known to be damaged or missing, in ascending order.
@@ -132,6 +171,8 @@ impl Log {
     pub(super) fn truncate_replica_state(&self, offset: i64) {
         self.replica.led.lock().take_if(|(end_offset, _)| *end_offset > offset);
         self.replica.outdated_to.fetch_min(offset, Ordering::AcqRel);
+        self.replica.cleaned_elsewhere.fetch_min(offset.max(0), Ordering::AcqRel);
+        self.lower_first_dirty_offset(offset.max(0));
     }
 
     /// Verifies about `max_bytes` of batches from `offset` on, within one segment, and records their damage. Blocks on the

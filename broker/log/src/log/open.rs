@@ -111,7 +111,11 @@ impl Log {
             Loader { pool, dir, params: &params, names, segments, epochs, end_offset, leader_epoch, list };
         let restored = loader.load()?;
         let log = loader.into_log(topic_id, is_new_dir);
+        let is_lowered = log.lower_first_dirty_offset(log.end_offset());
         log.truncate_replica_state(log.end_offset());
+        if is_lowered {
+            log.update_segment_list()?;
+        }
         if restored.lacks_transactions || log.replica.has_stale_transactions.load(Ordering::Acquire) {
             tracing::info!(partition = %log.partition, "rebuilding the transactions from the log");
             log.rebuild_transactions(&mut log.writer.lock())?;
@@ -402,8 +406,9 @@ impl Loader<'_> {
             pool: Arc::clone(self.pool),
             config: RwLock::new(Arc::clone(&params.config)),
             topic_id: Mutex::new(topic_id),
-            // Lost records return from another replica, which may not have compacted them.
-            maintenance: MaintenanceLock::new(params.first_dirty_offset.min(end_offset)),
+            maintenance: MaintenanceLock::new(
+                params.first_dirty_offset.min(list.dirty_from.unwrap_or(i64::MAX)),
+            ),
             writer: Mutex::new(writer),
             epochs: RwLock::new(epochs),
             view: RwLock::new(view),

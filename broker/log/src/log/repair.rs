@@ -205,8 +205,10 @@ impl Repair {
                 // The other replica is compacted more or less than this one.
                 log.mark_outdated(log.end_offset());
             }
+            if log.lower_first_dirty_offset(self.offsets.start) {
+                log.list_segments(|_| true)?;
+            }
             self.replace_segment()?;
-            log.maintenance.set_first_dirty_offset(log.first_dirty_offset().min(self.offsets.start));
         }
         let mut writer = log.writer.lock();
         let restored = if log.replica.has_stale_transactions.load(Ordering::Acquire) {

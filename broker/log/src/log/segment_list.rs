@@ -2,7 +2,8 @@
 //! offsets does not, because compaction leaves gaps too. A segment leaves the list before it is deleted or changed.
 //!
 //! The file is text. Its first line is the version and the CRC-32C of the rest. Each further line is `BASE_OFFSET SIZE`,
-//! `BASE_OFFSET damaged`, `0 transactions`, `END_OFFSET outdated` or `END_OFFSET led EPOCH`.
+//! `BASE_OFFSET damaged`, `0 transactions`, `0 incomplete`, `END_OFFSET outdated`, `END_OFFSET cleaned`, `OFFSET dirty` or
+//! `END_OFFSET led EPOCH`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -30,6 +31,12 @@ pub(super) struct SegmentList {
     pub(super) has_stale_transactions: bool,
     /// See [`Log::save_leadership`]: the end offset and the epoch.
     pub(super) led: Option<(i64, i32)>,
+    /// See [`Log::is_incomplete`].
+    pub(super) is_incomplete: bool,
+    /// See [`Log::cleaned_elsewhere`].
+    pub(super) cleaned_to: Option<i64>,
+    /// The first dirty offset, if it was ever lowered. The checkpoint may then be higher.
+    pub(super) dirty_from: Option<i64>,
 }
 
 impl SegmentList {
@@ -53,6 +60,9 @@ impl SegmentList {
             let (offset, state) = line.split_once(' ')?;
             match state {
                 "transactions" => list.has_stale_transactions = true,
+                "incomplete" => list.is_incomplete = true,
+                "cleaned" => list.cleaned_to = Some(offset.parse().ok()?),
+                "dirty" => list.dirty_from = Some(offset.parse().ok()?),
                 "outdated" => list.outdated_to = Some(offset.parse().ok()?),
                 led if led.starts_with("led ") => {
                     list.led = Some((offset.parse().ok()?, led[4..].parse().ok()?))
@@ -66,6 +76,9 @@ impl SegmentList {
     fn lines(&self) -> String {
         let mut text = self.outdated_to.map_or_else(String::new, |offset| format!("{offset} outdated\n"));
         text.extend(self.has_stale_transactions.then_some("0 transactions\n"));
+        text.extend(self.is_incomplete.then_some("0 incomplete\n"));
+        text.extend(self.cleaned_to.map(|offset| format!("{offset} cleaned\n")));
+        text.extend(self.dirty_from.map(|offset| format!("{offset} dirty\n")));
         text.extend(self.led.map(|(offset, epoch)| format!("{offset} led {epoch}\n")));
         for (base_offset, size) in &self.sizes {
             // Writing to a string cannot fail.
@@ -131,6 +144,10 @@ impl Log {
         if self.is_replicated() {
             list.has_stale_transactions = self.replica.has_stale_transactions.load(Ordering::Acquire);
             (list.outdated_to, list.led) = (self.outdated_to(), self.led());
+            list.is_incomplete = self.replica.is_incomplete.load(Ordering::Acquire);
+            list.cleaned_to = Some(self.cleaned_elsewhere()).filter(|offset| *offset > 0);
+            let is_lowered = self.replica.has_lowered_dirty_offset.load(Ordering::Acquire);
+            list.dirty_from = is_lowered.then(|| self.first_dirty_offset());
             let (view, recovery_point) = (self.view.read(), self.recovery_point());
             for (at, segment) in
                 view.segments.iter().enumerate().filter(|(_, it)| is_listed(it.base_offset()))

@@ -33,7 +33,7 @@ pub struct LogEnd {
     pub damaged_offsets: i64,
     /// The start of the log. Earlier records were committed.
     pub start_offset: i64,
-    /// Whether the log is missing or was just created, so that it says nothing about what the replica had.
+    /// Whether the log is missing, was just created or has lost records, so that it says nothing about what the replica had.
     pub is_new: bool,
 }
 
@@ -128,7 +128,7 @@ pub(super) fn longest_log(
     let start_offset =
         current(image, partition, logs).filter_map(|log| Some(log.end?.start_offset)).max().unwrap_or(0);
     let is_candidate = |log: &&ReplicaLog| match log.end {
-        Some(end) if !end.is_new => end.offset >= start_offset,
+        Some(end) if !end.is_new || end.offset > 0 => end.offset >= start_offset,
         end => can_lead(image, partition, log.broker_id) && (end.is_none() || start_offset == 0),
     };
     current(image, partition, logs).filter(is_candidate).max_by_key(rank).map(|log| log.broker_id)

@@ -41,7 +41,7 @@ pub struct DescribeReplicasResponseReplica {
     pub damaged: Vec<OffsetRange>,
     /// Whether the log may have values that other replicas have deleted.
     pub is_outdated: bool,
-    /// Whether the log is missing, or was just created. The replica may have had records on an earlier disk.
+    /// Whether the log is missing, was just created, or has lost records and not copied them again.
     pub is_new: bool,
     /// Whether the broker is storing a response of the leader. Then it is not the network that keeps it from fetching.
     pub is_storing: bool,

@@ -215,6 +215,7 @@ impl MetadataApplier {
                 replicas: partition.replicas.clone(),
                 isr: partition.isr.clone(),
             },
+            is_in_sync: partition.isr.contains(&self.node_id),
             min_insync_replicas: {
                 // Replicas that are being added do not count, so that a partition with a single replica can be written until
                 // another one is copied. They do if a controller of Kafka, which counts them, has made a replica eligible.

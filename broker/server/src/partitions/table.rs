@@ -31,6 +31,7 @@ pub(crate) struct Replica {
     pub(crate) index: i32,
     pub(crate) leadership: Leadership,
     pub(crate) state: PartitionState,
+    pub(crate) is_in_sync: bool,
     pub(crate) min_insync_replicas: usize,
     pub(crate) throttled: Throttled,
     pub(crate) config: Arc<LogConfig>,
@@ -86,7 +87,14 @@ impl Replica {
         partition.set_throttled(self.throttled);
         // Raise the minimum before the leadership changes, and lower it afterwards: a replaced leader must not commit more records.
         partition.raise_min_insync_replicas(self.min_insync_replicas);
+        let has_new_leader = partition.leadership().leader_id != self.leadership.leader_id;
         let has_new_epoch = partition.apply_leadership(self.leadership, &self.state);
+        if has_new_epoch && self.leadership.is_leader {
+            partition.log().set_incomplete(false);
+        } else if has_new_leader && !self.is_in_sync {
+            // The new leader may have removed the tombstones of values that the previous one has sent.
+            partition.health().await_check(partition.log());
+        }
         partition.set_min_insync_replicas(self.min_insync_replicas);
         has_new_epoch
     }
@@ -432,8 +440,13 @@ impl Partitions {
                 LogError::Offline(format!("{} is in no data directory", log.dir().display()))
             })?;
         let (flushes, isr_manager) = (Arc::clone(&self.flushes), Arc::clone(&self.isr_manager));
+        let has_lost_records = log.is_incomplete() && replica.state.partition_epoch > 0
+            || self.logs.has_lost_end(log.partition());
         let partition = Partition::new(replica.topic_id, log, data_dir, metrics, flushes, isr_manager);
         replica.apply_to(&partition);
+        if has_lost_records {
+            partition.log().set_incomplete(true);
+        }
         Ok(Arc::new(partition))
     }
 

@@ -152,15 +152,16 @@ impl<'a> Repairer<'a> {
     async fn repair(&self) -> Result<(), RepairError> {
         let log = self.partition.log();
         let mut result = Ok(());
-        for offsets in log.damaged_offsets() {
+        let damaged = log.damaged_offsets();
+        for offsets in &damaged {
             if let Some(repair) = log.repair_damage(offsets.start, now_ms()) {
                 result = result.and(self.replace_damage(repair).await);
             }
         }
-        result?;
         match log.outdated_to() {
-            Some(end) => self.replace_outdated(end).await,
-            None => Ok(()),
+            // After a repair, what the others have said is too old.
+            Some(end) if damaged.is_empty() => self.replace_outdated(end).await,
+            _ => result,
         }
     }
 
@@ -255,9 +256,13 @@ impl<'a> Repairer<'a> {
         let Some((id, _)) =
             self.others.iter().filter(is_source).max_by_key(|(id, _)| *id == leadership.leader_id)
         else {
-            if !leadership.is_leader
-                || self.others.iter().any(|(_, other)| matches!(other, OtherReplica::Absent))
-            {
+            let may_become_source = |(_, other): &(_, OtherReplica)| match other {
+                OtherReplica::Described(it) => {
+                    it.damaged.is_empty() && !it.is_outdated && it.end_offset < end
+                }
+                _ => true,
+            };
+            if !leadership.is_leader || self.others.iter().any(may_become_source) {
                 return Err(RepairError::NoCopy(offset));
             }
             // No replica is better, so the others copy this one.

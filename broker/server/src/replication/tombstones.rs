@@ -35,14 +35,13 @@ pub(super) async fn run(services: Arc<Services>) {
     loop {
         let image = services.metadata.load();
         let all = services.partitions.all();
-        let had_unchecked = all.iter().any(|partition| is_unchecked(partition));
+        let mut had_unchecked = false;
         let compacted = all.into_iter().filter_map(|partition| {
             let log = partition.log();
-            let is_relevant = log.is_replicated()
-                && log.config().retention.policy.compact
-                && (log.segment_count() > 1 || is_unchecked(&partition));
+            let is_relevant =
+                log.is_replicated() && log.config().retention.policy.compact && log.size_bytes() > 0;
             if !is_relevant {
-                partition.health().unchecked_end_offset.store(-1, Ordering::Release);
+                had_unchecked |= partition.health().unchecked_end_offset.swap(-1, Ordering::AcqRel) >= 0;
                 partition.health().is_compaction_delayed.store(false, Ordering::Release);
                 return None;
             }
@@ -50,8 +49,12 @@ pub(super) async fn run(services: Arc<Services>) {
             Some((partition, assigned))
         });
         let compacted: Vec<_> = compacted.collect();
-        for ((partition, _), answers) in compacted.iter().zip(ask(&services, &image, &compacted).await) {
-            apply(partition, answers);
+        // A check that begins later needs later answers.
+        let ends: Vec<_> = compacted.iter().map(|(partition, _)| unchecked_end(partition)).collect();
+        let answers = ask(&services, &image, &compacted).await;
+        for (((partition, _), answers), end) in compacted.iter().zip(answers).zip(ends) {
+            had_unchecked |= end >= 0;
+            apply(partition, answers, end);
         }
         if had_unchecked {
             services.partitions.update_fetchers();
@@ -61,7 +64,7 @@ pub(super) async fn run(services: Arc<Services>) {
         loop {
             tokio::time::sleep(INTERVAL_MIN).await;
             if Instant::now() >= due
-                || services.partitions.all().iter().any(|partition| is_unchecked(partition))
+                || services.partitions.all().iter().any(|partition| unchecked_end(partition) >= 0)
             {
                 break;
             }
@@ -69,8 +72,8 @@ pub(super) async fn run(services: Arc<Services>) {
     }
 }
 
-fn is_unchecked(partition: &Partition) -> bool {
-    partition.health().unchecked_end_offset.load(Ordering::Acquire) >= 0
+fn unchecked_end(partition: &Partition) -> i64 {
+    partition.health().unchecked_end_offset.load(Ordering::Acquire)
 }
 
 /// Sends one request to each broker.
@@ -131,9 +134,8 @@ async fn ask(
     all
 }
 
-fn apply(partition: &Partition, answers: Answers) {
+fn apply(partition: &Partition, answers: Answers, opened_end: i64) {
     let (log, health) = (partition.log(), partition.health());
-    let opened_end = health.unchecked_end_offset.load(Ordering::Acquire);
     let is_outdated = (0..answers.cleaned_offset).contains(&opened_end);
     if is_outdated {
         warn!(partition = %log.partition(), "the replica may have missed tombstones, and is copied again");
@@ -142,10 +144,13 @@ fn apply(partition: &Partition, answers: Answers) {
             warn!(partition = %log.partition(), "{error}");
         }
     }
-    if is_outdated || answers.has_leader_answered {
+    if is_outdated || answers.has_leader_answered && opened_end >= 0 {
         health.unchecked_end_offset.store(-1, Ordering::Release);
     }
     health.cleaned_offset.fetch_max(answers.durable_offset, Ordering::AcqRel);
-    health.is_compaction_delayed.store(answers.is_replica_absent, Ordering::Release);
+    log.raise_cleaned_elsewhere(answers.cleaned_offset);
+    health
+        .is_compaction_delayed
+        .store(answers.is_replica_absent && log.segment_count() > 1, Ordering::Release);
     log.set_replicated_offset(answers.durable_offset);
 }

@@ -82,13 +82,14 @@ fn describe(
         durable_offset: log.recovery_point().min(log.high_watermark()),
         cleaned_offset: log
             .first_dirty_offset()
-            .min(partition.health().cleaned_offset.load(Ordering::Acquire)),
+            .min(partition.health().cleaned_offset.load(Ordering::Acquire))
+            .max(log.cleaned_elsewhere()),
         damaged: log
             .damaged_offsets()
             .into_iter()
             .map(|it| OffsetRange { start: it.start, end: it.end })
             .collect(),
-        is_new: log.is_new(),
+        is_new: log.is_incomplete(),
         is_storing: services.peers.storing_responses(leader_id).load(Ordering::Acquire),
         is_outdated: log.outdated_to().is_some(),
     })

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use millrace_client::{AlterConfigOp, AlterOp, ConfigResource, ElectionType, ResourceKind};
+use millrace_client::{ElectionType, ResourceKind};
 use tokio::time::sleep;
 
 use super::cluster::{Cluster, Crash};
@@ -208,15 +208,26 @@ fn after_the_timeout_other_replicas_are_enough_only_if_one_must_have_all_records
 }
 
 #[test]
+fn after_the_timeout_a_replica_that_has_lost_its_log_does_not_count_although_it_has_restarted() {
+    scenario(Nodes::Four, &[SHORT_TIMEOUT], async |mut cluster| {
+        let mut topic = without_eligible_replicas(&mut cluster, 3).await;
+        cluster.remove(4, &cluster.partition_dir(4, PARTITION).unwrap());
+        cluster.start_broker(4);
+        topic.stays_without_leader(seconds(5)).await;
+        cluster.crash_broker(4, Crash::Kill);
+        cluster.start_broker(4);
+        topic.stays_without_leader(seconds(45)).await;
+        cluster.start_broker(2);
+        topic.check(&mut cluster).await;
+    });
+}
+
+#[test]
 fn after_the_timeout_any_replica_is_enough_for_an_unclean_election() {
     scenario(Nodes::Four, &[SHORT_TIMEOUT], async |mut cluster| {
         let topic = without_eligible_replicas(&mut cluster, 3).await;
         topic.stays_without_leader(seconds(25)).await;
-        let name = "unclean.leader.election.enable".to_owned();
-        let change = AlterConfigOp { name, op: AlterOp::Set, value: Some("true".to_owned()) };
-        let resource = ConfigResource { kind: ResourceKind::Topic, name: "t".to_owned() };
-        let changed = topic.admin.incremental_alter_configs(vec![(resource, vec![change])], false).await;
-        changed.unwrap().remove(0).1.unwrap();
+        topic.configure(ResourceKind::Topic, "t", "unclean.leader.election.enable=true").await;
         topic.wait_for(seconds(5), "leader 3", |state| state.leader == Some(3)).await;
     });
 }

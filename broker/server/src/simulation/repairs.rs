@@ -1,7 +1,9 @@
 //! Scenarios in which a replica is damaged or outdated, and the others repair it.
 
+use std::path::Path;
 use std::time::Duration;
 
+use millrace_client::ResourceKind;
 use millrace_protocol::records::Batches;
 use millrace_tests::records::values;
 use tokio::time::sleep;
@@ -10,7 +12,7 @@ use super::checks::{records, valid_batches};
 use super::cluster::{Cluster, Crash};
 use super::files::{Field, StoredBatch};
 use super::network::HostId;
-use super::topic::{COMPACTED, Nodes, PARTITION, SMALL_SEGMENTS, STEP_MAX, Topic, scenario, seconds};
+use super::topic::{COMPACTED, Nodes, PARTITION, SMALL_SEGMENTS, STEP_MAX, Topic, scenario, seconds, within};
 
 const FREQUENT_SCANS: &str = "log.scan.interval.ms=5000";
 const FREQUENT_CLEANING: &str = "log.cleaner.backoff.ms=500";
@@ -261,6 +263,53 @@ fn deleted_keys_stay_deleted_when_an_absent_replica_leads() {
             let tombstone = records.range(..=end).find(|(_, record)| record.value.is_none());
             assert_eq!(tombstone, None, "on broker {id}");
         }
+        topic.check(&mut cluster).await;
+    });
+}
+
+async fn lose_partition(cluster: &mut Cluster, id: HostId) {
+    cluster.stop_broker(id).await;
+    cluster.remove(id, &cluster.partition_dir(id, PARTITION).unwrap());
+    cluster.start_broker(id);
+}
+
+/// The first leader still has old values, and the second one has removed their tombstones.
+#[test]
+fn deleted_keys_stay_deleted_when_the_leader_changes_during_a_copy() {
+    scenario(Nodes::Four, &[FREQUENT_CLEANING], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &COMPACTED).await;
+        topic.configure(ResourceKind::Broker, "2", "log.cleaner.backoff.ms=3600000").await;
+        topic.write(&mut cluster, seconds(20)).await;
+        lose_partition(&mut cluster, 4).await;
+        topic.online(4).await;
+        cluster.slow_down_disk(4, Duration::from_millis(100));
+        let has_begun = |cluster: &Cluster| cluster.batches(4, PARTITION).is_some_and(|it| it.len() > 50);
+        within(STEP_MAX, async || has_begun(&cluster).then_some(()).ok_or("no copy".to_owned())).await;
+        assert!(!topic.state().await.isr.contains(&4), "the copy is complete too soon");
+        topic.move_leader(3).await;
+        cluster.slow_down_disk(4, Duration::ZERO);
+        topic.in_sync().await;
+        topic.check(&mut cluster).await;
+    });
+}
+
+/// The leader has never compacted its log, but has copied one whose tombstones were removed.
+#[test]
+fn deleted_keys_stay_deleted_when_a_restored_replica_follows_a_copied_one() {
+    scenario(Nodes::Four, &[FREQUENT_CLEANING], async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3], &COMPACTED).await;
+        topic.write(&mut cluster, seconds(2)).await;
+        let backup = cluster.backup(3, Path::new("/"));
+        topic.write(&mut cluster, seconds(10)).await;
+        topic.configure(ResourceKind::Topic, "t", "min.cleanable.dirty.ratio=1").await;
+        lose_partition(&mut cluster, 2).await;
+        topic.move_leader(2).await;
+        sleep(seconds(3)).await;
+        cluster.stop_broker(3).await;
+        cluster.stop_broker(2).await;
+        cluster.restore(3, &backup);
+        [2, 3].into_iter().for_each(|id| cluster.start_broker(id));
+        topic.in_sync().await;
         topic.check(&mut cluster).await;
     });
 }

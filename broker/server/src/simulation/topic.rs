@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_client::config::ClientConfig;
-use millrace_client::{Admin, Client, ElectionType, NewTopic, TopicPartition};
+use millrace_client::{
+    Admin, AlterConfigOp, AlterOp, Client, ConfigResource, ElectionType, NewTopic, ResourceKind,
+    TopicPartition,
+};
 use millrace_protocol::messages::fetch::PartitionData;
 use millrace_protocol::messages::metadata::{MetadataRequest, MetadataResponseTopic};
 use millrace_protocol::{ErrorCode, Uuid};
@@ -187,6 +190,15 @@ impl Topic {
             assert_eq!(state.leader, None, "{:?} too early: {state:?}", end - Instant::now());
             sleep(Duration::from_millis(500)).await;
         }
+    }
+
+    /// Changes a setting of a topic or broker.
+    pub(super) async fn configure(&self, kind: ResourceKind, name: &str, setting: &str) {
+        let (key, value) = setting.split_once('=').unwrap();
+        let change = AlterConfigOp { name: key.to_owned(), op: AlterOp::Set, value: Some(value.to_owned()) };
+        let resource = ConfigResource { kind, name: name.to_owned() };
+        let changed = self.admin.incremental_alter_configs(vec![(resource, vec![change])], false).await;
+        changed.unwrap().remove(0).1.unwrap();
     }
 
     /// Makes a replica the preferred leader.

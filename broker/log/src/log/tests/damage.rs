@@ -237,11 +237,20 @@ fn a_segment_that_is_missing_between_its_flush_and_its_listing_is_not_skipped() 
     }
 }
 
+/// The checkpoint of the cleaner is rewritten only by the next compaction.
 #[test]
-fn records_that_replace_lost_ones_do_not_count_as_compacted() {
-    let mut fixture = Fixture::with(|config| config.retention.policy.compact = true);
-    fixture.params.first_dirty_offset = 100;
-    assert_eq!(open(&fixture, false, 100).first_dirty_offset(), 0);
+fn records_that_replace_lost_or_truncated_ones_do_not_count_as_compacted() {
+    for (is_lost, end) in [(true, 0), (false, 20), (false, 0)] {
+        let mut fixture = if is_lost { Fixture::with(|_| ()) } else { replica().0 };
+        fixture.params.first_dirty_offset = 60;
+        let log = restart(&mut fixture, false);
+        log.truncate_to(end, NOW_MS).unwrap();
+        assert_eq!(log.first_dirty_offset(), end);
+        while log.end_offset() < 2 * BATCHES {
+            log.append(batch(&["x", "y"]), &AppendOptions { leader_epoch: LEADER_EPOCH, ..CLIENT }).unwrap();
+        }
+        assert_eq!(restart(&mut fixture, false).first_dirty_offset(), end);
+    }
 }
 
 /// Figure 8 of the Raft paper: the leader of epoch 4 had other records at the end, and this one commits its own in epoch 5.

@@ -9,7 +9,7 @@ use super::*;
 pub(crate) struct Health {
     /// The replica does not fetch, so that it does not join the ISR before it is repaired.
     pub(crate) is_held: AtomicBool,
-    /// The end of a compacted log when it was opened, until it was compared with the other replicas. Then -1.
+    /// The end of a compacted log when it was opened, or got a new leader while out of sync, until it was compared with the other replicas. Then -1.
     pub(crate) unchecked_end_offset: AtomicI64,
     /// Compaction was never allowed to remove tombstones from this offset on.
     pub(crate) cleaned_offset: AtomicI64,
@@ -21,14 +21,23 @@ pub(crate) struct Health {
 
 impl Health {
     pub(super) fn of(log: &Log) -> Self {
-        let has_records =
-            log.is_replicated() && log.config().retention.policy.compact && log.size_bytes() > 0;
-        Self {
+        let health = Self {
             is_held: AtomicBool::new(!log.damaged_offsets().is_empty()),
-            unchecked_end_offset: AtomicI64::new(if has_records { log.end_offset() } else { -1 }),
+            unchecked_end_offset: AtomicI64::new(-1),
             cleaned_offset: AtomicI64::new(log.first_dirty_offset()),
             is_compaction_delayed: AtomicBool::new(false),
             refused_gap: Mutex::default(),
+        };
+        health.await_check(log);
+        health
+    }
+
+    /// Holds a compacted log until it was compared with the other replicas.
+    pub(crate) fn await_check(&self, log: &Log) {
+        if log.is_replicated() && log.config().retention.policy.compact && log.size_bytes() > 0 {
+            // An earlier check may still be waiting.
+            let (state, end) = (&self.unchecked_end_offset, log.end_offset());
+            let _ = state.compare_exchange(-1, end, Ordering::AcqRel, Ordering::Acquire);
         }
     }
 }

@@ -476,6 +476,9 @@ impl Partition {
             // Consumers may read from this follower (KIP-392). The size of the records is only known if they have just arrived.
             self.waiters.appended(bytes.max(1));
         }
+        if self.log.end_offset() >= data.high_watermark {
+            self.log.set_incomplete(false);
+        }
         self.replica_lag.store((data.high_watermark - self.log.end_offset()).max(0), Ordering::Release);
         let start = self.log.advance_start_offset(data.log_start_offset);
         start.map(drop).map_err(|error| self.log_failure(error))

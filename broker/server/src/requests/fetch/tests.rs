@@ -102,6 +102,7 @@ impl Fixture {
 
 fn replica(topic_id: Uuid, index: i32) -> Replica {
     Replica {
+        is_in_sync: true,
         topic: "t".into(),
         topic_id,
         index,
