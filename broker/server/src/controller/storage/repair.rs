@@ -102,6 +102,10 @@ pub(super) fn check(
             );
         }
     };
+    // The only controller never truncates its log.
+    if let Some(path) = contents.dropped.filter(|_| voter_id.is_some() && checkpoint.is_none()) {
+        return Err(scan::Damage::Missing { path, offset: contents.end.offset }.into());
+    }
     let (image, _) = ClusterImage::new("").apply(&MetadataTransaction::default().filter(contents.records))?;
     let Some(checkpoint) = checkpoint else { return checked(image, None) };
     let (end, acknowledged) = (contents.end, checkpoint.end_offset);

@@ -19,6 +19,8 @@ pub(super) struct Contents {
     pub(super) end: OffsetAndEpoch,
     /// The nodes that were voters at some time.
     pub(super) voter_ids: BTreeSet<i32>,
+    /// A segment with intact batches after the end. A crash during a truncation leaves one, and so does damage.
+    pub(super) dropped: Option<PathBuf>,
 }
 
 impl Contents {
@@ -88,6 +90,7 @@ pub(super) fn read(
         Ok(batches) => batches,
         Err(damage) => return Ok(Err(damage)),
     };
+    let read_to = batches.last().map_or(contents.end.offset, |last| last.header.next_offset());
     // The node crashed while it replaced its log with the snapshot.
     if snapshot.is_some() && batches.last().is_none_or(|last| last.header.leader_epoch < contents.end.epoch) {
         return Ok(Ok(contents));
@@ -100,6 +103,11 @@ pub(super) fn read(
             contents.add(&batch)?;
             contents.end =
                 OffsetAndEpoch { offset: batch.header.next_offset(), epoch: batch.header.leader_epoch };
+        }
+    }
+    for (_, path) in segments.iter().filter(|(start, _)| start.offset > read_to) {
+        if read_batches(disk, path)?.any(|batch| intact(batch.ok()).is_some()) {
+            contents.dropped.get_or_insert_with(|| path.clone());
         }
     }
     Ok(Ok(contents))

@@ -261,6 +261,22 @@ fn a_lowered_epoch_in_the_first_batch_of_an_epoch_is_damage() {
     assert!(start(&disk).0.replacement().is_some());
 }
 
+#[test]
+fn the_only_controller_does_not_drop_the_segments_after_a_damaged_end() {
+    for lost_batches in [0, 1, 3] {
+        let (disk, storage) = voter(&[1; 9]);
+        storage.update_checkpoint(None);
+        let check = || repair::check(&disk, Path::new(DIR), Some(1));
+        assert!(check().is_ok());
+        let (_, path) = files(&disk, &log_dir(Path::new(DIR)), ".log").unwrap().remove(1);
+        let mut bytes = read_file(&disk, &path).unwrap();
+        *bytes.last_mut().unwrap() ^= 1;
+        bytes.truncate(bytes.len() - lost_batches * batch(0, 1).len());
+        write_file(&disk, &path, &bytes, true).unwrap();
+        assert!(check().is_err(), "{lost_batches} batches are lost");
+    }
+}
+
 fn voter_with_damaged_snapshot() -> (SimDisk, PathBuf) {
     let (disk, storage) = voter_with_snapshot();
     let path = storage.snapshot_path(storage.snapshot().unwrap());
