@@ -38,7 +38,6 @@ pub(super) struct ReplicaState {
     is_new: bool,
     pub(super) is_incomplete: AtomicBool,
     cleaned_elsewhere: AtomicI64,
-    pub(super) has_lowered_dirty_offset: AtomicBool,
     /// [`SegmentList::checksum`] of the file.
     pub(super) list_checksum: AtomicU32,
 }
@@ -54,7 +53,6 @@ impl ReplicaState {
             is_new,
             is_incomplete: AtomicBool::new(list.is_incomplete),
             cleaned_elsewhere: AtomicI64::new(list.cleaned_to.unwrap_or(0)),
-            has_lowered_dirty_offset: AtomicBool::new(list.dirty_from.is_some()),
             list_checksum: AtomicU32::new(list.checksum()),
         }
     }
@@ -117,7 +115,6 @@ impl Log {
         let is_lower = offset < self.first_dirty_offset();
         if is_lower {
             self.maintenance.set_first_dirty_offset(offset);
-            self.replica.has_lowered_dirty_offset.store(true, Ordering::Release);
         }
         is_lower
     }

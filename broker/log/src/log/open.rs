@@ -113,6 +113,9 @@ impl Log {
         let log = loader.into_log(topic_id, is_new_dir);
         let is_lowered = log.lower_first_dirty_offset(log.end_offset());
         log.truncate_replica_state(log.end_offset());
+        if log.first_dirty_offset() < params.first_dirty_offset {
+            log.raise_cleaned_elsewhere(params.first_dirty_offset);
+        }
         if is_lowered {
             log.update_segment_list()?;
         }
@@ -385,6 +388,7 @@ impl Loader<'_> {
             params.recovery_point.max(listed_end_offset).clamp(0, end_offset)
         };
         let high_watermark = params.high_watermark.clamp(start_offset, end_offset);
+        let listed_dirty_offset = leader_epoch.map_or(i64::MAX, |_| list.dirty_from.unwrap_or(0));
         let latest_epoch = epochs.latest();
         let (producers, snapshot_offset) = (Producers::default(), -1);
         let writer = Writer {
@@ -406,9 +410,7 @@ impl Loader<'_> {
             pool: Arc::clone(self.pool),
             config: RwLock::new(Arc::clone(&params.config)),
             topic_id: Mutex::new(topic_id),
-            maintenance: MaintenanceLock::new(
-                params.first_dirty_offset.min(list.dirty_from.unwrap_or(i64::MAX)),
-            ),
+            maintenance: MaintenanceLock::new(params.first_dirty_offset.min(listed_dirty_offset)),
             writer: Mutex::new(writer),
             epochs: RwLock::new(epochs),
             view: RwLock::new(view),

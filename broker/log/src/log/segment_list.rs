@@ -35,7 +35,7 @@ pub(super) struct SegmentList {
     pub(super) is_incomplete: bool,
     /// See [`Log::cleaned_elsewhere`].
     pub(super) cleaned_to: Option<i64>,
-    /// The first dirty offset, if it was ever lowered. The checkpoint may then be higher.
+    /// The first dirty offset. The checkpoint is higher if records were copied again, or the directory was restored.
     pub(super) dirty_from: Option<i64>,
 }
 
@@ -146,8 +146,7 @@ impl Log {
             (list.outdated_to, list.led) = (self.outdated_to(), self.led());
             list.is_incomplete = self.replica.is_incomplete.load(Ordering::Acquire);
             list.cleaned_to = Some(self.cleaned_elsewhere()).filter(|offset| *offset > 0);
-            let is_lowered = self.replica.has_lowered_dirty_offset.load(Ordering::Acquire);
-            list.dirty_from = is_lowered.then(|| self.first_dirty_offset());
+            list.dirty_from = Some(self.first_dirty_offset()).filter(|offset| *offset > 0);
             let (view, recovery_point) = (self.view.read(), self.recovery_point());
             for (at, segment) in
                 view.segments.iter().enumerate().filter(|(_, it)| is_listed(it.base_offset()))

@@ -239,17 +239,21 @@ fn a_segment_that_is_missing_between_its_flush_and_its_listing_is_not_skipped() 
 
 /// The checkpoint of the cleaner is rewritten only by the next compaction.
 #[test]
-fn records_that_replace_lost_or_truncated_ones_do_not_count_as_compacted() {
-    for (is_lost, end) in [(true, 0), (false, 20), (false, 0)] {
-        let mut fixture = if is_lost { Fixture::with(|_| ()) } else { replica().0 };
+fn records_that_are_restored_or_replace_truncated_ones_do_not_count_as_compacted() {
+    for (is_restored, end) in [(true, 20), (false, 20), (false, 0)] {
+        let (mut fixture, log) = replica();
+        if !is_restored {
+            log.maintenance.set_first_dirty_offset(60);
+        }
+        log.update_segment_list().unwrap();
         fixture.params.first_dirty_offset = 60;
         let log = restart(&mut fixture, false);
+        assert_eq!(log.first_dirty_offset(), if is_restored { 0 } else { 60 });
         log.truncate_to(end, NOW_MS).unwrap();
-        assert_eq!(log.first_dirty_offset(), end);
         while log.end_offset() < 2 * BATCHES {
             log.append(batch(&["x", "y"]), &AppendOptions { leader_epoch: LEADER_EPOCH, ..CLIENT }).unwrap();
         }
-        assert_eq!(restart(&mut fixture, false).first_dirty_offset(), end);
+        assert_eq!(restart(&mut fixture, false).first_dirty_offset(), if is_restored { 0 } else { end });
     }
 }
 
