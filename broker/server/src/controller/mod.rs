@@ -49,6 +49,8 @@ pub(crate) use self::quorum::Quorum;
 pub(crate) use self::recovery::{RecoveryReport, recover_quorum};
 use self::sessions::Sessions;
 use self::storage::Storage;
+#[cfg(test)]
+pub(crate) use self::storage::voters_in;
 use self::voters::VoterSet;
 use crate::blocking;
 use crate::clock::now_ms;

@@ -674,7 +674,7 @@ fn voters_records(voters: Vec<VotersRecordVoter>) -> Result<[([u8; 4], Bytes); 2
 }
 
 /// The voters in a batch, if it contains a VotersRecord.
-fn voters_in(batch: &Batch) -> Result<Option<VoterSet>, ControllerError> {
+pub(crate) fn voters_in(batch: &Batch) -> Result<Option<VoterSet>, ControllerError> {
     if !batch.header.attributes.is_control() {
         return Ok(None);
     }

@@ -14,6 +14,7 @@ use super::cluster::{CLIENT_PORT, CONTROLLER_PORT, Cluster, Crash, DATA_DIRS};
 use super::files::Field;
 use super::network::{HostId, Ports};
 use super::workload::{Consumed, Leaders};
+use crate::controller::voters_in;
 
 /// Environment variable: the kinds of faults, separated by commas. Without it, the seed chooses some.
 const KINDS: &str = "MILLRACE_SIMULATION_FAULTS";
@@ -391,13 +392,16 @@ impl<'a> Injector<'a> {
         }
     }
 
-    /// Whether a stopped voter may lose metadata: the others must have all that it has acknowledged.
+    /// Whether a stopped voter may lose metadata: the others must have all that it has acknowledged, and be a majority.
     fn may_damage_voter(&mut self, id: HostId) -> bool {
         let last = |id| {
             let batches = valid_batches(self.cluster, id, METADATA).ok()?;
             Some((batches.last()?.header.leader_epoch, end_offset(&batches)))
         };
+        let batches = valid_batches(self.cluster, id, METADATA).unwrap_or_default();
+        let voters = batches.iter().rev().find_map(|batch| voters_in(batch).unwrap());
         last(id).is_some()
+            && voters.is_none_or(|voters| voters.keys.len() >= 3)
             && self.others(id).into_iter().all(|other| last(other) >= last(id))
             && *self.damaged_voter.get_or_insert(id) == id
     }
