@@ -31,7 +31,7 @@ pub use log::{
     AppendInfo, CleanableRange, CompactionResult, FileRange, Log, OffsetAndTimestamp, OpenLog, ReadRequest,
     Repair, ScanProgress,
 };
-pub use manager::{CheckedDirs, Intervals, LogDir, LogManager, LogSpec, ManagerConfig};
+pub use manager::{CheckedDirs, Intervals, LogDir, LogManager, LogSpec, ManagerConfig, Replication};
 pub use names::TopicPartition;
 pub use producers::ProducerSummary;
 pub use transactions::{AbortedTransaction, TransactionMarker};

@@ -17,6 +17,7 @@ use parking_lot::{Condvar, Mutex};
 use self::checkpoints::Checkpoint;
 use self::directory::{CheckedDir, Directory};
 use self::maintenance::{Cleaner, Maintenance};
+pub use self::partitions::Replication;
 use self::partitions::{LogState, LogStates, parallel_map};
 use crate::config::LogConfig;
 use crate::disk::Disk;

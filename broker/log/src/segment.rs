@@ -340,6 +340,32 @@ impl Segment {
         Ok(self.log.disk().stat(&path).map_err(LogError::storage("stat", &path))?.modified_ms)
     }
 
+    /// Raises [`Segment::max_timestamp`] to that of the batches, because no checksum covers the time index. Reads only the last
+    /// batches if the index is right and the timestamps ascend.
+    pub(crate) fn verify_max_timestamp(&self) -> Result<(), LogError> {
+        let (indexed, size) = (self.max_timestamp()?, self.size_bytes());
+        let verify = || {
+            let at = self.locate(indexed.offset, size)?.unwrap_or(0);
+            let is_right = at < size && self.header_at(at, size)?.max_timestamp == indexed.timestamp_ms;
+            let mut scan = Scan::new(&self.log, if is_right { at } else { 0 }, size, FULL_WINDOW_BYTES)?;
+            while let Some((_, header)) = scan.next_header()? {
+                let max = &mut self.times.lock().max;
+                if max.is_none_or(|max| header.max_timestamp > max.timestamp_ms) {
+                    *max = Some(TimestampOffset {
+                        timestamp_ms: header.max_timestamp,
+                        offset: header.last_offset(),
+                    });
+                }
+            }
+            Ok(())
+        };
+        match verify() {
+            // A damaged segment must expire too.
+            Err(LogError::BadFile { .. }) => Ok(()),
+            verified => verified,
+        }
+    }
+
     /// Position of the first batch before `limit` whose last offset is `target` or larger, or of the damage that contains it.
     pub(crate) fn locate(&self, target: i64, limit: u64) -> Result<Option<u64>, LogError> {
         let damage = self.damage.lock().iter().rfind(|it| it.offsets.start <= target).cloned();

@@ -182,9 +182,11 @@ impl Log {
             }
             let is_below_start = !is_active && next_base <= start_offset;
             let exceeds_size = is_committed && excess >= size && excess > 0;
+            let is_old = || segment.retention_time_ms().map(|ms| now_ms.saturating_sub(ms) > retention.ms);
             let is_expired = retention.policy.delete
                 && retention.ms >= 0
-                && now_ms.saturating_sub(segment.retention_time_ms()?) > retention.ms;
+                && is_old()?
+                && segment.verify_max_timestamp().and_then(|()| is_old())?;
             // A repair leaves an empty segment if the other replicas have deleted its records.
             let is_empty =
                 retention.policy.delete && size == 0 && segment.damage().is_empty() && self.is_replicated();

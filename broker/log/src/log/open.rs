@@ -87,7 +87,7 @@ impl Log {
     /// As [`Log::open`].
     pub fn open_replica(
         pool: &Arc<FilePool>,
-        params: OpenLog,
+        mut params: OpenLog,
         leader_epoch: Option<i32>,
     ) -> Result<Self, LogError> {
         pool.check_opening()?;
@@ -107,6 +107,10 @@ impl Log {
         let (segments, end_offset) = (Vec::new(), 0);
         let has_list = names.iter().any(|name| name == segment_list::FILE);
         let list = if has_list { SegmentList::read(disk, dir)? } else { SegmentList::default() };
+        if let Some(listed) = list.start_offset.filter(|listed| *listed < params.log_start_offset) {
+            tracing::warn!(partition = %params.partition, checkpoint = params.log_start_offset, listed, "ignoring a start offset that is too high");
+            params.log_start_offset = listed;
+        }
         let mut loader =
             Loader { pool, dir, params: &params, names, segments, epochs, end_offset, leader_epoch, list };
         let restored = loader.load()?;

@@ -2,7 +2,7 @@
 //! offsets does not, because compaction leaves gaps too. A segment leaves the list before it is deleted or changed.
 //!
 //! The file is text. Its first line is the version and the CRC-32C of the rest. Each further line is `BASE_OFFSET SIZE`,
-//! `BASE_OFFSET damaged`, `0 transactions`, `0 incomplete`, `END_OFFSET outdated`, `END_OFFSET cleaned`, `OFFSET dirty` or
+//! `BASE_OFFSET damaged`, `0 transactions`, `0 incomplete`, `END_OFFSET outdated`, `END_OFFSET cleaned`, `OFFSET dirty`, `OFFSET start` or
 //! `END_OFFSET led EPOCH`.
 
 use std::collections::BTreeMap;
@@ -37,6 +37,8 @@ pub(super) struct SegmentList {
     pub(super) cleaned_to: Option<i64>,
     /// The first dirty offset. The checkpoint is higher if records were copied again, or the directory was restored.
     pub(super) dirty_from: Option<i64>,
+    /// The start offset, because no checksum covers the checkpoint.
+    pub(super) start_offset: Option<i64>,
 }
 
 impl SegmentList {
@@ -63,6 +65,7 @@ impl SegmentList {
                 "incomplete" => list.is_incomplete = true,
                 "cleaned" => list.cleaned_to = Some(offset.parse().ok()?),
                 "dirty" => list.dirty_from = Some(offset.parse().ok()?),
+                "start" => list.start_offset = Some(offset.parse().ok()?),
                 "outdated" => list.outdated_to = Some(offset.parse().ok()?),
                 led if led.starts_with("led ") => {
                     list.led = Some((offset.parse().ok()?, led[4..].parse().ok()?))
@@ -79,6 +82,7 @@ impl SegmentList {
         text.extend(self.is_incomplete.then_some("0 incomplete\n"));
         text.extend(self.cleaned_to.map(|offset| format!("{offset} cleaned\n")));
         text.extend(self.dirty_from.map(|offset| format!("{offset} dirty\n")));
+        text.extend(self.start_offset.map(|offset| format!("{offset} start\n")));
         text.extend(self.led.map(|(offset, epoch)| format!("{offset} led {epoch}\n")));
         for (base_offset, size) in &self.sizes {
             // Writing to a string cannot fail.
@@ -148,6 +152,7 @@ impl Log {
             list.cleaned_to = Some(self.cleaned_elsewhere()).filter(|offset| *offset > 0);
             list.dirty_from = Some(self.first_dirty_offset()).filter(|offset| *offset > 0);
             let (view, recovery_point) = (self.view.read(), self.recovery_point());
+            list.start_offset = Some(view.start_offset).filter(|offset| *offset > 0);
             for (at, segment) in
                 view.segments.iter().enumerate().filter(|(_, it)| is_listed(it.base_offset()))
             {

@@ -54,6 +54,15 @@ impl LogStates {
     }
 }
 
+/// What the metadata says about the other replicas of a partition.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Replication {
+    /// As for [`Log::open_replica`].
+    pub leader_epoch: Option<i32>,
+    /// Another broker leads, and does not count on this replica.
+    pub is_dispensable: bool,
+}
+
 impl LogManager {
     /// Opens the log of a partition. A new log is created in the data directory that the metadata assigns, or else in
     /// the one with the fewest partitions. The log of an earlier topic with the same name is renamed to `-stray`, as
@@ -63,13 +72,13 @@ impl LogManager {
     /// [`LogError::Storage`], [`LogError::BadFile`]. [`LogError::Offline`] if the log is or may be in a directory that is
     /// offline, because an empty log would hide its records.
     pub fn get_or_create(&self, spec: &LogSpec, now_ms: i64) -> Result<Arc<Log>, LogError> {
-        self.open_replica(spec, None, now_ms)
+        self.open_replica(spec, Replication::default(), now_ms)
     }
 
     fn open_replica(
         &self,
         spec: &LogSpec,
-        leader_epoch: Option<i32>,
+        replication: Replication,
         now_ms: i64,
     ) -> Result<Arc<Log>, LogError> {
         let partition = &spec.partition;
@@ -91,7 +100,7 @@ impl LogManager {
         drop(states);
         let directory = &self.directories[dir_index];
         let usable = if exists { Ok(()) } else { directory.check_mounted(self.pool.disk()) };
-        let opened = usable.and_then(|()| self.open_in(dir_index, spec, leader_epoch, now_ms));
+        let opened = usable.and_then(|()| self.open_in(dir_index, spec, replication, now_ms));
         let state = match &opened {
             Ok(log) => Some(LogState::Open(dir_index, Arc::clone(log))),
             Err(error) => {
@@ -112,15 +121,13 @@ impl LogManager {
         parallel_map(self.threads, specs, |spec| self.get_or_create(spec, now_ms))
     }
 
-    /// As [`LogManager::create_all`], with the second argument of [`Log::open_replica`] for each partition.
+    /// As [`LogManager::create_all`], for partitions that may have other replicas.
     pub fn open_replicas(
         &self,
-        specs: &[(LogSpec, Option<i32>)],
+        specs: &[(LogSpec, Replication)],
         now_ms: i64,
     ) -> Vec<Result<Arc<Log>, LogError>> {
-        parallel_map(self.threads, specs, |(spec, leader_epoch)| {
-            self.open_replica(spec, *leader_epoch, now_ms)
-        })
+        parallel_map(self.threads, specs, |(spec, replication)| self.open_replica(spec, *replication, now_ms))
     }
 
     /// Deletes the log of a partition, if any. The files of an open log are removed after `file.delete.delay.ms`.
@@ -198,8 +205,8 @@ impl LogManager {
         }
         Err(LogError::Offline(if self.directories.iter().all(Directory::is_online) {
             format!(
-                "{partition} was in a data directory that this broker no longer has (id {id}); to continue without its \
-                 records, set unclean.leader.election.enable=true for the topic and restart"
+                "{partition} was in a data directory that this broker no longer has (id {id}); if no other replica \
+                 can lead it and its records may be lost, set unclean.leader.election.enable=true for the topic and restart"
             )
         } else {
             format!("{partition} is in a data directory that is offline (id {id})")
@@ -210,12 +217,15 @@ impl LogManager {
         &self,
         dir_index: usize,
         spec: &LogSpec,
-        leader_epoch: Option<i32>,
+        replication: Replication,
         now_ms: i64,
     ) -> Result<Arc<Log>, LogError> {
         let LogSpec { partition, topic_id, .. } = spec;
+        let Replication { leader_epoch, is_dispensable } = replication;
         let mut log = self.open_log(dir_index, spec, leader_epoch, now_ms)?;
-        if let Some(other) = log.topic_id().filter(|id| id != topic_id) {
+        // Without an id, the records may be those of an earlier topic (KAFKA-16814).
+        let unknown = (is_dispensable && log.size_bytes() > 0).then_some(Uuid::ZERO);
+        if let Some(other) = log.topic_id().or(unknown).filter(|id| id != topic_id) {
             log.close_for_deletion();
             let stray_dir = self.rename_dir(dir_index, partition, STRAY_DIR_SUFFIX)?;
             tracing::warn!(%partition, topic_id = %other, stray_dir = %stray_dir.display(), "renamed the log of an earlier topic with the same name");

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use imbl::{HashMap, HashSet};
-use millrace_log::{Log, LogConfig, LogDir, LogError, LogManager, LogSpec, TopicPartition};
+use millrace_log::{Log, LogConfig, LogDir, LogError, LogManager, LogSpec, Replication, TopicPartition};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::{ActiveBrokers, PartitionState};
 use parking_lot::Mutex;
@@ -402,10 +402,11 @@ impl Partitions {
             failed.push((replica.partition(), LogError::Offline("the disk is full".to_owned())));
         }
         let specs = new.iter().map(|replica| {
-            let Leadership { is_replicated, leader_epoch, .. } = replica.leadership;
+            let Leadership { is_replicated, leader_epoch, leader_id, .. } = replica.leadership;
             let (partition, config) = (replica.partition(), Arc::clone(&replica.config));
             let spec = LogSpec { partition, topic_id: replica.topic_id, config, dir: replica.dir };
-            (spec, is_replicated.then_some(leader_epoch))
+            let is_dispensable = leader_id >= 0 && !replica.is_in_sync;
+            (spec, Replication { leader_epoch: is_replicated.then_some(leader_epoch), is_dispensable })
         });
         let logs = self.logs.open_replicas(&specs.collect::<Vec<_>>(), now_ms());
         for (replica, log) in new.into_iter().zip(logs) {

@@ -313,3 +313,18 @@ fn deleted_keys_stay_deleted_when_a_restored_replica_follows_a_copied_one() {
         topic.check(&mut cluster).await;
     });
 }
+
+/// KAFKA-16814. The old records have the same offsets and the same leader epoch as the new ones.
+#[test]
+fn a_log_without_a_topic_id_is_not_taken_for_that_of_a_new_topic() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        let mut old = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        old.write(&mut cluster, seconds(1)).await;
+        cluster.stop_broker(4).await;
+        cluster.remove(4, &cluster.partition_dir(4, PARTITION).unwrap().join("partition.metadata"));
+        let mut topic = old.recreate(&mut cluster).await;
+        topic.write(&mut cluster, seconds(2)).await;
+        cluster.start_broker(4);
+        topic.check(&mut cluster).await;
+    });
+}

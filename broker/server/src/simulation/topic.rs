@@ -141,6 +141,17 @@ impl Topic {
         topic
     }
 
+    /// Deletes the topic and creates it again, without waiting for replicas that are down.
+    pub(super) async fn recreate(mut self, cluster: &mut Cluster) -> Self {
+        self.admin.delete_topics(vec!["t".to_owned()]).await.unwrap().remove(0).1.unwrap();
+        let assignments = vec![self.replicas.iter().copied().map(i32::from).collect()];
+        create_with(&self.admin, NewTopic { name: "t".to_owned(), assignments, ..NewTopic::default() }, &[])
+            .await;
+        sleep(seconds(1)).await;
+        self.id = self.describe().await.unwrap().topic_id;
+        Self { produced: Vec::new(), client: cluster.client(), ..self }
+    }
+
     async fn describe(&self) -> Result<MetadataResponseTopic, String> {
         let connection = connect(&self.client, self.witness).await.map_err(|error| error.to_string())?;
         let response = connection.send(MetadataRequest { topics: None, ..MetadataRequest::default() }).await;

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::disk::{Disk, OpenMode, read_file};
+use crate::disk::{Disk, OpenMode, read_file, write_file};
 use crate::tests::*;
 use crate::{AppendOptions, Log, LogError, OpenLog, ReadRequest};
 
@@ -298,4 +298,43 @@ fn damage_is_found_although_the_small_files_are_lost_too() {
     scan(&log);
     repair(&log, &source).unwrap();
     assert_eq!(contents(&fixture), contents(&intact));
+}
+
+/// The followers would adopt the new start of this log, once it leads.
+#[test]
+fn retention_does_not_trust_a_damaged_time_index() {
+    let flipped = |at: usize| move |bytes: &mut Vec<u8>| *bytes.iter_mut().nth_back(at).unwrap() ^= 1;
+    let padded = |bytes: &mut Vec<u8>| bytes.extend([0; 24]);
+    let shortened = |bytes: &mut Vec<u8>| bytes.truncate(12);
+    let damages: [&dyn Fn(&mut Vec<u8>); 3] = [&flipped(9), &padded, &shortened];
+    for damage in damages {
+        let mut fixture = Fixture::with(|config| {
+            (config.segment.bytes, config.segment.index_interval_bytes) = (1000, 200);
+            config.retention.ms = 10_000;
+        });
+        let log = open(&fixture, false, 0);
+        for n in 0..BATCHES {
+            log.append(batch_at(NOW_MS + n * 1000, &["a", "b"]), &CLIENT).unwrap();
+        }
+        log.close().unwrap();
+        let path = segments(&fixture)[0].with_extension("timeindex");
+        let mut bytes = read_file(&fixture.disk, &path).unwrap();
+        damage(&mut bytes);
+        write_file(&fixture.disk, &path, &bytes, true).unwrap();
+        let log = restart(&mut fixture, true);
+        assert_eq!(log.apply_retention(NOW_MS + 19_000).unwrap(), 0);
+        assert!(log.apply_retention(NOW_MS + 30_000).unwrap() > 0);
+    }
+}
+
+#[test]
+fn a_wrong_start_offset_in_the_checkpoint_deletes_nothing() {
+    for checkpoint in [10, 50, 910] {
+        let (mut fixture, log) = replica();
+        log.delete_records(10).unwrap();
+        log.close().unwrap();
+        fixture.params.log_start_offset = checkpoint;
+        let log = restart(&mut fixture, true);
+        assert_eq!((log.start_offset(), log.end_offset()), (10, 2 * BATCHES));
+    }
 }
