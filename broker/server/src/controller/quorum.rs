@@ -226,6 +226,11 @@ impl Quorum {
         self.replicas.address(id)
     }
 
+    /// Remembers the address that an active controller has announced.
+    pub(crate) fn add_leader(&self, id: i32, host: &str, port: u16) {
+        self.replicas.add_leader(id, host, port);
+    }
+
     /// Handles a request from another node. A Fetch may wait for new records.
     pub(crate) async fn request(&self, request: Request) -> Response {
         let (response, received) = oneshot::channel();

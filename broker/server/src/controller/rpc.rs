@@ -36,6 +36,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 const FETCH_WAIT_MS: i32 = 500;
 /// Kafka's `KafkaRaftClient.MAX_FETCH_SIZE_BYTES`.
 const FETCH_BYTES: i32 = 8 * 1024 * 1024;
+/// Maximum number of addresses that are learned from other nodes.
+const LEADERS_MAX: usize = 64;
 
 /// The other replicas of the metadata log.
 #[derive(Debug)]
@@ -65,6 +67,15 @@ impl Replicas {
         listed.or_else(|| self.leaders.lock().get(&id).cloned())
     }
 
+    /// Remembers the address of an active controller, which may have become a voter without this node learning it.
+    pub(super) fn add_leader(&self, id: i32, host: &str, port: u16) {
+        let mut leaders = self.leaders.lock();
+        if leaders.len() >= LEADERS_MAX {
+            leaders.clear();
+        }
+        leaders.insert(id, NodeAddress { id: Some(id), host: host.into(), port });
+    }
+
     /// The addresses of a voter. A new leader sends them, because the others may not have the record that made it a voter.
     fn endpoints(&self, id: i32) -> Vec<Endpoint> {
         self.storage.voters().voter(id).map_or_else(Vec::new, |voter| voter.endpoints.clone())
@@ -92,6 +103,9 @@ impl Replicas {
                 let topics = vec![VoteRequestTopic { topic_name, partitions: vec![partition] }];
                 let request = VoteRequest { cluster_id, voter_id: voter.id, topics };
                 let response = self.peers.call(&to, request, VOTE_TIMEOUT).await?;
+                for node in &response.node_endpoints {
+                    self.add_leader(node.node_id, &node.host, node.port);
+                }
                 let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
                 let partition = partition.unwrap_or_default();
                 let leader = (partition.leader_id, partition.leader_epoch);
@@ -179,8 +193,7 @@ impl Replicas {
         let response = self.peers.call(to, request, FETCH_TIMEOUT).await?;
         for node in response.node_endpoints {
             if let Ok(port) = u16::try_from(node.port) {
-                let address = NodeAddress { id: Some(node.node_id), host: node.host.into(), port };
-                self.leaders.lock().insert(node.node_id, address);
+                self.add_leader(node.node_id, &node.host, port);
             }
         }
         let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();

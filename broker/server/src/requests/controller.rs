@@ -185,6 +185,9 @@ pub(super) async fn begin_quorum_epoch(
         Ok(response) => response,
         Err(code) => return error(code),
     };
+    if let Some(endpoint) = request.leader_endpoints.first().filter(|_| response.error.is_ok()) {
+        controller.quorum().add_leader(begun.leader_id, &endpoint.host, endpoint.port);
+    }
     let partition = BeginQuorumEpochResponsePartition {
         partition_index: 0,
         error_code: response.error,

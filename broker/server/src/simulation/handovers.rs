@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use millrace_client::{Admin, Client, NewTopic};
+use millrace_protocol::messages::add_raft_voter::Listener;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::cluster::{CLIENT_PORT, CONTROLLER_PORT, Cluster, Crash};
 use super::network::{HostId, Ports};
-use super::topic::{Nodes, REQUEST_TIMEOUT, Topic, scenario, seconds};
+use super::topic::{Nodes, REQUEST_TIMEOUT, Topic, create_with, scenario, seconds};
 use super::workload::{Produced, until};
 
 /// The watchdog closes the file descriptors of clients, which simulated sockets do not have. The producer's timeout takes its place,
@@ -143,4 +145,39 @@ fn leaders_do_not_circle_when_all_disks_hang() {
 #[test]
 fn leaders_do_not_circle_when_all_disks_are_slow() {
     all_disks_fail(|cluster, id| cluster.slow_down_disk(id, seconds(7)));
+}
+
+/// The voter that returns learns the address of the new one only from its requests (KIP-853).
+#[test]
+fn a_voter_follows_a_leader_that_has_joined_in_its_absence() {
+    scenario(Nodes::Three, &[], async |mut cluster| {
+        let admin = Admin::new(Client::new(cluster.client()).unwrap());
+        let leader_of = async |voters: usize| {
+            let described =
+                async || admin.describe_quorum().await.ok().filter(|it| it.voters.len() == voters);
+            HostId::try_from(until(async || described().await?.leader).await).unwrap()
+        };
+        leader_of(3).await;
+        let removed =
+            admin.describe_quorum().await.unwrap().voters.into_iter().find(|it| it.id == 3).unwrap();
+        sleep(seconds(2)).await;
+        until(async || admin.remove_voter(3, removed.directory_id?).await.ok()).await;
+        let leader = leader_of(2).await;
+        let absent = 3 - leader;
+        sleep(seconds(1)).await;
+        cluster.crash_broker(absent, Crash::Kill);
+        let listener =
+            Listener { name: "CONTROLLER".to_owned(), host: "10.0.0.3".to_owned(), port: CONTROLLER_PORT };
+        admin.add_voter(3, removed.directory_id.unwrap(), vec![listener]).await.unwrap();
+        sleep(seconds(1)).await;
+        cluster.crash_broker(leader, Crash::Kill);
+        cluster.start_broker(absent);
+        create_with(
+            &admin,
+            NewTopic { name: "t".to_owned(), replication_factor: Some(1), ..NewTopic::default() },
+            &[],
+        )
+        .await;
+        assert_eq!(leader_of(3).await, 3);
+    });
 }
