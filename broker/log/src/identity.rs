@@ -7,7 +7,8 @@ use millrace_protocol::Uuid;
 
 use crate::LogError;
 use crate::checkpoint::read_text;
-use crate::disk::{Disk, write_file};
+use crate::disk::{Disk, OpenMode, write_file};
+use crate::error::SYNC;
 
 pub(crate) const META_PROPERTIES: &str = "meta.properties";
 const PARTITION_METADATA: &str = "partition.metadata";
@@ -102,6 +103,13 @@ pub(crate) fn write_topic_id(disk: &dyn Disk, dir: &Path, id: Uuid) -> Result<()
     let path = dir.join(PARTITION_METADATA);
     let text = format!("version: 0\ntopic_id: {id}\n");
     write_file(disk, &path, text.as_bytes(), false).map_err(LogError::storage("write", &path))
+}
+
+/// Makes the topic id as durable as the records: without it, they may be taken for those of an earlier topic.
+pub(crate) fn sync_topic_id(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
+    let path = dir.join(PARTITION_METADATA);
+    let file = disk.open(&path, OpenMode::ReadWrite).map_err(LogError::storage("open", &path))?;
+    file.sync_data().map_err(LogError::storage(SYNC, &path))
 }
 
 #[cfg(test)]

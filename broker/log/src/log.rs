@@ -128,6 +128,9 @@ impl Log {
             None => {}
         }
         identity::write_topic_id(self.pool.disk(), &self.dir, id)?;
+        if self.recovery_point() > 0 {
+            identity::sync_topic_id(self.pool.disk(), &self.dir)?;
+        }
         *known = Some(id);
         Ok(())
     }

@@ -9,6 +9,7 @@ use parking_lot::{Condvar, Mutex};
 use super::Log;
 use crate::LogError;
 use crate::error::SYNC;
+use crate::identity::sync_topic_id;
 
 /// What has been flushed, and whether a flush is running. Concurrent callers share one flush.
 #[derive(Debug)]
@@ -19,7 +20,7 @@ pub(super) struct FlushState {
     last_flush_ms: AtomicI64,
     /// Files were created since the partition's directory was last synced.
     has_new_files: AtomicBool,
-    /// The partition's directory is new, so its parent must be synced as well.
+    /// Nothing was flushed yet, so the topic id and the parent of the partition's directory must be synced as well.
     is_new_dir: AtomicBool,
     /// A sync failed: see [`LogError::is_failed_sync`].
     has_failed: AtomicBool,
@@ -33,7 +34,7 @@ impl FlushState {
             recovery_point: AtomicI64::new(recovery_point),
             last_flush_ms: AtomicI64::new(now_ms),
             has_new_files: AtomicBool::new(true),
-            is_new_dir: AtomicBool::new(is_new_dir),
+            is_new_dir: AtomicBool::new(is_new_dir || recovery_point == 0),
             has_failed: AtomicBool::new(false),
         }
     }
@@ -129,6 +130,9 @@ impl Log {
         }
         if self.flushed.has_new_files.swap(false, Ordering::AcqRel) {
             let sync = |dir: &Path| self.pool.disk().sync_dir(dir).map_err(LogError::storage(SYNC, dir));
+            if self.flushed.is_new_dir.load(Ordering::Acquire) && self.topic_id().is_some() {
+                sync_topic_id(self.pool.disk(), &self.dir).inspect_err(|_| self.flushed.file_created())?;
+            }
             sync(&self.dir)?;
             if self.flushed.is_new_dir.swap(false, Ordering::AcqRel) {
                 self.dir.parent().map_or(Ok(()), sync)?;

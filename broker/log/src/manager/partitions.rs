@@ -59,7 +59,7 @@ impl LogStates {
 pub struct Replication {
     /// As for [`Log::open_replica`].
     pub leader_epoch: Option<i32>,
-    /// Another broker leads, and does not count on this replica.
+    /// Another broker leads, and no election counts on this replica.
     pub is_dispensable: bool,
 }
 

@@ -215,6 +215,7 @@ impl MetadataApplier {
                 replicas: partition.replicas.clone(),
                 isr: partition.isr.clone(),
             },
+            is_dispensable: partition.leader >= 0 && !partition.is_leader_candidate(self.node_id),
             is_in_sync: partition.isr.contains(&self.node_id),
             min_insync_replicas: {
                 // Replicas that are being added do not count, so that a partition with a single replica can be written until

@@ -32,6 +32,8 @@ pub(crate) struct Replica {
     pub(crate) leadership: Leadership,
     pub(crate) state: PartitionState,
     pub(crate) is_in_sync: bool,
+    /// See [`Replication::is_dispensable`].
+    pub(crate) is_dispensable: bool,
     pub(crate) min_insync_replicas: usize,
     pub(crate) throttled: Throttled,
     pub(crate) config: Arc<LogConfig>,
@@ -402,10 +404,10 @@ impl Partitions {
             failed.push((replica.partition(), LogError::Offline("the disk is full".to_owned())));
         }
         let specs = new.iter().map(|replica| {
-            let Leadership { is_replicated, leader_epoch, leader_id, .. } = replica.leadership;
+            let Leadership { is_replicated, leader_epoch, .. } = replica.leadership;
             let (partition, config) = (replica.partition(), Arc::clone(&replica.config));
             let spec = LogSpec { partition, topic_id: replica.topic_id, config, dir: replica.dir };
-            let is_dispensable = leader_id >= 0 && !replica.is_in_sync;
+            let is_dispensable = replica.is_dispensable;
             (spec, Replication { leader_epoch: is_replicated.then_some(leader_epoch), is_dispensable })
         });
         let logs = self.logs.open_replicas(&specs.collect::<Vec<_>>(), now_ms());

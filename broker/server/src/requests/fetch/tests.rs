@@ -103,6 +103,7 @@ impl Fixture {
 fn replica(topic_id: Uuid, index: i32) -> Replica {
     Replica {
         is_in_sync: true,
+        is_dispensable: false,
         topic: "t".into(),
         topic_id,
         index,
