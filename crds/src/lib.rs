@@ -7,7 +7,9 @@ mod broker_cluster;
 mod cluster_ref;
 mod condition;
 mod consumer_group;
+mod listener;
 mod pod_template;
+mod rebalance;
 mod scalar;
 mod schema;
 mod strict;
@@ -15,8 +17,8 @@ mod topic;
 mod yaml;
 
 pub use broker_cluster::{
-    BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, BrokerStatus, Listener, ListenerKind,
-    ListenerStatus, MetricsSpec, NetworkPolicySpec, RackSpec, ResourcesSpec, StorageSpec,
+    BrokerCluster, BrokerClusterSpec, BrokerClusterStatus, BrokerStatus, MetricsSpec, NetworkPolicySpec,
+    RackSpec, ResourcesSpec, StorageSpec,
 };
 pub use cluster_ref::ClusterRef;
 pub use condition::{Condition, ConditionStatus};
@@ -25,7 +27,9 @@ pub use consumer_group::{
     OffsetReset, OffsetResetHistory, OffsetResetStart, OffsetResetStatus, OffsetTarget, ScaleTarget,
     ScaleTargetKind, WorstPartition,
 };
-pub use pod_template::{EnvironmentVariable, PodTemplateSpec};
+pub use listener::*;
+pub use pod_template::*;
+pub use rebalance::*;
 pub use scalar::Scalar;
 pub use topic::{DeletionPolicy, Topic, TopicAutoscaling, TopicOrigin, TopicSpec, TopicStatus};
 pub use yaml::{CrdError, all, to_json, to_yaml};

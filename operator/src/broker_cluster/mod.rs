@@ -2,9 +2,11 @@
 
 pub mod build;
 pub mod config;
+mod listeners;
 pub mod names;
 pub mod observe;
 pub mod plan;
+mod rebalance;
 pub mod reconcile;
 mod scale;
 pub mod status;

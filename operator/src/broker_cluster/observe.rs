@@ -6,12 +6,10 @@ use k8s_openapi::api::events::v1::Event;
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
-use millrace_crds::{Listener, ListenerKind, ListenerStatus};
 
 use super::ValidatedCluster;
-use super::build::properties::{Address, Advertised};
 use super::build::stateful_set::{REVISION_ANNOTATION, has_same_template};
-use super::names::{self, LISTENER_LABEL, label_query, listener_service};
+use super::names::{self, LISTENER_LABEL, label_query};
 use super::plan::roll::PodState;
 use super::volumes::Volume;
 use crate::api::apply::list;
@@ -133,22 +131,6 @@ impl Children {
         self.stateful_set.as_ref()?.annotations().get(REVISION_ANNOTATION).map(String::as_str)
     }
 
-    /// The addresses for clients outside Kubernetes. `before` are the addresses of the last status.
-    pub fn advertised(&self, cluster: &ValidatedCluster, before: &[ListenerStatus]) -> Advertised {
-        let mut advertised = Advertised::new();
-        for listener in &cluster.listeners {
-            for broker in 0..cluster.replicas {
-                let name = listener_service(&cluster.key.name, &listener.name, broker);
-                let service = self.listener_services.iter().find(|service| service.name_any() == name);
-                let address = address(listener, broker, service);
-                if let Some(address) = address.or_else(|| last_address(listener, broker, before)) {
-                    advertised.insert((listener.name.clone(), broker), address);
-                }
-            }
-        }
-        advertised
-    }
-
     /// Whether the broker has a pod that is ready and not being deleted.
     pub fn is_ready(&self, broker: i32) -> bool {
         let mut pods = self.pods.iter().map(|pod| &pod.state);
@@ -166,39 +148,6 @@ impl Children {
             set.status.as_ref().and_then(|status| status.observed_generation) == set.metadata.generation
         })
     }
-}
-
-/// `None` until Kubernetes has assigned the port or address.
-fn address(listener: &Listener, broker: i32, service: Option<&Service>) -> Option<Address> {
-    let host = listener.advertised_host.as_ref();
-    let host = host.map(|host| host.replace("{broker}", &broker.to_string()));
-    let port = listener.advertised_port.map(|first| first + broker);
-    match listener.kind {
-        ListenerKind::NodePort => {
-            let assigned = || service?.spec.as_ref()?.ports.as_ref()?.first()?.node_port;
-            let node_port = listener.node_port.map(|first| first + broker).or_else(assigned);
-            Some(Address { host: host?, port: port.or(node_port)? })
-        }
-        ListenerKind::LoadBalancer => {
-            let ingress = || service?.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?.first();
-            let assigned =
-                || ingress().and_then(|ingress| ingress.hostname.clone().or_else(|| ingress.ip.clone()));
-            Some(Address { host: host.or_else(assigned)?, port: port.unwrap_or(listener.port) })
-        }
-    }
-}
-
-/// The previous address of a load balancer that has none at the moment. Without it, the brokers would restart
-/// when the address disappears and when it returns.
-fn last_address(listener: &Listener, broker: i32, before: &[ListenerStatus]) -> Option<Address> {
-    if listener.kind != ListenerKind::LoadBalancer || listener.advertised_host.is_some() {
-        return None;
-    }
-    let status = before.iter().find(|status| status.name == listener.name)?;
-    let address = status.bootstrap.split(',').nth(usize::try_from(broker).ok()?).and_then(Address::parse)?;
-    // If the port has changed, the address belongs to an earlier listener.
-    let port = listener.advertised_port.map_or(listener.port, |first| first + broker);
-    (address.port == port).then_some(address)
 }
 
 /// `None` for a pod that is not a broker.
@@ -318,4 +267,4 @@ fn volume(claim: &PersistentVolumeClaim) -> Volume {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

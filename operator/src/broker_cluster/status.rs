@@ -3,16 +3,16 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use millrace_crds::{BrokerClusterStatus, BrokerStatus, Condition, ConditionStatus, ListenerStatus};
 
-use super::ValidatedCluster;
 use super::build::properties::Advertised;
 use super::names::{bootstrap, pod};
 use super::observe::{BrokerPod, Children};
 use super::plan::roll::Step;
 use super::upgrades::Upgrade;
 use super::volumes::smallest_size;
+use super::{ValidatedCluster, listeners};
 use crate::conditions::{
-    INSECURE_LISTENERS, PERSISTENT_STORAGE, PROGRESSING, RACK_KNOWN, READY, REBALANCING, REPLICATED,
-    STORAGE_RESIZED, UPGRADING, is_false, is_true, is_unknown, set_conditions,
+    PERSISTENT_STORAGE, PROGRESSING, RACK_KNOWN, READY, REBALANCING, REPLICATED, STORAGE_RESIZED, UPGRADING,
+    is_false, is_true, is_unknown, set_conditions,
 };
 use crate::kafka::cluster::{ClusterObservation, ReplicationSummary};
 use crate::kafka::monitor::Health;
@@ -51,8 +51,7 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
     let cluster = input.cluster;
     let brokers: Vec<BrokerStatus> =
         (0..cluster.replicas).map(|broker| broker_status(before, input, broker)).collect();
-    let listeners = cluster.listeners.iter().map(|listener| listener_status(input, &listener.name));
-    let listeners: Vec<ListenerStatus> = listeners.collect();
+    let listeners = listeners::statuses(cluster, input.advertised);
     let ready_replicas = brokers.iter().filter(|broker| broker.ready).count();
     let mut conditions = vec![ready(input, &brokers, &listeners, now), progressing(input, &brokers)];
     conditions.extend(upgrading(input, &conditions[0]));
@@ -70,15 +69,7 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
                        change, or when its node is drained. To keep records, create a new BrokerCluster with spec.storage";
         conditions.push(is_false(PERSISTENT_STORAGE, "NoVolume", message));
     }
-    if !cluster.listeners.is_empty() {
-        let names: Vec<&str> = cluster.listeners.iter().map(|listener| listener.name.as_str()).collect();
-        let message = format!(
-            "anyone who can reach {} can read, write and delete all topics, because connections are neither encrypted nor \
-             authenticated",
-            names.join(", ")
-        );
-        conditions.push(is_true(INSECURE_LISTENERS, "NoAuthentication", message));
-    }
+    conditions.extend(listeners::insecure(cluster));
     let needed_rack = cluster.rack_key.as_ref().filter(|_| cluster.needs_rack);
     conditions.extend(needed_rack.map(|key| rack_known(input, key)));
     BrokerClusterStatus {
@@ -180,13 +171,6 @@ pub fn data_losses(before: &BrokerClusterStatus, after: &BrokerClusterStatus) ->
         (old != *new).then_some(note)
     });
     losses.collect()
-}
-
-/// The bootstrap is empty until the addresses of all brokers are known.
-fn listener_status(input: &StatusInput<'_>, name: &str) -> ListenerStatus {
-    let address = |broker| input.advertised.get(&(name.to_owned(), broker)).map(ToString::to_string);
-    let addresses: Option<Vec<String>> = (0..input.cluster.replicas).map(address).collect();
-    ListenerStatus { name: name.to_owned(), bootstrap: addresses.unwrap_or_default().join(",") }
 }
 
 fn ready(

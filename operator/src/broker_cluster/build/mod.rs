@@ -1,6 +1,7 @@
 //! Builds the Kubernetes objects of a cluster as JSON for server-side apply, which removes fields that are
 //! missing. Has no side effects.
 
+mod disruption;
 pub mod properties;
 pub mod stateful_set;
 
@@ -11,6 +12,7 @@ use super::names::{
     self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, LISTENER_LABEL, bootstrap_service, headless_service, labels,
     listener_service, pod, selector,
 };
+pub use disruption::*;
 use millrace_crds::{Listener, ListenerKind};
 use properties::{Advertised, properties};
 
@@ -124,18 +126,6 @@ fn publishes_unready(cluster: &ValidatedCluster) -> Option<bool> {
 
 fn service_port(name: &str, port: i32) -> Value {
     json!({ "name": name, "port": port, "targetPort": port, "protocol": "TCP" })
-}
-
-/// Allows to evict one broker at a time, which leaves a majority of the controllers. This is allowed even if there is only one
-/// broker: otherwise its node could never be drained.
-pub fn pod_disruption_budget(cluster: &ValidatedCluster) -> Value {
-    let name = &cluster.key.name;
-    let spec = json!({
-        "maxUnavailable": 1,
-        "selector": { "matchLabels": selector(name) },
-        "unhealthyPodEvictionPolicy": "AlwaysAllow",
-    });
-    object(cluster, "policy/v1", "PodDisruptionBudget", names::broker(name), json!({ "spec": spec }))
 }
 
 /// `None` if the spec disables it. The brokers and the operator can always connect.
