@@ -133,6 +133,10 @@ fn metrics_show_throughput_and_offsets() {
         ("kafka_controller_kafkacontroller_fencedbrokercount", 0.0),
         ("kafka_controller_kafkacontroller_offlinepartitionscount", 0.0),
         ("kafka_brokers", 1.0),
+        ("millrace_quorum_voters", 1.0),
+        ("millrace_registered_brokers", 1.0),
+        ("millrace_controller_connected", 1.0),
+        ("millrace_replicas_size_bytes", bytes),
         ("millrace_ready", 1.0),
         ("millrace_request_duration_seconds_count{api=\"Produce\"}", 1.0),
     ];

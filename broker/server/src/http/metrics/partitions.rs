@@ -119,6 +119,11 @@ pub(super) fn write_metrics(
 fn brokers(exposition: &mut Exposition, image: &ClusterImage) {
     let alive = || image.brokers.values().filter(|broker| !broker.fenced);
     exposition.write_gauge("kafka_brokers", "Number of brokers in the cluster.", alive().count());
+    exposition.write_gauge(
+        "millrace_registered_brokers",
+        "Number of registered brokers, active or not. Every node reports it, also without an active controller.",
+        image.brokers.len(),
+    );
     exposition.start_gauge("kafka_broker_info", "1 for each broker and address.");
     for broker in alive() {
         for endpoint in &broker.endpoints {
@@ -186,11 +191,17 @@ fn replicas<'a>(
     ] {
         exposition.write_gauge(name, help, value);
     }
+    let held = partitions.all();
+    exposition.write_gauge(
+        "millrace_replicas_size_bytes",
+        "Size of the logs of all replicas on this broker, in bytes.",
+        held.iter().map(|partition| partition.size_bytes()).sum::<u64>(),
+    );
     exposition.start_gauge(
         "kafka_server_replicafetchermanager_maxlag",
         "The largest number of committed records that this broker has not copied from a leader yet.",
     );
-    let lag = partitions.all().iter().map(|partition| partition.replica_lag()).max().unwrap_or(0);
+    let lag = held.iter().map(|partition| partition.replica_lag()).max().unwrap_or(0);
     exposition.write_sample(&Labels::new(&[("clientId", &"Replica")]), lag);
 }
 

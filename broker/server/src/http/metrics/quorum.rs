@@ -39,9 +39,19 @@ pub(super) fn write_metrics(exposition: &mut Exposition, controller: &Controller
             "End of this node's metadata log.",
             quorum.storage().end().offset,
         ),
+        (
+            "millrace_controller_connected",
+            "1 while this node is the active controller or follows it. If 0, its metrics of partitions and groups may be outdated.",
+            status.follows_controller().into(),
+        ),
     ] {
         exposition.write_gauge(name, help, value);
     }
+    exposition.write_gauge(
+        "millrace_quorum_voters",
+        "Number of nodes that elect the active controller.",
+        quorum.voters().keys.len(),
+    );
     exposition.write_gauge(
         "millrace_metadata_log_repairs",
         "How often this node has started with a damaged or incomplete metadata log or vote, since its disk was new.",
