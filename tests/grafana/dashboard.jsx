@@ -1,5 +1,5 @@
 // Draws the panels of a Grafana dashboard with Grafana's own components. `window.input` contains the dashboard (`board`),
-// the results of Prometheus by panel and query (`results`), and the time range in seconds (`from`, `to`).
+// the results of Prometheus by panel and query (`results`), and the time range in seconds (`from`, `to`, `step`).
 
 import "uplot/dist/uPlot.min.css";
 import React, { useEffect, useState } from "react";
@@ -7,7 +7,7 @@ import { createRoot } from "react-dom/client";
 import * as data from "@grafana/data";
 import { BigValue, GlobalStyles, PanelChrome, PanelContextProvider, Table, TimeSeries } from "@grafana/ui";
 
-const { board, results, from, to } = window.input;
+const { board, results, from, to, step } = window.input;
 const theme = data.createTheme({ colors: { mode: "dark" } });
 const timeRange = { from: data.dateTime(from * 1000), to: data.dateTime(to * 1000), raw: { from: "now-1h", to: "now" } };
 // Sizes of Grafana's grid in pixels.
@@ -25,7 +25,7 @@ const settings = [
   registered("noValue", data.stringOverrideProcessor), registered("thresholds", data.thresholdsOverrideProcessor),
   registered("mappings", data.valueMappingsOverrideProcessor), registered("links", data.dataLinksOverrideProcessor),
   registered("color", data.identityOverrideProcessor),
-  ...["width", "cellOptions", "lineWidth", "fillOpacity", "showPoints"].map((id) => registered(id, data.identityOverrideProcessor, true)),
+  ...["width", "minWidth", "cellOptions", "lineWidth", "fillOpacity", "showPoints"].map((id) => registered(id, data.identityOverrideProcessor, true)),
 ];
 data.standardFieldConfigEditorRegistry.setInit(() => settings.filter((one) => !one.isCustom));
 const transformers = new Map(Object.values(data.standardTransformers).map((one) => [one.id, one]));
@@ -48,7 +48,8 @@ function frames(panel) {
     return result.map(({ metric, value, values = [value] }) => {
       const name = target.legendFormat.replace(/{{(\w+)}}/g, (_, label) => metric[label] ?? "");
       const fields = [
-        field("Time", "time", values.map(([seconds]) => seconds * 1000)),
+        // Grafana interrupts a line where samples are further apart than the interval.
+        field("Time", "time", values.map(([seconds]) => seconds * 1000), { config: { interval: step * 1000 } }),
         field("Value", "number", values.map(([, number]) => Number(number)), { config: { displayNameFromDS: name } }),
       ];
       return data.toDataFrame({ refId: target.refId, name, fields });
@@ -70,7 +71,8 @@ function Content({ panel, width, height }) {
     return () => subscription.unsubscribe();
   }, []);
   if (!series) return null;
-  if (!series.some((frame) => frame.length)) {
+  // A stat without data has the color of its base threshold, as in Grafana.
+  if (panel.type !== "stat" && !series.some((frame) => frame.length)) {
     return <div style={{ lineHeight: `${height}px`, textAlign: "center" }}>{fieldConfig.defaults.noValue ?? "No data"}</div>;
   }
   if (panel.type === "table") {

@@ -90,7 +90,9 @@ def test_dashboards_show_throughput_and_lag(kafka, prometheus, remaining_lag):
     ]:  # fmt: skip
         until(f"{series} has a value", lambda series=series: has_value(prometheus.query(series)), 30, 0.5)
 
-    queries_to_check = [filled(query) for title, query in queries() if title not in ONLY_IN_TROUBLE] + PUBLIC_QUERIES
+    # The clusters of other tests would make the health unknown.
+    queries_to_check = [filled(query, namespace="metrics") for title, query in queries() if title not in ONLY_IN_TROUBLE]
+    queries_to_check += PUBLIC_QUERIES
     without = lambda: [query for query in queries_to_check if not has_value(prometheus.query(query))]
     until(lambda: f"all dashboard queries return data, except for {without()}", lambda: not without(), 30, 1)
     assert prometheus.value('sum(kafka_topic_partition_replicas{topic="orders"})') == 4

@@ -1,6 +1,7 @@
 """Queries of Grafana dashboards: the chart's own, and public ones for Kafka."""
 
 import json
+import re
 
 from .paths import REPOSITORY
 
@@ -62,6 +63,32 @@ def queries():
     found = [(panel["title"], target["expr"]) for panel in board["panels"] for target in panel.get("targets", [])]
     assert len(found) > 10
     return found
+
+
+def panels():
+    """The panels of the chart's dashboard by title."""
+    return {panel["title"]: panel for panel in json.loads(BOARD.read_text())["panels"] if panel["type"] != "row"}
+
+
+def legend(target, labels):
+    """The name that Grafana gives to a series."""
+    return re.sub(r"{{(\w+)}}", lambda found: labels.get(found[1], ""), target["legendFormat"])
+
+
+def stat(prometheus, panel, **chosen):
+    """The text and the color of a panel of type `stat`, by Grafana's rules. Numbers have no unit."""
+    (target,), settings = panel["targets"], panel["fieldConfig"]["defaults"]
+    base, *steps = settings["thresholds"]["steps"]
+    samples = prometheus.query(filled(target["expr"], **chosen))
+    if not samples:
+        # Grafana uses the base color also without a value.
+        return settings.get("noValue", "No data"), base["color"]
+    ((labels, value),) = samples
+    color = [base, *(step for step in steps if value >= step["value"])][-1]["color"]
+    if panel["options"]["textMode"] == "name":
+        return legend(target, labels), color
+    mapped = {number: to["text"] for mapping in settings.get("mappings", []) for number, to in mapping["options"].items()}
+    return mapped.get(f"{value:g}", f"{value:g}"), color
 
 
 def filled(query, **chosen):

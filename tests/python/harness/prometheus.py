@@ -28,20 +28,28 @@ def alert_rules(**values):
 
 
 class Prometheus:
-    """A running server that scrapes one target every second and evaluates `rules`."""
+    """A running server that scrapes `targets` and evaluates `rules`. `targets` has the labels for each address."""
 
-    def __init__(self, directory, target, labels, rules):
+    def __init__(self, directory, targets, rules, interval="1s"):
+        self.targets_file = directory / "targets.json"
+        self.discover(targets)
         job = re.search(r'up{job="([^"]+)"}', rules)[1]
         (directory / "rules.yaml").write_text(rules)
         config = {
-            "global": {"scrape_interval": "1s", "scrape_timeout": "1s", "evaluation_interval": "1s"},
+            "global": {"scrape_interval": interval, "scrape_timeout": interval, "evaluation_interval": "1s"},
             "rule_files": ["rules.yaml"],
-            "scrape_configs": [{"job_name": job, "static_configs": [{"targets": [target], "labels": labels}]}],
+            "scrape_configs": [{"job_name": job, "file_sd_configs": [{"files": [self.targets_file.name], "refresh_interval": "1s"}]}],
         }
         (directory / "prometheus.yml").write_text(json.dumps(config))
         self.address = f"127.0.0.1:{free_port()}"
         argv = ["prometheus", f"--config.file={directory / 'prometheus.yml'}", f"--storage.tsdb.path={directory / 'data'}"]
         self.process = Process([*argv, f"--web.listen-address={self.address}"], directory / "prometheus.log")
+
+    def discover(self, targets):
+        """Replaces the targets, as Kubernetes' service discovery does when pods come and go."""
+        written = self.targets_file.with_suffix(".new")
+        written.write_text(json.dumps([{"targets": [address], "labels": labels} for address, labels in targets.items()]))
+        written.replace(self.targets_file)
 
     def query(self, query):
         """The labels and values of an instant query; empty until the server is ready."""

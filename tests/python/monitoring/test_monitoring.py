@@ -46,7 +46,7 @@ def prometheus(broker, tmp_path_factory):
     require("helm", "debian-packages")
     rules = re.sub(r"for: \S+", "for: 1s", alert_rules(lagSeconds=2))
     rules = rules.replace("[5m]", "[10s]")
-    prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), f"127.0.0.1:{broker.http_port}", LABELS, rules)
+    prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), {f"127.0.0.1:{broker.http_port}": LABELS}, rules)
     yield prometheus
     prometheus.close()
 
@@ -78,7 +78,9 @@ def test_a_full_disk(broker, prometheus):
     shown = [(title, filled(query, __rate_interval="20s")) for title, query in queries() if not is_of_operator(query)]
     shown += [("public dashboards", query) for query in PUBLIC_QUERIES]
     empty = lambda: [(title, query) for title, query in shown if not has_value(prometheus.query(query))]
-    until(lambda: f"all panels show data, except for {empty()}", lambda: not empty(), 30, 1)
+    # The lag is unknown while partitions are offline.
+    titles = lambda: [title for title, _ in empty()]
+    until(lambda: f"all other panels show data, except for {empty()}", lambda: titles() == ["Largest lag"], 30, 1)
     millrace(broker, "topics", "delete", "large", "further", "--yes")
     prometheus.wait_quiet(full)
 

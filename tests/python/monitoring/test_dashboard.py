@@ -1,0 +1,257 @@
+"""What the chart's dashboard shows for three real brokers in a real Prometheus: the texts and colors, also during failures."""
+
+import contextlib
+import json
+import subprocess
+
+import pytest
+
+from harness.cluster import Cluster
+from harness.dashboards import filled, has_value, legend, panels, stat
+from harness.paths import MILLRACE, require
+from harness.prometheus import Prometheus, alert_rules
+from harness.waiting import until
+
+pytestmark = pytest.mark.xdist_group("dashboard")
+
+PANELS = panels()
+GREY = "#5f6572"
+UNKNOWN, ZERO = ("unknown", GREY), ("0", "green")
+# A text or color that depends on the machine or on timing.
+ANY = None
+PARTITIONS = ["Offline partitions", "Under-replicated", "Under min ISR"]
+HEALTHY = {
+    "Brokers": ("3 of 3", "green"), "Quorum": ("healthy", "green"), **dict.fromkeys(PARTITIONS, ZERO), "Failed requests": ZERO,
+    "Largest lag": ZERO,
+}  # fmt: skip
+HEALTH_ROW = [*HEALTHY, "Disk left"]
+PODS = [f"shop/main-broker-{node}" for node in range(3)]
+DEADLINE_S = 120
+# The operator needs Kubernetes. This rule records what it reports for a BrokerCluster whose pods never started.
+DECLARED = """
+  - name: operator
+    rules:
+      - record: millrace_broker_cluster_reachable
+        expr: vector(0)
+        labels: {namespace: planned, name: pending}
+"""
+
+
+class Dashboard:
+    """The dashboard with the cluster `main` in the namespace `shop` selected, unless `chosen` has other variables."""
+
+    def __init__(self, prometheus):
+        self.prometheus = prometheus
+        self.variables = {"namespace": "shop", "cluster": "main", "__rate_interval": "8s"}
+
+    def stats(self, **chosen):
+        return {title: stat(self.prometheus, PANELS[title], **self.variables | chosen) for title in HEALTH_ROW}
+
+    def wait_stats(self, expected, **chosen):
+        """Waits until the health row has these texts and colors, and returns the whole row."""
+        shown = {}
+
+        def matches():
+            shown.update(self.stats(**chosen))
+            return all(wanted in (ANY, found) for title in expected for wanted, found in zip(expected[title], shown[title]))
+
+        until(lambda: f"the dashboard shows {expected}, not {shown}", matches, DEADLINE_S, 0.3)
+        return shown
+
+    def samples(self, target, **chosen):
+        return self.prometheus.query(filled(target["expr"], **self.variables | chosen))
+
+    def graph(self, title, **chosen):
+        """The current values of a graph by the names in its legend."""
+        return {legend(target, labels): value for target in PANELS[title]["targets"] for labels, value in self.samples(target, **chosen)}
+
+    def wait_graph(self, title, condition, **chosen):
+        until(lambda: f"{title}: {self.graph(title, **chosen)}", lambda: condition(self.graph(title, **chosen)), DEADLINE_S, 0.3)
+
+    def wait_value(self, query, expected):
+        values = lambda: [value for _, value in self.prometheus.query(query)]
+        until(lambda: f"{query} is {expected}: {values()}", lambda: values() == [expected], DEADLINE_S, 0.3)
+
+    def coordinator(self, group):
+        """The node id of the broker that reports a group."""
+        query = f'kafka_consumergroup_members{{consumergroup="{group}"}}'
+        ((labels, _),) = until(f"{group} is reported", lambda: self.prometheus.query(query), DEADLINE_S, 0.3)
+        return int(labels["pod"][-1])
+
+
+def millrace(cluster, *arguments, stdin="", check=True):
+    argv = [MILLRACE, *map(str, arguments), "--bootstrap-server", cluster.bootstrap]
+    done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+    assert done.returncode == 0 or not check, f"{arguments}: {done.returncode}\n{done.stdout[-2000:]}{done.stderr[-2000:]}"
+
+
+def not_green(shown):
+    return all(color != "green" for _, color in shown.values())
+
+
+@pytest.fixture(scope="module")
+def cluster(broker_kind, tmp_path_factory):
+    if broker_kind != "millrace":
+        pytest.skip("Kafka has no metrics in Prometheus' format")
+    with contextlib.closing(Cluster(tmp_path_factory.mktemp("cluster"))) as cluster:
+        cluster.start()
+        millrace(cluster, "topics", "create", "orders", "--partitions", 3)
+        millrace(cluster, "produce", "orders", stdin="record\n" * 10)
+        millrace(cluster, "consume", "orders", "--group", "billing", "--from-beginning", "--count", 10)
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def prometheus(cluster, tmp_path_factory):
+    require("helm", "debian-packages")
+    prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), {}, alert_rules().rstrip() + DECLARED)
+    yield prometheus
+    prometheus.close()
+
+
+@pytest.fixture
+def dashboard(cluster, prometheus):
+    """Each test starts with a healthy cluster, which also checks that the dashboard recovers from the test before."""
+    cluster.cut_off = None
+    cluster.start()
+    prometheus.discover(cluster.targets("shop", "main"))
+    dashboard = Dashboard(prometheus)
+    assert dashboard.wait_stats(HEALTHY)["Disk left"] != UNKNOWN
+    return dashboard
+
+
+def test_throughput_and_lag_are_on_the_first_screen_below_one_row_of_health():
+    position = lambda title: PANELS[title]["gridPos"]
+    assert {title for title in PANELS if position(title)["y"] == 0} == set(HEALTH_ROW)
+    for title in ["Messages in", "Bytes in", "Bytes out", "Lag in records", "Lag in seconds", "Lag by partition"]:
+        # A laptop's browser shows 18 lines of Grafana's grid.
+        assert position(title)["y"] + position(title)["h"] <= 18, title
+
+
+def test_a_healthy_cluster(cluster, dashboard):
+    millrace(cluster, "topics", "create", "clicks", "--assign", "0,1,2/1,2,0/2,0,1")
+    millrace(cluster, "groups", "reset", "emails", "--topic", "clicks", "--to", "earliest", "--yes")
+    dashboard.wait_value('count(kafka_server_brokertopicmetrics_messagesin_total{topic="clicks"})', 3)
+    for partition in range(3):
+        millrace(cluster, "produce", "clicks", "--partition", partition, stdin=("x" * 999 + "\n") * 100 * (partition + 1))
+    dashboard.wait_graph("Messages in", lambda shown: shown.get("shop/main clicks", 0) > 0)
+    dashboard.wait_graph("Bytes in by broker", lambda shown: set(shown) == set(PODS) and shown[PODS[2]] > 0, topic="clicks")
+    dashboard.wait_graph("Lag in records", lambda shown: shown == {"shop/main billing": 0, "shop/main emails": 600})
+    dashboard.wait_graph("Lag in seconds", lambda shown: shown.get("shop/main emails", 0) > 0)
+    dashboard.wait_graph("Bytes stored by broker", lambda shown: all(600_000 < shown.get(pod, 0) < 700_000 for pod in PODS))
+    # The partitions of both topics and of __consumer_offsets.
+    dashboard.wait_graph("Leaders by broker", lambda shown: set(shown) == set(PODS) and sum(shown.values()) == 3 + 3 + 50)
+    dashboard.wait_graph("Voters in the quorum", lambda shown: shown == {"shop/main following": 3, "shop/main all": 3})
+    dashboard.wait_graph("Active controller", lambda shown: sorted(shown.values()) == [0, 0, 1])
+    (table,) = PANELS["Lag by partition"]["targets"]
+    lags = lambda: {labels["partition"]: lag for labels, lag in dashboard.samples(table, group="emails")}
+    until(lambda: f"the table has each lag: {lags()}", lambda: lags() == {"0": 100, "1": 200, "2": 300}, DEADLINE_S, 0.3)
+    without_operator = {title: panel for title, panel in PANELS.items() if "millrace_reconcile_" not in str(panel)}
+    targets = [(title, target) for title, panel in without_operator.items() for target in panel["targets"]]
+    empty = lambda: {title for title, target in targets if not has_value(dashboard.samples(target, __rate_interval="2m"))}
+    expected = {"Resources not ready", "Firing alerts", "Failed requests by error"}
+    until(lambda: f"all panels show data, except for {empty()}", lambda: empty() <= expected, DEADLINE_S, 1)
+    assert stat(dashboard.prometheus, PANELS["Resources not ready"]) == UNKNOWN
+    millrace(cluster, "topics", "delete", "clicks", "--yes")
+
+
+def test_describing_a_group_without_members_is_not_a_failed_request(cluster, dashboard):
+    errors = 'sum(rate(kafka_network_requestmetrics_errors_total{error="GROUP_ID_NOT_FOUND"}[8s])) > 0.1'
+
+    def is_green_while_polled():
+        millrace(cluster, "groups", "describe", "not-joined", check=False)
+        return dashboard.prometheus.query(errors) and dashboard.stats()["Failed requests"] == ZERO
+
+    until(lambda: f"the errors are counted, but not shown: {dashboard.stats()}", is_green_while_polled, 60, 0.3)
+
+    def is_orange_after_a_failure():
+        millrace(cluster, "topics", "create", "orders", check=False)
+        return dashboard.stats()["Failed requests"][1] == "orange"
+
+    until("other errors are shown", is_orange_after_a_failure, 60, 0.3)
+    dashboard.wait_graph("Failed requests by error", lambda shown: "shop/main CreateTopics TOPIC_ALREADY_EXISTS" in shown)
+
+
+def test_a_moving_partition_is_not_under_replicated(cluster, dashboard, tmp_path):
+    millrace(cluster, "topics", "create", "moving", "--assign", "0,1")
+    millrace(cluster, "produce", "moving", stdin=("x" * 99_999 + "\n") * 300)
+    plan = tmp_path / "plan.json"
+    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "moving", "partition": 0, "replicas": [0, 2]}]}))
+    millrace(cluster, "kafka-reassign-partitions", "--execute", "--reassignment-json-file", plan, "--throttle", 1000)
+    dashboard.wait_value("sum(kafka_server_replicamanager_reassigningpartitions)", 1)
+    dashboard.wait_stats({"Under-replicated": ZERO})
+    dashboard.wait_value('kafka_topic_partition_replicas{topic="moving"} - kafka_topic_partition_in_sync_replica', 1)
+    millrace(cluster, "kafka-reassign-partitions", "--cancel", "--reassignment-json-file", plan)
+    millrace(cluster, "topics", "delete", "moving", "--yes")
+
+
+def test_a_lag_of_unknown_age_is_not_green(cluster, dashboard):
+    others = [str(node) for node in range(3) if node != dashboard.coordinator("billing")]
+    millrace(cluster, "topics", "create", "elsewhere", "--assign", ",".join(others))
+    millrace(cluster, "produce", "elsewhere", stdin="record\n" * 5)
+    millrace(cluster, "consume", "elsewhere", "--group", "billing", "--from-beginning", "--count", 2)
+    dashboard.wait_graph("Lag in records", lambda shown: shown.get("shop/main billing") == 3)
+    dashboard.wait_stats({"Brokers": HEALTHY["Brokers"], "Offline partitions": ZERO, "Largest lag": UNKNOWN})
+    millrace(cluster, "topics", "delete", "elsewhere", "--yes")
+
+
+def test_a_broker_that_is_cut_off_is_not_counted_twice(cluster, dashboard):
+    millrace(cluster, "produce", "orders", stdin="record\n" * 7)
+    dashboard.wait_graph("Lag in records", lambda shown: shown.get("shop/main billing") == 7)
+    node = cluster.cut_off = dashboard.coordinator("billing")
+    dashboard.wait_stats(
+        {"Brokers": ("2 of 3", "red"), "Quorum": ("degraded", "orange"), "Offline partitions": ZERO, "Under-replicated": ("53", "orange")}
+    )
+    # It is scraped, and still reports three brokers and the group.
+    dashboard.wait_value(f'kafka_brokers{{pod="main-broker-{node}"}}', 3)
+    dashboard.wait_value('count(kafka_consumergroup_members{consumergroup="billing"})', 2)
+    dashboard.wait_graph("Leaders by broker", lambda shown: PODS[node] not in shown and sum(shown.values()) == 53)
+    dashboard.wait_value('sum(kafka_consumergroup_lag{consumergroup="billing"})', 2 * 7)
+    dashboard.wait_graph("Lag in records", lambda shown: shown.get("shop/main billing") == 7)
+    cluster.cut_off = None
+    dashboard.wait_stats({title: HEALTHY[title] for title in ["Brokers", "Quorum", *PARTITIONS]})
+    millrace(cluster, "consume", "orders", "--group", "billing", "--count", 7)
+
+
+def test_brokers_stop_one_after_the_other(cluster, dashboard):
+    millrace(cluster, "topics", "create", "single", "--assign", "2")
+    cluster.brokers[2].stop()
+    dashboard.wait_stats({
+        "Brokers": ("2 of 3", "red"), "Quorum": ("degraded", "orange"), "Offline partitions": ("1", "red"),
+        "Under-replicated": ("53", "orange"), "Under min ISR": ZERO, "Largest lag": UNKNOWN,
+    })  # fmt: skip
+    cluster.brokers[1].kill()
+    assert not_green(dashboard.wait_stats({"Brokers": ("1 of 3", "red"), "Quorum": ("lost", "red"), "Offline partitions": UNKNOWN}))
+    cluster.brokers[0].kill()
+    dashboard.wait_stats(dict.fromkeys(HEALTH_ROW, UNKNOWN) | {"Brokers": ("0 of 3", "red"), "Failed requests": (ANY, GREY)})
+
+
+def test_two_brokers_stop_at_once(cluster, dashboard):
+    for broker in cluster.brokers[1:]:
+        broker.kill()
+    expected = {"Brokers": ("1 of 3", "red"), "Quorum": ("lost", "red"), **dict.fromkeys([*PARTITIONS, "Largest lag"], UNKNOWN)}
+    assert not_green(dashboard.wait_stats(expected))
+    dashboard.wait_graph("Voters in the quorum", lambda shown: shown == {"shop/main following": 0, "shop/main all": 3})
+    dashboard.wait_graph("Leaders by broker", lambda shown: not shown)
+
+
+def test_pods_that_vanish_from_discovery(cluster, dashboard):
+    dashboard.prometheus.discover(dict(list(cluster.targets("shop", "main").items())[:2]))
+    expected = {"Brokers": ("2 of 3", "red"), "Quorum": ("degraded", "orange"), **dict.fromkeys(PARTITIONS, UNKNOWN)}
+    assert not_green(dashboard.wait_stats(expected))
+    dashboard.prometheus.discover({})
+    dashboard.wait_stats(dict.fromkeys(HEALTH_ROW, UNKNOWN) | {"Brokers": ("0 of 3", "red")})
+
+
+def test_a_healthy_cluster_does_not_hide_one_without_metrics(cluster, dashboard, new_broker):
+    other = new_broker("other").start()
+    labels = {"namespace": "shop", "pod": "other-broker-0", "app_kubernetes_io_instance": "other"}
+    dashboard.prometheus.discover(cluster.targets("shop", "main") | {f"127.0.0.1:{other.http_port}": labels})
+    dashboard.wait_stats(HEALTHY | {"Brokers": ("4 of 4", "green")}, cluster=".*")
+    other.kill()
+    unknown = dict.fromkeys([*PARTITIONS, "Quorum", "Largest lag"], UNKNOWN)
+    assert not_green(dashboard.wait_stats(unknown | {"Brokers": ("3 of 4", "red")}, cluster=".*"))
+    # Only the operator knows the cluster `pending`.
+    assert not_green(dashboard.wait_stats(unknown | {"Brokers": ("3 of 3", "red")}, namespace=".*", cluster="main|pending"))
+    dashboard.wait_stats(dict.fromkeys(HEALTH_ROW, UNKNOWN), cluster="none")
+    dashboard.wait_stats(HEALTHY)
