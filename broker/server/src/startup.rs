@@ -415,10 +415,9 @@ fn log_ready(settings: &ServerConfig, for_clients: &[BoundListener], http: Optio
     if std::io::stdout().is_terminal()
         && let Some(listener) = for_clients.first()
     {
-        let program = std::env::args().next().unwrap_or_else(|| "millrace".to_owned());
         println!(
             "\nReady. To write your first records, type in another terminal:\n\n  {}\n",
-            first_command(&program, listener.address)
+            http::creating_topic(first_command(&http::program(), listener.address), settings)
         );
         if let Some(address) = http {
             println!("Status page: http://{}/\n", browser_address(address));
@@ -438,6 +437,8 @@ fn first_command(program: &str, address: SocketAddr) -> String {
         (true, 9092) => produce,
         (true, port) => format!("{produce} -b localhost:{port}"),
         _ if address == SocketAddr::from(([127, 0, 0, 1], 9092)) => produce,
+        // Shells expand brackets.
+        _ if address.is_ipv6() => format!("{produce} -b '{address}'"),
         _ => format!("{produce} -b {address}"),
     }
 }

@@ -16,6 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{environment, usage_error};
 use crate::config::{Inputs, LiveConfig};
+use crate::http::program;
 
 /// How long a broker may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(20);
@@ -229,12 +230,19 @@ impl Dev {
         }
         let addresses: Vec<_> = (1..=self.brokers).map(|id| self.address(id)).collect();
         let last = brokers.last().and_then(|broker| broker.process.as_ref()).map_or(0, Child::id);
+        // A single broker has no other one to take over.
+        let (purpose, kill) = if self.brokers > 1 {
+            ("see what happens when a broker is killed", format!("  kill -9 {last}\n"))
+        } else {
+            ("write records", String::new())
+        };
+        let millrace = program();
         text.push_str(&format!(
-            "\n\nTo see what happens when a broker is killed, type in another terminal:\n
+            "\n\nTo {purpose}, type in another terminal:\n
   export MILLRACE_BOOTSTRAP_SERVER={}
-  millrace perf produce orders --rate 1000 --duration 5m &
-  kill -9 {last}
-  millrace cluster\n
+  {millrace} topics create orders --if-not-exists
+  {millrace} perf produce orders --rate 1000 --duration 5m &
+{kill}  {millrace} cluster\n
 Ctrl-C stops all brokers. The next start continues with the same data.\n",
             addresses.join(",")
         ));

@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use tracing::error;
 
 use self::metrics::{RecordTimes, scrape};
-pub(crate) use self::page::Page;
+pub(crate) use self::page::{Page, creating_topic, program};
 use crate::blocking;
 use crate::logging::LogLevels;
 use crate::metrics::Metrics;

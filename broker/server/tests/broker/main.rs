@@ -7,6 +7,8 @@ mod dynamic_settings;
 mod http;
 mod interrupt;
 mod page;
+mod page_cluster;
+mod printed_commands;
 mod public_settings;
 mod versions;
 

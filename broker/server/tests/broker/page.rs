@@ -5,19 +5,19 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression};
-use millrace_tests::records::{batch, produce};
+use millrace_tests::records::{PRODUCE_VERSION, batch, produce, produce_request};
 use serde_json::{Value, json};
 
 use crate::http::{commit, get, start, start_with, try_request};
 
-fn get_json(http: SocketAddr, path: &str) -> Value {
+pub(crate) fn get_json(http: SocketAddr, path: &str) -> Value {
     let (status, body) = get(http, path);
     assert_eq!(status, 200, "{path}: {body}");
     serde_json::from_str(&body).unwrap()
 }
 
 /// The values of a field in a list of objects.
-fn column(rows: &Value, field: &str) -> Vec<Value> {
+pub(crate) fn column(rows: &Value, field: &str) -> Vec<Value> {
     rows.as_array().unwrap().iter().map(|row| row[field].clone()).collect()
 }
 
@@ -103,6 +103,21 @@ fn the_last_records_are_cut_and_limited() {
     let older = get_json(http, "/api/records?topic=numbers&partition=0&before=22")["records"].take();
     assert_eq!((older.as_array().unwrap().len(), &older[0]["offset"]), (22, &json!(21)));
     assert_eq!(get_json(http, "/api/records?topic=missing")["records"], json!([]));
+}
+
+#[test]
+fn the_records_of_a_limited_number_of_partitions_are_read() {
+    let (broker, http) = start();
+    broker.create_partitions("wide", 130, &[]);
+    let mut client = broker.connect();
+    for partition in 10..130 {
+        let response =
+            client.request(&produce_request("wide", partition, -1, Some(batch(&[b"a"]))), PRODUCE_VERSION);
+        assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE);
+    }
+    let all = get_json(http, "/api/records?topic=wide");
+    assert_eq!((&all["partitions_read"], &all["partitions_skipped"]), (&json!(110), &json!(20)));
+    assert_eq!(column(&get_json(http, "/api/records?topic=wide&partition=129")["records"], "value"), ["a"]);
 }
 
 #[test]

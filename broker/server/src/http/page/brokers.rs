@@ -1,87 +1,58 @@
-//! The brokers of the cluster. Their state comes from the metadata; for the space on its disks, each broker is asked while a
-//! browser shows the page.
+//! The brokers of the cluster. A broker runs if the metadata says so and it has just answered.
 
 use std::collections::HashMap;
-use std::sync::Arc;
-use std::time::Duration;
 
-use millrace_metadata::image::{BrokerImage, ClusterImage};
-use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use parking_lot::Mutex;
+use millrace_metadata::image::BrokerImage;
 use serde_json::{Value, json};
-use tokio::time::Instant;
 
+use super::view::View;
 use crate::requests::Services;
 
-/// How long the answers of other brokers are used.
-const DISKS_AGE_MAX: Duration = Duration::from_secs(10);
-const TIMEOUT: Duration = Duration::from_secs(2);
+/// A data directory with less free space is a problem.
+const FREE_SPACE_MIN: f64 = 0.1;
 
 /// The data directories of a broker together.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Disks {
     size_bytes: i64,
     free_bytes: i64,
-    has_error: bool,
+    pub(super) has_error: bool,
+    /// Whether one of them is.
+    pub(super) is_almost_full: bool,
 }
 
-/// The disks of the other brokers, by node id.
-#[derive(Debug, Default)]
-pub(super) struct RemoteDisks {
-    by_broker: Mutex<HashMap<i32, Disks>>,
-    requested_at: Mutex<Option<Instant>>,
-}
-
-impl RemoteDisks {
-    /// Returns what is known, and asks the other brokers in the background if that is old.
-    pub(super) fn load(self: &Arc<Self>, services: &Arc<Services>) -> HashMap<i32, Disks> {
-        let mut requested_at = self.requested_at.lock();
-        if requested_at.is_none_or(|at| at.elapsed() >= DISKS_AGE_MAX) {
-            *requested_at = Some(Instant::now());
-            let (image, node_id) = (services.metadata.load(), services.config.load().node_id);
-            self.by_broker.lock().retain(|id, _| image.is_active(*id));
-            for id in image.brokers.keys().copied().filter(|id| *id != node_id && image.is_active(*id)) {
-                tokio::spawn(Arc::clone(self).request(Arc::clone(services), id));
-            }
-        }
-        self.by_broker.lock().clone()
-    }
-
-    async fn request(self: Arc<Self>, services: Arc<Services>, id: i32) {
-        let Some(address) = services.peers.address(&services.metadata.load(), id) else { return };
-        // Without replicas, the response is small.
-        let request = DescribeLogDirsRequest { topics: Some(Vec::new()) };
-        // A broker that does not answer has no row for its disks.
-        if let Ok(response) = services.peers.call(&address, request, TIMEOUT).await {
-            let mut disks = Disks::default();
-            for dir in response.results {
-                disks.size_bytes += dir.total_bytes.max(0);
-                disks.free_bytes += dir.usable_bytes.max(0);
-                disks.has_error |= dir.error_code != ErrorCode::NONE;
-            }
-            self.by_broker.lock().insert(id, disks);
-        }
+impl Disks {
+    /// Adds a data directory. Sizes that are not known are negative.
+    pub(super) fn add(&mut self, size_bytes: i64, free_bytes: i64, has_error: bool) {
+        self.size_bytes += size_bytes.max(0);
+        self.free_bytes += free_bytes.max(0);
+        self.has_error |= has_error;
+        self.is_almost_full |= is_almost_full(size_bytes, free_bytes);
     }
 }
 
-/// All registered brokers. `remote` has the disks of the others.
-pub(super) fn rows(services: &Services, image: &ClusterImage, remote: &HashMap<i32, Disks>) -> Vec<Value> {
-    let node_id = services.config.load().node_id;
+pub(super) fn is_almost_full(size_bytes: i64, free_bytes: i64) -> bool {
+    free_bytes >= 0 && (free_bytes as f64) < size_bytes as f64 * FREE_SPACE_MIN
+}
+
+/// All registered brokers.
+pub(super) fn rows(services: &Services, view: &View) -> Vec<Value> {
     let mut leaders: HashMap<i32, usize> = HashMap::new();
     let mut replicas: HashMap<i32, usize> = HashMap::new();
-    for partition in image.topics.iter().flat_map(|topic| topic.partitions.values()) {
+    for partition in view.image.topics.iter().flat_map(|topic| topic.partitions.values()) {
         *leaders.entry(partition.leader).or_default() += 1;
         partition.replicas.iter().for_each(|id| *replicas.entry(*id).or_default() += 1);
     }
     let count = |counts: &HashMap<i32, usize>, id| counts.get(&id).copied().unwrap_or(0);
-    let rows = image.brokers.values().map(|broker| {
-        let disks = if broker.id == node_id { Some(local_disks(services)) } else { remote.get(&broker.id).copied() };
+    let rows = view.image.brokers.values().map(|broker| {
+        let report = view.reports.get(&broker.id);
+        let disks = if broker.id == view.node_id { Some(local_disks(services)) } else { report.and_then(|it| it.disks) };
         json!({
             "id": broker.id,
             "address": broker.endpoints.first().map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port)),
             "rack": broker.rack,
-            "state": state(broker),
+            "state": state(broker, view),
+            "error": report.and_then(|report| report.error.as_deref()),
             "leaders": count(&leaders, broker.id),
             "replicas": count(&replicas, broker.id),
             "disks": disks.map(|disks| json!({
@@ -94,9 +65,10 @@ pub(super) fn rows(services: &Services, image: &ClusterImage, remote: &HashMap<i
     rows.collect()
 }
 
-fn state(broker: &BrokerImage) -> &'static str {
+fn state(broker: &BrokerImage, view: &View) -> &'static str {
     match broker {
         _ if broker.fenced => "offline",
+        _ if view.is_unreachable(broker.id) => "unreachable",
         _ if broker.in_controlled_shutdown => "stopping",
         _ => "running",
     }
@@ -105,11 +77,9 @@ fn state(broker: &BrokerImage) -> &'static str {
 fn local_disks(services: &Services) -> Disks {
     let mut disks = Disks::default();
     for data_dir in services.partitions.data_dirs() {
-        if let Some(space) = data_dir.space() {
-            disks.size_bytes += space.size_bytes;
-            disks.free_bytes += space.usable_bytes();
-        }
-        disks.has_error |= services.partitions.disk_error(data_dir).is_some();
+        let (size, free) =
+            data_dir.space().map_or((-1, -1), |space| (space.size_bytes, space.usable_bytes()));
+        disks.add(size, free, services.partitions.disk_error(data_dir).is_some());
     }
     disks
 }

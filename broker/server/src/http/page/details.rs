@@ -4,15 +4,17 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use millrace_metadata::image::ResourceType;
-use millrace_protocol::messages::describe_groups::DescribedGroupMember;
-use millrace_protocol::messages::group_records::{ConsumerProtocolAssignment, OffsetCommitValue};
+use millrace_metadata::image::{GROUP_METADATA_TOPIC, ResourceType};
+use millrace_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
+use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
 use millrace_protocol::wire::Reader;
 use millrace_protocol::{ErrorCode, Message};
 use serde_json::{Value, json};
 
 use super::status::is_offline;
+use super::view::{Commit, View, commits};
 use crate::clock::now_ms;
+use crate::groups::partition_for;
 use crate::http::metrics::Lookup;
 use crate::requests::Services;
 
@@ -22,21 +24,24 @@ const ROWS_MAX: usize = 1000;
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
 
 /// The partitions and settings of a topic; `None` if it does not exist.
-pub(super) fn topic(services: &Services, name: &str) -> Option<Value> {
+pub(super) fn topic(services: &Services, view: &View, name: &str) -> Option<Value> {
     let image = services.metadata.load();
     let topic = image.topics.by_name(name)?;
-    let node_id = services.config.load().node_id;
     let partitions = topic.partitions.iter().take(ROWS_MAX).map(|(index, partition)| {
-        let replica = services.partitions.replica(name, *index).ok();
+        let (log, in_sync) = (view.log(name, *index), view.reachable_isr(partition));
         json!({
             "partition": index,
             "leader": partition.leader,
             "replicas": partition.replicas,
             "isr": partition.isr,
-            "offline": is_offline(partition, replica.as_deref(), node_id),
-            "start": replica.as_ref().map(|replica| replica.log_start_offset()),
-            "end": replica.as_ref().map(|replica| replica.high_watermark()),
-            "bytes": replica.as_ref().map(|replica| replica.size_bytes()),
+            "reachable_isr": in_sync,
+            "adding_replicas": partition.adding_replicas,
+            "under_replicated": in_sync.len() < partition.replication_factor(),
+            "offline": is_offline(services, (name, *index), partition),
+            "unreachable": view.is_unreachable(partition.leader),
+            "start": log.map(|log| log.start),
+            "end": log.map(|log| log.end),
+            "bytes": log.and_then(|log| log.bytes),
         })
     });
     let settings = image.configs.of(ResourceType::Topic, name).iter();
@@ -53,51 +58,75 @@ pub(super) fn topic(services: &Services, name: &str) -> Option<Value> {
 struct Position {
     /// Index of the member that the partition is assigned to.
     member: Option<usize>,
-    committed: Option<OffsetCommitValue>,
+    committed: Option<Commit>,
+}
+
+/// A group and its offsets, from this broker if it is the coordinator, otherwise from the view.
+fn find_group(
+    services: &Services,
+    view: &View,
+    name: &str,
+) -> Result<(DescribedGroup, Vec<Commit>), ErrorCode> {
+    let local = services.groups.read(name, |shard| {
+        let offsets = shard.committed_state().offsets(name).map(commits);
+        (shard.describe_group(name, DESCRIBE_GROUPS_VERSION), offsets.unwrap_or_default())
+    });
+    if let Ok((group, commits)) = local {
+        return if group.error_code.is_ok() { Ok((group, commits)) } else { Err(group.error_code) };
+    }
+    if let Some(group) = view.groups.get(name)
+        && let Some(described) = &group.described
+    {
+        return Ok((
+            DescribedGroup { group_state: group.state.clone(), ..described.clone() },
+            group.commits.clone(),
+        ));
+    }
+    let coordinator = view.image.topics.by_name(GROUP_METADATA_TOPIC).and_then(|topic| {
+        Some(topic.partition(i32::try_from(partition_for(name, topic.partitions.len())).ok()?)?.leader)
+    });
+    let is_unknown = coordinator.is_some_and(|id| view.missing_coordinators.contains(&id));
+    Err(if is_unknown { ErrorCode::COORDINATOR_NOT_AVAILABLE } else { ErrorCode::GROUP_ID_NOT_FOUND })
 }
 
 /// The members and partitions of a group.
 ///
 /// # Errors
-/// `GROUP_ID_NOT_FOUND`, or this broker is not the coordinator of the group.
-pub(super) fn group(services: &Services, lookup: &mut Lookup<'_>, name: &str) -> Result<Value, ErrorCode> {
-    let (group, offsets) = services.groups.read(name, |shard| {
-        let offsets = shard.committed_state().offsets(name).cloned();
-        (shard.describe_group(name, DESCRIBE_GROUPS_VERSION), offsets.unwrap_or_default())
-    })?;
-    if !group.error_code.is_ok() {
-        return Err(group.error_code);
-    }
+/// `GROUP_ID_NOT_FOUND`; `COORDINATOR_NOT_AVAILABLE` if it is not known whether the group exists.
+pub(super) fn group(
+    services: &Services,
+    view: &View,
+    lookup: &mut Lookup<'_>,
+    name: &str,
+) -> Result<Value, ErrorCode> {
+    let (group, commits) = find_group(services, view, name)?;
     let mut positions: BTreeMap<(String, i32), Position> = BTreeMap::new();
     for (at, member) in group.members.iter().enumerate() {
         for partition in assigned_partitions(member) {
             positions.entry(partition).or_default().member = Some(at);
         }
     }
-    for (topic, partitions) in offsets {
-        for (index, committed) in partitions {
-            positions.entry((topic.to_string(), index)).or_default().committed = Some(committed);
-        }
+    for commit in commits {
+        let position = positions.entry((commit.topic.to_string(), commit.index)).or_default();
+        position.committed = Some(commit);
     }
     let now_ms = now_ms();
-    let mut lag_by_member: HashMap<usize, i64> = HashMap::new();
+    let mut lag_by_member: HashMap<usize, Option<i64>> = HashMap::new();
     let mut partitions: Vec<(i64, Value)> = Vec::with_capacity(positions.len());
     for ((topic, index), Position { member, committed }) in positions {
-        let replica = services.partitions.replica(&topic, index).ok();
-        let lag = committed.as_ref().and_then(|committed| {
-            lookup.lag(&services.partitions, (&topic, index), committed.offset, now_ms)
-        });
+        let lag = committed.as_ref().and_then(|commit| view.lag(services, lookup, commit, now_ms));
         let records = lag.map_or(0, |lag| lag.records);
         if let Some(member) = member {
-            *lag_by_member.entry(member).or_default() += records;
+            let sum = lag_by_member.entry(member).or_insert(Some(0));
+            *sum = sum.filter(|_| lag.is_some() || committed.is_none()).map(|sum| sum + records);
         }
         let row = json!({
             "topic": topic,
             "partition": index,
             "member": member,
             "committed": committed.as_ref().map(|committed| committed.offset),
-            "last_commit_ms": committed.as_ref().map(|committed| committed.commit_timestamp),
-            "end": replica.as_ref().map(|replica| replica.high_watermark()),
+            "last_commit_ms": committed.as_ref().and_then(|committed| committed.time_ms),
+            "end": view.log(&topic, index).map(|log| log.end),
             "lag": lag.map(|lag| lag.records),
             "seconds": lag.and_then(|lag| lag.seconds),
         });
@@ -111,7 +140,7 @@ pub(super) fn group(services: &Services, lookup: &mut Lookup<'_>, name: &str) ->
             "host": member.client_host.trim_start_matches('/'),
             "instance": member.group_instance_id,
             "partitions": assigned_partitions(member).count(),
-            "lag": lag_by_member.get(&at).copied().unwrap_or(0),
+            "lag": lag_by_member.get(&at).copied().unwrap_or(Some(0)),
         })
     });
     Ok(json!({

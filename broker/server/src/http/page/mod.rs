@@ -1,10 +1,17 @@
-//! The status page: three static files, and the JSON that they show. It is read-only.
+//! The status page: three static files, and the JSON that they show. It is read-only, and shows the whole cluster:
+//! while a browser is open, this broker asks the others, once for all browsers.
 
 mod brokers;
+mod commands;
 mod details;
+mod groups;
+mod problems;
 mod records;
+mod remote;
 mod sample;
 mod status;
+mod view;
+mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,14 +26,17 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use millrace_protocol::ErrorCode;
 use parking_lot::Mutex;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use self::brokers::RemoteDisks;
+pub(crate) use self::commands::{creating_topic, program};
 use self::sample::{History, Sample};
 use self::status::{Status, TopicOrder};
+use self::view::View;
+use self::writes::ClusterRates;
 use super::metrics::RecordTimes;
 use super::{Client, HttpState};
 use crate::blocking;
@@ -36,6 +46,10 @@ use crate::requests::Services;
 /// at most a twentieth of a core.
 const STATUS_AGE_MAX: Duration = Duration::from_secs(1);
 const STATUS_COST_FACTOR: u32 = 20;
+/// Slow answers of other brokers extend the use of a status up to this age.
+const SLOW_STATUS_AGE_MAX: Duration = Duration::from_secs(5);
+/// The last status is dropped if no browser has asked for this long.
+const UNUSED_AFTER: Duration = Duration::from_secs(300);
 /// Maximum number of topics, and of groups, in a response.
 const ROWS_MAX: usize = 1000;
 
@@ -46,19 +60,28 @@ const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 
 #[derive(Default)]
 pub(crate) struct Page {
     history: Mutex<History>,
-    remote_disks: Arc<RemoteDisks>,
     cache: Arc<tokio::sync::Mutex<Cache>>,
+    /// Locked while records are read, so that only one request does it at a time.
+    records: tokio::sync::Mutex<Option<CachedRecords>>,
 }
 
 #[derive(Default)]
 struct Cache {
     record_times: RecordTimes,
+    rates: ClusterRates,
     status: Option<CachedStatus>,
 }
 
 struct CachedStatus {
     status: Arc<Status>,
     expires: Instant,
+}
+
+struct CachedRecords {
+    query: RecordsQuery,
+    records: Value,
+    /// When they were complete. They answer the same query of the browsers that have waited meanwhile.
+    read_at: Instant,
 }
 
 pub(super) fn router() -> Router<HttpState> {
@@ -90,7 +113,7 @@ async fn secure(mut response: Response) -> Response {
     response
 }
 
-/// Takes samples for the rates until it is cancelled.
+/// Takes samples of this broker's counters until it is cancelled. Sends no requests.
 pub(super) async fn take_samples(state: HttpState) {
     let mut interval = tokio::time::interval(sample::INTERVAL);
     interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -99,6 +122,14 @@ pub(super) async fn take_samples(state: HttpState) {
         let Some(services) = state.services.get().cloned() else { continue };
         let sample = blocking::run(move || Sample::take(&services, &services.groups.snapshot())).await;
         state.page.history.lock().push(sample);
+        if let Ok(mut cache) = state.page.cache.try_lock()
+            && cache.status.as_ref().is_some_and(|cached| cached.expires.elapsed() > UNUSED_AFTER)
+        {
+            *cache = Cache::default();
+        }
+        if let Ok(mut records) = state.page.records.try_lock() {
+            *records = None;
+        }
     }
 }
 
@@ -134,20 +165,40 @@ async fn read_status(state: &HttpState, services: Arc<Services>) -> Arc<Status> 
     if let Some(cached) = cache.status.as_ref().filter(|cached| cached.expires > Instant::now()) {
         return Arc::clone(&cached.status);
     }
-    cache.record_times.read_remote_ends(&services).await;
-    let history = state.page.history.lock().clone();
-    let remote_disks = state.page.remote_disks.load(&services);
-    blocking::run(move || {
-        let started = Instant::now();
-        let mut lookup = cache.record_times.start_scrape();
-        let status = Arc::new(Status::read(&services, &history, &remote_disks, &mut lookup));
-        let timestamps = lookup.timestamps;
-        cache.record_times.finish_scrape(timestamps);
-        let age_max = STATUS_AGE_MAX.max(started.elapsed() * STATUS_COST_FACTOR);
-        cache.status = Some(CachedStatus { status: Arc::clone(&status), expires: Instant::now() + age_max });
-        status
-    })
-    .await
+    let page = Arc::clone(&state.page);
+    // In a task of its own, so that the work is not lost if this browser leaves while others wait.
+    let refresh = tokio::spawn(async move {
+        let previous = cache.status.take().map(|cached| cached.status);
+        let image = services.metadata.load();
+        let reports = remote::reports(&services, &image).await;
+        let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
+        let mut view = blocking::in_place(|| View::new(&services, image, reports));
+        view.fetch_times(&services, previous.as_ref().map(|status| &status.view)).await;
+        let history = page.history.lock().clone();
+        blocking::run(move || {
+            let started = Instant::now();
+            let Cache { record_times, rates, status: cached } = &mut *cache;
+            let local = (Sample::take(&services, &services.groups.snapshot()), history);
+            let previous = previous.as_ref().map(|status| &status.view);
+            let cluster = if view.is_cluster() { rates.update(&view, previous, &local.0) } else { None };
+            let mut lookup = record_times.start_scrape();
+            let status = Arc::new(Status::read(&services, view, &local, cluster.as_ref(), &mut lookup));
+            let timestamps = lookup.timestamps;
+            record_times.finish_scrape(timestamps);
+            let age_max = STATUS_AGE_MAX
+                .max(started.elapsed() * STATUS_COST_FACTOR)
+                .max(SLOW_STATUS_AGE_MAX.min(slowest * STATUS_COST_FACTOR));
+            *cached = Some(CachedStatus { status: Arc::clone(&status), expires: Instant::now() + age_max });
+            status
+        })
+        .await
+    });
+    match refresh.await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(status) => status,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -157,10 +208,13 @@ struct NameQuery {
 
 async fn get_topic(State(state): State<HttpState>, Query(query): Query<NameQuery>) -> Response {
     let Some(services) = state.services.get().cloned() else { return starting() };
-    let groups = read_status(&state, Arc::clone(&services)).await.groups_of(&query.name);
-    match blocking::run(move || details::topic(&services, &query.name)).await {
+    let status = read_status(&state, Arc::clone(&services)).await;
+    let groups = status.groups_of(&query.name);
+    let missing_coordinators = json!(status.view.missing_coordinators);
+    match blocking::run(move || details::topic(&services, &status.view, &query.name)).await {
         Some(mut topic) => {
             topic["groups"] = groups.into();
+            topic["missing_coordinators"] = missing_coordinators;
             Json(topic).into_response()
         }
         None => (StatusCode::NOT_FOUND, "This topic does not exist.").into_response(),
@@ -169,23 +223,29 @@ async fn get_topic(State(state): State<HttpState>, Query(query): Query<NameQuery
 
 async fn get_group(State(state): State<HttpState>, Query(query): Query<NameQuery>) -> Response {
     let Some(services) = state.services.get().cloned() else { return starting() };
-    let summary = read_status(&state, Arc::clone(&services)).await.group(&query.name);
+    let status = read_status(&state, Arc::clone(&services)).await;
+    let summary = status.group(&query.name);
     let cache = Arc::clone(&state.page.cache).lock_owned().await;
-    let group =
-        blocking::run(move || details::group(&services, &mut cache.record_times.start_scrape(), &query.name));
+    let group = blocking::run(move || {
+        details::group(&services, &status.view, &mut cache.record_times.start_scrape(), &query.name)
+    });
     match group.await {
         Ok(mut group) => {
             group["summary"] = summary.into();
             Json(group).into_response()
         }
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => {
+            let reason = "The state of this group is not known: its coordinator is down or does not answer.";
+            (StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
+        }
         Err(code) => (StatusCode::NOT_FOUND, code.message()).into_response(),
     }
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, PartialEq, Deserialize)]
 struct RecordsQuery {
     topic: String,
-    /// By default, all partitions that this broker leads.
+    /// By default, all partitions.
     partition: Option<i32>,
     /// Only records before this offset.
     before: Option<i64>,
@@ -203,19 +263,19 @@ async fn get_records(
                       kubectl port-forward, or set http.records.enable=true.";
         return (StatusCode::FORBIDDEN, reason).into_response();
     }
-    let partitions = match query.partition {
-        Some(index) => vec![index],
-        None => {
-            let image = services.metadata.load();
-            let topic = image.topics.by_name(&query.topic);
-            topic.map(|topic| topic.partitions.keys().copied().collect()).unwrap_or_default()
+    let asked_at = Instant::now();
+    let mut cached = state.page.records.lock().await;
+    if let Some(cached) = cached.as_ref().filter(|cached| cached.query == query && cached.read_at > asked_at)
+    {
+        return Json(&cached.records).into_response();
+    }
+    // After the wait, so that a leader that has stopped answering delays one request only.
+    let status = read_status(&state, Arc::clone(&services)).await;
+    match records::last_records(&services, &status.view, &query).await {
+        Ok(records) => {
+            Json(&cached.insert(CachedRecords { query, records, read_at: Instant::now() }).records)
+                .into_response()
         }
-    };
-    let find = |index: &i32| services.partitions.leader(&query.topic, *index).ok();
-    let partitions: Vec<_> = partitions.iter().filter_map(find).collect();
-    let read = services.cpu_pool.run(move || records::last_records(&partitions, query.before));
-    match read.await {
-        Ok(records) => Json(records).into_response(),
         Err(error) => {
             let reason = error.message.unwrap_or_else(|| error.code.message().to_owned());
             (StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()

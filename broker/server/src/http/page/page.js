@@ -144,9 +144,10 @@ function cause(group, now) {
     "not-measured": "Behind; its speed is not known yet",
     "catching-up": `Catches up in about ${duration(left)}: ${rates}`,
     "falling-behind": `Falls behind: ${rates}`,
-    stalled: `Does not advance: ${plural(group.members, "member")}, ${commit}`,
+    stalled: `Does not advance: ${plural(group.members, "member")}${commit ? `, ${commit}` : ""}`,
     rebalancing: "Rebalancing: waits for members to join again",
-    "no-members": `No consumer is running, ${commit}`,
+    "no-members": `No consumer is running${commit ? `, ${commit}` : ""}`,
+    unknown: `Not known: no offsets from the leader of ${plural(group.unknown_partitions, "partition")}`,
     unused: `Not in use${commit ? `, ${commit}` : ""}`,
   }[group.cause];
 }
@@ -155,27 +156,46 @@ function answer(level, text, detail) {
   return h("li", null, h("span", { class: `dot ${level}` }), h("div", null, h("strong", null, text), " ", h("span", { class: "muted" }, detail)));
 }
 
+const isCluster = (status) => status.brokers.some((broker) => broker.id !== status.node);
+
+/** Which groups are missing, given the ids of their coordinators. -1 means that some have none. */
+function missingGroups(coordinators) {
+  const ids = coordinators.filter((id) => id >= 0);
+  const named = ids.length > 0 && `The groups that ${ids.length > 1 ? "brokers" : "broker"} ${ids.join(", ")} ${ids.length > 1 ? "coordinate" : "coordinates"} may be missing.`;
+  return [named, coordinators.includes(-1) && "Groups without a coordinator are missing."].filter(Boolean).join(" ");
+}
+
+/** The level, the answer and its details. It is "good" only if all groups and their lags are known. */
+function groupsAnswer({ behind, unknown, total, rows, missing_coordinators }) {
+  const missing = missingGroups(missing_coordinators);
+  const unsure = [unknown > 0 && `The progress of ${plural(unknown, "group")} is not known.`, missing].filter(Boolean).join(" ");
+  const first = rows.find((group) => group.problem);
+  if (behind) {
+    const by = first && (first.seconds === null ? plural(first.lag, "record") : duration(first.seconds));
+    return ["warning", `${behind === 1 ? "1 group is" : `${count(behind)} groups are`} behind.`, [first && [link("group", first.name), ` by ${by}`, unsure && ". "], unsure]];
+  }
+  if (unsure) return ["", "It is not known whether groups are behind.", unsure];
+  return total ? ["good", "No group is behind.", plural(total, "group")] : ["", "There are no consumer groups."];
+}
+
 function answers(status) {
   const worst = status.problems[0]?.level ?? "good";
-  const broker = {
-    good: ["The broker is healthy.", "Clients can read and write."],
-    warning: ["The broker works, but needs attention."],
-    error: ["The broker is not healthy.", "Some requests of clients fail."],
+  const subject = isCluster(status) ? "The cluster" : "The broker";
+  const running = status.brokers.filter((broker) => broker.state === "running").length;
+  const brokers = isCluster(status) ? `Brokers known to run: ${running} of ${status.brokers.length}. ` : "";
+  const health = {
+    good: [`${subject} is healthy.`, "Clients can read and write."],
+    warning: [`${subject} works, but needs attention.`, brokers],
+    error: [`${subject} is not healthy.`, `${brokers}Some requests of clients fail.`],
   }[worst];
-  const { behind, total, rows } = status.groups;
-  // Each broker shows the groups that it coordinates.
-  const where = status.brokers.length > 1 ? " on this broker" : "";
-  const first = rows.find((group) => group.problem);
-  const groups = behind
-    ? ["warning", `${behind === 1 ? "1 group is" : `${count(behind)} groups are`} behind.`, first && [link("group", first.name), ` by ${duration(first.seconds)}`]]
-    : total
-      ? ["good", "No group is behind.", plural(total, "group") + where]
-      : ["", `There are no consumer groups${where}.`];
   return [
-    h("ul", { class: "answers", role: "status" }, answer(worst, ...broker), answer(...groups)),
+    h("ul", { class: "answers", role: "status" }, answer(worst, ...health), answer(...groupsAnswer(status.groups))),
     status.problems.map(({ level, what, help }) => h("div", { class: `problem ${level}` }, h("strong", null, what), h("div", null, help))),
   ];
 }
+
+/** A rate that may lack some partitions or brokers. */
+const atLeast = (isComplete, value, text) => (isComplete ? text : value > 0 ? `≥\u00a0${text}` : "not known");
 
 function sparkline(values, label) {
   if (values.length < 3) return null;
@@ -188,24 +208,30 @@ function numbers(status, process) {
   const { history } = status;
   const minutes = duration(history.bytes_in.length * history.interval_s);
   const number = (name, value, ...details) => h("div", null, h("dt", null, name), h("dd", null, value), details.map((detail) => h("dd", { class: "muted" }, detail)));
+  // Only the writes are known for all brokers.
+  const here = isCluster(status) ? `, broker ${status.node}` : "";
+  const isComplete = status.is_measured && status.unknown_partitions === 0;
+  const written = isComplete
+    ? [sparkline([...history.bytes_in, status.bytes_in], `Bytes written in the last ${minutes}`), `${count(status.records_in)} records/s`]
+    : [status.is_measured ? `without ${plural(status.unknown_partitions, "partition")}` : "measuring the other brokers"];
   const disks = process.disks.map(({ path, size, free }) => {
     const used = size ? (size - free) / size : 0;
     const bar = h("meter", { value: used.toFixed(3), high: 0.9, optimum: 0, title: path, "aria-label": `${path} used` });
-    return number(process.disks.length > 1 ? `Disk ${path}` : "Disk", `${bytes(free)} free`, bar, `${percent(used)} of ${bytes(size)} used`);
+    return number(process.disks.length > 1 ? `Disk ${path}` : `Disk${here}`, `${bytes(free)} free`, bar, `${percent(used)} of ${bytes(size)} used`);
   });
   return h(
     "dl",
     { class: "numbers" },
-    number("Written", `${bytes(status.bytes_in)}/s`, sparkline([...history.bytes_in, status.bytes_in], `Bytes written in the last ${minutes}`), `${count(status.records_in)} records/s`),
-    number("Read", `${bytes(status.bytes_out)}/s`, sparkline([...history.bytes_out, status.bytes_out], `Bytes read in the last ${minutes}`)),
-    number("Produce latency, p99", status.produce_p99 === null ? "–" : `${(status.produce_p99 * 1000).toPrecision(2)} ms`),
+    number(isCluster(status) ? "Written, all brokers" : "Written", atLeast(isComplete, status.bytes_in, `${bytes(status.bytes_in)}/s`), ...written),
+    number(`Read${here}`, `${bytes(status.bytes_out)}/s`, sparkline([...history.bytes_out, status.bytes_out], `Bytes read in the last ${minutes}`)),
+    number(here ? `Produce p99${here}` : "Produce latency, p99", status.produce_p99 === null ? "–" : `${(status.produce_p99 * 1000).toPrecision(2)} ms`),
     disks,
-    number("Memory", bytes(process.memory), `CPU ${percent(process.cpu)} of a core`, plural(process.connections, "connection")),
+    number(`Memory${here}`, bytes(process.memory), `CPU ${percent(process.cpu)} of a core`, plural(process.connections, "connection")),
   );
 }
 
 function brokers(status) {
-  if (status.brokers.length < 2) return null;
+  if (!isCluster(status)) return null;
   const hasRacks = status.brokers.some((broker) => broker.rack);
   const disk = (disks) => (disks?.error ? h("span", { class: "error" }, "disk error") : disks ? `${bytes(disks.free)} of ${bytes(disks.size)}` : "–");
   const columns = [["Broker"], ["Address", "wide"], hasRacks && ["Rack", "wide"], ["State"], ["Leads", "number"], ["Replicas", "number wide"], ["Disk free", "number"]];
@@ -215,13 +241,13 @@ function brokers(status) {
       `${broker.id}${broker.id === status.node ? " (this one)" : ""}`,
       broker.address,
       hasRacks && (broker.rack ?? "–"),
-      h("span", { class: broker.state === "running" ? "good" : "error" }, broker.state),
+      h("span", { class: broker.state === "running" ? "good" : "error", title: broker.error }, broker.state === "unreachable" ? "does not answer" : broker.state),
       count(broker.leaders),
       count(broker.replicas),
       disk(broker.disks),
     ].filter((cell) => cell !== false),
   ]);
-  const controller = status.controller !== null && h("span", { class: "muted" }, `Broker ${status.controller} is the controller.`);
+  const controller = h("span", { class: "muted" }, status.controller === null ? "No controller is active." : `Broker ${status.controller} is the controller.`);
   return [h("div", { class: "title" }, h("h2", null, "Brokers"), controller), table("Brokers", columns.filter(Boolean), rows)];
 }
 
@@ -235,7 +261,7 @@ function groupTable(groups, now) {
       [
         link("group", group.name),
         h("span", { class: group.problem && "warning" }, group.lag ? duration(group.seconds) : "–"),
-        count(group.lag),
+        atLeast(group.unknown_partitions === 0, group.lag, count(group.lag)),
         cause(group, now),
         count(group.members),
         [topics, more > 0 && ` and ${more} more`],
@@ -245,23 +271,25 @@ function groupTable(groups, now) {
   return table("Consumer groups", columns, rows, "groups");
 }
 
-function topicTable(topics) {
-  const columns = [["Topic"], ["Written", "number"], ["Records", "number wide"], ["Read", "number wide"], ["Records in total", "number wide"], ["Size", "number"], ["Partitions", "number"]];
+function topicTable(topics, status) {
+  const columns = [["Topic"], ["Written", "number"], ["Records", "number wide"], [isCluster(status) ? `Read, broker ${status.node}` : "Read", "number wide"], ["Records in total", "number wide"], ["Size", "number"], ["Partitions", "number"]];
+  const isComplete = (topic) => status.is_measured && topic.unknown === 0;
+  /** The worst state of any partition. */
+  const trouble = (topic) => {
+    const states = [[topic.offline, "offline", "error"], [topic.unknown, "not known", "error"], [topic.under_replicated, "under-replicated", "warning"], [topic.moving, "moving", "muted"]];
+    const [number, name, style] = states.find(([number]) => number > 0) ?? [];
+    return number && h("span", { class: style }, `${count(number)} ${name} of `);
+  };
   const rows = topics.map((topic) => [
     topic.name,
     [
       link("topic", topic.name),
-      `${bytes(topic.bytes_in)}/s`,
-      perSecond(topic.records_in),
+      atLeast(isComplete(topic), topic.bytes_in, `${bytes(topic.bytes_in)}/s`),
+      atLeast(isComplete(topic), topic.records_in, perSecond(topic.records_in)),
       `${bytes(topic.bytes_out)}/s`,
       count(topic.records),
       bytes(topic.bytes),
-      [
-        topic.offline > 0
-          ? h("span", { class: "error" }, `${topic.offline} offline of `)
-          : topic.under_replicated > 0 && h("span", { class: "warning" }, `${topic.under_replicated} under-replicated of `),
-        count(topic.partitions),
-      ],
+      [trouble(topic), count(topic.partitions)],
     ],
   ]);
   return table("Topics", columns, rows);
@@ -274,7 +302,6 @@ const found = ({ found, rows }) => (rows.length < found ? `${rows.length} of ${c
 
 function overview(status) {
   const { topics, groups, process } = status;
-  const address = status.brokers.find((broker) => broker.id === status.node)?.address;
   const orders = { rate: "busiest", name: "name", size: "size" };
   const order = Object.entries(orders).map(([key, name]) => h("button", { type: "button", "data-order": key, "aria-pressed": `${view.order === key}` }, name));
   show(
@@ -286,8 +313,8 @@ function overview(status) {
     ],
     h("div", { class: "title" }, h("h2", null, "Topics"), h("span", { class: "muted" }, found(topics)), h("span", { class: "order muted" }, "Order: ", order)),
     filter.value !== "" || topics.rows.some((topic) => !topic.internal)
-      ? topicTable(topics.rows)
-      : h("div", { class: "empty" }, "There are no topics yet. To write the first records, type in a terminal:", h("pre", null, `millrace produce greetings -b ${address}`)),
+      ? topicTable(topics.rows, status)
+      : h("div", { class: "empty" }, "There are no topics yet.", status.first_command && [" To write the first records, type in a terminal on this broker's machine or in its pod:", h("pre", null, status.first_command)]),
     more(topics, "topics"),
   );
   const about = [`${process.version}`, `up ${duration((status.now_ms - process.started_ms) / 1000)}`, `broker ${status.node}`, `cluster ${status.cluster}`];
@@ -305,20 +332,26 @@ async function showTopic(name) {
     `${row.partition}`,
     [
       `${row.partition}`,
-      row.offline ? h("span", { class: "error" }, "offline") : `${row.leader}`,
-      [row.replicas.join(", "), row.isr.length < row.replicas.length && h("span", { class: "warning" }, `, in sync: ${row.isr.join(", ")}`)],
+      row.offline ? h("span", { class: "error" }, "offline") : row.unreachable ? h("span", { class: "error" }, `${row.leader} does not answer`) : `${row.leader}`,
+      [
+        row.replicas.join(", "),
+        row.under_replicated && h("span", { class: "warning" }, `, in sync: ${row.reachable_isr.join(", ") || "none"}`),
+        row.adding_replicas.length > 0 && h("span", { class: "muted" }, `, moving to ${row.adding_replicas.join(", ")}`),
+      ],
       count(row.start),
       count(row.end),
       bytes(row.bytes),
     ],
   ]);
   const records = await recordList(topic);
+  const missing = missingGroups(topic.missing_coordinators);
   const columns = [["Partition"], ["Leader", "number"], ["Replicas", "number wide"], ["First offset", "number wide"], ["End offset", "number"], ["Size", "number"]];
   show(
     heading("Topic", name),
     topic.settings.length > 0 && h("p", null, h("code", null, topic.settings.join("  "))),
     h("div", { class: "title" }, h("h2", null, "Consumer groups")),
-    topic.groups.length > 0 ? groupTable(topic.groups, Date.now()) : h("p", { class: "muted" }, "No group has committed offsets of this topic."),
+    topic.groups.length > 0 && groupTable(topic.groups, Date.now()),
+    missing ? h("p", { class: "warning" }, missing) : topic.groups.length === 0 && h("p", { class: "muted" }, "No group has committed offsets of this topic."),
     h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, found(partitions))),
     table("Partitions", columns, rows),
     more(partitions, "partitions"),
@@ -352,11 +385,12 @@ async function recordList(topic) {
   const choices = [option("", "All partitions"), topic.partitions.map(({ partition }) => option(`${partition}`, `Partition ${partition}`))];
   const oldest = result.records.at(-1);
   const start = topic.partitions.find(({ partition }) => `${partition}` === view.partition)?.start;
-  title.append(
+  const controls = [
     h("select", { id: "partition", "aria-label": "Partition" }, choices),
     view.before && h("button", { type: "button", "data-before": "" }, "Newest"),
     view.partition && oldest?.offset > start && h("button", { type: "button", "data-before": oldest.offset }, "Older"),
-  );
+  ];
+  title.append(...controls.filter(Boolean));
   const records = result.records.map((record) => {
     const value = record.value === null ? h("span", { class: "muted" }, "null") : pretty(record.value);
     const key = `${record.partition}-${record.offset}`;
@@ -371,7 +405,13 @@ async function recordList(topic) {
       h("pre", null, value),
     );
   });
-  return [title, h("div", { id: "records" }, records.length > 0 ? records : h("p", { class: "muted" }, "There are no records."))];
+  const { partitions_unavailable: unavailable, partitions_skipped: skipped } = result;
+  return [
+    title,
+    unavailable > 0 && h("p", { class: "warning" }, `The records of ${plural(unavailable, "partition")} are not known: no leader has returned them.`),
+    skipped > 0 && h("p", { class: "muted" }, `Not read: ${plural(skipped, "more partition")}. Choose one to see its records.`),
+    h("div", { id: "records" }, records.length > 0 ? records : unavailable + skipped === 0 && h("p", { class: "muted" }, "There are no records.")),
+  ];
 }
 
 async function showGroup(name) {
@@ -394,7 +434,7 @@ async function showGroup(name) {
   const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Read by"], ["Committed", "number wide"], ["End", "number wide"], ["Last commit", "number wide"]];
   show(
     heading("Consumer group", name),
-    group.summary && h("ul", { class: "answers" }, answer(group.summary.problem ? "warning" : "good", `${cause(group.summary, now)}.`, `State ${group.state}${group.protocol && `, assignor ${group.protocol}`}`)),
+    group.summary && h("ul", { class: "answers" }, answer(group.summary.problem ? "warning" : group.summary.unknown ? "" : "good", `${cause(group.summary, now)}.`, `State ${group.state}${group.protocol && `, assignor ${group.protocol}`}`)),
     h("div", { class: "title" }, h("h2", null, "Members"), h("span", { class: "muted" }, count(group.member_count))),
     members.length > 0 && table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members),
     h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, count(group.partition_count))),

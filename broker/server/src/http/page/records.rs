@@ -1,11 +1,17 @@
-//! The last records of a topic as text.
+//! The last records of a topic as text. They come from this broker's replica if it is in sync, otherwise from the leader.
 
+use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_protocol::records::{Batch, Batches};
 use serde_json::{Value, json};
 
+use super::RecordsQuery;
+use super::remote::Fetcher;
+use super::view::View;
 use crate::partitions::{Failure, FetchIsolation, Partition};
+use crate::requests::Services;
 
 /// Maximum number of records in a response.
 const RECORDS_MAX: usize = 50;
@@ -17,26 +23,111 @@ const HEADERS_MAX: usize = 20;
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of all batches that are read for a response.
 const TOTAL_BYTES_MAX: usize = 32 << 20;
+/// Maximum number of partitions with records that are read for a response.
+const PARTITIONS_MAX: usize = 100;
+/// The limits for other brokers: the size of one fetch unless the first batch is larger, of all fetches, and of a decompressed
+/// batch, and the time for all fetches.
+const FETCH_BYTES_MAX: i32 = 64 << 10;
+const FETCHED_BYTES_MAX: usize = 8 << 20;
+const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The last records of `partitions`, the newest first. Only records before the offset `before`, if there is one. Blocks
-/// on the disk and decompresses.
-pub(super) fn last_records(partitions: &[Arc<Partition>], before: Option<i64>) -> Result<Value, Failure> {
+/// Where the records of a partition are.
+enum Source {
+    Local(Arc<Partition>),
+    Fetched { index: i32, offsets: Range<i64>, batches: Vec<Batch> },
+}
+
+/// The last records that match the query, the newest first.
+pub(super) async fn last_records(
+    services: &Services,
+    view: &View,
+    query: &RecordsQuery,
+) -> Result<Value, Failure> {
+    let (image, topic, before) = (services.metadata.load(), query.topic.as_str(), query.before);
+    let partitions = image.topics.by_name(topic).into_iter().flat_map(|topic| topic.partitions.iter());
+    let partitions: Vec<_> =
+        partitions.filter(|(index, _)| query.partition.is_none_or(|it| it == **index)).collect();
+    let count = partitions.len();
+    let mut fetcher = Fetcher::new(services, &image, FETCH_TIMEOUT);
+    let mut bytes_left = FETCHED_BYTES_MAX;
+    let (mut sources, mut empty, mut unavailable) = (Vec::new(), 0, 0);
+    for (&index, partition) in partitions {
+        if sources.len() == PARTITIONS_MAX || bytes_left == 0 {
+            break;
+        }
+        let local =
+            services.partitions.replica(topic, index).ok().filter(|_| partition.isr.contains(&view.node_id));
+        match (local, view.log(topic, index)) {
+            (Some(local), _) if local.high_watermark() <= local.log_start_offset() => empty += 1,
+            (Some(local), _) => sources.push(Source::Local(local)),
+            (None, Some(log)) => {
+                let offsets = last_offsets(log.start..log.end, before);
+                match fetch(&mut fetcher, log.leader, (topic, index), &offsets, &mut bytes_left).await {
+                    Some(batches) if batches.is_empty() => empty += 1,
+                    Some(batches) => sources.push(Source::Fetched { index, offsets, batches }),
+                    None => unavailable += 1,
+                }
+            }
+            (None, None) => unavailable += 1,
+        }
+    }
+    let (records, read) = services.cpu_pool.run(move || read(&sources, before)).await?;
+    Ok(json!({
+        "partitions_read": read + empty,
+        "partitions_unavailable": unavailable,
+        "partitions_skipped": count - read - empty - unavailable,
+        "records": records,
+    }))
+}
+
+/// The offsets to show of a log. Only those before `before`, if there is one.
+fn last_offsets(log: Range<i64>, before: Option<i64>) -> Range<i64> {
+    let end = before.unwrap_or(i64::MAX).min(log.end);
+    log.start.max(end.saturating_sub(RECORDS_MAX as i64))..end
+}
+
+/// The batches with these offsets; `None` if the leader does not return them.
+async fn fetch(
+    fetcher: &mut Fetcher<'_>,
+    leader: i32,
+    partition: (&str, i32),
+    offsets: &Range<i64>,
+    bytes_left: &mut usize,
+) -> Option<Vec<Batch>> {
+    let (mut batches, mut offset) = (Vec::new(), offsets.start);
+    while offset < offsets.end && *bytes_left > 0 {
+        let fetched = fetcher.fetch(leader, partition, offset, FETCH_BYTES_MAX).await?;
+        let Some(last) = fetched.last() else { break };
+        offset = last.header.next_offset();
+        *bytes_left = bytes_left.saturating_sub(fetched.iter().map(|batch| batch.bytes.len()).sum());
+        batches.extend(fetched.into_iter().filter(|batch| batch.header.base_offset < offsets.end));
+    }
+    Some(batches)
+}
+
+/// Returns the records, and the number of partitions that were read. Blocks on the disk and decompresses.
+fn read(sources: &[Source], before: Option<i64>) -> Result<(Vec<Value>, usize), Failure> {
     let mut records = Vec::new();
     let mut bytes_left = TOTAL_BYTES_MAX;
     let mut partitions_read = 0;
-    for partition in partitions {
+    for source in sources {
         if bytes_left == 0 {
             break;
         }
         partitions_read += 1;
-        read_partition(partition, before, &mut bytes_left, &mut records)?;
+        match source {
+            Source::Local(partition) => read_partition(partition, before, &mut bytes_left, &mut records)?,
+            Source::Fetched { index, offsets, batches } => {
+                for batch in batches {
+                    read_batch(*index, batch, offsets, DECOMPRESSED_BYTES_MAX, &mut records)?;
+                }
+            }
+        }
         records.sort_by(|(a, _), (b, _)| b.cmp(a));
         records.truncate(RECORDS_MAX);
     }
-    Ok(json!({
-        "partitions_read": partitions_read,
-        "records": records.into_iter().map(|(_, record)| record).collect::<Vec<_>>(),
-    }))
+    Ok((records.into_iter().map(|(_, record)| record).collect(), partitions_read))
 }
 
 /// Timestamp, partition and offset, by which records are sorted.
@@ -48,10 +139,10 @@ fn read_partition(
     bytes_left: &mut usize,
     records: &mut Vec<(Position, Value)>,
 ) -> Result<(), Failure> {
-    let end = before.unwrap_or(i64::MAX).min(partition.high_watermark());
-    let start = partition.log_start_offset().max(end - RECORDS_MAX as i64);
-    let mut offset = start;
-    while offset < end && *bytes_left > 0 {
+    let offsets = last_offsets(partition.log_start_offset()..partition.high_watermark(), before);
+    let decompressed_max = partition.log().config().message.decompressed_max_bytes as usize;
+    let mut offset = offsets.start;
+    while offset < offsets.end && *bytes_left > 0 {
         let Some(range) = partition.read(offset, READ_BYTES_MAX, true, FetchIsolation::HighWatermark)? else {
             break;
         };
@@ -60,10 +151,8 @@ fn read_partition(
         for batch in Batches::new(bytes).complete() {
             let batch = batch.map_err(|error| Failure::from_records(&error))?;
             offset = batch.header.next_offset();
-            if !batch.header.attributes.is_control() {
-                read_batch(partition, &batch, start..end, records)?;
-            }
-            if offset >= end {
+            read_batch(partition.index(), &batch, &offsets, decompressed_max, records)?;
+            if offset >= offsets.end {
                 break;
             }
         }
@@ -72,13 +161,16 @@ fn read_partition(
 }
 
 fn read_batch(
-    partition: &Partition,
+    index: i32,
     batch: &Batch,
-    offsets: std::ops::Range<i64>,
+    offsets: &Range<i64>,
+    decompressed_bytes_max: usize,
     records: &mut Vec<(Position, Value)>,
 ) -> Result<(), Failure> {
-    let bytes_max = partition.log().config().message.decompressed_max_bytes;
-    let body = batch.body(bytes_max as usize).map_err(|error| Failure::from_records(&error))?;
+    if batch.header.attributes.is_control() {
+        return Ok(());
+    }
+    let body = batch.body(decompressed_bytes_max).map_err(|error| Failure::from_records(&error))?;
     for record in body.refs() {
         let record = record.map_err(|error| Failure::from_records(&error))?;
         if !offsets.contains(&record.offset) {
@@ -87,7 +179,7 @@ fn read_batch(
         let headers =
             record.headers().take(HEADERS_MAX).map(|(key, value)| json!([text(Some(key)), text(value)]));
         let json = json!({
-            "partition": partition.index(),
+            "partition": index,
             "offset": record.offset,
             "timestamp_ms": record.timestamp_ms,
             "key": text(record.key),
@@ -95,7 +187,7 @@ fn read_batch(
             "value_bytes": record.value.map(<[u8]>::len),
             "headers": headers.collect::<Vec<_>>(),
         });
-        records.push(((record.timestamp_ms, partition.index(), record.offset), json));
+        records.push(((record.timestamp_ms, index, record.offset), json));
     }
     Ok(())
 }

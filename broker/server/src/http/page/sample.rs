@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_coordinator::GroupSummary;
+use millrace_metadata::image::is_internal_topic;
 use millrace_protocol::ApiKey;
 use prometheus::core::Collector as _;
 use prometheus::process_collector::ProcessCollector;
@@ -18,7 +19,7 @@ use crate::requests::Services;
 /// How often the broker takes a sample.
 pub(super) const INTERVAL: Duration = Duration::from_secs(15);
 /// Rates are averages over at least this time, because consumers commit every 5 seconds by default.
-const RATE_WINDOW_MIN: Duration = Duration::from_secs(10);
+pub(super) const RATE_WINDOW_MIN: Duration = Duration::from_secs(10);
 /// Samples that rates can be computed from.
 const SAMPLES_MAX: usize = 3;
 /// The throughput of the last hour.
@@ -37,6 +38,16 @@ pub(super) struct TopicTotals {
 pub(super) struct GroupTotals {
     pub(super) committed: i64,
     pub(super) end: i64,
+    /// Sums over different numbers of partitions cannot be compared.
+    pub(super) partitions: usize,
+}
+
+impl GroupTotals {
+    pub(super) fn add(&mut self, committed: i64, end: i64) {
+        self.committed = self.committed.saturating_add(committed);
+        self.end = self.end.saturating_add(end);
+        self.partitions += 1;
+    }
 }
 
 /// The process, as in the metrics with the prefix `process_`.
@@ -48,7 +59,7 @@ pub(super) struct Process {
 }
 
 /// The counters at one point in time.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) process: Process,
@@ -56,6 +67,13 @@ pub(super) struct Sample {
     pub(super) groups: HashMap<Arc<str>, GroupTotals>,
     /// Upper bounds in seconds and cumulative counts.
     produce_buckets: Vec<(f64, u64)>,
+}
+
+/// Computes rates from the current counters and older ones.
+#[derive(Clone, Copy)]
+pub(super) struct Rates<'a> {
+    pub(super) sample: &'a Sample,
+    pub(super) base: &'a Sample,
 }
 
 /// Bytes per second that were written and read.
@@ -74,21 +92,25 @@ pub(super) struct History {
 impl Default for History {
     /// The counters start at 0 with the process, so the first sample is empty.
     fn default() -> Self {
-        let first = Sample {
-            at: Instant::now(),
-            process: Process::default(),
-            topics: HashMap::new(),
-            groups: HashMap::new(),
-            produce_buckets: Vec::new(),
-        };
-        Self { samples: VecDeque::from([Arc::new(first)]), throughput: VecDeque::new() }
+        Self::starting_with(Sample::of_cluster(HashMap::new(), HashMap::new()))
     }
 }
 
 impl History {
+    pub(super) fn starting_with(first: Sample) -> Self {
+        Self { samples: VecDeque::from([Arc::new(first)]), throughput: VecDeque::new() }
+    }
+
+    /// The time since the last sample.
+    pub(super) fn age(&self) -> Duration {
+        self.samples.back().map_or(Duration::MAX, |last| last.at.elapsed())
+    }
+
     pub(super) fn push(&mut self, sample: Sample) {
-        if let Some(last) = self.samples.back() {
-            self.throughput.push_back(sample.throughput_since(last));
+        match self.samples.back().filter(|last| sample.at - last.at < 3 * INTERVAL) {
+            Some(last) => self.throughput.push_back(sample.throughput_since(last)),
+            // The curve cannot show a gap.
+            None => self.throughput.clear(),
         }
         self.samples.push_back(Arc::new(sample));
         self.samples.drain(..self.samples.len().saturating_sub(SAMPLES_MAX));
@@ -103,6 +125,14 @@ impl History {
 }
 
 impl Sample {
+    /// A sample without the counters of this process.
+    pub(super) fn of_cluster(
+        topics: HashMap<Arc<str>, TopicTotals>,
+        groups: HashMap<Arc<str>, GroupTotals>,
+    ) -> Self {
+        Self { at: Instant::now(), process: Process::default(), topics, groups, produce_buckets: Vec::new() }
+    }
+
     /// Reads the counters of the topics and groups.
     pub(super) fn take(services: &Services, groups: &[GroupSummary]) -> Self {
         let partitions = &services.partitions;
@@ -126,7 +156,10 @@ impl Sample {
         let mut throughput = Throughput::default();
         for (topic, now) in &self.topics {
             let before = older.topics.get(topic).copied().unwrap_or_default();
-            throughput.bytes_in += self.rate(older, now.bytes_in, before.bytes_in);
+            // Commits of offsets are not writes of producers.
+            if !is_internal_topic(topic) {
+                throughput.bytes_in += self.rate(older, now.bytes_in, before.bytes_in);
+            }
             throughput.bytes_out += self.rate(older, now.bytes_out, before.bytes_out);
         }
         throughput
@@ -173,8 +206,7 @@ fn group_totals(group: &GroupSummary, partitions: &Partitions) -> GroupTotals {
     for (topic, offsets) in &group.offsets {
         for (index, offset) in offsets {
             if let Ok(partition) = partitions.replica(&**topic, *index) {
-                totals.committed += offset.offset;
-                totals.end += partition.high_watermark();
+                totals.add(offset.offset, partition.high_watermark());
             }
         }
     }

@@ -1,0 +1,233 @@
+//! Requests of the page to other brokers. They use only Kafka's APIs, so that Apache Kafka and earlier versions answer too.
+//! Each has a connection of its own, because a timeout closes it, and replication must not depend on that.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use futures_util::future::join_all;
+use millrace_client::net::{Connection, RequestOptions};
+use millrace_metadata::image::ClusterImage;
+use millrace_protocol::messages::describe_groups::DescribeGroupsRequest;
+use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use millrace_protocol::messages::list_groups::ListGroupsRequest;
+use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use millrace_protocol::records::{Batch, Batches};
+use millrace_protocol::{ErrorCode, Uuid};
+use tokio::time::{Instant, timeout_at};
+
+use super::brokers::Disks;
+use super::view::{Commit, Group, Log, Logs};
+use crate::requests::Services;
+
+/// How long a broker has for all requests of a report.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of groups, and of their committed offsets, that are read from one broker.
+const GROUPS_MAX: usize = 5_000;
+const COMMITS_MAX: usize = 100_000;
+const GROUPS_PER_REQUEST: usize = 100;
+/// The timestamps of ListOffsets that ask for the end and the start of a partition.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// The last version of Fetch with topic names.
+const FETCH_VERSION_MAX: i16 = 12;
+
+/// What another broker has said about itself.
+#[derive(Debug, Default)]
+pub(super) struct Report {
+    pub(super) has_answered: bool,
+    /// Why the report is incomplete or empty.
+    pub(super) error: Option<String>,
+    /// The time until the last response.
+    pub(super) duration: Duration,
+    pub(super) disks: Option<Disks>,
+    /// The partitions that it leads.
+    pub(super) logs: Logs,
+    /// The groups that it coordinates.
+    pub(super) groups: Vec<Group>,
+}
+
+/// Asks all other brokers that are not fenced, at the same time. Returns their reports by node id.
+pub(super) async fn reports(services: &Services, image: &ClusterImage) -> BTreeMap<i32, Report> {
+    let node_id = services.config.load().node_id;
+    let others = image.brokers.values().filter(|broker| broker.id != node_id && !broker.fenced);
+    let reports = others.map(|broker| broker.id).map(|id| async move {
+        let (mut report, started) = (Report::default(), Instant::now());
+        let result = timeout_at(started + REPORT_TIMEOUT, report.read(services, image, id)).await;
+        report.error = match result {
+            Ok(result) => result.err().map(|error| error.to_string()),
+            Err(_) => Some(format!("no response within {} seconds", REPORT_TIMEOUT.as_secs())),
+        };
+        if report.has_answered {
+            report.duration = started.elapsed();
+        }
+        (id, report)
+    });
+    join_all(reports).await.into_iter().collect()
+}
+
+impl Report {
+    /// Keeps what it has read if it fails or is cancelled.
+    async fn read(&mut self, services: &Services, image: &ClusterImage, id: i32) -> anyhow::Result<()> {
+        let connection = services.peers.connect(image, id).await?;
+        self.has_answered = true;
+        let mut starts = list_offsets(&connection, image, id, EARLIEST).await?;
+        for (key, end) in list_offsets(&connection, image, id, LATEST).await? {
+            if let Some(start) = starts.remove(&key) {
+                self.logs.insert(key, Log { leader: id, start, end, bytes: None });
+            }
+        }
+        self.read_disks(&connection, image).await?;
+        self.read_groups(&connection).await
+    }
+
+    async fn read_disks(&mut self, connection: &Connection, image: &ClusterImage) -> anyhow::Result<()> {
+        let mut disks = Disks::default();
+        for dir in connection.send(DescribeLogDirsRequest { topics: None }).await?.results {
+            disks.add(dir.total_bytes, dir.usable_bytes, !dir.error_code.is_ok());
+            for topic in dir.topics {
+                let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
+                for partition in topic.partitions.iter().filter(|partition| !partition.is_future_key) {
+                    if let Some(log) = self.logs.get_mut(&(id, partition.partition_index)) {
+                        log.bytes = u64::try_from(partition.partition_size).ok();
+                    }
+                }
+            }
+        }
+        self.disks = Some(disks);
+        Ok(())
+    }
+
+    async fn read_groups(&mut self, connection: &Connection) -> anyhow::Result<()> {
+        let listed = connection.send(ListGroupsRequest::default()).await?;
+        let mut error_code = listed.error_code;
+        let mut names: Vec<_> = listed.groups.into_iter().map(|group| group.group_id).collect();
+        names.sort_unstable();
+        let mut commit_count = 0;
+        for names in names.chunks(GROUPS_PER_REQUEST) {
+            if self.groups.len() >= GROUPS_MAX || commit_count >= COMMITS_MAX {
+                bail!("it has more than {GROUPS_MAX} groups or {COMMITS_MAX} committed offsets");
+            }
+            let request = DescribeGroupsRequest { groups: names.to_vec(), ..Default::default() };
+            let described = connection.send(request).await?.groups;
+            let groups = names.iter().map(|name| OffsetFetchRequestGroup {
+                group_id: name.clone(),
+                topics: None,
+                ..Default::default()
+            });
+            let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
+            let mut offsets = connection.send(request).await?.groups;
+            for mut group in described {
+                let Some(at) = offsets.iter().position(|it| it.group_id == group.group_id) else { continue };
+                let offsets = offsets.swap_remove(at);
+                if let Some(code) =
+                    [group.error_code, offsets.error_code].into_iter().find(|code| !code.is_ok())
+                {
+                    // A group that was just deleted is not missing.
+                    if code != ErrorCode::GROUP_ID_NOT_FOUND {
+                        error_code = code;
+                    }
+                    continue;
+                }
+                let mut commits = Vec::new();
+                for topic in offsets.topics {
+                    let name = Arc::<str>::from(topic.name);
+                    let committed = topic.partitions.into_iter().filter(|it| it.committed_offset >= 0);
+                    commits.extend(committed.map(|partition| Commit {
+                        topic: Arc::clone(&name),
+                        index: partition.partition_index,
+                        offset: partition.committed_offset,
+                        time_ms: None,
+                    }));
+                }
+                commit_count += commits.len();
+                self.groups.push(Group {
+                    name: group.group_id.as_str().into(),
+                    state: std::mem::take(&mut group.group_state),
+                    members: group.members.len(),
+                    commits,
+                    described: Some(group),
+                });
+            }
+        }
+        ensure!(error_code.is_ok(), "{error_code} for some groups");
+        Ok(())
+    }
+}
+
+/// The offsets at `timestamp` of the partitions that a broker leads, except those for which it returns an error.
+async fn list_offsets(
+    connection: &Connection,
+    image: &ClusterImage,
+    leader: i32,
+    timestamp: i64,
+) -> anyhow::Result<HashMap<(Uuid, i32), i64>> {
+    let topics = image.topics.iter().filter_map(|topic| {
+        let led = topic.partitions.iter().filter(|(_, partition)| partition.leader == leader);
+        let partitions: Vec<_> = led
+            .map(|(index, _)| ListOffsetsPartition {
+                partition_index: *index,
+                timestamp,
+                ..Default::default()
+            })
+            .collect();
+        (!partitions.is_empty()).then(|| ListOffsetsTopic { name: topic.name.to_string(), partitions })
+    });
+    let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+    let mut offsets = HashMap::new();
+    for topic in connection.send(request).await?.topics {
+        let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
+        let found = topic.partitions.iter().filter(|it| it.error_code.is_ok() && it.offset >= 0);
+        offsets.extend(found.map(|partition| ((id, partition.partition_index), partition.offset)));
+    }
+    Ok(offsets)
+}
+
+/// Reads records from the leaders of partitions, as a consumer does. All reads share one deadline.
+pub(super) struct Fetcher<'a> {
+    services: &'a Services,
+    image: &'a ClusterImage,
+    deadline: Instant,
+    /// `None` after the connection was refused.
+    connections: HashMap<i32, Option<Connection>>,
+}
+
+impl<'a> Fetcher<'a> {
+    pub(super) fn new(services: &'a Services, image: &'a ClusterImage, timeout: Duration) -> Self {
+        Self { services, image, deadline: Instant::now() + timeout, connections: HashMap::new() }
+    }
+
+    /// The batches from `offset` on: up to `bytes_max`, but at least one if there is any. `None` after an error.
+    pub(super) async fn fetch(
+        &mut self,
+        leader: i32,
+        (topic, index): (&str, i32),
+        offset: i64,
+        bytes_max: i32,
+    ) -> Option<Vec<Batch>> {
+        let deadline = self.deadline;
+        let timeout = deadline.checked_duration_since(Instant::now())?;
+        if !self.connections.contains_key(&leader) {
+            let connection = timeout_at(deadline, self.services.peers.connect(self.image, leader)).await;
+            self.connections.insert(leader, connection.ok().and_then(Result::ok));
+        }
+        let partition = FetchPartition {
+            partition: index,
+            fetch_offset: offset,
+            partition_max_bytes: bytes_max,
+            ..Default::default()
+        };
+        let topic = FetchTopic { topic: topic.to_owned(), partitions: vec![partition], ..Default::default() };
+        let request = FetchRequest { topics: vec![topic], ..Default::default() };
+        let options =
+            RequestOptions { version_max: FETCH_VERSION_MAX, ..RequestOptions::with_timeout(timeout) };
+        let response = self.connections.get(&leader)?.as_ref()?.send_with(options, |_| request);
+        let mut response = timeout_at(deadline, response).await.ok()?.ok()?;
+        let data = response.responses.pop()?.partitions.pop().filter(|data| data.error_code.is_ok())?;
+        let bytes = data.records.unwrap_or_default().in_memory()?.clone();
+        Batches::new(bytes).complete().collect::<Result<_, _>>().ok()
+    }
+}
