@@ -99,6 +99,7 @@ const link = (kind, name) => h("a", { href: `#${kind}=${encodeURIComponent(name)
 // Numbers and times
 
 const whole = new Intl.NumberFormat("en");
+const twoDigits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const count = (number) => (number === null || number === undefined ? "–" : whole.format(Math.round(number)));
 const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
@@ -224,7 +225,7 @@ function numbers(status, process) {
     { class: "numbers" },
     number(isCluster(status) ? "Written, all brokers" : "Written", atLeast(isComplete, status.bytes_in, `${bytes(status.bytes_in)}/s`), ...written),
     number(`Read${here}`, `${bytes(status.bytes_out)}/s`, sparkline([...history.bytes_out, status.bytes_out], `Bytes read in the last ${minutes}`)),
-    number(here ? `Produce p99${here}` : "Produce latency, p99", status.produce_p99 === null ? "–" : `${(status.produce_p99 * 1000).toPrecision(2)} ms`),
+    number(here ? `Produce p99${here}` : "Produce latency, p99", status.produce_p99 === null ? "–" : `${twoDigits.format(status.produce_p99 * 1000)} ms`),
     disks,
     number(`Memory${here}`, bytes(process.memory), `CPU ${percent(process.cpu)} of a core`, plural(process.connections, "connection")),
   );
