@@ -1,10 +1,12 @@
 //! The connection to a cluster: finds the broker for a request, connects, and retries until a deadline. The
 //! caller handles error codes in responses, except those of metadata and coordinator lookups.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use millrace_protocol::messages::find_coordinator::{Coordinator, FindCoordinatorRequest};
 use millrace_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::{ApiKey, ErrorCode, Request};
@@ -41,11 +43,15 @@ pub enum Target {
 const COORDINATORS_PER_REQUEST: usize = 500;
 /// Maximum number of cached coordinators. When it is reached, the cache is cleared.
 const COORDINATORS_MAX: usize = 10_000;
+/// If any broker will do, the next one is tried after this time, while the earlier attempts continue (RFC 8305).
+const NEXT_BROKER_DELAY: Duration = Duration::from_millis(250);
 
 /// A client of a cluster. Clones share connections and metadata.
 #[derive(Debug, Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// See [`Client::failing_fast`].
+    skipped: Option<Arc<BTreeSet<i32>>>,
 }
 
 #[derive(Debug)]
@@ -97,7 +103,19 @@ impl Client {
                 coordinators: Mutex::default(),
                 last_refresh: Arc::default(),
             }),
+            skipped: None,
         })
+    }
+
+    /// The same client for reading what a broken cluster still knows: it tries each request once, and requests for the
+    /// brokers `skipped` fail without being sent.
+    #[must_use]
+    pub fn failing_fast(&self, skipped: BTreeSet<i32>) -> Self {
+        Self { inner: Arc::clone(&self.inner), skipped: Some(Arc::new(skipped)) }
+    }
+
+    fn skips(&self, broker: i32) -> bool {
+        self.skipped.as_ref().is_some_and(|skipped| skipped.contains(&broker))
     }
 
     /// The configuration.
@@ -139,9 +157,22 @@ impl Client {
         Call { target, kind: ConnectionKind::Shared, options }
     }
 
+    /// A call that brokers forward to the active controller. Without one it blocks its connection, so a client that fails
+    /// fast uses another connection, to any broker.
+    pub(crate) fn forwarded_call(&self, target: Target) -> Call {
+        match self.skipped {
+            Some(_) => Call { kind: ConnectionKind::Controller, ..self.call(Target::Any) },
+            None => self.call(target),
+        }
+    }
+
     /// A retry loop for one operation. It times out `default.api.timeout.ms` from now.
     pub(crate) fn retry(&self, what: &str) -> Retry {
-        Retry::new(self.inner.config.retry, what, self.inner.config.timeouts.api)
+        self.retry_within(what, self.inner.config.timeouts.api)
+    }
+
+    pub(crate) fn retry_within(&self, what: &str, timeout: Duration) -> Retry {
+        Retry { is_last: self.skipped.is_some(), ..Retry::new(self.inner.config.retry, what, timeout) }
     }
 
     /// Makes one attempt. After a connection failure, the next attempt looks up the target again.
@@ -172,6 +203,10 @@ impl Client {
                 Target::Coordinator(group) => self.coordinator(group).await?,
                 Target::Leader(partition) => self.leader(partition).await?,
             };
+            if self.skips(node) {
+                let (address, reason) = (format!("broker {node}"), "it does not respond".to_owned());
+                return Err(ClientError::Unreachable { address, reason, refused: false });
+            }
             let mut address = self.cluster().address(node);
             if address.is_none() {
                 address = self.metadata(TopicScope::None).await?.address(node);
@@ -203,21 +238,26 @@ impl Client {
     /// Connects to any reachable broker. Also tries bootstrap servers, as all known brokers may have been replaced.
     async fn any_connection(&self, kind: ConnectionKind) -> Result<Arc<Connection>, ClientError> {
         let cluster = self.cluster();
-        let known = cluster.brokers.keys().filter_map(|id| cluster.address(*id));
+        let known =
+            cluster.brokers.keys().filter(|id| !self.skips(**id)).filter_map(|id| cluster.address(*id));
         let mut addresses: Vec<NodeAddress> = known.chain(self.inner.bootstrap.iter().cloned()).collect();
         fastrand::shuffle(&mut addresses);
         addresses.sort_by_key(|address| (self.inner.pool.readiness(address, kind), address.id.is_none()));
-        let mut tried = Vec::new();
-        for address in addresses {
-            match self.inner.pool.get(&address, kind).await {
-                Err(error) if error.is_retriable() => {
+        let (mut untried, mut attempts, mut tried) = (addresses.iter(), FuturesUnordered::new(), Vec::new());
+        loop {
+            if let Some(address) = untried.next() {
+                attempts.push(self.inner.pool.get(address, kind));
+            }
+            match tokio::time::timeout(NEXT_BROKER_DELAY, attempts.next()).await {
+                Ok(Some(Err(error))) if error.is_retriable() => {
                     debug!(%error, "cannot reach a broker");
                     tried.push(error.to_string());
                 }
-                done => return done,
+                Ok(Some(done)) => return done,
+                Ok(None) => return Err(ClientError::NoBrokers { tried }),
+                Err(_) => {}
             }
         }
-        Err(ClientError::NoBrokers { tried })
     }
 
     /// Makes one attempt with any reachable broker. Used to look up targets.
@@ -396,12 +436,14 @@ pub(crate) struct Retry {
     timeout: Duration,
     failures: Failures,
     last: Option<ClientError>,
+    /// No attempt follows the current one.
+    is_last: bool,
 }
 
 impl Retry {
     pub(crate) fn new(backoff: Backoff, what: &str, timeout: Duration) -> Self {
         let (what, started) = (what.to_owned(), Instant::now());
-        Self { backoff, what, started, timeout, failures: Failures::default(), last: None }
+        Self { backoff, what, started, timeout, failures: Failures::default(), last: None, is_last: false }
     }
 
     /// Repeats the operation until it succeeds, fails with a non-retriable error, or times out.
@@ -419,6 +461,9 @@ impl Retry {
 
     /// Waits before the next attempt, or fails if the timeout would pass first.
     pub(crate) async fn after(&mut self, error: ClientError) -> Result<(), ClientError> {
+        if self.is_last {
+            return Err(error);
+        }
         let wait = self.failures.add(self.backoff);
         debug!(what = %self.what, %error, wait_ms = wait.as_millis() as u64, "retrying");
         self.last = Some(error);

@@ -13,7 +13,10 @@ pub mod net;
 mod producer;
 mod topic_partition;
 
-pub use admin::{Admin, Assignment, Feature, FeatureChange, Placement, plan_drain, plan_rebalance, types::*};
+pub use admin::{
+    Admin, Assignment, Feature, FeatureChange, Move, Placement, Sizes, plan_drain, plan_moves,
+    plan_rebalance, types::*,
+};
 pub use backoff::Backoff;
 pub use client::{Client, Target};
 pub use cluster::{BrokerNode, ClusterView, PartitionView, TopicScope, TopicView};

@@ -82,8 +82,8 @@ impl Admin {
         let partitions = vec![DescribeQuorumPartition { partition_index: 0 }];
         let topic = DescribeQuorumTopic { topic_name: CLUSTER_METADATA.to_owned(), partitions };
         let request = DescribeQuorumRequest { topics: vec![topic] };
-        self.send(
-            Target::Any,
+        self.send_call(
+            &self.client.forwarded_call(Target::Any),
             |_| request.clone(),
             |response| {
                 let api = ApiKey::DescribeQuorum;

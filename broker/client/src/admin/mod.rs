@@ -1,11 +1,13 @@
 //! The admin client. Sends each request to the broker that is responsible for it. If that was the wrong broker,
 //! the request is retried until `default.api.timeout.ms` or the caller's limit; all other errors are returned.
 
+mod balance;
 mod cluster;
 mod features;
 mod groups;
 mod offsets;
 mod placement;
+mod rebalance;
 mod replicas;
 mod topics;
 pub(crate) mod types;
@@ -23,8 +25,10 @@ use crate::backoff::{after, millis};
 use crate::client::{Call, Client, Retry, Target};
 use crate::cluster::{ClusterView, TopicScope};
 use crate::error::ClientError;
+pub use balance::{Move, plan_moves};
 pub use features::{Feature, FeatureChange};
 pub use placement::{Assignment, Placement, plan_drain, plan_rebalance};
+pub use rebalance::Sizes;
 use types::ResultsByKey;
 
 /// Maximum number of groups or partitions in one request.
@@ -84,7 +88,7 @@ impl Admin {
     }
 
     fn retry(&self, what: &str) -> Retry {
-        Retry::new(self.client.config().retry, what, self.limit())
+        self.client.retry_within(what, self.limit())
     }
 
     /// How long a broker may work on a request.

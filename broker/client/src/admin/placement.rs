@@ -37,7 +37,7 @@ impl<'a> Placement<'a> {
     }
 
     /// Whether another replica is in the same rack as `broker`.
-    fn shares_rack(&self, broker: i32, replicas: &[i32]) -> bool {
+    pub(super) fn shares_rack(&self, broker: i32, replicas: &[i32]) -> bool {
         let rack = |id: &i32| self.racks.get(id).copied().flatten();
         let own = rack(&broker);
         own.is_some() && replicas.iter().any(|other| *other != broker && rack(other) == own)
@@ -46,7 +46,7 @@ impl<'a> Placement<'a> {
     /// The broker for another replica of a partition: if possible in a rack without one, then the broker with the fewest
     /// replicas, then the next one after the preferred leader, so that topics with a single partition use all brokers.
     /// `None` if all brokers have a replica.
-    fn choose(&mut self, replicas: &[i32]) -> Option<i32> {
+    pub(super) fn choose(&mut self, replicas: &[i32]) -> Option<i32> {
         let preferred = replicas.first().copied().unwrap_or(0);
         let free = self.replicas.iter().filter(|(id, _)| !replicas.contains(id));
         let best = free
@@ -120,99 +120,145 @@ pub fn plan_rebalance(
     let mut before = partitions.to_vec();
     before.sort_unstable();
     let (mut after, placement) = (before.clone(), Placement::new(brokers, []));
-    let mut changed = BTreeSet::new();
-    balance(
-        &mut after,
-        &mut changed,
-        partitions_max,
-        |replicas| replicas,
-        |replicas, counts| {
-            let mut has_changed = false;
-            for position in 0..replicas.len() {
-                let from = replicas[position];
-                let others = [&replicas[..position], &replicas[position + 1..]].concat();
-                let shares_rack = |id: i32| placement.shares_rack(id, &others);
-                let free = placement.racks.keys().copied().filter(|id| !replicas.contains(id));
-                if let Some(to) = counts.shift(from, free.filter(|id| shares_rack(from) || !shares_rack(*id)))
-                {
-                    replicas[position] = to;
-                    has_changed = true;
-                }
-            }
-            has_changed
-        },
-    );
-    // Changing the order of replicas copies no records.
-    balance(
-        &mut after,
-        &mut changed,
-        partitions_max,
-        |replicas| &replicas[..replicas.len().min(1)],
-        |replicas, counts| {
-            let leader = replicas.first().and_then(|from| counts.shift(*from, replicas.iter().copied()));
-            let position = replicas.iter().position(|id| Some(*id) == leader);
-            position.into_iter().for_each(|position| replicas[..=position].rotate_right(1));
-            leader.is_some()
-        },
-    );
+    let mut changed = Changed { partitions: BTreeSet::new(), max: partitions_max };
+    placement.balance(&mut after, &mut changed, Counted::Replicas, Goal::Total);
+    placement.balance(&mut after, &mut changed, Counted::Leaders, Goal::Total);
     let changed = before.into_iter().zip(after).filter(|(before, after)| before != after);
     changed.map(|(_, after)| after).collect()
 }
 
-/// Calls `improve` for all partitions until it changes none. `counted` returns the replicas that count. `partitions` are sorted.
-/// At most `changed_max` partitions change. Each change makes the distribution more even, also without the later ones.
-fn balance(
-    partitions: &mut [Assignment],
-    changed: &mut BTreeSet<TopicPartition>,
-    changed_max: usize,
-    counted: impl Fn(&[i32]) -> &[i32],
-    improve: impl Fn(&mut [i32], &mut Counts) -> bool,
-) {
-    let count = |partitions: &[Assignment]| {
-        let mut counts = BTreeMap::new();
-        let brokers = partitions.iter().flat_map(|(_, replicas)| counted(replicas));
-        brokers.for_each(|broker| *counts.entry(*broker).or_default() += 1);
-        counts
-    };
-    let mut counts = Counts { of_topic: BTreeMap::new(), in_total: count(partitions) };
-    for _ in 0..ROUNDS_MAX {
-        let mut has_changed = false;
-        for topic in partitions.chunk_by_mut(|(one, _), (next, _)| one.topic == next.topic) {
-            counts.of_topic = count(topic);
-            for (partition, replicas) in topic {
-                let may_change = changed.len() < changed_max || changed.contains(partition);
-                if may_change && improve(replicas, &mut counts) {
-                    changed.insert(partition.clone());
-                    has_changed = true;
+/// The partitions that a plan changes, and how many it may change.
+struct Changed {
+    partitions: BTreeSet<TopicPartition>,
+    max: usize,
+}
+
+/// What is distributed evenly.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Counted {
+    Replicas,
+    /// Preferred leaders. Changing the order of replicas copies no records.
+    Leaders,
+}
+
+/// Which changes are made. Each goal includes the earlier ones; in this order, few brokers both give and receive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Goal {
+    /// No broker has more than its share of a topic.
+    TopicSurplus,
+    /// Each topic is even.
+    Topic,
+    /// No broker has more than its share in total.
+    TotalSurplus,
+    /// The total is even.
+    Total,
+}
+
+impl Placement<'_> {
+    /// Whether the replica on `from` can move to `to` without the partition being in fewer racks.
+    pub(super) fn allows(&self, replicas: &[i32], from: i32, to: i32) -> bool {
+        let rack = |id: &i32| self.racks.get(id).copied().flatten();
+        let keeps_racks = || {
+            rack(&from) == rack(&to) || self.shares_rack(from, replicas) || !self.shares_rack(to, replicas)
+        };
+        !replicas.contains(&to) && keeps_racks()
+    }
+
+    /// Makes the counts even, for each topic and in total. The partitions of a topic are adjacent, and earlier ones change
+    /// first. Returns whether any has changed.
+    pub(super) fn balance_counts(&self, partitions: &mut [Assignment], counted: Counted) -> bool {
+        let mut changed = Changed { partitions: BTreeSet::new(), max: usize::MAX };
+        for goal in [Goal::TopicSurplus, Goal::Topic, Goal::TotalSurplus, Goal::Total] {
+            self.balance(partitions, &mut changed, counted, goal);
+        }
+        !changed.partitions.is_empty()
+    }
+
+    /// Improves all partitions until none changes. Each change makes the distribution more even, also without the later ones.
+    fn balance(&self, partitions: &mut [Assignment], changed: &mut Changed, counted: Counted, goal: Goal) {
+        let count = |partitions: &[Assignment]| {
+            let positions = if counted == Counted::Leaders { 1 } else { usize::MAX };
+            let mut by_broker = BTreeMap::new();
+            let brokers = partitions.iter().flat_map(|(_, replicas)| replicas.iter().take(positions));
+            brokers.for_each(|broker| *by_broker.entry(*broker).or_default() += 1);
+            Count { share: by_broker.values().sum::<usize>().div_ceil(self.racks.len().max(1)), by_broker }
+        };
+        let mut counts = Counts { goal, of_topic: Count::default(), in_total: count(partitions) };
+        for _ in 0..ROUNDS_MAX {
+            let mut has_changed = false;
+            for topic in partitions.chunk_by_mut(|(one, _), (next, _)| one.topic == next.topic) {
+                counts.of_topic = count(topic);
+                for (partition, replicas) in topic {
+                    let may_change =
+                        changed.partitions.len() < changed.max || changed.partitions.contains(partition);
+                    if may_change && self.improve(replicas, &mut counts, counted) {
+                        changed.partitions.insert(partition.clone());
+                        has_changed = true;
+                    }
                 }
             }
+            if !has_changed {
+                return;
+            }
         }
-        if !has_changed {
-            return;
+    }
+
+    /// Returns whether the replicas have changed.
+    fn improve(&self, replicas: &mut [i32], counts: &mut Counts, counted: Counted) -> bool {
+        if counted == Counted::Leaders {
+            let leader = replicas.first().and_then(|from| counts.shift(*from, replicas.iter().copied()));
+            let position = replicas.iter().position(|id| Some(*id) == leader);
+            position.into_iter().for_each(|position| replicas[..=position].rotate_right(1));
+            return leader.is_some();
         }
+        let mut has_changed = false;
+        for position in 0..replicas.len() {
+            let from = replicas[position];
+            let free = self.racks.keys().copied().filter(|to| self.allows(replicas, from, *to));
+            if let Some(to) = counts.shift(from, free) {
+                replicas[position] = to;
+                has_changed = true;
+            }
+        }
+        has_changed
     }
 }
 
 /// How many replicas or leaders each broker has.
+#[derive(Default)]
+struct Count {
+    by_broker: BTreeMap<i32, usize>,
+    /// The average, rounded up.
+    share: usize,
+}
+
 struct Counts {
-    of_topic: BTreeMap<i32, usize>,
-    in_total: BTreeMap<i32, usize>,
+    goal: Goal,
+    of_topic: Count,
+    in_total: Count,
 }
 
 impl Counts {
     /// Moves a replica to the broker with the fewest, if the topic's counts become more even, or the total does and the topic's
     /// counts remain as even as before. Returns that broker.
     fn shift(&mut self, from: i32, to: impl Iterator<Item = i32>) -> Option<i32> {
-        let get = |counts: &BTreeMap<i32, usize>, id| counts.get(&id).copied().unwrap_or(0);
+        let get = |count: &Count, id| count.by_broker.get(&id).copied().unwrap_or(0);
         let of = |id| (get(&self.of_topic, id), get(&self.in_total, id));
         let to = to.min_by_key(|id| of(*id))?;
         let ((more, more_in_total), (fewer, fewer_in_total)) = (of(from), of(to));
-        if more <= fewer || (more == fewer + 1 && more_in_total <= fewer_in_total + 1) {
+        let goal = if more > fewer + 1 {
+            if more > self.of_topic.share { Goal::TopicSurplus } else { Goal::Topic }
+        } else if more > fewer && more_in_total > fewer_in_total + 1 {
+            if more_in_total > self.in_total.share { Goal::TotalSurplus } else { Goal::Total }
+        } else {
+            return None;
+        };
+        if goal > self.goal {
             return None;
         }
-        for counts in [&mut self.of_topic, &mut self.in_total] {
-            counts.entry(from).and_modify(|count| *count -= 1);
-            *counts.entry(to).or_default() += 1;
+        for count in [&mut self.of_topic, &mut self.in_total] {
+            count.by_broker.entry(from).and_modify(|count| *count -= 1);
+            *count.by_broker.entry(to).or_default() += 1;
         }
         Some(to)
     }

@@ -97,8 +97,8 @@ impl Admin {
                 .collect()
         });
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics };
-        self.send(
-            Target::Controller,
+        self.send_call(
+            &self.client.forwarded_call(Target::Controller),
             |_| request.clone(),
             |response| {
                 let (api, subject) = (ApiKey::ListPartitionReassignments, "partition reassignments");
