@@ -5,16 +5,19 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use millrace_client::{
     ClientError, ClusterView, LogDir, LogDirReplica, PartitionView, QuorumDescription, Reassignment,
-    RegisteredBroker, TopicPartition, TopicView,
+    RegisteredBroker, TopicPartition, TopicScope, TopicView,
 };
-use millrace_protocol::{ApiKey, VersionRange};
+use millrace_protocol::{ApiKey, ErrorCode, VersionRange};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::drain::{self, DrainArgs};
 use super::failure::Failure;
+use super::health::{self, HealthArgs};
+use super::rebalance::{self, RebalanceArgs};
+use super::replication::{Replication, State, ids};
 use super::screen::{Screen, Tone};
-use super::session::{Session, disk_error};
+use super::session::{RetryLimit, Session, disk_error};
 use super::table::{Cell, Table, left, right, shown_if};
 use super::units;
 
@@ -31,6 +34,15 @@ enum ClusterCommand {
     #[command(after_help = examples!["millrace cluster describe"])]
     #[command(aliases = ["info", "status"])]
     Describe,
+    /// Check whether the cluster works; the exit status is the answer
+    #[command(
+        after_help = examples!["millrace cluster health", "millrace cluster health --wait 2m", "millrace cluster health --watch"],
+        long_about = "Check whether the cluster works; the exit status is the answer\n\n0  healthy\n1  unknown: no broker responds, or the state of some partitions is unknown\n3  degraded: a broker, disk or replica is missing, but clients can work\n4  unavailable: no controller is active, or a partition cannot be written"
+    )]
+    Health(HealthArgs),
+    /// Move partitions until all brokers have about the same number of replicas, bytes and leaders
+    #[command(after_help = examples!["millrace cluster rebalance --dry-run", "millrace cluster rebalance --throttle 50m"])]
+    Rebalance(RebalanceArgs),
     /// List log directories with their size and free space
     #[command(after_help = examples!["millrace cluster log-dirs --partitions"])]
     LogDirs {
@@ -55,6 +67,19 @@ enum ClusterCommand {
     ApiVersions,
 }
 
+impl ClusterArgs {
+    pub(super) fn retry_limit(&self) -> RetryLimit {
+        match self.command {
+            None
+            | Some(ClusterCommand::Describe | ClusterCommand::LogDirs { .. } | ClusterCommand::ApiVersions) => {
+                RetryLimit::Read
+            }
+            Some(ClusterCommand::Health(_)) => RetryLimit::Never,
+            Some(_) => RetryLimit::Call,
+        }
+    }
+}
+
 pub(super) async fn run(
     session: &Session,
     args: ClusterArgs,
@@ -63,6 +88,8 @@ pub(super) async fn run(
     match args.command {
         None | Some(ClusterCommand::Describe) => describe(session, screen).await,
         Some(ClusterCommand::LogDirs { partitions }) => log_dirs(session, partitions, screen).await,
+        Some(ClusterCommand::Health(args)) => health::run(session, &args, screen).await,
+        Some(ClusterCommand::Rebalance(args)) => rebalance::run(session, &args, screen).await,
         Some(ClusterCommand::Drain(args)) => drain::run(session, args, screen).await,
         Some(ClusterCommand::RemoveController { id }) => remove_controller(session, id, screen).await,
         Some(ClusterCommand::ApiVersions) => api_versions(session, screen).await,
@@ -76,39 +103,41 @@ const SILENT_MS: i64 = 3000;
 /// Maximum number of partitions in the table. JSON output contains all of them.
 const PARTITIONS_SHOWN: usize = 20;
 
-#[derive(Debug, Clone, Serialize)]
-struct Cluster {
-    cluster_id: String,
+#[derive(Debug, Clone, Default, Serialize)]
+pub(super) struct Cluster {
+    pub(super) cluster_id: String,
     /// The active controller.
-    controller: Option<i32>,
-    quorum: Option<Quorum>,
-    brokers: Vec<Broker>,
-    partitions: usize,
-    /// Partitions that are not healthy.
-    affected_partitions: Vec<Partition>,
+    pub(super) controller: Option<i32>,
+    /// False if the brokers have not said whether a controller is active.
+    pub(super) controller_known: bool,
+    pub(super) quorum: Option<Quorum>,
+    pub(super) brokers: Vec<Broker>,
+    pub(super) partitions: usize,
+    /// Partitions that are not healthy or are moving: those of users first, then the worst first.
+    pub(super) affected_partitions: Vec<Partition>,
 }
 
 /// The voters that elect the controller.
 #[derive(Debug, Clone, Serialize)]
-struct Quorum {
+pub(super) struct Quorum {
     epoch: i32,
-    voters: Vec<Voter>,
+    pub(super) voters: Vec<Voter>,
 }
 
 #[derive(Debug, Clone, Serialize)]
-struct Voter {
-    id: i32,
+pub(super) struct Voter {
+    pub(super) id: i32,
     /// Metadata records that the leader has and this voter has not; `None` if the voter is not connected to the leader.
-    lag: Option<i64>,
+    pub(super) lag: Option<i64>,
 }
 
 #[derive(Debug, Clone, Serialize)]
-struct Broker {
-    id: i32,
+pub(super) struct Broker {
+    pub(super) id: i32,
     host: String,
     port: u16,
     rack: Option<String>,
-    state: &'static str,
+    pub(super) state: &'static str,
     controller: bool,
     /// Number of partitions that it leads.
     leaders: usize,
@@ -116,63 +145,70 @@ struct Broker {
     log_dirs: Option<usize>,
     bytes: Option<i64>,
     free_bytes: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) disk_error: Option<&'static str>,
+    /// The partitions that it leads on a full or broken disk.
+    #[serde(skip)]
+    pub(super) unwritable: Vec<TopicPartition>,
 }
 
 #[derive(Debug, Clone, Serialize)]
-struct Partition {
-    topic: String,
+pub(super) struct Partition {
+    pub(super) topic: String,
     partition: i32,
     leader: Option<i32>,
-    replicas: Vec<i32>,
-    in_sync: Vec<i32>,
+    pub(super) replicas: Vec<i32>,
+    pub(super) in_sync: Vec<i32>,
     /// The replicas after the reassignment in progress.
     moving_to: Option<Vec<i32>>,
-    state: &'static str,
+    pub(super) state: State,
+    /// Replicas on brokers that do not respond.
+    unreachable: Vec<i32>,
 }
 
-async fn describe(session: &Session, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let metadata = session.cluster().await?;
-    let admin = session.admin().within(RESPONSE_TIMEOUT);
-    let (registered, dirs, quorum, moving) = tokio::join!(
-        admin.registered_brokers(),
-        admin.describe_log_dirs(Vec::new()),
-        admin.describe_quorum(),
-        admin.list_partition_reassignments(None),
-    );
-    // Old brokers do not support these requests.
-    let mut registered = registered.unwrap_or_else(|_| {
-        let nodes = metadata.brokers.values().cloned();
-        nodes.map(|node| RegisteredBroker { node, is_fenced: false }).collect()
-    });
-    registered.sort_by_key(|broker| broker.node.id);
+/// What the brokers that respond know about the cluster.
+pub(super) async fn observe(session: &Session) -> Result<Cluster, Failure> {
+    let replication = Replication::read(session, TopicScope::All).await?;
+    let (metadata, admin) = (&replication.cluster, session.failing_fast(RESPONSE_TIMEOUT));
+    let (dirs, quorum) = tokio::join!(admin.describe_log_dirs(Vec::new()), admin.describe_quorum());
     let controller = match &quorum {
         Ok(quorum) => quorum.leader,
+        // Old brokers do not support the request.
         Err(ClientError::Unsupported { .. }) => metadata.controller,
         Err(_) => None,
     };
-    let dirs = dirs.unwrap_or_default();
-    let brokers = registered.into_iter().map(|registered| {
+    let dirs = dirs?;
+    let brokers = session.registered().iter().map(|registered| {
         let dirs = dirs.iter().find(|(id, _)| *id == registered.node.id).map(|(_, dirs)| dirs);
-        broker(registered, controller, &metadata, dirs)
+        broker(registered.clone(), controller, metadata, dirs)
     });
-    let all =
-        metadata.topics.values().flat_map(|topic| topic.partitions.iter().map(move |view| (topic, view)));
-    let moving = moving.unwrap_or_default();
-    let affected_partitions = all.clone().filter_map(|(topic, view)| {
-        let moving_to =
-            moving.get(&TopicPartition::new(&*topic.name, view.partition)).map(Reassignment::target);
-        affected_partition(topic, view, moving_to)
-    });
-    let mut affected_partitions: Vec<_> = affected_partitions.collect();
-    affected_partitions.sort_by_key(|partition| partition.leader.is_some());
-    let cluster = Cluster {
+    let mut affected_partitions = Vec::new();
+    for is_internal in [false, true] {
+        for state in [State::Offline, State::Unknown, State::UnderReplicated, State::Moving] {
+            for topic in replication.topics().filter(|topic| topic.is_internal == is_internal) {
+                let views = topic.partitions.iter().filter(|view| replication.state(topic, view) == state);
+                affected_partitions.extend(views.map(|view| affected_partition(topic, view, &replication)));
+            }
+        }
+    }
+    Ok(Cluster {
         cluster_id: metadata.cluster_id.clone().unwrap_or_default(),
         controller,
+        controller_known: controller.is_some() || quorum.as_ref().err().is_none_or(means_no_controller),
         quorum: quorum.ok().map(quorum_of),
         brokers: brokers.collect(),
-        partitions: all.count(),
+        partitions: replication.topics().map(|topic| topic.partitions.len()).sum(),
         affected_partitions,
-    };
+    })
+}
+
+/// Whether a broker has answered that it reaches no active controller.
+fn means_no_controller(error: &ClientError) -> bool {
+    error.code().is_some_and(ErrorCode::is_retriable)
+}
+
+async fn describe(session: &Session, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let cluster = observe(session).await?;
     if screen.is_json() {
         screen.json(&cluster);
         return Ok(());
@@ -189,7 +225,7 @@ async fn describe(session: &Session, screen: &mut Screen<'_>) -> Result<(), Fail
             screen.note(format!("and {hidden} more; `millrace topics list --all` shows the topics"));
         }
     }
-    if cluster.controller.is_none() {
+    if cluster.controller.is_none() && cluster.controller_known {
         screen.warn("no controller is active: topics, settings and leaders cannot change");
     }
     Ok(())
@@ -236,9 +272,12 @@ fn broker(
     let state = match dirs {
         _ if is_fenced => "offline",
         Some(Err(error)) if error.is_retriable() => "unreachable",
-        _ => "running",
+        Some(_) => "running",
+        None => "unreachable",
     };
     let dirs = dirs.and_then(|dirs| dirs.as_ref().ok());
+    let failed = || dirs.into_iter().flatten().filter(|dir| disk_error(dir).is_some());
+    let unwritable = failed().flat_map(|dir| &dir.replicas).map(|replica| replica.partition.clone());
     Broker {
         id: node.id,
         host: node.host,
@@ -251,30 +290,22 @@ fn broker(
         log_dirs: dirs.map(Vec::len),
         bytes: dirs.map(|dirs| dirs.iter().map(bytes).sum()),
         free_bytes: dirs.and_then(|dirs| dirs.iter().map(|dir| dir.usable_bytes).sum()),
+        disk_error: failed().find_map(disk_error),
+        unwritable: unwritable.filter(|partition| metadata.leader(partition) == Some(node.id)).collect(),
     }
 }
 
-/// Describes a partition if it is offline, under-replicated or being reassigned.
-fn affected_partition(
-    topic: &TopicView,
-    view: &PartitionView,
-    moving_to: Option<Vec<i32>>,
-) -> Option<Partition> {
-    let state = match view.leader {
-        None => "offline",
-        Some(_) if moving_to.is_some() => "moving",
-        Some(_) if view.isr.len() < view.replicas.len() => "under-replicated",
-        Some(_) => return None,
-    };
-    Some(Partition {
+fn affected_partition(topic: &TopicView, view: &PartitionView, replication: &Replication) -> Partition {
+    Partition {
         topic: topic.name.to_string(),
         partition: view.partition,
         leader: view.leader,
         replicas: view.replicas.clone(),
         in_sync: view.isr.clone(),
-        moving_to,
-        state,
-    })
+        moving_to: replication.reassignment(topic, view).map(Reassignment::target),
+        state: replication.state(topic, view),
+        unreachable: replication.unreachable(view),
+    }
 }
 
 fn bytes(dir: &LogDir) -> i64 {
@@ -282,7 +313,8 @@ fn bytes(dir: &LogDir) -> i64 {
 }
 
 fn summary(cluster: &Cluster) -> Vec<(&'static str, String)> {
-    let mut controller = cluster.controller.map_or("none".to_owned(), |id| format!("broker {id}"));
+    let absent = if cluster.controller_known { "none" } else { "unknown" };
+    let mut controller = cluster.controller.map_or(absent.to_owned(), |id| format!("broker {id}"));
     if let Some(Quorum { epoch, voters }) = &cluster.quorum {
         let voter = |Voter { id, lag }: &Voter| match lag {
             Some(0) => id.to_string(),
@@ -295,9 +327,9 @@ fn summary(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let count =
         |state| cluster.affected_partitions.iter().filter(|partition| partition.state == state).count();
     let mut partitions = cluster.partitions.to_string();
-    for state in ["offline", "under-replicated", "moving"] {
+    for state in [State::Offline, State::Unknown, State::UnderReplicated, State::Moving] {
         if let number @ 1.. = count(state) {
-            partitions.push_str(&format!(", {number} {state}"));
+            partitions.push_str(&format!(", {number} {}", state.name()));
         }
     }
     vec![("cluster", cluster.cluster_id.clone()), ("controller", controller), ("partitions", partitions)]
@@ -315,31 +347,33 @@ fn broker_table(brokers: &[Broker]) -> Table {
                 "running" => Cell::toned("running", Tone::Good),
                 state => Cell::toned(state, Tone::Bad),
             }),
-            right("LEADERS", |broker| broker.leaders.into()),
+            right("LEADERS", |broker| Cell::known((broker.state != "unreachable").then_some(broker.leaders))),
             right("REPLICAS", |broker| broker.replicas.into()),
-            right("SIZE", |broker| Cell::optional(broker.bytes.map(units::size))),
-            right("FREE", |broker| Cell::optional(broker.free_bytes.map(units::size))),
+            right("SIZE", |broker| Cell::known(broker.bytes.map(units::size))),
+            right("FREE", |broker| Cell::known(broker.free_bytes.map(units::size))),
         ],
     )
 }
 
 fn partition_table(partitions: &[Partition]) -> Table {
-    fn ids(ids: &[i32]) -> String {
-        ids.iter().map(i32::to_string).collect::<Vec<_>>().join(", ")
-    }
     Table::new(
         partitions,
         &[
             left("TOPIC", |partition| Cell::name(&partition.topic)),
             right("PARTITION", |partition| partition.partition.into()),
-            right("LEADER", |partition| Cell::optional(partition.leader)),
-            left("REPLICAS", |partition| ids(&partition.replicas).into()),
-            left("IN SYNC", |partition| ids(&partition.in_sync).into()),
+            right("LEADER", |partition| {
+                Cell::optional(partition.leader.map(|id| ids(&[id], &partition.unreachable, "")))
+            }),
+            left("REPLICAS", |partition| ids(&partition.replicas, &[], ", ").into()),
+            left("IN SYNC", |partition| ids(&partition.in_sync, &partition.unreachable, ", ").into()),
             left("STATE", |partition| {
-                let tone = if partition.leader.is_none() { Tone::Bad } else { Tone::Warn };
-                match &partition.moving_to {
-                    Some(replicas) => Cell::toned(format!("{} to {}", partition.state, ids(replicas)), tone),
-                    None => Cell::toned(partition.state, tone),
+                let (name, tone) = (partition.state.name(), partition.state.tone());
+                match partition.moving_to.as_ref().map(|replicas| ids(replicas, &[], ", ")) {
+                    Some(to) if partition.state == State::Moving => {
+                        Cell::toned(format!("moving to {to}"), tone)
+                    }
+                    Some(to) => Cell::toned(format!("{name}, moving to {to}"), tone),
+                    None => Cell::toned(name, tone),
                 }
             }),
         ],
@@ -350,10 +384,12 @@ fn partition_table(partitions: &[Partition]) -> Table {
 type Directory = (i32, LogDir);
 
 async fn log_dirs(session: &Session, partitions: bool, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let mut directories: Vec<Directory> = Vec::new();
+    let (mut directories, mut result) = (Vec::<Directory>::new(), Ok(()));
     for (broker, dirs) in session.admin().describe_log_dirs(Vec::new()).await? {
-        let dirs = dirs.map_err(|error| Failure::with_context(format!("broker {broker}"), error))?;
-        directories.extend(dirs.into_iter().map(|dir| (broker, dir)));
+        match dirs {
+            Ok(dirs) => directories.extend(dirs.into_iter().map(|dir| (broker, dir))),
+            Err(error) => result = Err(missing_broker(broker, error)),
+        }
     }
     for (_, dir) in &mut directories {
         dir.replicas.sort_by(|left, right| left.partition.cmp(&right.partition));
@@ -363,7 +399,12 @@ async fn log_dirs(session: &Session, partitions: bool, screen: &mut Screen<'_>) 
     } else {
         screen.table(&if partitions { replica_table(&directories) } else { directory_table(&directories) });
     }
-    Ok(())
+    result
+}
+
+/// Ends a command after it has shown the other brokers.
+fn missing_broker(broker: i32, error: ClientError) -> Failure {
+    Failure::with_context(format!("the list lacks broker {broker}"), error)
 }
 
 fn directory_json((broker, dir): &Directory, partitions: bool) -> Value {
@@ -424,10 +465,15 @@ fn replica_table(directories: &[Directory]) -> Table {
 }
 
 async fn api_versions(session: &Session, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let mut brokers = Vec::new();
+    let (mut brokers, mut result) = (Vec::new(), Ok(()));
     for (node, versions) in session.admin().api_versions_of_all().await? {
-        let versions =
-            versions.map_err(|error| Failure::with_context(format!("broker {}", node.id), error))?;
+        let versions = match versions {
+            Ok(versions) => versions,
+            Err(error) => {
+                result = Err(missing_broker(node.id, error));
+                continue;
+            }
+        };
         let api = |(key, VersionRange { first, last })| {
             let known = ApiKey::from_number(key);
             // The newest version that this client also supports.
@@ -439,7 +485,7 @@ async fn api_versions(session: &Session, screen: &mut Screen<'_>) -> Result<(), 
     if screen.is_json() {
         let json = brokers.iter().map(|(broker, apis)| json!({ "broker": broker, "apis": apis }));
         screen.json(&json.collect::<Value>());
-        return Ok(());
+        return result;
     }
     let apis = brokers.iter().flat_map(|(broker, apis)| apis.iter().map(move |api| (broker, api)));
     screen.table(&Table::new(
@@ -455,7 +501,7 @@ async fn api_versions(session: &Session, screen: &mut Screen<'_>) -> Result<(), 
             right("USED", |(_, api)| Cell::optional(api["used"].as_i64())),
         ],
     ));
-    Ok(())
+    result
 }
 
 #[cfg(test)]
@@ -463,7 +509,6 @@ mod tests {
     use super::*;
     use expect_test::expect;
     use millrace_client::BrokerNode;
-    use millrace_protocol::ErrorCode;
 
     fn dir(replicas: &[(&str, i32)]) -> LogDir {
         let replica = |(topic, number): &(&str, i32)| LogDirReplica {
@@ -507,11 +552,11 @@ mod tests {
                 partition(3, Some(2), &[1, 2]),
             ],
         };
-        let moving_to = |partition| (partition == 3).then(|| vec![2, 3]);
-        let affected = topic
-            .partitions
-            .iter()
-            .filter_map(|view| affected_partition(&topic, view, moving_to(view.partition)));
+        let moving = Reassignment { replicas: vec![2, 3, 1], adding: vec![3], removing: vec![1] };
+        let moving = [(TopicPartition::new("orders", 3), moving)].into();
+        let replication = Replication { moving, ..Replication::default() };
+        let affected =
+            topic.partitions[1..].iter().map(|view| affected_partition(&topic, view, &replication));
         let affected: Vec<_> = affected.collect();
         expect![[r#"
             TOPIC   PARTITION  LEADER  REPLICAS  IN SYNC  STATE
@@ -530,8 +575,8 @@ mod tests {
         ];
         expect![[r#"
             BROKER  ADDRESS        STATE    LEADERS  REPLICAS     SIZE  FREE
-                 1  10.0.0.5:9092  running        2         4  2.0 KiB     -
-                 2  10.0.0.5:9092  offline        1         4        -     -
+                 1  10.0.0.5:9092  running        2         4  2.0 KiB     ?
+                 2  10.0.0.5:9092  offline        1         4        ?     ?
         "#]]
         .assert_eq(&broker_table(&brokers).render(false));
         let voters =
@@ -539,6 +584,7 @@ mod tests {
         let cluster = Cluster {
             cluster_id: "x".into(),
             controller: Some(1),
+            controller_known: true,
             quorum: Some(Quorum { epoch: 4, voters }),
             brokers,
             partitions: 4,

@@ -14,8 +14,8 @@ use super::session::Session;
 use super::units;
 
 /// Maximum number of partitions that move at the same time, so that clients notice little of it.
-const MOVES_MAX: usize = 50;
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(super) const MOVES_MAX: usize = 50;
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct DrainArgs {
@@ -32,7 +32,7 @@ pub(super) async fn run(session: &Session, args: DrainArgs, screen: &mut Screen<
 }
 
 /// All partitions with their replicas.
-fn replicas(cluster: &ClusterView) -> Vec<Assignment> {
+pub(super) fn replicas(cluster: &ClusterView) -> Vec<Assignment> {
     let partitions = cluster.topics.values().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             let name = TopicPartition::new(Arc::clone(&topic.name), partition.partition);

@@ -4,10 +4,10 @@
 //! |---|---|
 //! | `screen`, `table`, `units` | output |
 //! | `failure` | errors |
-//! | `session` | requests to the cluster |
+//! | `session`, `replication` | requests to the cluster, and the state of partitions |
 //! | `position`, `payload` | arguments and data formats |
 //!
-//! Exit status: 0 success, 1 failure, 2 usage error.
+//! Exit status: 0 success, 1 failure, 2 usage error; `health` has two more.
 
 /// The examples at the end of a command's help.
 macro_rules! examples {
@@ -22,15 +22,19 @@ pub(crate) mod consume;
 mod drain;
 pub(crate) mod failure;
 pub(crate) mod groups;
+mod health;
 mod logs;
 mod offsets;
 mod payload;
 mod perf;
 pub(crate) mod position;
 pub(crate) mod produce;
+mod rebalance;
+mod replication;
 mod screen;
 pub(crate) mod session;
 pub(crate) mod table;
+pub(crate) mod throttle;
 mod topics;
 pub(crate) mod units;
 
@@ -84,9 +88,9 @@ pub enum CliCommand {
     /// Show the first and last offsets of partitions, or find offsets by time
     #[command(after_help = examples!["millrace offsets orders", "millrace offsets orders:0,2-4 --at 90m"])]
     Offsets(Connected<offsets::OffsetsArgs>),
-    /// Show brokers, controller, log directories and API versions, and empty a broker before it is removed
+    /// Show brokers and their health, balance them, and empty a broker before it is removed
     #[command(alias = "brokers")]
-    #[command(after_help = examples!["millrace cluster", "millrace cluster log-dirs", "millrace cluster drain 3"])]
+    #[command(after_help = examples!["millrace cluster", "millrace cluster health", "millrace cluster rebalance", "millrace cluster drain 3"])]
     Cluster(Connected<cluster::ClusterArgs>),
     /// Apply the manifests of topics and consumer groups
     #[command(disable_help_flag = true)]
@@ -129,7 +133,7 @@ impl<T: Args> Connected<T> {
     fn run(
         self,
         io: &mut Io,
-        limit: RetryLimit,
+        limit: fn(&T) -> RetryLimit,
         command: impl AsyncFnOnce(&Session, T, &mut Screen<'_>) -> Result<(), Failure>,
     ) -> u8 {
         let Self { args, connection, output } = self;
@@ -138,7 +142,7 @@ impl<T: Args> Connected<T> {
             let runtime =
                 runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}")))?;
             runtime.block_on(async {
-                let session = Session::open(&connection, limit, screen).await?;
+                let session = Session::open(&connection, limit(&args), screen).await?;
                 command(&session, args, screen).await
             })
         })
@@ -172,19 +176,19 @@ impl CliCommand {
     #[must_use]
     pub fn run(self, io: &mut Io) -> u8 {
         match self {
-            Self::Topics(command) => command.run(io, RetryLimit::Call, topics::run),
-            Self::Produce(command) => command.run(io, RetryLimit::Delivery, produce::run),
-            Self::Consume(command) => command.run(io, RetryLimit::Unlimited, consume::run),
-            Self::Groups(command) => command.run(io, RetryLimit::Call, groups::run),
+            Self::Topics(command) => command.run(io, topics::TopicsArgs::retry_limit, topics::run),
+            Self::Produce(command) => command.run(io, |_| RetryLimit::Delivery, produce::run),
+            Self::Consume(command) => command.run(io, |_| RetryLimit::Unlimited, consume::run),
+            Self::Groups(command) => command.run(io, groups::GroupsArgs::retry_limit, groups::run),
             Self::Config(command) if command.args.is_offline() => {
                 report(io, &command.output, |screen| config::run_offline(&command.args, screen))
             }
-            Self::Config(command) => command.run(io, RetryLimit::Call, config::run),
-            Self::Offsets(command) => command.run(io, RetryLimit::Call, offsets::run),
-            Self::Cluster(command) => command.run(io, RetryLimit::Call, cluster::run),
+            Self::Config(command) => command.run(io, |_| RetryLimit::Call, config::run),
+            Self::Offsets(command) => command.run(io, |_| RetryLimit::Read, offsets::run),
+            Self::Cluster(command) => command.run(io, cluster::ClusterArgs::retry_limit, cluster::run),
             Self::Apply { options } => report(io, &OutputArgs::default(), |_| Err(apply::run(&options))),
             Self::Logs(args) => report(io, &args.output, |screen| logs::run(&args, screen)),
-            Self::Perf(command) => command.run(io, RetryLimit::Delivery, perf::run),
+            Self::Perf(command) => command.run(io, |_| RetryLimit::Delivery, perf::run),
             Self::Completions { shell } => report(io, &OutputArgs::default(), |screen| {
                 let (mut script, name) = (Vec::new(), "millrace");
                 if let Some(shell) = Shells::builtins().completer(&value_name(&shell)) {

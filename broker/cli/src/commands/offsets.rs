@@ -44,6 +44,9 @@ struct Found {
     /// `None` if no record matches.
     offset: Option<i64>,
     timestamp_ms: Option<i64>,
+    /// The leader has not answered.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unknown: bool,
 }
 
 pub(super) async fn run(
@@ -88,10 +91,14 @@ async fn lookup(
     for (partition, listed) in
         session.admin().list_offsets(requested, IsolationLevel::ReadUncommitted).await?
     {
-        let listed = listed.map_err(|error| Failure::with_context(partition, error))?;
-        found.push(Found {
-            offset: Some(listed.offset).filter(|offset| *offset >= 0),
-            timestamp_ms: Some(listed.timestamp_ms).filter(|ms| *ms >= 0),
+        found.push(match listed {
+            Ok(listed) => Found {
+                offset: Some(listed.offset).filter(|offset| *offset >= 0),
+                timestamp_ms: Some(listed.timestamp_ms).filter(|ms| *ms >= 0),
+                unknown: false,
+            },
+            Err(error) if error.is_retriable() => Found { offset: None, timestamp_ms: None, unknown: true },
+            Err(error) => return Err(Failure::with_context(partition, error)),
         });
     }
     Ok(found)
@@ -105,9 +112,9 @@ fn table(rows: &[Row]) -> Table {
         &[
             left("TOPIC", |row| Cell::name(&row.topic)),
             right("PARTITION", |row| row.partition.into()),
-            right("FIRST", |row| Cell::optional(row.first)),
-            right("END", |row| Cell::optional(row.end)),
-            right("RECORDS", |row| Cell::optional(row.records)),
+            right("FIRST", |row| Cell::known(row.first)),
+            right("END", |row| Cell::known(row.end)),
+            right("RECORDS", |row| Cell::known(row.records)),
             shown_if(has_at, right("AT", |row| offset(row.at))),
             shown_if(has_at, left("TIME", |row| time(row.at))),
             shown_if(has_newest, right("NEWEST", |row| offset(row.newest))),
@@ -117,7 +124,10 @@ fn table(rows: &[Row]) -> Table {
 }
 
 fn offset(found: Option<Found>) -> Cell {
-    found.and_then(|found| found.offset).map_or(Cell::toned("none", Tone::Faint), Cell::from)
+    match found.filter(|found| !found.unknown) {
+        Some(found) => found.offset.map_or(Cell::toned("none", Tone::Faint), Cell::from),
+        None => Cell::unknown(),
+    }
 }
 
 fn time(found: Option<Found>) -> Cell {
@@ -144,11 +154,11 @@ mod tests {
         expect![[r#"
             TOPIC   PARTITION  FIRST  END  RECORDS
             orders          0      5   25       20
-            orders          1      -    -        -
+            orders          1      ?    ?        ?
         "#]]
         .assert_eq(&table(&[row.clone(), lost]).render(false));
-        row.at = Some(Found { offset: None, timestamp_ms: None });
-        row.newest = Some(Found { offset: Some(24), timestamp_ms: None });
+        row.at = Some(Found { offset: None, timestamp_ms: None, unknown: false });
+        row.newest = Some(Found { offset: Some(24), timestamp_ms: None, unknown: false });
         expect![[r#"
             TOPIC   PARTITION  FIRST  END  RECORDS    AT  TIME  NEWEST  TIME
             orders          0      5   25       20  none  -         24  -

@@ -1,6 +1,6 @@
 //! The connection of a command to its cluster, with requests that several commands need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::pin::pin;
@@ -11,7 +11,7 @@ use clap::Args;
 use millrace_client::config::{RetryCallback, RetryReport, with_default_ports};
 use millrace_client::{
     Admin, BrokerNode, Client, ClientConfig, ClientError, ClusterView, IsolationLevel, LogDir, OffsetSpec,
-    ProducerConfig, Target, TopicPartition, TopicScope, TopicView,
+    ProducerConfig, RegisteredBroker, Target, TopicPartition, TopicScope, TopicView,
 };
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::metadata::MetadataRequest;
@@ -26,6 +26,8 @@ use crate::properties::{self, Properties, key_value};
 const API_TIMEOUT: Duration = Duration::from_secs(20);
 /// A broker that does not respond for this long is reported.
 const UNRESPONSIVE_AFTER: Duration = Duration::from_secs(2);
+/// Timeout for each request of a reading command while some brokers are down.
+const DEGRADED_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Interval between two requests that check whether a broker responds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for the state of the brokers' disks.
@@ -64,6 +66,11 @@ pub(super) fn bootstrap_servers(option: Option<&str>) -> String {
 pub(crate) enum RetryLimit {
     /// `default.api.timeout.ms`.
     Call,
+    /// Like `Call` if all brokers work. Otherwise each request is tried once, and none is sent to a broker that does not
+    /// respond, so that the command shows at once what is known.
+    Read,
+    /// The session does not connect; the command calls [`Session::reconnect`].
+    Never,
     /// `delivery.timeout.ms`.
     Delivery,
     /// Until the broker responds.
@@ -77,6 +84,10 @@ pub(crate) struct Session {
     properties: Properties,
     /// Brokers with a disk that is full or broken.
     brokers_with_disk_errors: Vec<i32>,
+    /// All brokers by id, also those that are down. Only for [`RetryLimit::Read`].
+    registered: Vec<RegisteredBroker>,
+    /// Brokers that the metadata lists as running, but that do not respond. Only for [`RetryLimit::Read`].
+    unreachable: BTreeSet<i32>,
 }
 
 impl Session {
@@ -99,38 +110,123 @@ impl Session {
             screen.warn(format!("unknown properties have no effect: {}", config.unknown.join(", ")));
         }
         let client = Client::new(config)?;
-        let cluster = connect(&client, screen).await?;
+        let mut session = Self::new(client.clone(), properties);
         let limit = match retry_limit {
-            RetryLimit::Call => Some(client.config().timeouts.api),
+            RetryLimit::Never => return Ok(session),
+            RetryLimit::Call | RetryLimit::Read => Some(client.config().timeouts.api),
             RetryLimit::Delivery => {
-                Some(ProducerConfig::from_properties(properties.clone())?.delivery_timeout)
+                Some(ProducerConfig::from_properties(session.properties.clone())?.delivery_timeout)
             }
             RetryLimit::Unlimited => None,
         };
+        let cluster = connect(&client, screen).await?;
+        if retry_limit == RetryLimit::Read {
+            session.find_unreachable(&cluster).await;
+        }
         for broker in cluster.brokers.values().cloned() {
-            tokio::spawn(warn_if_unresponsive(client.clone(), broker, limit, screen.background_warnings()));
+            if session.unreachable.contains(&broker.id) {
+                screen.warn(format!("{} does not respond", broker_name(&broker)));
+            } else {
+                tokio::spawn(warn_if_unresponsive(
+                    client.clone(),
+                    broker,
+                    limit,
+                    screen.background_warnings(),
+                ));
+            }
         }
-        let admin = Admin::new(client);
         if let (RetryLimit::Call, Some(limit)) = (retry_limit, limit) {
-            tokio::spawn(warn_without_controller(admin.clone(), limit, screen.background_warnings()));
+            tokio::spawn(warn_without_controller(session.admin.clone(), limit, screen.background_warnings()));
         }
-        let mut brokers_with_disk_errors = Vec::new();
         // Brokers that are too old or do not answer are skipped.
-        for (broker, dirs) in admin.within(DISKS_TIMEOUT).describe_disks().await.unwrap_or_default() {
+        for (broker, dirs) in session.admin.within(DISKS_TIMEOUT).describe_disks().await.unwrap_or_default() {
             for dir in dirs.iter().flatten() {
                 if let Some(error) = disk_error(dir) {
                     screen.warn(format!("broker {broker}: {error}: {}", dir.path));
-                    brokers_with_disk_errors.push(broker);
+                    session.brokers_with_disk_errors.push(broker);
                 }
             }
         }
-        Ok(Self { admin, properties, brokers_with_disk_errors })
+        if retry_limit == RetryLimit::Read && !session.brokers_with_disk_errors.is_empty() {
+            session.admin = session.failing_fast(DEGRADED_TIMEOUT);
+        }
+        Ok(session)
+    }
+
+    fn new(client: Client, properties: Properties) -> Self {
+        Self {
+            admin: Admin::new(client),
+            properties,
+            brokers_with_disk_errors: Vec::new(),
+            registered: Vec::new(),
+            unreachable: BTreeSet::new(),
+        }
     }
 
     /// Does not connect yet. Requests are retried until `default.api.timeout.ms`.
     pub(crate) fn retrying(properties: Properties) -> Result<Self, Failure> {
-        let client = Client::new(ClientConfig::from_properties(properties.clone())?)?;
-        Ok(Self { admin: Admin::new(client), properties, brokers_with_disk_errors: Vec::new() })
+        Ok(Self::new(Client::new(ClientConfig::from_properties(properties.clone())?)?, properties))
+    }
+
+    /// A session for [`RetryLimit::Read`] with new connections, for the next refresh of a command that watches. An open
+    /// connection does not show that its broker hangs. The known brokers are bootstrap servers, too.
+    pub(crate) async fn reconnect(&self) -> Result<Self, Failure> {
+        let mut config = self.client().config().clone();
+        config.bootstrap_servers = ClientConfig::from_properties(self.properties.clone())?.bootstrap_servers;
+        let servers = config.bootstrap_servers.join(",");
+        for RegisteredBroker { node: BrokerNode { host, port, .. }, .. } in &self.registered {
+            let address =
+                if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+            if !config.bootstrap_servers.contains(&address) {
+                config.bootstrap_servers.push(address);
+            }
+        }
+        let mut session = Self::new(Client::new(config)?, self.properties.clone());
+        let cluster = timeout(2 * UNRESPONSIVE_AFTER, session.client().metadata(TopicScope::None)).await;
+        let cluster = cluster.map_err(|_| Failure::new(format!("{servers} does not respond")))??;
+        session.find_unreachable(&cluster).await;
+        Ok(session)
+    }
+
+    /// Connects to all brokers. If any is down, later requests fail fast.
+    async fn find_unreachable(&mut self, cluster: &ClusterView) {
+        let attempts = cluster.brokers.keys().map(|&id| {
+            let client = self.client().failing_fast(BTreeSet::new());
+            let connect = async move { client.api_versions(Target::Broker(id)).await.is_ok() };
+            (id, tokio::spawn(timeout(UNRESPONSIVE_AFTER, connect)))
+        });
+        let attempts: Vec<_> = attempts.collect();
+        // Old brokers do not support the request.
+        self.registered =
+            self.failing_fast(UNRESPONSIVE_AFTER).registered_brokers().await.unwrap_or_else(|_| {
+                cluster
+                    .brokers
+                    .values()
+                    .map(|node| RegisteredBroker { node: node.clone(), is_fenced: false })
+                    .collect()
+            });
+        self.registered.sort_by_key(|broker| broker.node.id);
+        for (id, attempt) in attempts {
+            if !matches!(attempt.await, Ok(Ok(true))) {
+                self.unreachable.insert(id);
+            }
+        }
+        if !self.unreachable.is_empty() || self.registered.iter().any(|broker| broker.is_fenced) {
+            self.admin = self.failing_fast(DEGRADED_TIMEOUT);
+        }
+    }
+
+    /// An admin client that tries each request once, for at most `limit`, and skips unreachable brokers.
+    pub(crate) fn failing_fast(&self, limit: Duration) -> Admin {
+        Admin::new(self.client().failing_fast(self.unreachable.clone())).within(limit.min(self.admin.limit()))
+    }
+
+    pub(crate) fn registered(&self) -> &[RegisteredBroker] {
+        &self.registered
+    }
+
+    pub(crate) fn unreachable(&self) -> &BTreeSet<i32> {
+        &self.unreachable
     }
 
     pub(crate) fn admin(&self) -> &Admin {
@@ -193,7 +289,8 @@ impl Session {
             .suggest(name, topics.iter().map(|topic| topic.name.as_str()))
     }
 
-    /// Looks up one offset of each partition. Partitions without a leader are omitted immediately.
+    /// Looks up one offset of each partition. Partitions without a leader are omitted immediately, others if the lookup
+    /// fails.
     pub(crate) async fn offsets(
         &self,
         partitions: &[TopicPartition],
@@ -243,7 +340,7 @@ impl Session {
         topics
     }
 
-    /// Size in bytes of each partition on its leader; empty if the brokers do not support it.
+    /// Size in bytes of each partition on its leader, if that responds.
     pub(crate) async fn sizes(&self) -> BTreeMap<TopicPartition, i64> {
         let cluster = self.client().cluster();
         let mut sizes = BTreeMap::new();
@@ -287,6 +384,10 @@ fn retry_text(limit: Option<Duration>) -> String {
     }
 }
 
+fn broker_name(broker: &BrokerNode) -> String {
+    format!("broker {} at {}:{}", broker.id, broker.host, broker.port)
+}
+
 /// Warns when a broker does not respond, and when it responds again.
 async fn warn_if_unresponsive(
     client: Client,
@@ -294,7 +395,7 @@ async fn warn_if_unresponsive(
     limit: Option<Duration>,
     warn: impl Fn(&str),
 ) {
-    let name = format!("broker {} at {}:{}", broker.id, broker.host, broker.port);
+    let name = broker_name(&broker);
     loop {
         sleep(CHECK_INTERVAL).await;
         let mut response = pin!(async {

@@ -26,6 +26,15 @@ impl Cell {
         value.map_or_else(|| Self::toned("-", Tone::Faint), Self::from)
     }
 
+    /// The value, or `?` if it is unknown.
+    pub(crate) fn known(value: Option<impl ToString>) -> Self {
+        value.map_or_else(Self::unknown, Self::from)
+    }
+
+    pub(crate) fn unknown() -> Self {
+        Self::toned("?", Tone::Warn)
+    }
+
     /// `ok`, or the problem.
     pub(crate) fn state(problem: Option<impl ToString>) -> Self {
         problem.map_or_else(|| Self::toned("ok", Tone::Good), |problem| Self::toned(problem, Tone::Bad))

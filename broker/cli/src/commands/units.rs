@@ -25,6 +25,15 @@ pub(crate) fn plural(number: i64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
+/// Formats a sum. If some values are unknown, it is `at least` the sum of the others, or `unknown`.
+pub(crate) fn total(values: &[Option<i64>], format: fn(i64) -> String) -> String {
+    match values.iter().flatten().sum() {
+        sum if !values.contains(&None) => format(sum),
+        0 => "unknown".to_owned(),
+        sum => format!("at least {}", format(sum)),
+    }
+}
+
 /// Formats a duration in its two largest units: `850 ms`, `12.3 s`, `5m 20s`, `3h 7m`, `2d 4h`.
 pub(crate) fn duration(ms: i64) -> String {
     let seconds = ms / 1000;
@@ -163,6 +172,12 @@ mod tests {
         for (ms, text) in durations.into_iter().chain([(187_200_000, "2d 4h")]) {
             assert_eq!(duration(ms), text);
         }
+    }
+
+    #[test]
+    fn unknown_values_are_not_zero() {
+        let totals = [&[][..], &[Some(1), Some(2)], &[Some(0), None], &[Some(3), None]];
+        assert_eq!(totals.map(|values| total(values, size)), ["0 B", "3 B", "unknown", "at least 3 B"]);
     }
 
     #[test]

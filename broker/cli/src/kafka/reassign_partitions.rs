@@ -4,21 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Parser};
-use millrace_client::{
-    AlterConfigOp, AlterOp, BrokerNode, ConfigResource, Reassignment, ResourceKind, TopicPartition,
-};
+use millrace_client::{BrokerNode, ConfigResource, Reassignment, ResourceKind, TopicPartition};
 use serde::{Deserialize, Serialize};
 
 use super::ClientArgs;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
+use crate::commands::throttle::{RATES, REPLICAS, alter_configs, delete, moves, throttle};
 use crate::io::Io;
 
-/// Broker settings with the limits of `--throttle`, in bytes per second.
-const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
-/// Topic settings with the replicas that the limits apply to.
-const REPLICAS: [&str; 2] =
-    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
 /// The value of `log_dirs` that lets the broker choose the data directory.
 const ANY_LOG_DIR: &str = "any";
 
@@ -338,74 +332,11 @@ fn check(
     if failed.is_empty() { Ok(()) } else { Err(Failure::new(format!("{what}\n{}", failed.join("\n")))) }
 }
 
-/// The brokers that a partition is copied from, and those that it is copied to.
-type Moves = BTreeMap<TopicPartition, (BTreeSet<i32>, BTreeSet<i32>)>;
-
-/// The moves in progress and the new ones.
-fn moves(
-    reassigning: &BTreeMap<TopicPartition, Reassignment>,
-    target: &Assignment,
-    current: &Assignment,
-) -> Moves {
-    let in_progress = reassigning.iter().map(|(partition, reassignment)| {
-        let adding: BTreeSet<i32> = reassignment.adding.iter().copied().collect();
-        let sources = reassignment.replicas.iter().copied().filter(|id| !adding.contains(id));
-        (partition.clone(), (sources.collect(), adding))
-    });
-    let mut moves: Moves = in_progress.collect();
-    for (partition, replicas) in target {
-        let (sources, destinations) = moves.entry(partition.clone()).or_insert_with(|| {
-            let sources = current.get(partition).into_iter().flatten().copied();
-            (sources.collect(), BTreeSet::new())
-        });
-        *destinations = replicas.iter().copied().filter(|id| !sources.contains(id)).collect();
-    }
-    moves
-}
-
-async fn throttle(session: &Session, moves: &Moves, rate: u64) -> Result<(), Failure> {
-    let mut replicas: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
-    let mut brokers: BTreeSet<i32> = BTreeSet::new();
-    for (partition, (sources, destinations)) in moves {
-        let [from, to] = replicas.entry(&partition.topic).or_default();
-        from.extend(sources.iter().map(|id| format!("{}:{id}", partition.partition)));
-        to.extend(destinations.iter().map(|id| format!("{}:{id}", partition.partition)));
-        brokers.extend(sources.iter().chain(destinations));
-    }
-    let set = |name: &str, value: String| AlterConfigOp {
-        name: name.to_owned(),
-        op: AlterOp::Set,
-        value: Some(value),
-    };
-    let topics = replicas.into_iter().map(|(topic, sides)| {
-        let operations = REPLICAS.iter().zip(&sides).map(|(name, replicas)| set(name, joined(replicas)));
-        (ConfigResource { kind: ResourceKind::Topic, name: topic.to_owned() }, operations.collect::<Vec<_>>())
-    });
-    let brokers = brokers.into_iter().map(|id| {
-        let operations = RATES.map(|name| set(name, rate.to_string()));
-        (ConfigResource { kind: ResourceKind::Broker, name: id.to_string() }, operations.to_vec())
-    });
-    alter_configs(session, topics.chain(brokers).collect()).await
-}
-
-async fn alter_configs(
-    session: &Session,
-    changes: Vec<(ConfigResource, Vec<AlterConfigOp>)>,
-) -> Result<(), Failure> {
-    let results = session.admin().incremental_alter_configs(changes, false).await?;
-    results.into_iter().try_for_each(|(_, result)| Ok(result?))
-}
-
 /// Removes the throttles of all brokers and of the topics, because it is not known which brokers have copied records.
 async fn clear_throttles(session: &Session, target: &Assignment, io: &mut Io) -> Result<(), Failure> {
     let known = session.admin().describe_cluster().await?.brokers.into_iter().map(|broker| broker.id);
     let brokers: BTreeSet<i32> = known.chain(target.values().flatten().copied()).collect();
     let topics = topics_of(target);
-    let delete = |names: [&str; 2]| {
-        let operation =
-            |name: &str| AlterConfigOp { name: name.to_owned(), op: AlterOp::Delete, value: None };
-        names.map(operation).to_vec()
-    };
     io.line(format!(
         "Clearing broker-level throttles on broker{} {}",
         plural(brokers.len()),
@@ -505,16 +436,5 @@ mod tests {
             let replicas = place(&racks, number, number / 4, 2);
             (replicas[0] <= 2) != (replicas[1] <= 2)
         }));
-    }
-
-    #[test]
-    fn throttles_apply_to_the_sources_and_destinations() {
-        let partition = |number| TopicPartition::new("t", number);
-        let reassigning = Reassignment { replicas: vec![2, 3, 1], adding: vec![3], removing: vec![1] };
-        let target = [(partition(0), vec![4, 2]), (partition(1), vec![1, 5])].into();
-        let current = [(partition(0), vec![2, 3, 1]), (partition(1), vec![1, 2])].into();
-        let moves = moves(&[(partition(0), reassigning)].into(), &target, &current);
-        assert_eq!(moves[&partition(0)], ([1, 2].into(), [4].into()));
-        assert_eq!(moves[&partition(1)], ([1, 2].into(), [5].into()));
     }
 }

@@ -40,6 +40,9 @@ fn usage_errors_have_status_two() {
         "offsets x:y",
         "perf produce x -n 0",
         "cluster -X nonsense",
+        "cluster health --wait soon",
+        "cluster rebalance --throttle 0",
+        "cluster rebalance --cancel --dry-run",
     ] {
         let answer = millrace(line, b"");
         assert_eq!(answer.status, 2, "{line}: {answer:?}");

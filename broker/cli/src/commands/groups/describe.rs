@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use millrace_client::{GroupDescription, GroupMember, ListGroupsOptions};
+use millrace_client::{ClientError, GroupDescription, GroupMember, ListGroupsOptions};
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 
@@ -40,13 +40,14 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     // The lag of each group at the last refreshes, the latest first.
     let mut history = vec![Vec::new(); args.groups.len()];
+    let mut groups = read(session, &args.groups).await?;
+    let mut newest = None;
     loop {
-        let mut groups = Vec::with_capacity(args.groups.len());
-        for group in group_descriptions(session, &args.groups).await? {
-            groups.push(group_lag(session, group).await?);
-        }
         for (lags, group) in history.iter_mut().zip(&groups) {
-            lags.insert(0, group.records());
+            match group.as_ref().ok().and_then(GroupLag::records) {
+                Some(records) => lags.insert(0, records),
+                None => lags.clear(),
+            }
             lags.truncate(WATCH_SAMPLES);
         }
         if args.watch && screen.is_terminal() {
@@ -56,21 +57,56 @@ pub(super) async fn run(
         show(&groups, &history, args, screen);
         screen.io().flush();
         if !args.watch || screen.io().is_broken() {
-            return Ok(());
+            return groups.into_iter().try_for_each(|group| group.map(drop));
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
+        groups = match newest.as_ref().unwrap_or(session).reconnect().await {
+            Ok(session) => read(newest.insert(session), &args.groups).await?,
+            Err(failure) => vec![Err(failure); args.groups.len()],
+        };
     }
 }
 
-fn show(groups: &[GroupLag], history: &[Vec<i64>], args: &DescribeArgs, screen: &mut Screen<'_>) {
+/// A group with its lag, or why its state is unknown.
+type Described = Result<GroupLag, Failure>;
+
+/// Fails for a group that does not exist.
+async fn read(session: &Session, names: &[String]) -> Result<Vec<Described>, Failure> {
+    let mut groups = Vec::with_capacity(names.len());
+    for (name, group) in session.admin().describe_groups(names.to_vec()).await? {
+        groups.push(match group {
+            Err(error) if error.is_retriable() => {
+                Err(Failure::with_context(format!("group '{name}'"), error)
+                    .hint("its coordinator is not available; `millrace cluster health` shows why"))
+            }
+            group => group_lag(session, existing(session, &name, group).await?).await,
+        });
+    }
+    Ok(groups)
+}
+
+fn show(groups: &[Described], history: &[Vec<i64>], args: &DescribeArgs, screen: &mut Screen<'_>) {
+    let groups = groups.iter().zip(&args.groups);
     if screen.is_json() {
-        screen.json(&groups.iter().map(json).collect::<Value>());
+        let unknown =
+            |name| json!({ "group": name, "state": "Unknown", "lag": null, "max_lag_seconds": null });
+        screen.json(
+            &groups.map(|(lag, name)| lag.as_ref().map_or_else(|_| unknown(name), json)).collect::<Value>(),
+        );
         return;
     }
-    for (at, (lag, lags)) in groups.iter().zip(history).enumerate() {
+    for (at, ((lag, name), lags)) in groups.zip(history).enumerate() {
         if at > 0 {
             screen.line("");
         }
+        let Ok(lag) = lag else {
+            screen.fields(&[
+                ("group", name.clone()),
+                ("state", "unknown".to_owned()),
+                ("lag", "unknown".to_owned()),
+            ]);
+            continue;
+        };
         let mut fields = fields(lag);
         fields.extend(trend(lags).map(|trend| ("trend", trend)));
         screen.fields(&fields);
@@ -103,20 +139,28 @@ pub(crate) async fn group_descriptions(
 ) -> Result<Vec<GroupDescription>, Failure> {
     let mut groups = Vec::with_capacity(names.len());
     for (name, group) in session.admin().describe_groups(names.to_vec()).await? {
-        match group {
-            Ok(group) if group.state != "Dead" => groups.push(group),
-            Err(error) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
-                return Err(Failure::with_context(format!("group '{name}'"), error));
-            }
-            _ => {
-                let known = session.admin().list_groups(ListGroupsOptions::default()).await?.groups;
-                return Err(Failure::new(format!("there is no group '{name}'"))
-                    .hint("`millrace groups list` lists all groups")
-                    .suggest(&name, known.iter().map(|group| group.group.as_str())));
-            }
-        }
+        groups.push(existing(session, &name, group).await?);
     }
     Ok(groups)
+}
+
+async fn existing(
+    session: &Session,
+    name: &str,
+    group: Result<GroupDescription, ClientError>,
+) -> Result<GroupDescription, Failure> {
+    match group {
+        Ok(group) if group.state != "Dead" => Ok(group),
+        Err(error) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
+            Err(Failure::with_context(format!("group '{name}'"), error))
+        }
+        _ => {
+            let known = session.admin().list_groups(ListGroupsOptions::default()).await?.groups;
+            Err(Failure::new(format!("there is no group '{name}'"))
+                .hint("`millrace groups list` lists all groups")
+                .suggest(name, known.iter().map(|group| group.group.as_str())))
+        }
+    }
 }
 
 fn json(lag: &GroupLag) -> Value {
@@ -158,7 +202,7 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
     }
     let age = lag.seconds().filter(|seconds| *seconds > 0.0);
     let age = age.map_or(String::new(), |seconds| format!(", the oldest {} ago", duration(seconds)));
-    fields.push(("lag", format!("{}{age}", units::plural(lag.records(), "record"))));
+    fields.push(("lag", format!("{}{age}", lag.total(|sum| units::plural(sum, "record")))));
     fields
 }
 
@@ -169,9 +213,9 @@ fn lag_table(partitions: &[PartitionLag]) -> Table {
             left("TOPIC", |lag| Cell::name(&lag.topic)),
             right("PARTITION", |lag| lag.partition.into()),
             right("COMMITTED", |lag| Cell::optional(lag.committed)),
-            right("END", |lag| Cell::optional(lag.end)),
-            right("LAG", |lag| Cell::warn_unless_zero(lag.lag)),
-            right("LAG TIME", |lag| lag_time(lag.lag_seconds)),
+            right("END", |lag| if lag.is_deleted { Cell::optional(lag.end) } else { Cell::known(lag.end) }),
+            right("LAG", |lag| lag.records().map_or_else(Cell::unknown, |_| Cell::warn_unless_zero(lag.lag))),
+            right("LAG TIME", |lag| lag.records().map_or_else(Cell::unknown, |_| lag_time(lag.lag_seconds))),
             left("CLIENT", |lag| Cell::optional(lag.client_id.as_ref())),
             left("HOST", |lag| Cell::optional(lag.host.as_ref())),
         ],
@@ -235,6 +279,7 @@ pub(super) mod tests {
             client_id: client_id.map(str::to_owned),
             member_id: client_id.map(|id| format!("{id}-7")),
             host: client_id.map(|_| "127.0.0.1".to_owned()),
+            is_deleted: false,
         };
         let group = GroupDescription {
             group: "billing".into(),

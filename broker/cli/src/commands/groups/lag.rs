@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{CommittedOffset, GroupDescription, OffsetSpec, TopicPartition};
+use millrace_protocol::ErrorCode;
 use serde::Serialize;
 
 use crate::commands::failure::Failure;
@@ -28,6 +29,16 @@ pub(crate) struct PartitionLag {
     pub(crate) client_id: Option<String>,
     pub(crate) member_id: Option<String>,
     pub(crate) host: Option<String>,
+    /// The topic does not exist any more.
+    #[serde(skip)]
+    pub(crate) is_deleted: bool,
+}
+
+impl PartitionLag {
+    /// The lag; `None` if it is unknown.
+    pub(super) fn records(&self) -> Option<i64> {
+        self.lag.or(self.is_deleted.then_some(0))
+    }
 }
 
 /// A group with its lag.
@@ -38,14 +49,21 @@ pub(super) struct GroupLag {
 }
 
 impl GroupLag {
-    /// Records in all partitions that are not consumed yet.
-    pub(super) fn records(&self) -> i64 {
-        self.partitions.iter().filter_map(|partition| partition.lag).sum()
+    /// Records in all partitions that are not consumed yet; `None` if that is unknown for any.
+    pub(super) fn records(&self) -> Option<i64> {
+        self.partitions.iter().map(PartitionLag::records).sum()
+    }
+
+    /// Formats [`GroupLag::records`], with the known part if some is unknown.
+    pub(super) fn total(&self, format: fn(i64) -> String) -> String {
+        units::total(&self.partitions.iter().map(PartitionLag::records).collect::<Vec<_>>(), format)
     }
 
     /// The age of the oldest of them in seconds.
     pub(super) fn seconds(&self) -> Option<f64> {
-        self.partitions.iter().filter_map(|partition| partition.lag_seconds).max_by(f64::total_cmp)
+        let oldest =
+            self.partitions.iter().filter_map(|partition| partition.lag_seconds).max_by(f64::total_cmp);
+        oldest.filter(|seconds| self.records().is_some_and(|records| records == 0 || *seconds > 0.0))
     }
 }
 
@@ -72,9 +90,11 @@ pub(crate) async fn partition_lags(
     let partitions: BTreeSet<TopicPartition> = committed.keys().chain(assigned).cloned().collect();
     let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
     let ends = session.offsets(&partitions, OffsetSpec::Latest).await?;
+    let cluster = session.client().cluster();
     let lags = partitions.into_iter().map(|partition| {
         let member = group.members.iter().find(|member| member.assignment.contains(&partition));
         let (committed, end) = (committed.get(&partition), ends.get(&partition).copied());
+        let topic_error = cluster.topics.get(&partition.topic).map(|topic| topic.error);
         PartitionLag {
             topic: partition.topic.to_string(),
             partition: partition.partition,
@@ -86,6 +106,7 @@ pub(crate) async fn partition_lags(
             client_id: member.map(|member| member.client_id.clone()),
             member_id: member.map(|member| member.member_id.clone()),
             host: member.map(|member| member.host.trim_start_matches('/').to_owned()),
+            is_deleted: topic_error == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }
     });
     Ok(lags.collect())
@@ -110,7 +131,11 @@ pub(super) async fn group_lag(session: &Session, group: GroupDescription) -> Res
     }
     let mut times = BTreeMap::new();
     for (partition, time_ms) in session.admin().record_timestamps(unread).await {
-        times.insert(partition, time_ms?);
+        // The age is unknown if the leader does not answer.
+        times.insert(
+            partition,
+            time_ms.or_else(|error| if error.is_retriable() { Ok(None) } else { Err(error) })?,
+        );
     }
     let now_ms = units::now_ms();
     for lag in &mut lags {

@@ -5,17 +5,20 @@ pub(crate) mod lag;
 pub(crate) mod reset;
 
 use clap::{Args, Subcommand};
-use millrace_client::{GroupListing, ListGroupsOptions};
+use millrace_client::{GroupListing, ListGroupsOptions, TopicScope};
 use serde_json::{Value, json};
 
 use super::completion;
 use super::failure::Failure;
-use super::screen::Screen;
-use super::session::Session;
+use super::screen::{Screen, Tone};
+use super::session::{RetryLimit, Session, has_leaders};
 use super::show_changes;
 use super::table::{Cell, Table, left, right};
 use describe::{group_descriptions, lag_time, state};
 use lag::{GroupLag, group_lag};
+
+/// The topic in which groups store their offsets. The leaders of its partitions are the coordinators.
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// `millrace groups`.
 #[derive(Debug, Clone, Args)]
@@ -70,6 +73,15 @@ struct DeleteArgs {
     yes: bool,
 }
 
+impl GroupsArgs {
+    pub(super) fn retry_limit(&self) -> RetryLimit {
+        match self.command {
+            GroupsCommand::List(_) | GroupsCommand::Describe(_) => RetryLimit::Read,
+            _ => RetryLimit::Call,
+        }
+    }
+}
+
 pub(super) async fn run(session: &Session, args: GroupsArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match args.command {
         GroupsCommand::List(args) => list(session, args, screen).await,
@@ -79,14 +91,19 @@ pub(super) async fn run(session: &Session, args: GroupsArgs, screen: &mut Screen
     }
 }
 
-/// A group with its lag; `None` if the group was deleted in the meantime.
+/// A group with its lag; `None` if its coordinator does not describe it.
 type Row = (GroupListing, Option<GroupLag>);
 
 async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let options = ListGroupsOptions { states: args.states, types: Vec::new() };
     let mut listings = session.admin().list_groups(options).await?;
-    for error in listings.errors {
-        screen.warn(format!("the list is incomplete: {error}"));
+    let mut gaps: Vec<String> = listings.errors.iter().map(ToString::to_string).collect();
+    let cluster = session.client().metadata(TopicScope::Named(vec![OFFSETS_TOPIC.to_owned()])).await?;
+    if cluster.topic(OFFSETS_TOPIC).is_some_and(|topic| !has_leaders(Some(topic))) {
+        gaps.push(format!("partitions of {OFFSETS_TOPIC} have no leader"));
+    }
+    for gap in &gaps {
+        screen.warn(format!("the list is incomplete: {gap}"));
     }
     listings.groups.retain(|group| group.group.contains(&args.contains));
     if args.quiet {
@@ -94,14 +111,20 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
         return Ok(());
     }
     if listings.groups.is_empty() && !screen.is_json() {
-        screen.note("no consumer groups");
+        screen.note(if gaps.is_empty() {
+            "no consumer groups"
+        } else {
+            "it is unknown whether there are groups"
+        });
         return Ok(());
     }
     let names = listings.groups.iter().map(|group| group.group.clone()).collect();
     let mut rows: Vec<Row> = listings.groups.into_iter().map(|group| (group, None)).collect();
     for ((_, lag), (_, group)) in rows.iter_mut().zip(session.admin().describe_groups(names).await?) {
-        if let Ok(group) = group {
-            *lag = Some(group_lag(session, group).await?);
+        let Ok(group) = group else { continue };
+        match group_lag(session, group).await {
+            Ok(known) => *lag = Some(known),
+            Err(failure) => screen.warn(failure.message),
         }
     }
     if screen.is_json() {
@@ -141,10 +164,17 @@ fn table(rows: &[Row]) -> Table {
             left("PROTOCOL", |(group, _)| {
                 Cell::optional(Some(&group.protocol_type).filter(|name| !name.is_empty()))
             }),
-            right("MEMBERS", |(_, lag)| Cell::optional(lag.as_ref().map(|lag| lag.group.members.len()))),
-            right("TOPICS", |(_, lag)| Cell::optional(lag.as_ref().map(topics))),
-            right("LAG", |(_, lag)| Cell::warn_unless_zero(lag.as_ref().map(GroupLag::records))),
-            right("LAG TIME", |(_, lag)| lag_time(lag.as_ref().and_then(GroupLag::seconds))),
+            right("MEMBERS", |(_, lag)| Cell::known(lag.as_ref().map(|lag| lag.group.members.len()))),
+            right("TOPICS", |(_, lag)| Cell::known(lag.as_ref().map(topics))),
+            right("LAG", |(_, lag)| match lag {
+                Some(lag) if lag.records() == Some(0) => 0.into(),
+                Some(lag) => Cell::toned(lag.total(|sum| sum.to_string()), Tone::Warn),
+                None => Cell::unknown(),
+            }),
+            right("LAG TIME", |(_, lag)| {
+                let known = lag.as_ref().filter(|lag| lag.records().is_some());
+                known.map_or_else(Cell::unknown, |lag| lag_time(lag.seconds()))
+            }),
         ],
     )
 }
@@ -185,7 +215,7 @@ mod tests {
         expect![[r#"
             GROUP    STATE   PROTOCOL  MEMBERS  TOPICS  LAG  LAG TIME
             billing  Stable  consumer        1       1  220    12.5 s
-            old      Empty   -               -       -    -         -
+            old      Empty   -               ?       ?    ?         ?
         "#]]
         .assert_eq(&table(&rows).render(false));
         expect![[r#"{"group":"billing","lag":220,"max_lag_seconds":12.5,"members":1,"protocol_type":"consumer","state":"Stable","topics":1,"type":"classic"}"#]]

@@ -5,16 +5,17 @@ use std::collections::BTreeMap;
 use clap::Args;
 use millrace_client::{
     ConfigResource, ConfigSource, DescribeConfigsOptions, PartitionView, ResourceKind, TopicPartition,
-    TopicView,
+    TopicScope, TopicView,
 };
 use serde::Serialize;
 
 use crate::commands::completion;
 use crate::commands::config::readable;
 use crate::commands::failure::Failure;
+use crate::commands::replication::{Replication, State, ids};
 use crate::commands::screen::{Screen, Tone};
 use crate::commands::session::{Session, partitions_of};
-use crate::commands::table::{Cell, Table, left, right};
+use crate::commands::table::{Cell, Table, left, right, shown_if};
 use crate::commands::units;
 
 #[derive(Debug, Clone, Args)]
@@ -44,6 +45,9 @@ struct Partition {
     first_offset: Option<i64>,
     end_offset: Option<i64>,
     bytes: Option<i64>,
+    state: State,
+    /// Replicas on brokers that do not respond.
+    unreachable: Vec<i32>,
 }
 
 pub(super) async fn run(
@@ -55,10 +59,12 @@ pub(super) async fn run(
     for name in &args.topics {
         topics.push(session.topic(name).await?);
     }
+    let replication = Replication::read(session, TopicScope::Named(args.topics.clone())).await?;
     let sizes = session.sizes().await;
     let mut descriptions = Vec::with_capacity(topics.len());
     for topic in &topics {
-        descriptions.push(describe(session, topic, &sizes).await?);
+        let topic = replication.cluster.topic(&topic.name).map_or(topic, |newer| newer);
+        descriptions.push(describe(session, topic, &replication, &sizes).await?);
     }
     if screen.is_json() {
         screen.json(&descriptions);
@@ -78,6 +84,7 @@ pub(super) async fn run(
 async fn describe(
     session: &Session,
     topic: &TopicView,
+    replication: &Replication,
     sizes: &BTreeMap<TopicPartition, i64>,
 ) -> Result<Description, Failure> {
     let ranges = session.offset_ranges(&partitions_of(topic)).await?;
@@ -94,12 +101,14 @@ async fn describe(
         first_offset: ranges.get(&name).map(|range| range.start),
         end_offset: ranges.get(&name).map(|range| range.end),
         bytes: sizes.get(&name).copied(),
+        state: replication.state(topic, view),
+        unreachable: replication.unreachable(view),
     };
     Ok(Description {
         topic: topic.name.to_string(),
         id: topic.id.to_string(),
         internal: topic.is_internal,
-        replicas: topic.partitions.first().map_or(0, |partition| partition.replicas.len()),
+        replicas: replication.factor(topic),
         configs: own_configs.map(|entry| (entry.name, entry.value)).collect(),
         partitions: topic.partitions.iter().zip(partitions_of(topic)).map(partition).collect(),
     })
@@ -112,12 +121,10 @@ fn fields(topic: &Description, screen: &Screen<'_>) -> Vec<(&'static str, String
         ("partitions", topic.partitions.len().to_string()),
         ("replicas", topic.replicas.to_string()),
     ];
-    let records: i64 = topic.partitions.iter().filter_map(records).sum();
-    fields.push(("records", records.to_string()));
-    if topic.partitions.iter().any(|partition| partition.bytes.is_some()) {
-        let bytes = topic.partitions.iter().filter_map(|partition| partition.bytes).sum();
-        fields.push(("size", units::size(bytes)));
-    }
+    let records: Vec<_> = topic.partitions.iter().map(records).collect();
+    fields.push(("records", units::total(&records, |sum| sum.to_string())));
+    let sizes: Vec<_> = topic.partitions.iter().map(|partition| partition.bytes).collect();
+    fields.push(("size", units::total(&sizes, units::size)));
     for (at, (name, value)) in topic.configs.iter().enumerate() {
         let title = if at == 0 { "configs" } else { "" };
         let value = readable(name, value.as_deref().unwrap_or_default(), screen);
@@ -132,26 +139,30 @@ fn records(partition: &Partition) -> Option<i64> {
 }
 
 fn table(partitions: &[Partition]) -> Table {
+    let has_states = partitions.iter().any(|partition| partition.state != State::Ok);
     Table::new(
         partitions,
         &[
             right("PARTITION", |partition| Cell::name(partition.partition)),
-            right("LEADER", |partition| partition.leader.map_or(Cell::toned("none", Tone::Bad), Cell::from)),
-            left("REPLICAS", |partition| join(&partition.replicas).into()),
-            left("IN SYNC", |partition| {
-                let is_complete = partition.in_sync.len() == partition.replicas.len();
-                Cell::toned(join(&partition.in_sync), if is_complete { Tone::Plain } else { Tone::Warn })
+            right("LEADER", |partition| match partition.leader {
+                Some(leader) => ids(&[leader], &partition.unreachable, "").into(),
+                None => Cell::toned("none", Tone::Bad),
             }),
-            right("FIRST", |partition| Cell::optional(partition.first_offset)),
-            right("END", |partition| Cell::optional(partition.end_offset)),
-            right("RECORDS", |partition| Cell::optional(records(partition))),
-            right("SIZE", |partition| Cell::optional(partition.bytes.map(units::size))),
+            left("REPLICAS", |partition| ids(&partition.replicas, &[], ",").into()),
+            left("IN SYNC", |partition| {
+                let tone = if partition.state > State::Moving { Tone::Warn } else { Tone::Plain };
+                Cell::toned(ids(&partition.in_sync, &partition.unreachable, ","), tone)
+            }),
+            right("FIRST", |partition| Cell::known(partition.first_offset)),
+            right("END", |partition| Cell::known(partition.end_offset)),
+            right("RECORDS", |partition| Cell::known(records(partition))),
+            right("SIZE", |partition| Cell::known(partition.bytes.map(units::size))),
+            shown_if(
+                has_states,
+                left("STATE", |partition| Cell::toned(partition.state.name(), partition.state.tone())),
+            ),
         ],
     )
-}
-
-fn join(ids: &[i32]) -> String {
-    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -163,7 +174,7 @@ mod tests {
 
     #[test]
     fn describes_a_topic() {
-        let partition = |number, leader, in_sync: &[i32], end| Partition {
+        let partition = |number, leader: Option<i32>, in_sync: &[i32], end| Partition {
             partition: number,
             leader,
             leader_epoch: Some(3),
@@ -172,6 +183,8 @@ mod tests {
             first_offset: Some(10),
             end_offset: end,
             bytes: Some(2048),
+            state: if leader.is_some() { State::Ok } else { State::Offline },
+            unreachable: Vec::new(),
         };
         let configs = [("cleanup.policy", "compact"), ("retention.ms", "-1")];
         let description = Description {
@@ -192,13 +205,13 @@ mod tests {
             id          x0bHMKyrTPGVkDyuFNqAPA
             partitions  2
             replicas    2
-            records     100
+            records     at least 100
             size        4.0 KiB
             configs     cleanup.policy=compact
                         retention.ms=-1
-            PARTITION  LEADER  REPLICAS  IN SYNC  FIRST  END  RECORDS     SIZE
-                    0       1  1,2       1,2         10  110      100  2.0 KiB
-                    1    none  1,2       2           10    -        -  2.0 KiB
+            PARTITION  LEADER  REPLICAS  IN SYNC  FIRST  END  RECORDS     SIZE  STATE
+                    0       1  1,2       1,2         10  110      100  2.0 KiB  ok
+                    1    none  1,2       2           10    ?        ?  2.0 KiB  offline
         "#]]
         .assert_eq(&seen.out());
 

@@ -1,10 +1,11 @@
 //! `millrace topics list`.
 
 use clap::Args;
-use millrace_client::TopicView;
+use millrace_client::{TopicScope, TopicView};
 use serde::Serialize;
 
 use crate::commands::failure::Failure;
+use crate::commands::replication::{Replication, State};
 use crate::commands::screen::{Screen, Tone};
 use crate::commands::session::{Session, partitions_of};
 use crate::commands::table::{Cell, Table, left, right, shown_if};
@@ -33,23 +34,27 @@ struct Row {
     internal: bool,
     partitions: usize,
     replicas: usize,
-    under_replicated: usize,
-    offline: usize,
+    /// `None` instead of 0 if the state of some partitions is unknown.
+    under_replicated: Option<usize>,
+    offline: Option<usize>,
+    moving: usize,
+    unknown: usize,
     /// The error of a disk with one of its partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     disk_error: Option<&'static str>,
+    /// Only with `--long`; `Some(None)` if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
-    records: Option<i64>,
+    records: Option<Option<i64>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    bytes: Option<i64>,
+    bytes: Option<Option<i64>>,
 }
 
 pub(super) async fn run(session: &Session, args: &ListArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let cluster = session.cluster().await?;
+    let replication = Replication::read(session, TopicScope::All).await?;
     let is_listed = |topic: &&TopicView| {
         topic.name.contains(&args.contains) && (args.all || !topic.is_internal) && topic.error.is_ok()
     };
-    let topics: Vec<&TopicView> = cluster.topics.values().map(|topic| &**topic).filter(is_listed).collect();
+    let topics: Vec<&TopicView> = replication.topics().filter(is_listed).collect();
     if args.quiet {
         topics.iter().for_each(|topic| screen.line(&topic.name));
         return Ok(());
@@ -61,7 +66,7 @@ pub(super) async fn run(session: &Session, args: &ListArgs, screen: &mut Screen<
         });
         return Ok(());
     }
-    let mut rows: Vec<Row> = topics.iter().map(|topic| row(topic)).collect();
+    let mut rows: Vec<Row> = topics.iter().map(|topic| row(topic, &replication)).collect();
     let disk_errors = session.topics_with_disk_errors().await;
     for row in &mut rows {
         row.disk_error = disk_errors.get(&*row.topic).copied();
@@ -72,29 +77,31 @@ pub(super) async fn run(session: &Session, args: &ListArgs, screen: &mut Screen<
         let sizes = session.sizes().await;
         for (topic, row) in topics.iter().zip(&mut rows) {
             let partitions = partitions_of(topic);
-            let ranges = partitions.iter().filter_map(|partition| ranges.get(partition));
-            row.records = Some(ranges.map(|range| range.end - range.start).sum());
-            let bytes = partitions.iter().filter_map(|partition| sizes.get(partition)).sum();
-            row.bytes = (!sizes.is_empty()).then_some(bytes);
+            let records =
+                partitions.iter().map(|partition| ranges.get(partition).map(|range| range.end - range.start));
+            row.records = Some(records.sum());
+            row.bytes = Some(partitions.iter().map(|partition| sizes.get(partition)).sum());
         }
     }
     screen.show(&rows, |rows| table(rows));
     Ok(())
 }
 
-fn row(topic: &TopicView) -> Row {
+fn row(topic: &TopicView, replication: &Replication) -> Row {
+    let count =
+        |state| topic.partitions.iter().filter(|view| replication.state(topic, view) == state).count();
+    let unknown = count(State::Unknown);
+    let known_count = |state| Some(count(state)).filter(|count| *count > 0 || unknown == 0);
     Row {
         topic: topic.name.to_string(),
         id: topic.id.to_string(),
         internal: topic.is_internal,
         partitions: topic.partitions.len(),
-        replicas: topic.partitions.first().map_or(0, |partition| partition.replicas.len()),
-        under_replicated: topic
-            .partitions
-            .iter()
-            .filter(|partition| partition.isr.len() < partition.replicas.len())
-            .count(),
-        offline: topic.partitions.iter().filter(|partition| partition.leader.is_none()).count(),
+        replicas: replication.factor(topic),
+        under_replicated: known_count(State::UnderReplicated),
+        offline: known_count(State::Offline),
+        moving: count(State::Moving),
+        unknown,
         disk_error: None,
         records: None,
         bytes: None,
@@ -109,18 +116,31 @@ fn table(rows: &[Row]) -> Table {
             left("TOPIC", |row| Cell::toned(&row.topic, if row.internal { Tone::Faint } else { Tone::Name })),
             right("PARTITIONS", |row| row.partitions.into()),
             right("REPLICAS", |row| row.replicas.into()),
-            shown_if(is_long, right("RECORDS", |row| Cell::optional(row.records))),
-            shown_if(is_long, right("SIZE", |row| Cell::optional(row.bytes.map(units::size)))),
+            shown_if(is_long, right("RECORDS", |row| Cell::known(row.records.flatten()))),
+            shown_if(is_long, right("SIZE", |row| Cell::known(row.bytes.flatten().map(units::size)))),
             left("STATE", state),
         ],
     )
 }
 
 fn state(row: &Row) -> Cell {
-    match (row.offline, row.under_replicated) {
-        (0, 0) => Cell::state(row.disk_error),
-        (0, under) => Cell::toned(format!("{under} under-replicated"), Tone::Warn),
-        (offline, _) => Cell::toned(format!("{offline} without leader"), Tone::Bad),
+    let offline = row.offline.unwrap_or(0);
+    let counts = [
+        (offline, "without leader"),
+        (row.unknown, "unknown"),
+        (row.under_replicated.unwrap_or(0), "under-replicated"),
+    ];
+    let problems: Vec<_> = counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, state)| format!("{count} {state}"))
+        .collect();
+    match row.moving {
+        _ if !problems.is_empty() => {
+            Cell::toned(problems.join(", "), if offline > 0 { Tone::Bad } else { Tone::Warn })
+        }
+        moving @ 1.. if row.disk_error.is_none() => Cell::toned(format!("ok, {moving} moving"), Tone::Good),
+        _ => Cell::state(row.disk_error),
     }
 }
 
@@ -158,7 +178,7 @@ mod tests {
             topic("__consumer_offsets", &[(None, 0), (Some(1), 2)]),
             topic("stopped", &[(Some(1), 2)]),
         ];
-        let mut rows: Vec<Row> = topics.iter().map(row).collect();
+        let mut rows: Vec<Row> = topics.iter().map(|topic| row(topic, &Replication::default())).collect();
         rows[3].disk_error = Some("disk full");
         expect![[r#"
             TOPIC               PARTITIONS  REPLICAS  STATE
@@ -169,13 +189,13 @@ mod tests {
         "#]]
         .assert_eq(&table(&rows).render(false));
         rows.truncate(1);
-        (rows[0].records, rows[0].bytes) = (Some(12_345), Some(3 << 20));
+        (rows[0].records, rows[0].bytes) = (Some(Some(12_345)), Some(Some(3 << 20)));
         expect![[r#"
             TOPIC   PARTITIONS  REPLICAS  RECORDS     SIZE  STATE
             orders           2         2    12345  3.0 MiB  ok
         "#]]
         .assert_eq(&table(&rows).render(false));
-        expect![[r#"{"topic":"orders","id":"AAAAAAAAAAAAAAAAAAAAAA","internal":false,"partitions":2,"replicas":2,"under_replicated":0,"offline":0,"records":12345,"bytes":3145728}"#]]
+        expect![[r#"{"topic":"orders","id":"AAAAAAAAAAAAAAAAAAAAAA","internal":false,"partitions":2,"replicas":2,"under_replicated":0,"offline":0,"moving":0,"unknown":0,"records":12345,"bytes":3145728}"#]]
             .assert_eq(&serde_json::to_string(&rows[0]).unwrap());
     }
 }

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 
 use super::failure::Failure;
 use super::screen::Screen;
-use super::session::Session;
+use super::session::{RetryLimit, Session};
 
 /// `millrace topics`.
 #[derive(Debug, Clone, Args)]
@@ -39,6 +39,15 @@ enum TopicsCommand {
     #[command(after_help = examples!["millrace topics delete orders"])]
     #[command(visible_alias = "rm")]
     Delete(change::DeleteArgs),
+}
+
+impl TopicsArgs {
+    pub(super) fn retry_limit(&self) -> RetryLimit {
+        match self.command {
+            TopicsCommand::List(_) | TopicsCommand::Describe(_) => RetryLimit::Read,
+            _ => RetryLimit::Call,
+        }
+    }
 }
 
 pub(super) async fn run(session: &Session, args: TopicsArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {

@@ -1,0 +1,213 @@
+//! `millrace cluster health`: whether the cluster works, as a word, a list of problems and an exit status.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use millrace_client::{ConfigResource, DescribeConfigsOptions, ResourceKind};
+use serde_json::{Value, json};
+
+use super::cluster::{Cluster, Partition, observe};
+use super::failure::Failure;
+use super::replication::State;
+use super::screen::{Screen, Tone};
+use super::session::Session;
+use super::units;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of topics that a problem names.
+const TOPICS_SHOWN: usize = 3;
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct HealthArgs {
+    /// Print each change, until Ctrl-C or the end of --wait
+    #[arg(short, long)]
+    watch: bool,
+    /// Wait until the cluster is healthy, at most this long (default: 5m)
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m")]
+    #[arg(value_parser = units::parse_duration)]
+    wait: Option<Duration>,
+}
+
+/// The best first. A known outage outranks what is unknown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Health {
+    Healthy,
+    Degraded,
+    Unknown,
+    Unavailable,
+}
+
+impl Health {
+    /// Name, color and exit status.
+    fn attributes(self) -> (&'static str, Tone, u8) {
+        match self {
+            Self::Healthy => ("healthy", Tone::Good, 0),
+            Self::Degraded => ("degraded", Tone::Warn, 3),
+            Self::Unknown => ("unknown", Tone::Bad, 1),
+            Self::Unavailable => ("unavailable", Tone::Bad, 4),
+        }
+    }
+}
+
+/// The result of one check.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Report {
+    /// The brokers that run, and all registered ones. Like the other numbers, `None` if unknown.
+    brokers: Option<(usize, usize)>,
+    controller: Option<i32>,
+    partitions: Option<usize>,
+    moving: Option<usize>,
+    problems: Vec<(Health, String)>,
+}
+
+impl Report {
+    fn health(&self) -> Health {
+        self.problems.iter().map(|(health, _)| *health).max().unwrap_or(Health::Healthy)
+    }
+}
+
+pub(super) async fn run(
+    session: &Session,
+    args: &HealthArgs,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let started = Instant::now();
+    let (mut newest, mut shown) = (None, None);
+    loop {
+        let checked = match newest.as_ref().unwrap_or(session).reconnect().await {
+            Ok(session) => check(newest.insert(session)).await,
+            Err(failure) => Err(failure),
+        };
+        let report = checked.unwrap_or_else(|failure| Report {
+            problems: vec![(Health::Unknown, failure.message)],
+            ..Report::default()
+        });
+        let health = report.health();
+        let is_last =
+            args.wait.map_or(!args.watch, |limit| health == Health::Healthy || started.elapsed() >= limit);
+        if (args.watch || is_last) && shown.as_ref() != Some(&report) {
+            show(&report, args.watch, screen);
+            shown = Some(report);
+        }
+        if is_last || screen.io().is_broken() {
+            let (.., status) = health.attributes();
+            return if status == 0 { Ok(()) } else { Err(Failure::silent(status)) };
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
+
+async fn check(session: &Session) -> Result<Report, Failure> {
+    let cluster = observe(session).await?;
+    let behind =
+        cluster.affected_partitions.iter().filter(|partition| partition.state == State::UnderReplicated);
+    let mut topics: Vec<_> = behind
+        .map(|partition| ConfigResource { kind: ResourceKind::Topic, name: partition.topic.clone() })
+        .collect();
+    topics.dedup();
+    let mut in_sync_min = BTreeMap::new();
+    for (topic, entries) in
+        session.admin().describe_configs(topics, DescribeConfigsOptions::default()).await?
+    {
+        let entry = entries.into_iter().flatten().find(|entry| entry.name == "min.insync.replicas");
+        in_sync_min.extend(entry.and_then(|entry| Some((topic.name, entry.value?.parse().ok()?))));
+    }
+    Ok(report(&cluster, &in_sync_min))
+}
+
+/// `in_sync_min` has `min.insync.replicas` of the topics with under-replicated partitions.
+fn report(cluster: &Cluster, in_sync_min: &BTreeMap<String, usize>) -> Report {
+    let mut problems = Vec::new();
+    let mut add = |health, text: String| problems.push((health, text));
+    if !cluster.controller_known {
+        add(Health::Unknown, "it is unknown whether a controller is active".to_owned());
+    } else if cluster.controller.is_none() {
+        add(
+            Health::Unavailable,
+            "no controller is active: topics, settings and leaders cannot change".to_owned(),
+        );
+    }
+    for broker in &cluster.brokers {
+        if let Some(state) = Some(broker.state).filter(|state| *state != "running") {
+            add(Health::Degraded, format!("broker {} is {state}", broker.id));
+        }
+        match (broker.disk_error, broker.unwritable.len()) {
+            (None, _) => {}
+            (Some(error), 0) => add(Health::Degraded, format!("broker {}: {error}", broker.id)),
+            (Some(error), led) => {
+                let led = units::plural(led as i64, "partition");
+                add(Health::Unavailable, format!("broker {}: {error}; it leads {led} there", broker.id));
+            }
+        }
+    }
+    for voter in cluster.quorum.iter().flat_map(|quorum| &quorum.voters).filter(|voter| voter.lag.is_none()) {
+        add(Health::Degraded, format!("controller {} is not connected to the active one", voter.id));
+    }
+    let rejects_writes = |partition: &Partition| {
+        let min = in_sync_min.get(&partition.topic).map_or(1, |min| partition.replicas.len().min(*min));
+        partition.state == State::UnderReplicated && partition.in_sync.len() < min
+    };
+    for (state, is_rejecting, health, what) in [
+        (State::Offline, false, Health::Unavailable, "without a leader"),
+        (State::UnderReplicated, true, Health::Unavailable, "below min.insync.replicas"),
+        (State::Unknown, false, Health::Unknown, "in an unknown state"),
+        (State::UnderReplicated, false, Health::Degraded, "under-replicated"),
+    ] {
+        let partitions = cluster.affected_partitions.iter();
+        let partitions = partitions
+            .filter(|partition| partition.state == state && rejects_writes(partition) == is_rejecting);
+        let mut topics: Vec<&str> = partitions.map(|partition| &*partition.topic).collect();
+        let count = units::plural(topics.len() as i64, "partition");
+        topics.dedup();
+        if !topics.is_empty() {
+            let more = if topics.len() > TOPICS_SHOWN { ", ..." } else { "" };
+            topics.truncate(TOPICS_SHOWN);
+            add(health, format!("{count} {what}: {}{more}", topics.join(", ")));
+        }
+    }
+    let running = cluster.brokers.iter().filter(|broker| broker.state == "running").count();
+    Report {
+        brokers: Some((running, cluster.brokers.len())),
+        controller: cluster.controller,
+        partitions: Some(cluster.partitions),
+        moving: Some(
+            cluster.affected_partitions.iter().filter(|partition| partition.state == State::Moving).count(),
+        ),
+        problems,
+    }
+}
+
+fn show(report: &Report, is_watching: bool, screen: &mut Screen<'_>) {
+    let ((name, tone, _), now_ms) = (report.health().attributes(), units::now_ms());
+    if screen.is_json() {
+        let problem = |(health, message): &(Health, String)| json!({ "health": health.attributes().0, "message": message });
+        let json = json!({
+            "health": name,
+            "time": units::rfc3339(now_ms),
+            "running_brokers": report.brokers.map(|(running, _)| running),
+            "brokers": report.brokers.map(|(_, all)| all),
+            "controller": report.controller,
+            "partitions": report.partitions,
+            "moving": report.moving,
+            "problems": report.problems.iter().map(problem).collect::<Value>(),
+        });
+        if is_watching { screen.json_line(&json) } else { screen.json(&json) }
+    } else {
+        let mut line = screen.styled(name, tone);
+        if is_watching {
+            line = format!("{}  {line}", units::local_time(now_ms));
+        }
+        if let Some(((running, all), partitions)) = report.brokers.zip(report.partitions) {
+            let (all, partitions) =
+                (units::plural(all as i64, "broker"), units::plural(partitions as i64, "partition"));
+            line += &format!(": {running} of {all} running, {partitions}");
+        }
+        if let Some(moving @ 1..) = report.moving {
+            line += &format!(", {moving} moving");
+        }
+        screen.line(line);
+        report.problems.iter().for_each(|(_, problem)| screen.line(format!("  {problem}")));
+    }
+    screen.io().flush();
+}
