@@ -91,10 +91,12 @@ cluster:
     #   size: 10Gi
 
 # Topics of this cluster by name. The values are specs without clusterRef; see kubectl explain topic.spec. If you remove a topic
-# here, the next helm upgrade deletes it with all its records, except with deletionPolicy: Retain.
+# here, the next helm upgrade deletes it with all its records, except with deletionPolicy: Retain. So does helm rollback to a
+# revision without the topic.
 topics: {}
   # orders:
   #   partitions: 4
+  #   deletionPolicy: Retain
   #   config:
   #     retention.ms: 604800000
 
@@ -106,10 +108,11 @@ groups: {}
   #     seconds: 60
 
 metrics:
-  # PodMonitors for the Prometheus operator.
+  # PodMonitors for the Prometheus operator, which must be installed first.
   podMonitor:
     enabled: false
     interval: 15s
+    # For kube-prometheus-stack, set the label release to the name of its Helm release, here and in rules.labels.
     labels: {}
   # A dashboard in a ConfigMap for Grafana's sidecar.
   dashboards:

@@ -90,6 +90,21 @@ Whether to create a cluster-wide object: (list ROOT VALUE). If the value is null
 {{- end -}}
 {{- end -}}
 
+{{/*
+Fails if metrics.VALUE is enabled and the cluster lacks this kind of the Prometheus operator: (list ROOT VALUE KIND). Without a
+cluster, as in helm template, Helm lists no kinds, not even Deployment. A parent chart can bring the definitions itself.
+*/}}
+{{- define "millrace.assertMonitoringKind" -}}
+{{- $root := index . 0 -}}
+{{- $value := index . 1 -}}
+{{- $kind := index . 2 -}}
+{{- $known := $root.Capabilities.APIVersions -}}
+{{- $enabled := (index ($root.Values.metrics | default dict) $value | default dict).enabled -}}
+{{- if and $enabled $root.Chart.IsRoot ($known.Has "apps/v1/Deployment") (not ($known.Has (print "monitoring.coreos.com/v1/" $kind))) -}}
+{{- fail (printf "metrics.%s.enabled needs the Prometheus operator, but this cluster has no kind %s; install kube-prometheus-stack first, or leave this value out and scrape the pods as in charts/demo/prometheus.yaml" $value $kind) -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The operator's permissions in the namespaces that it watches. */}}
 {{- define "millrace.rules" -}}
 - apiGroups: [millrace.dev]

@@ -1,3 +1,5 @@
+{{- include "millrace.assertMonitoringKind" (list . "podMonitor" "PodMonitor") }}
+{{- include "millrace.assertMonitoringKind" (list . "rules" "PrometheusRule") }}
 {{- if ((.Values.metrics).podMonitor).enabled }}
 {{- $settings := .Values.metrics.podMonitor }}
 apiVersion: monitoring.coreos.com/v1

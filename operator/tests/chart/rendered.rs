@@ -311,6 +311,8 @@ fn the_notes_use_a_watched_namespace() {
         ("alone", "cluster.enabled=false"),
         ("cluster", "cluster.enabled=true"),
         ("elsewhere", "operator.watchNamespaces={billing,stage}"),
+        ("topics", "cluster.enabled=true,topics.orders.partitions=4"),
+        ("monitors", "cluster.enabled=true,metrics.podMonitor.enabled=true,metrics.rules.enabled=true"),
         ("without-rights", "rbac.create=false,operator.watchNamespaces={billing,shop}"),
     ];
     for (name, values) in all {

@@ -11,6 +11,7 @@ from harness.waiting import until
 from support.audit import Audit, hook_permissions, used_permissions
 from support.kafka import group, topic
 from support.shell import Namespace
+from test_readme import readme_commands
 
 NAMESPACE = "chart"
 VALUES = """
@@ -155,6 +156,41 @@ def test_monitors_and_rules_can_be_switched_off(shell, release, prometheus_opera
     assert installed() == set()
     shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
     assert_nothing_left(release)
+
+
+def test_monitoring_as_in_the_readme(shell, request):
+    release, monitoring = Namespace(shell, "millrace"), readme_commands("monitoring")
+    shell.run(f"helm install millrace charts/millrace --namespace millrace --create-namespace {IMAGE_VALUES}")
+    try:
+        if shell.try_run(f"kubectl get crd {MONITORS[0]}").code != 0:
+            refused = shell.try_run(monitoring)
+            assert refused.code != 0 and "install kube-prometheus-stack first" in refused.err, str(refused)
+        request.getfixturevalue("prometheus_operator")
+        assert "ignores PodMonitors" not in shell.run(monitoring)
+        assert len(release.kubectl("get podmonitors,prometheusrules --selector release=monitoring -o name").split()) == 3
+        assert release.get("configmap millrace-dashboards")["metadata"]["labels"]["grafana_dashboard"] == "1"
+    finally:
+        shell.run("helm uninstall millrace --namespace millrace --wait --timeout 60s")
+        shell.run("kubectl delete namespace millrace --timeout=60s", deadline_s=90)
+
+
+def test_rollback_does_what_the_notes_warn_of(shell, release):
+    chart = f"millrace charts/millrace --namespace {NAMESPACE} {IMAGE_VALUES} --set cluster.enabled=true"
+    millrace = f"kubectl -n {NAMESPACE} exec -i main-broker-0 -- millrace"
+    notes = shell.run(f"helm install {chart} --create-namespace --set topics.orders.partitions=2")
+    assert "helm rollback deletes the topics" in notes and "--set topics.orders.deletionPolicy=Retain" in notes, notes
+    shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3")
+    refused = shell.try_run(f"helm rollback millrace 1 --namespace {NAMESPACE}")
+    assert refused.code != 0 and "partitions can be added, not removed" in refused.err, str(refused)
+
+    shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.lost.partitions=1,topics.kept.deletionPolicy=Retain")
+    release.wait_ready("brokercluster/main", "topic/orders", "topic/lost", "topic/kept")
+    shell.run(f"{millrace} produce kept", stdin="hello\n")
+    shell.run(f"helm rollback millrace 2 --namespace {NAMESPACE}")
+    release.wait_for("topics", "are only orders", lambda topics: len(topics["items"]) == 1)
+    listed = release.kubectl("exec main-broker-0 -- kafka-topics --bootstrap-server localhost:9092 --list")
+    assert set(listed.split()) - {"__consumer_offsets"} == {"kept", "orders"}
+    assert shell.run(f"{millrace} consume kept --from-beginning --until-end") == "hello\n"
 
 
 def test_the_notes_of_a_release_without_a_cluster_work(shell, release):
