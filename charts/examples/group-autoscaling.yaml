@@ -1,0 +1,40 @@
+# Consumers of the topic in topic-autoscaling.yaml, whose number follows their lag.
+apiVersion: millrace.dev/v1alpha1
+kind: ConsumerGroup
+metadata:
+  name: analytics
+spec:
+  clusterRef:
+    name: main
+  topics: [clicks]
+  autoscaling:
+    targetRef:
+      name: analytics
+    # 0 removes all members while there is no lag.
+    minReplicas: 2
+    # There are never more members than partitions.
+    maxReplicas: 12
+    # One member for every 10,000 records of lag.
+    lagPerReplica: 10000
+    # Members are added at once, and removed after five minutes.
+    stabilizationSeconds: 300
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: analytics
+spec:
+  # No `replicas` here, and no HorizontalPodAutoscaler: the operator sets the number.
+  selector:
+    matchLabels:
+      app: analytics
+  template:
+    metadata:
+      labels:
+        app: analytics
+    spec:
+      containers:
+        # Replace this with your application.
+        - name: analytics
+          image: millrace:0.1.0
+          args: [consume, clicks, --group, analytics, --from-beginning, --bootstrap-server, "main-bootstrap:9092"]

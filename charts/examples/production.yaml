@@ -1,0 +1,61 @@
+# Three brokers and a topic that keep working, and lose no acknowledged record, when one broker fails.
+apiVersion: millrace.dev/v1alpha1
+kind: BrokerCluster
+metadata:
+  name: main
+spec:
+  # The brokers prefer different nodes and zones. To insist on that, set podTemplate.affinity.
+  replicas: 3
+  storage:
+    # For each broker. Volumes can grow, but not shrink.
+    size: 20Gi
+    # Choose a class that allows volume expansion. It cannot change later.
+    # className: fast
+    # The volumes outlive the BrokerCluster. This is the default.
+    retainOnDelete: true
+  resources:
+    requests:
+      cpu: 250m
+      memory: 1Gi
+    # The page cache counts as the pod's memory, so leave room for the records that consumers read next.
+    limits:
+      memory: 2Gi
+  config:
+    # Topics come from Topic resources, not from a misspelled name in a client.
+    auto.create.topics.enable: false
+    # These are the defaults for three or more brokers.
+    default.replication.factor: 3
+    min.insync.replicas: 2
+  rebalance:
+    # Limits the copying when brokers are added or removed. It must exceed what producers write.
+    bytesPerSecond: 50000000
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: orders
+spec:
+  clusterRef:
+    name: main
+  # Can be raised, but not lowered.
+  partitions: 6
+  # Deleting this resource keeps the topic and its records.
+  deletionPolicy: Retain
+  config:
+    # Records are deleted after 7 days, or when their partition exceeds 2 GiB.
+    retention.ms: 604800000
+    retention.bytes: 2147483648
+    # Whole segments are deleted, so a partition can be larger by this much.
+    segment.bytes: 268435456
+---
+apiVersion: millrace.dev/v1alpha1
+kind: ConsumerGroup
+metadata:
+  name: billing
+spec:
+  clusterRef:
+    name: main
+  topics: [orders]
+  # Beyond this, the condition Lagging is True, and the chart's alert fires.
+  maxLag:
+    seconds: 120

@@ -1,0 +1,86 @@
+"""The manifests in charts/examples, each applied as it is."""
+
+import re
+
+import pytest
+
+from harness.paths import MILLRACE, REPOSITORY
+from harness.waiting import until
+from support.kafka import kafka_namespace
+
+EXAMPLES = REPOSITORY / "charts" / "examples"
+DEADLINE_S = 180
+
+
+def example(name):
+    return (EXAMPLES / name).read_text()
+
+
+def stop_pods(shell, namespace):
+    """Otherwise Kubernetes delays the deletion of the namespace by the grace period of the pods."""
+    shell.run(f"kubectl -n {namespace} delete brokerclusters,statefulsets,deployments,replicasets --all")
+    shell.run(f"kubectl -n {namespace} delete pods --all --now")
+
+
+@pytest.fixture(scope="module")
+def kafka(operator, shell):
+    with kafka_namespace(shell, "examples", example("production.yaml")) as kafka:
+        kafka.wait_ready("topic/orders", "consumergroup/billing", deadline_s=DEADLINE_S)
+        yield kafka
+        stop_pods(shell, kafka.name)
+
+
+def test_every_example_is_tested_and_listed():
+    names = {path.name for path in EXAMPLES.glob("*.yaml")}
+    with open(__file__) as tests:
+        assert set(re.findall(r'example\("(\S+)"\)', tests.read())) == names
+    assert set(re.findall(r"^\| \[(\S+\.yaml)\]", (EXAMPLES / "README.md").read_text(), re.M)) == names
+
+
+def test_production(kafka):
+    described = kafka.tool("kafka-topics --describe --topic orders")
+    assert "PartitionCount: 6" in described and "ReplicationFactor: 3" in described, described
+    assert kafka.settings("orders")["retention.bytes"] == "2147483648"
+
+
+def test_offset_reset(kafka):
+    records = [str(number) for number in range(100)]
+    read = lambda: kafka.tool("kafka-console-consumer --topic orders --group billing --from-beginning --max-messages 100").split()
+    kafka.produce("orders", *records)
+    assert sorted(read()) == sorted(records)
+    kafka.apply(example("offset-reset.yaml"))
+    kafka.kubectl("wait --for=condition=OffsetsReset consumergroup/billing --timeout=100s")
+    assert sorted(read()) == sorted(records)
+
+
+def test_autoscaling(kafka):
+    """test_topic.py and test_group.py test the autoscalers under load."""
+    kafka.apply(example("topic-autoscaling.yaml"))
+    kafka.wait_ready("topic/clicks", deadline_s=DEADLINE_S)
+    assert kafka.partitions("clicks") == 2
+    kafka.apply(example("group-autoscaling.yaml"))
+    kafka.wait_for("consumergroup analytics", "has two members", lambda group: group.get("status", {}).get("members") == 2, DEADLINE_S)
+
+
+def test_outside_listener(kafka, local_node):
+    node = kafka.kubectl("get pod main-broker-0 -o jsonpath={.status.hostIP}")
+    kafka.apply(example("outside-listener.yaml").replace("nodes.example.com", node))
+    kafka.wait_ready("brokercluster/edge", deadline_s=DEADLINE_S)
+    bootstrap = kafka.kubectl("get brokercluster edge -o jsonpath='{.status.listeners[0].bootstrap}'")
+    assert bootstrap.startswith(f"{node}:")
+    client = f"MILLRACE_BOOTSTRAP_SERVER={bootstrap} {MILLRACE}"
+    until("the port is open", lambda: kafka.shell.try_run(f"{client} topics list").code == 0, DEADLINE_S, 0.5)
+    assert kafka.shell.run(f"echo hello | {client} produce greetings && {client} consume greetings --from-beginning -n 1") == "hello\n"
+
+
+def test_other_namespace(operator, shell):
+    try:
+        shell.run("kubectl apply -f -", stdin=example("other-namespace.yaml"))
+        shell.run("kubectl -n storefront wait --for=condition=Ready topic/visits --timeout=100s")
+        shell.run("kubectl -n storefront wait --for=jsonpath={.status.phase}=Succeeded pod/visitor --timeout=100s")
+        assert shell.run("kubectl -n streaming exec shared-broker-0 -- millrace consume visits --from-beginning -n 1") == "hello\n"
+        # The local node does not enforce NetworkPolicies.
+        assert "storefront" in shell.run("kubectl -n streaming get networkpolicy shared-broker -o jsonpath='{.spec.ingress[0].from}'")
+        stop_pods(shell, "streaming")
+    finally:
+        shell.run("kubectl delete namespace storefront streaming --ignore-not-found --wait=false")
