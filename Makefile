@@ -1,4 +1,4 @@
-# Users need `make run` and `make test`. The other targets are for development.
+# Users need `make run`, `make demo` and `make test`. The other targets are for development.
 
 CARGO ?= cargo
 BIN := target/release/millrace
@@ -9,13 +9,23 @@ KAFKA_TOOLS := topics console-producer console-consumer consumer-groups configs 
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run image build install uninstall test test-rust test-clients test-kube simulate soak verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image build install uninstall test test-rust test-clients test-kube simulate soak verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 run: build ## build the release and start a broker on 127.0.0.1:9092, data in ./millrace-data
 	exec $(BIN) serve
+
+# charts/demo/README.md describes the variables.
+demo-flag = $(if $(DEMO_$(1)),--$(2)='$(DEMO_$(1))')
+DEMO_CLUSTER_FLAGS = $(call demo-flag,CONTEXT,context) $(call demo-flag,STATE,state)
+demo: ## start three brokers with clients, Prometheus and Grafana on a new Kubernetes cluster
+	@charts/demo/demo up $(DEMO_CLUSTER_FLAGS) $(call demo-flag,PORT,port) $(call demo-flag,IMAGE,image) $(call demo-flag,ARCHIVE,archive) \
+		$(call demo-flag,PROMETHEUS_IMAGE,prometheus-image) $(call demo-flag,GRAFANA_IMAGE,grafana-image)
+
+demo-down: ## remove the demo
+	@charts/demo/demo down $(DEMO_CLUSTER_FLAGS)
 
 build: ## build target/release/millrace
 	@.ci/dependencies restore
@@ -34,7 +44,8 @@ install: ## install what is built, Kafka's tool names and shell completions (PRE
 uninstall: ## remove what `make install` has installed
 	cd $(INSTALLED) && rm -f bin/millrace bin/millrace-operator $(KAFKA_TOOLS:%=bin/kafka-%) $(COMPLETIONS:%=share/%)
 
-image: ## build the container image target/image/millrace.tar, without Docker
+image: ## build the container image target/image/millrace.tar with Debian's tools, without Docker
+	@.ci/image --check
 	@.ci/dependencies restore
 	$(CARGO) build --release --locked --package millrace --package millrace-operator
 	@.ci/dependencies save

@@ -1,0 +1,93 @@
+# The clients of the demo. They refresh their metadata every 5 s instead of every 5 minutes, to find new partitions soon.
+---
+# Writes 300 records per second for one minute, then 50 per second for two minutes, and so on.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: producer
+spec:
+  selector:
+    matchLabels:
+      app: producer
+  template:
+    metadata:
+      labels:
+        app: producer
+    spec:
+      terminationGracePeriodSeconds: 10
+      containers:
+        - name: producer
+          image: millrace:0.1.0
+          env:
+            - name: MILLRACE_BOOTSTRAP_SERVER
+              value: main-bootstrap:9092
+          command:
+            - sh
+            - -c
+            - |
+              log() {
+                for second in $(seq "$2"); do
+                  seq "$1" | sed "s|.*|{\"level\": \"INFO\", \"path\": \"/orders/&\", \"status\": 200, \"second\": $second}|"
+                  sleep 1
+                done
+              }
+              exec millrace produce logss -X metadata.max.age.ms=5000 -X batch.size=2048 < <(while log 300 60 && log 50 120; do :; done)
+---
+# Reads as fast as it can.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: parse-logs
+spec:
+  selector:
+    matchLabels:
+      app: parse-logs
+  template:
+    metadata:
+      labels:
+        app: parse-logs
+    spec:
+      terminationGracePeriodSeconds: 10
+      containers:
+        - name: parse-logs
+          image: millrace:0.1.0
+          env:
+            - name: MILLRACE_BOOTSTRAP_SERVER
+              value: main-bootstrap:9092
+          command:
+            - sh
+            - -c
+            - |
+              exec millrace consume logss --group parse-logs --from-beginning -X metadata.max.age.ms=5000 >/dev/null
+---
+# Each member reads about 50 records per second. There is no `replicas`, because the operator sets it.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: store-logs
+spec:
+  selector:
+    matchLabels:
+      app: store-logs
+  template:
+    metadata:
+      labels:
+        app: store-logs
+    spec:
+      terminationGracePeriodSeconds: 10
+      containers:
+        - name: store-logs
+          image: millrace:0.1.0
+          env:
+            - name: MILLRACE_BOOTSTRAP_SERVER
+              value: main-bootstrap:9092
+          command:
+            - sh
+            - -c
+            - |
+              store() {
+                while for record in $(seq 25); do read -r line || return; done; do sleep 0.5; done
+              }
+              # The padding fills the pipe with few records. With small fetches as well, the consumer cannot read far ahead.
+              exec millrace consume logss --group store-logs --from-beginning --format "%v$(printf %500s)\n" \
+                -X metadata.max.age.ms=5000 -X fetch.max.bytes=2048 > >(store)

@@ -1,0 +1,43 @@
+# The chart's values for the demo. The script adds the image and the advertised port.
+operator:
+  # The operator leaves the other namespaces of the cluster alone.
+  watchNamespaces: [millrace-demo]
+
+cluster:
+  enabled: true
+  spec:
+    replicas: 3
+    storage:
+      size: 1Gi
+    listeners:
+      # For clients on your machine, which reach each broker through a forwarded port.
+      - name: laptop
+        type: NodePort
+        nodePort: 30092
+        port: 9094
+        advertisedHost: 127.0.0.1
+        insecure: true
+
+groups:
+  parse-logs:
+    topics: [logss]
+    maxLag:
+      seconds: 30
+  store-logs:
+    topics: [logss]
+    maxLag:
+      seconds: 30
+    autoscaling:
+      targetRef:
+        name: store-logs
+      maxReplicas: 8
+      lagPerReplica: 1000
+      stabilizationSeconds: 30
+
+metrics:
+  # The ConfigMap millrace-dashboards, which Grafana mounts.
+  dashboards:
+    enabled: true
+    # Without the label, another Grafana in the cluster ignores it.
+    labels:
+      grafana_dashboard: null
