@@ -7,6 +7,7 @@ mod broker_cluster;
 mod cluster_ref;
 mod condition;
 mod consumer_group;
+mod container;
 mod listener;
 mod pod_template;
 mod rebalance;
@@ -14,6 +15,7 @@ mod scalar;
 mod schema;
 mod strict;
 mod topic;
+mod volume;
 mod yaml;
 
 pub use broker_cluster::{
@@ -27,11 +29,13 @@ pub use consumer_group::{
     OffsetReset, OffsetResetHistory, OffsetResetStart, OffsetResetStatus, OffsetTarget, ScaleTarget,
     ScaleTargetKind, WorstPartition,
 };
+pub use container::*;
 pub use listener::*;
 pub use pod_template::*;
 pub use rebalance::*;
 pub use scalar::Scalar;
 pub use topic::{DeletionPolicy, Topic, TopicAutoscaling, TopicOrigin, TopicSpec, TopicStatus};
+pub use volume::*;
 pub use yaml::{CrdError, all, to_json, to_yaml};
 
 /// The API group.

@@ -15,8 +15,16 @@ use serde::{Deserialize, Serialize};
     .message("connections are neither encrypted nor authenticated, so anyone who can reach the listener can read, write and delete all topics; set insecure: true to accept that").field_path(".insecure"))]
 #[x_kube(validation = Rule::new("!has(self.nodePort) || self.type == 'NodePort'")
     .message("nodePort requires type NodePort").field_path(".nodePort"))]
-#[x_kube(validation = Rule::new("!has(self.advertisedPort) || self.type == 'LoadBalancer' || has(self.nodePort)")
-    .message("advertisedPort requires type LoadBalancer, or type NodePort with nodePort").field_path(".advertisedPort"))]
+#[x_kube(validation = Rule::new("!has(self.advertisedPort) || self.type != 'NodePort' || has(self.nodePort)")
+    .message("advertisedPort requires type LoadBalancer or ClusterIP, or type NodePort with nodePort").field_path(".advertisedPort"))]
+#[x_kube(validation = Rule::new("!has(self.advertisedPort) || self.type != 'ClusterIP' || has(self.advertisedHost)")
+    .message("with type ClusterIP, advertisedPort requires advertisedHost").field_path(".advertisedPort"))]
+#[x_kube(validation = Rule::new("!has(self.loadBalancerSourceRanges) || self.type == 'LoadBalancer'")
+    .message("loadBalancerSourceRanges requires type LoadBalancer").field_path(".loadBalancerSourceRanges"))]
+#[x_kube(validation = Rule::new("!has(self.bootstrap) || !has(self.bootstrap.nodePort) || self.type == 'NodePort'")
+    .message("nodePort requires type NodePort").field_path(".bootstrap.nodePort"))]
+#[x_kube(validation = Rule::new("!has(self.bootstrap) || !has(self.nodePort) || (has(self.bootstrap.nodePort) && self.bootstrap.nodePort < self.nodePort)")
+    .message("set bootstrap.nodePort to a port below nodePort: the ports from nodePort upwards are for the brokers").field_path(".bootstrap.nodePort"))]
 pub struct Listener {
     /// Name of the listener: lower-case letters, digits and single hyphens.
     #[schemars(length(min = 1, max = 15), regex(pattern = r"^[a-z][a-z0-9]*(-[a-z0-9]+)*$"))]
@@ -28,8 +36,9 @@ pub struct Listener {
     #[x_kube(validation = Rule::new("!(self in [9091, 9092, 9093, 9644])")
         .message("ports 9091, 9092, 9093 and 9644 are already in use"))]
     pub port: i32,
-    /// Type of the Services: NodePort or LoadBalancer. Each broker has its own Service, because Kafka
-    /// clients connect to each broker.
+    /// Type of the Services: NodePort, LoadBalancer or ClusterIP. Each broker has its own Service,
+    /// NAME-LISTENER-ID, because Kafka clients connect to each broker. ClusterIP is for a proxy or gateway
+    /// that forwards connections to these Services.
     #[serde(rename = "type")]
     pub kind: ListenerKind,
     /// Confirmation that connections are neither encrypted nor authenticated; must be true. Anyone who can
@@ -38,12 +47,12 @@ pub struct Listener {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure: Option<bool>,
     /// Host name or address for clients. `{broker}` is replaced by the broker's id. Required for NodePort
-    /// (default for LoadBalancer: the address of the load balancer).
+    /// (default for LoadBalancer: the address of the load balancer; for ClusterIP: the Service's DNS name).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub advertised_host: Option<String>,
     /// Port for clients of broker 0; each further broker has the next port (default: the node port, or the
-    /// port of the load balancer).
+    /// port of the Service).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub advertised_port: Option<i32>,
@@ -52,9 +61,59 @@ pub struct Listener {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub node_port: Option<i32>,
-    /// Annotations of the Services, for example to choose the type of a load balancer.
+    /// Annotations of all Services, for example to choose the type of a load balancer.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("maxProperties" = 64))]
+    pub annotations: Option<BTreeMap<String, String>>,
+    /// Further annotations of each broker's Service. `{broker}` in a value is replaced by the broker's id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::annotations")]
+    pub per_broker_annotations_template: Option<BTreeMap<String, String>>,
+    /// Settings for the Services of single brokers. Entries for brokers that do not exist yet apply when the
+    /// cluster grows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 256))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["broker".into()]))]
+    pub brokers: Option<Vec<ListenerBroker>>,
+    /// Adds the Service NAME-LISTENER-bootstrap, which leads to any ready broker, so that clients need only
+    /// one address: see status.listeners.bootstrapService. `bootstrap: {}` is enough (default: no such
+    /// Service).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap: Option<ListenerBootstrap>,
+    /// Address ranges of the clients that the load balancers admit, such as 192.0.2.0/24 (default: all). They
+    /// do not restrict pods, nor the node ports behind the load balancers, and some cloud providers ignore
+    /// them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64), inner(length(max = 49)))]
+    #[x_kube(validation = Rule::new("self.all(range, isCIDR(range))")
+        .message("each range must be an address with a prefix length, such as 192.0.2.0/24"))]
+    pub load_balancer_source_ranges: Option<Vec<String>>,
+}
+
+/// The Service of one broker.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+pub struct ListenerBroker {
+    /// Id of the broker.
+    #[schemars(range(min = 0, max = 999))]
+    pub broker: i32,
+    /// Further annotations of the broker's Service. They take precedence over all others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::annotations")]
+    pub annotations: Option<BTreeMap<String, String>>,
+}
+
+/// The Service for all brokers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ListenerBootstrap {
+    /// Port on the nodes. If the listener has a nodePort, this one is required and must be lower (default:
+    /// assigned by Kubernetes).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65_535))]
+    pub node_port: Option<i32>,
+    /// Further annotations of this Service. They take precedence over those of the listener.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::annotations")]
     pub annotations: Option<BTreeMap<String, String>>,
 }
 
@@ -66,6 +125,8 @@ pub enum ListenerKind {
     NodePort,
     /// A load balancer of the cloud provider.
     LoadBalancer,
+    /// An address inside Kubernetes.
+    ClusterIP,
 }
 
 /// A listener for clients outside Kubernetes.
@@ -77,4 +138,7 @@ pub struct ListenerStatus {
     /// Bootstrap servers of the listener; absent until all addresses are known.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub bootstrap: String,
+    /// Address of the listener's bootstrap Service; absent without one, and until the address is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootstrap_service: Option<String>,
 }

@@ -77,12 +77,12 @@ spec:
                   description: A listener for clients outside Kubernetes.
                   properties:
                     advertisedHost:
-                      description: 'Host name or address for clients. `{broker}` is replaced by the broker''s id. Required for NodePort (default for LoadBalancer: the address of the load balancer).'
+                      description: 'Host name or address for clients. `{broker}` is replaced by the broker''s id. Required for NodePort (default for LoadBalancer: the address of the load balancer; for ClusterIP: the Service''s DNS name).'
                       maxLength: 253
                       minLength: 1
                       type: string
                     advertisedPort:
-                      description: 'Port for clients of broker 0; each further broker has the next port (default: the node port, or the port of the load balancer).'
+                      description: 'Port for clients of broker 0; each further broker has the next port (default: the node port, or the port of the Service).'
                       format: int32
                       maximum: 65535
                       minimum: 1
@@ -90,12 +90,70 @@ spec:
                     annotations:
                       additionalProperties:
                         type: string
-                      description: Annotations of the Services, for example to choose the type of a load balancer.
+                      description: Annotations of all Services, for example to choose the type of a load balancer.
                       maxProperties: 64
                       type: object
+                    bootstrap:
+                      description: 'Adds the Service NAME-LISTENER-bootstrap, which leads to any ready broker, so that clients need only one address: see status.listeners.bootstrapService. `bootstrap: {}` is enough (default: no such Service).'
+                      properties:
+                        annotations:
+                          additionalProperties:
+                            type: string
+                          description: Further annotations of this Service. They take precedence over those of the listener.
+                          maxProperties: 64
+                          type: object
+                          x-kubernetes-validations:
+                          - message: the names of annotations must have the form example.com/name
+                            rule: self.all(name, name.matches('^([a-zA-Z0-9]([-.a-zA-Z0-9]*[a-zA-Z0-9])?/)?[a-zA-Z0-9]([-._a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$'))
+                        nodePort:
+                          description: 'Port on the nodes. If the listener has a nodePort, this one is required and must be lower (default: assigned by Kubernetes).'
+                          format: int32
+                          maximum: 65535
+                          minimum: 1
+                          type: integer
+                      type: object
+                    brokers:
+                      description: Settings for the Services of single brokers. Entries for brokers that do not exist yet apply when the cluster grows.
+                      items:
+                        description: The Service of one broker.
+                        properties:
+                          annotations:
+                            additionalProperties:
+                              type: string
+                            description: Further annotations of the broker's Service. They take precedence over all others.
+                            maxProperties: 64
+                            type: object
+                            x-kubernetes-validations:
+                            - message: the names of annotations must have the form example.com/name
+                              rule: self.all(name, name.matches('^([a-zA-Z0-9]([-.a-zA-Z0-9]*[a-zA-Z0-9])?/)?[a-zA-Z0-9]([-._a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$'))
+                          broker:
+                            description: Id of the broker.
+                            format: int32
+                            maximum: 999
+                            minimum: 0
+                            type: integer
+                        required:
+                        - broker
+                        type: object
+                      maxItems: 256
+                      type: array
+                      x-kubernetes-list-map-keys:
+                      - broker
+                      x-kubernetes-list-type: map
                     insecure:
                       description: Confirmation that connections are neither encrypted nor authenticated; must be true. Anyone who can reach the listener can read, write and delete all topics. Restrict the access, for example with a firewall or an internal load balancer.
                       type: boolean
+                    loadBalancerSourceRanges:
+                      description: 'Address ranges of the clients that the load balancers admit, such as 192.0.2.0/24 (default: all). They do not restrict pods, nor the node ports behind the load balancers, and some cloud providers ignore them.'
+                      items:
+                        maxLength: 49
+                        type: string
+                      maxItems: 64
+                      minItems: 1
+                      type: array
+                      x-kubernetes-validations:
+                      - message: each range must be an address with a prefix length, such as 192.0.2.0/24
+                        rule: self.all(range, isCIDR(range))
                     name:
                       description: 'Name of the listener: lower-case letters, digits and single hyphens.'
                       maxLength: 15
@@ -111,6 +169,15 @@ spec:
                       maximum: 65535
                       minimum: 1
                       type: integer
+                    perBrokerAnnotationsTemplate:
+                      additionalProperties:
+                        type: string
+                      description: Further annotations of each broker's Service. `{broker}` in a value is replaced by the broker's id.
+                      maxProperties: 64
+                      type: object
+                      x-kubernetes-validations:
+                      - message: the names of annotations must have the form example.com/name
+                        rule: self.all(name, name.matches('^([a-zA-Z0-9]([-.a-zA-Z0-9]*[a-zA-Z0-9])?/)?[a-zA-Z0-9]([-._a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$'))
                     port:
                       description: Port of the listener in the brokers' pods.
                       format: int32
@@ -121,10 +188,11 @@ spec:
                       - message: ports 9091, 9092, 9093 and 9644 are already in use
                         rule: '!(self in [9091, 9092, 9093, 9644])'
                     type:
-                      description: 'Type of the Services: NodePort or LoadBalancer. Each broker has its own Service, because Kafka clients connect to each broker.'
+                      description: 'Type of the Services: NodePort, LoadBalancer or ClusterIP. Each broker has its own Service, NAME-LISTENER-ID, because Kafka clients connect to each broker. ClusterIP is for a proxy or gateway that forwards connections to these Services.'
                       enum:
                       - NodePort
                       - LoadBalancer
+                      - ClusterIP
                       type: string
                   required:
                   - name
@@ -141,8 +209,20 @@ spec:
                     message: nodePort requires type NodePort
                     rule: '!has(self.nodePort) || self.type == ''NodePort'''
                   - fieldPath: .advertisedPort
-                    message: advertisedPort requires type LoadBalancer, or type NodePort with nodePort
-                    rule: '!has(self.advertisedPort) || self.type == ''LoadBalancer'' || has(self.nodePort)'
+                    message: advertisedPort requires type LoadBalancer or ClusterIP, or type NodePort with nodePort
+                    rule: '!has(self.advertisedPort) || self.type != ''NodePort'' || has(self.nodePort)'
+                  - fieldPath: .advertisedPort
+                    message: with type ClusterIP, advertisedPort requires advertisedHost
+                    rule: '!has(self.advertisedPort) || self.type != ''ClusterIP'' || has(self.advertisedHost)'
+                  - fieldPath: .loadBalancerSourceRanges
+                    message: loadBalancerSourceRanges requires type LoadBalancer
+                    rule: '!has(self.loadBalancerSourceRanges) || self.type == ''LoadBalancer'''
+                  - fieldPath: .bootstrap.nodePort
+                    message: nodePort requires type NodePort
+                    rule: '!has(self.bootstrap) || !has(self.bootstrap.nodePort) || self.type == ''NodePort'''
+                  - fieldPath: .bootstrap.nodePort
+                    message: 'set bootstrap.nodePort to a port below nodePort: the ports from nodePort upwards are for the brokers'
+                    rule: '!has(self.bootstrap) || !has(self.nodePort) || (has(self.bootstrap.nodePort) && self.bootstrap.nodePort < self.nodePort)'
                 maxItems: 8
                 type: array
                 x-kubernetes-list-map-keys:
@@ -204,9 +284,74 @@ spec:
                           description: Value of the variable.
                           maxLength: 32768
                           type: string
+                        valueFrom:
+                          description: Source of the value, which is read when the broker starts. A changed Secret restarts no broker.
+                          properties:
+                            configMapKeyRef:
+                              description: A key of a ConfigMap in the cluster's namespace.
+                              properties:
+                                key:
+                                  description: The key.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[-._a-zA-Z0-9]+$
+                                  type: string
+                                name:
+                                  description: Name of the Secret or ConfigMap.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                  type: string
+                                optional:
+                                  description: 'Whether the container starts although the key is missing (default: false).'
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                            fieldRef:
+                              description: A field of the pod.
+                              properties:
+                                fieldPath:
+                                  description: Path of the field, such as metadata.name, spec.nodeName or status.podIP.
+                                  pattern: ^(metadata\.(name|namespace|uid|(labels|annotations)\['[^']+'\])|spec\.(nodeName|serviceAccountName)|status\.(host|pod)IPs?)$
+                                  type: string
+                              required:
+                              - fieldPath
+                              type: object
+                            secretKeyRef:
+                              description: A key of a Secret in the cluster's namespace.
+                              properties:
+                                key:
+                                  description: The key.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[-._a-zA-Z0-9]+$
+                                  type: string
+                                name:
+                                  description: Name of the Secret or ConfigMap.
+                                  maxLength: 253
+                                  minLength: 1
+                                  pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                  type: string
+                                optional:
+                                  description: 'Whether the container starts although the key is missing (default: false).'
+                                  type: boolean
+                              required:
+                              - key
+                              - name
+                              type: object
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of secretKeyRef, configMapKeyRef and fieldRef is required
+                            rule: '[has(self.secretKeyRef), has(self.configMapKeyRef), has(self.fieldRef)].exists_one(given, given)'
                       required:
                       - name
                       type: object
+                      x-kubernetes-validations:
+                      - fieldPath: .valueFrom
+                        message: set value or valueFrom, not both
+                        rule: '!has(self.value) || !has(self.valueFrom)'
                     maxItems: 64
                     type: array
                     x-kubernetes-list-map-keys:
@@ -223,6 +368,530 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
+                  initContainers:
+                    description: Containers that run one after the other before the broker starts, never as root or with privileges.
+                    items:
+                      description: A container, as in Pod.spec.containers.
+                      properties:
+                        args:
+                          description: 'Arguments (default: the image''s command).'
+                          items:
+                            type: string
+                          maxItems: 256
+                          type: array
+                        command:
+                          description: 'Program and its first arguments (default: the image''s entrypoint).'
+                          items:
+                            type: string
+                          maxItems: 256
+                          type: array
+                        env:
+                          description: Environment variables.
+                          items:
+                            description: An environment variable of an additional container.
+                            properties:
+                              name:
+                                description: Name of the variable.
+                                maxLength: 256
+                                minLength: 1
+                                pattern: ^[ -<>-~]+$
+                                type: string
+                              value:
+                                description: Value of the variable.
+                                maxLength: 32768
+                                type: string
+                              valueFrom:
+                                description: Source of the value, which is read when the container starts.
+                                properties:
+                                  configMapKeyRef:
+                                    description: A key of a ConfigMap in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret or ConfigMap.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: 'Whether the container starts although the key is missing (default: false).'
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                  fieldRef:
+                                    description: A field of the pod.
+                                    properties:
+                                      fieldPath:
+                                        description: Path of the field, such as metadata.name, spec.nodeName or status.podIP.
+                                        pattern: ^(metadata\.(name|namespace|uid|(labels|annotations)\['[^']+'\])|spec\.(nodeName|serviceAccountName)|status\.(host|pod)IPs?)$
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  secretKeyRef:
+                                    description: A key of a Secret in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret or ConfigMap.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: 'Whether the container starts although the key is missing (default: false).'
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                type: object
+                                x-kubernetes-validations:
+                                - message: exactly one of secretKeyRef, configMapKeyRef and fieldRef is required
+                                  rule: '[has(self.secretKeyRef), has(self.configMapKeyRef), has(self.fieldRef)].exists_one(given, given)'
+                            required:
+                            - name
+                            type: object
+                            x-kubernetes-validations:
+                            - fieldPath: .valueFrom
+                              message: set value or valueFrom, not both
+                              rule: '!has(self.value) || !has(self.valueFrom)'
+                          maxItems: 64
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
+                        envFrom:
+                          description: Secrets and ConfigMaps whose keys all become environment variables.
+                          items:
+                            description: A Secret or ConfigMap whose keys become environment variables.
+                            properties:
+                              configMapRef:
+                                description: A ConfigMap in the cluster's namespace.
+                                properties:
+                                  name:
+                                    description: Name of the Secret or ConfigMap.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  optional:
+                                    description: 'Whether the container starts although the object is missing (default: false).'
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                              prefix:
+                                description: Prefix for the names of the variables.
+                                pattern: ^[ -<>-~]+$
+                                type: string
+                              secretRef:
+                                description: A Secret in the cluster's namespace.
+                                properties:
+                                  name:
+                                    description: Name of the Secret or ConfigMap.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  optional:
+                                    description: 'Whether the container starts although the object is missing (default: false).'
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                            type: object
+                            x-kubernetes-validations:
+                            - message: exactly one of secretRef and configMapRef is required
+                              rule: has(self.secretRef) != has(self.configMapRef)
+                          maxItems: 16
+                          type: array
+                        image:
+                          description: Image of the container.
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        imagePullPolicy:
+                          description: 'Image pull policy: Always, IfNotPresent or Never.'
+                          pattern: ^(Always|IfNotPresent|Never)$
+                          type: string
+                        livenessProbe:
+                          description: Check whose failure restarts the container.
+                          properties:
+                            exec:
+                              description: Runs a command in the container.
+                              properties:
+                                command:
+                                  description: Program and arguments. The exit code 0 is a success.
+                                  items:
+                                    type: string
+                                  maxItems: 256
+                                  minItems: 1
+                                  type: array
+                              required:
+                              - command
+                              type: object
+                            failureThreshold:
+                              description: 'Number of failed checks in a row after which the probe fails (default: 3).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            httpGet:
+                              description: Sends an HTTP request to the pod.
+                              properties:
+                                path:
+                                  description: 'Path of the request (default: /).'
+                                  type: string
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                                scheme:
+                                  description: 'Scheme: HTTP or HTTPS (default: HTTP).'
+                                  pattern: ^HTTPS?$
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Seconds before the first check (default: 0).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 0
+                              type: integer
+                            periodSeconds:
+                              description: 'Seconds between checks (default: 10).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            tcpSocket:
+                              description: Connects to the pod.
+                              properties:
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            timeoutSeconds:
+                              description: 'Seconds that a check may take (default: 1).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of exec, httpGet and tcpSocket is required
+                            rule: '[has(self.exec), has(self.httpGet), has(self.tcpSocket)].exists_one(given, given)'
+                        name:
+                          description: Name of the container; not `broker`.
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator's own container has the name broker
+                            rule: self != 'broker'
+                        ports:
+                          description: Ports on which the container listens. The NetworkPolicy admits the same clients as to port 9092.
+                          items:
+                            description: A port of an additional container.
+                            properties:
+                              containerPort:
+                                description: Number of the port in the pod.
+                                format: int32
+                                maximum: 65535
+                                minimum: 1
+                                type: integer
+                                x-kubernetes-validations:
+                                - message: ports 9091, 9092, 9093 and 9644 are already in use
+                                  rule: '!(self in [9091, 9092, 9093, 9644])'
+                              name:
+                                description: Name of the port; not kafka, brokers or metrics.
+                                maxLength: 15
+                                minLength: 1
+                                pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                type: string
+                                x-kubernetes-validations:
+                                - message: the broker's own ports have the names kafka, brokers and metrics
+                                  rule: '!(self in [''kafka'', ''brokers'', ''metrics''])'
+                              protocol:
+                                description: 'Protocol: TCP, UDP or SCTP (default: TCP).'
+                                pattern: ^(TCP|UDP|SCTP)$
+                                type: string
+                            required:
+                            - containerPort
+                            type: object
+                          maxItems: 16
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - containerPort
+                          x-kubernetes-list-type: map
+                        readinessProbe:
+                          description: Check whose failure makes the whole pod, and so the broker, not ready.
+                          properties:
+                            exec:
+                              description: Runs a command in the container.
+                              properties:
+                                command:
+                                  description: Program and arguments. The exit code 0 is a success.
+                                  items:
+                                    type: string
+                                  maxItems: 256
+                                  minItems: 1
+                                  type: array
+                              required:
+                              - command
+                              type: object
+                            failureThreshold:
+                              description: 'Number of failed checks in a row after which the probe fails (default: 3).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            httpGet:
+                              description: Sends an HTTP request to the pod.
+                              properties:
+                                path:
+                                  description: 'Path of the request (default: /).'
+                                  type: string
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                                scheme:
+                                  description: 'Scheme: HTTP or HTTPS (default: HTTP).'
+                                  pattern: ^HTTPS?$
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Seconds before the first check (default: 0).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 0
+                              type: integer
+                            periodSeconds:
+                              description: 'Seconds between checks (default: 10).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            tcpSocket:
+                              description: Connects to the pod.
+                              properties:
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            timeoutSeconds:
+                              description: 'Seconds that a check may take (default: 1).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of exec, httpGet and tcpSocket is required
+                            rule: '[has(self.exec), has(self.httpGet), has(self.tcpSocket)].exists_one(given, given)'
+                        resources:
+                          description: Resource requests and limits.
+                          properties:
+                            limits:
+                              additionalProperties:
+                                minimum: 0
+                                pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
+                                x-kubernetes-int-or-string: true
+                              description: Maximum resources.
+                              maxProperties: 32
+                              type: object
+                            requests:
+                              additionalProperties:
+                                minimum: 0
+                                pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
+                                x-kubernetes-int-or-string: true
+                              description: 'Requested resources (default: the limits).'
+                              maxProperties: 32
+                              type: object
+                          type: object
+                        restartPolicy:
+                          description: With Always, an init container keeps running until the broker has stopped. Only for initContainers.
+                          pattern: ^Always$
+                          type: string
+                        securityContext:
+                          description: User and file system of the container. The operator forbids root and privilege escalation, and drops all capabilities.
+                          properties:
+                            readOnlyRootFilesystem:
+                              description: 'Whether the container can write only to volumes (default: true).'
+                              type: boolean
+                            runAsGroup:
+                              description: 'Group id (default: that of the pod).'
+                              format: int32
+                              maximum: 2147483647
+                              minimum: 0
+                              type: integer
+                            runAsUser:
+                              description: 'User id; not 0 (default: that of the pod).'
+                              format: int32
+                              maximum: 2147483647
+                              minimum: 1
+                              type: integer
+                          type: object
+                        startupProbe:
+                          description: Check that must succeed once before the other probes begin.
+                          properties:
+                            exec:
+                              description: Runs a command in the container.
+                              properties:
+                                command:
+                                  description: Program and arguments. The exit code 0 is a success.
+                                  items:
+                                    type: string
+                                  maxItems: 256
+                                  minItems: 1
+                                  type: array
+                              required:
+                              - command
+                              type: object
+                            failureThreshold:
+                              description: 'Number of failed checks in a row after which the probe fails (default: 3).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            httpGet:
+                              description: Sends an HTTP request to the pod.
+                              properties:
+                                path:
+                                  description: 'Path of the request (default: /).'
+                                  type: string
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                                scheme:
+                                  description: 'Scheme: HTTP or HTTPS (default: HTTP).'
+                                  pattern: ^HTTPS?$
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Seconds before the first check (default: 0).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 0
+                              type: integer
+                            periodSeconds:
+                              description: 'Seconds between checks (default: 10).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            tcpSocket:
+                              description: Connects to the pod.
+                              properties:
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            timeoutSeconds:
+                              description: 'Seconds that a check may take (default: 1).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of exec, httpGet and tcpSocket is required
+                            rule: '[has(self.exec), has(self.httpGet), has(self.tcpSocket)].exists_one(given, given)'
+                        volumeMounts:
+                          description: Mounts of podTemplate.volumes, or of the broker's volumes `data` and `config`.
+                          items:
+                            description: A mount, as in Pod.spec.containers.volumeMounts.
+                            properties:
+                              mountPath:
+                                description: Absolute path in the container, without `.`, `..` and a slash at the end.
+                                maxLength: 256
+                                pattern: ^(/\.?[^/.][^/]*)+$
+                                type: string
+                              name:
+                                description: Name of the volume.
+                                maxLength: 63
+                                minLength: 1
+                                type: string
+                              readOnly:
+                                description: 'Whether the mount is read-only (default: false).'
+                                type: boolean
+                              subPath:
+                                description: 'Path in the volume (default: the whole volume).'
+                                maxLength: 256
+                                pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*$
+                                type: string
+                            required:
+                            - mountPath
+                            - name
+                            type: object
+                          maxItems: 16
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
+                        workingDir:
+                          description: 'Working directory (default: that of the image).'
+                          type: string
+                      required:
+                      - image
+                      - name
+                      type: object
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: 'the probes of an init container require restartPolicy: Always'
+                      rule: self.all(one, has(one.restartPolicy) || !(has(one.startupProbe) || has(one.livenessProbe) || has(one.readinessProbe)))
                   labels:
                     additionalProperties:
                       type: string
@@ -243,6 +912,530 @@ spec:
                     description: 'Security context of the broker pods, as in Pod.spec.securityContext (default: user, group and fsGroup 1000). If it is empty, Kubernetes assigns the ids, for example on OpenShift. Brokers never run as root, and use the seccomp profile RuntimeDefault unless another one is set.'
                     type: object
                     x-kubernetes-preserve-unknown-fields: true
+                  sidecars:
+                    description: 'Containers that run beside the broker, never as root or with privileges. While one of them is not ready, the broker''s pod is not ready. They are stopped at the same time as the broker; for one that has to run longer, use initContainers with restartPolicy: Always.'
+                    items:
+                      description: A container, as in Pod.spec.containers.
+                      properties:
+                        args:
+                          description: 'Arguments (default: the image''s command).'
+                          items:
+                            type: string
+                          maxItems: 256
+                          type: array
+                        command:
+                          description: 'Program and its first arguments (default: the image''s entrypoint).'
+                          items:
+                            type: string
+                          maxItems: 256
+                          type: array
+                        env:
+                          description: Environment variables.
+                          items:
+                            description: An environment variable of an additional container.
+                            properties:
+                              name:
+                                description: Name of the variable.
+                                maxLength: 256
+                                minLength: 1
+                                pattern: ^[ -<>-~]+$
+                                type: string
+                              value:
+                                description: Value of the variable.
+                                maxLength: 32768
+                                type: string
+                              valueFrom:
+                                description: Source of the value, which is read when the container starts.
+                                properties:
+                                  configMapKeyRef:
+                                    description: A key of a ConfigMap in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret or ConfigMap.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: 'Whether the container starts although the key is missing (default: false).'
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                  fieldRef:
+                                    description: A field of the pod.
+                                    properties:
+                                      fieldPath:
+                                        description: Path of the field, such as metadata.name, spec.nodeName or status.podIP.
+                                        pattern: ^(metadata\.(name|namespace|uid|(labels|annotations)\['[^']+'\])|spec\.(nodeName|serviceAccountName)|status\.(host|pod)IPs?)$
+                                        type: string
+                                    required:
+                                    - fieldPath
+                                    type: object
+                                  secretKeyRef:
+                                    description: A key of a Secret in the cluster's namespace.
+                                    properties:
+                                      key:
+                                        description: The key.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[-._a-zA-Z0-9]+$
+                                        type: string
+                                      name:
+                                        description: Name of the Secret or ConfigMap.
+                                        maxLength: 253
+                                        minLength: 1
+                                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                        type: string
+                                      optional:
+                                        description: 'Whether the container starts although the key is missing (default: false).'
+                                        type: boolean
+                                    required:
+                                    - key
+                                    - name
+                                    type: object
+                                type: object
+                                x-kubernetes-validations:
+                                - message: exactly one of secretKeyRef, configMapKeyRef and fieldRef is required
+                                  rule: '[has(self.secretKeyRef), has(self.configMapKeyRef), has(self.fieldRef)].exists_one(given, given)'
+                            required:
+                            - name
+                            type: object
+                            x-kubernetes-validations:
+                            - fieldPath: .valueFrom
+                              message: set value or valueFrom, not both
+                              rule: '!has(self.value) || !has(self.valueFrom)'
+                          maxItems: 64
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - name
+                          x-kubernetes-list-type: map
+                        envFrom:
+                          description: Secrets and ConfigMaps whose keys all become environment variables.
+                          items:
+                            description: A Secret or ConfigMap whose keys become environment variables.
+                            properties:
+                              configMapRef:
+                                description: A ConfigMap in the cluster's namespace.
+                                properties:
+                                  name:
+                                    description: Name of the Secret or ConfigMap.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  optional:
+                                    description: 'Whether the container starts although the object is missing (default: false).'
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                              prefix:
+                                description: Prefix for the names of the variables.
+                                pattern: ^[ -<>-~]+$
+                                type: string
+                              secretRef:
+                                description: A Secret in the cluster's namespace.
+                                properties:
+                                  name:
+                                    description: Name of the Secret or ConfigMap.
+                                    maxLength: 253
+                                    minLength: 1
+                                    pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                                    type: string
+                                  optional:
+                                    description: 'Whether the container starts although the object is missing (default: false).'
+                                    type: boolean
+                                required:
+                                - name
+                                type: object
+                            type: object
+                            x-kubernetes-validations:
+                            - message: exactly one of secretRef and configMapRef is required
+                              rule: has(self.secretRef) != has(self.configMapRef)
+                          maxItems: 16
+                          type: array
+                        image:
+                          description: Image of the container.
+                          maxLength: 512
+                          minLength: 1
+                          type: string
+                        imagePullPolicy:
+                          description: 'Image pull policy: Always, IfNotPresent or Never.'
+                          pattern: ^(Always|IfNotPresent|Never)$
+                          type: string
+                        livenessProbe:
+                          description: Check whose failure restarts the container.
+                          properties:
+                            exec:
+                              description: Runs a command in the container.
+                              properties:
+                                command:
+                                  description: Program and arguments. The exit code 0 is a success.
+                                  items:
+                                    type: string
+                                  maxItems: 256
+                                  minItems: 1
+                                  type: array
+                              required:
+                              - command
+                              type: object
+                            failureThreshold:
+                              description: 'Number of failed checks in a row after which the probe fails (default: 3).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            httpGet:
+                              description: Sends an HTTP request to the pod.
+                              properties:
+                                path:
+                                  description: 'Path of the request (default: /).'
+                                  type: string
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                                scheme:
+                                  description: 'Scheme: HTTP or HTTPS (default: HTTP).'
+                                  pattern: ^HTTPS?$
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Seconds before the first check (default: 0).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 0
+                              type: integer
+                            periodSeconds:
+                              description: 'Seconds between checks (default: 10).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            tcpSocket:
+                              description: Connects to the pod.
+                              properties:
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            timeoutSeconds:
+                              description: 'Seconds that a check may take (default: 1).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of exec, httpGet and tcpSocket is required
+                            rule: '[has(self.exec), has(self.httpGet), has(self.tcpSocket)].exists_one(given, given)'
+                        name:
+                          description: Name of the container; not `broker`.
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator's own container has the name broker
+                            rule: self != 'broker'
+                        ports:
+                          description: Ports on which the container listens. The NetworkPolicy admits the same clients as to port 9092.
+                          items:
+                            description: A port of an additional container.
+                            properties:
+                              containerPort:
+                                description: Number of the port in the pod.
+                                format: int32
+                                maximum: 65535
+                                minimum: 1
+                                type: integer
+                                x-kubernetes-validations:
+                                - message: ports 9091, 9092, 9093 and 9644 are already in use
+                                  rule: '!(self in [9091, 9092, 9093, 9644])'
+                              name:
+                                description: Name of the port; not kafka, brokers or metrics.
+                                maxLength: 15
+                                minLength: 1
+                                pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                type: string
+                                x-kubernetes-validations:
+                                - message: the broker's own ports have the names kafka, brokers and metrics
+                                  rule: '!(self in [''kafka'', ''brokers'', ''metrics''])'
+                              protocol:
+                                description: 'Protocol: TCP, UDP or SCTP (default: TCP).'
+                                pattern: ^(TCP|UDP|SCTP)$
+                                type: string
+                            required:
+                            - containerPort
+                            type: object
+                          maxItems: 16
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - containerPort
+                          x-kubernetes-list-type: map
+                        readinessProbe:
+                          description: Check whose failure makes the whole pod, and so the broker, not ready.
+                          properties:
+                            exec:
+                              description: Runs a command in the container.
+                              properties:
+                                command:
+                                  description: Program and arguments. The exit code 0 is a success.
+                                  items:
+                                    type: string
+                                  maxItems: 256
+                                  minItems: 1
+                                  type: array
+                              required:
+                              - command
+                              type: object
+                            failureThreshold:
+                              description: 'Number of failed checks in a row after which the probe fails (default: 3).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            httpGet:
+                              description: Sends an HTTP request to the pod.
+                              properties:
+                                path:
+                                  description: 'Path of the request (default: /).'
+                                  type: string
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                                scheme:
+                                  description: 'Scheme: HTTP or HTTPS (default: HTTP).'
+                                  pattern: ^HTTPS?$
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Seconds before the first check (default: 0).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 0
+                              type: integer
+                            periodSeconds:
+                              description: 'Seconds between checks (default: 10).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            tcpSocket:
+                              description: Connects to the pod.
+                              properties:
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            timeoutSeconds:
+                              description: 'Seconds that a check may take (default: 1).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of exec, httpGet and tcpSocket is required
+                            rule: '[has(self.exec), has(self.httpGet), has(self.tcpSocket)].exists_one(given, given)'
+                        resources:
+                          description: Resource requests and limits.
+                          properties:
+                            limits:
+                              additionalProperties:
+                                minimum: 0
+                                pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
+                                x-kubernetes-int-or-string: true
+                              description: Maximum resources.
+                              maxProperties: 32
+                              type: object
+                            requests:
+                              additionalProperties:
+                                minimum: 0
+                                pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
+                                x-kubernetes-int-or-string: true
+                              description: 'Requested resources (default: the limits).'
+                              maxProperties: 32
+                              type: object
+                          type: object
+                        restartPolicy:
+                          description: With Always, an init container keeps running until the broker has stopped. Only for initContainers.
+                          pattern: ^Always$
+                          type: string
+                        securityContext:
+                          description: User and file system of the container. The operator forbids root and privilege escalation, and drops all capabilities.
+                          properties:
+                            readOnlyRootFilesystem:
+                              description: 'Whether the container can write only to volumes (default: true).'
+                              type: boolean
+                            runAsGroup:
+                              description: 'Group id (default: that of the pod).'
+                              format: int32
+                              maximum: 2147483647
+                              minimum: 0
+                              type: integer
+                            runAsUser:
+                              description: 'User id; not 0 (default: that of the pod).'
+                              format: int32
+                              maximum: 2147483647
+                              minimum: 1
+                              type: integer
+                          type: object
+                        startupProbe:
+                          description: Check that must succeed once before the other probes begin.
+                          properties:
+                            exec:
+                              description: Runs a command in the container.
+                              properties:
+                                command:
+                                  description: Program and arguments. The exit code 0 is a success.
+                                  items:
+                                    type: string
+                                  maxItems: 256
+                                  minItems: 1
+                                  type: array
+                              required:
+                              - command
+                              type: object
+                            failureThreshold:
+                              description: 'Number of failed checks in a row after which the probe fails (default: 3).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            httpGet:
+                              description: Sends an HTTP request to the pod.
+                              properties:
+                                path:
+                                  description: 'Path of the request (default: /).'
+                                  type: string
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                                scheme:
+                                  description: 'Scheme: HTTP or HTTPS (default: HTTP).'
+                                  pattern: ^HTTPS?$
+                                  type: string
+                              required:
+                              - port
+                              type: object
+                            initialDelaySeconds:
+                              description: 'Seconds before the first check (default: 0).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 0
+                              type: integer
+                            periodSeconds:
+                              description: 'Seconds between checks (default: 10).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                            tcpSocket:
+                              description: Connects to the pod.
+                              properties:
+                                port:
+                                  description: Number or name of the port.
+                                  maxLength: 15
+                                  maximum: 65535
+                                  minimum: 1
+                                  pattern: ^[a-z][a-z0-9]*(-[a-z0-9]+)*$
+                                  x-kubernetes-int-or-string: true
+                              required:
+                              - port
+                              type: object
+                            timeoutSeconds:
+                              description: 'Seconds that a check may take (default: 1).'
+                              format: int32
+                              maximum: 86400
+                              minimum: 1
+                              type: integer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of exec, httpGet and tcpSocket is required
+                            rule: '[has(self.exec), has(self.httpGet), has(self.tcpSocket)].exists_one(given, given)'
+                        volumeMounts:
+                          description: Mounts of podTemplate.volumes, or of the broker's volumes `data` and `config`.
+                          items:
+                            description: A mount, as in Pod.spec.containers.volumeMounts.
+                            properties:
+                              mountPath:
+                                description: Absolute path in the container, without `.`, `..` and a slash at the end.
+                                maxLength: 256
+                                pattern: ^(/\.?[^/.][^/]*)+$
+                                type: string
+                              name:
+                                description: Name of the volume.
+                                maxLength: 63
+                                minLength: 1
+                                type: string
+                              readOnly:
+                                description: 'Whether the mount is read-only (default: false).'
+                                type: boolean
+                              subPath:
+                                description: 'Path in the volume (default: the whole volume).'
+                                maxLength: 256
+                                pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*$
+                                type: string
+                            required:
+                            - mountPath
+                            - name
+                            type: object
+                          maxItems: 16
+                          type: array
+                          x-kubernetes-list-map-keys:
+                          - mountPath
+                          x-kubernetes-list-type: map
+                        workingDir:
+                          description: 'Working directory (default: that of the image).'
+                          type: string
+                      required:
+                      - image
+                      - name
+                      type: object
+                    maxItems: 8
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: restartPolicy is only for initContainers
+                      rule: self.all(one, !has(one.restartPolicy))
                   terminationGracePeriodSeconds:
                     description: 'Seconds that a broker may take to stop (default: 60).'
                     format: int64
@@ -263,7 +1456,192 @@ spec:
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
+                  volumeMounts:
+                    description: Mounts of podTemplate.volumes in the broker's container, outside /var/lib/millrace and /etc/millrace.
+                    items:
+                      description: A mount, as in Pod.spec.containers.volumeMounts.
+                      properties:
+                        mountPath:
+                          description: Absolute path in the container, without `.`, `..` and a slash at the end.
+                          maxLength: 256
+                          pattern: ^(/\.?[^/.][^/]*)+$
+                          type: string
+                        name:
+                          description: Name of the volume.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        readOnly:
+                          description: 'Whether the mount is read-only (default: false).'
+                          type: boolean
+                        subPath:
+                          description: 'Path in the volume (default: the whole volume).'
+                          maxLength: 256
+                          pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*$
+                          type: string
+                      required:
+                      - mountPath
+                      - name
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - mountPath
+                    x-kubernetes-list-type: map
+                    x-kubernetes-validations:
+                    - message: mountPath must not overlap the operator's own mounts, /var/lib/millrace and /etc/millrace
+                      rule: self.all(mount, !mount.mountPath.matches('^/(var|var/lib|etc|(var/lib|etc)/millrace(/.*)?)$'))
+                  volumes:
+                    description: Additional volumes. With these and with valueFrom, a user who may edit a BrokerCluster can read all Secrets, ConfigMaps and volume claims of its namespace. Volumes of the node (hostPath) are not allowed.
+                    items:
+                      description: A volume, as in Pod.spec.volumes.
+                      properties:
+                        configMap:
+                          description: A ConfigMap in the cluster's namespace.
+                          properties:
+                            defaultMode:
+                              description: 'Permissions of the files (default: 0644).'
+                              format: int32
+                              maximum: 511
+                              minimum: 0
+                              type: integer
+                            items:
+                              description: 'Keys and their files (default: all keys, by their names).'
+                              items:
+                                description: The file for a key of a Secret or ConfigMap.
+                                properties:
+                                  key:
+                                    description: The key.
+                                    maxLength: 253
+                                    minLength: 1
+                                    type: string
+                                  path:
+                                    description: Path of the file in the volume.
+                                    maxLength: 256
+                                    pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*$
+                                    type: string
+                                required:
+                                - key
+                                - path
+                                type: object
+                              maxItems: 64
+                              type: array
+                            name:
+                              description: Name of the ConfigMap.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                              type: string
+                            optional:
+                              description: 'Whether the pod starts although the ConfigMap is missing (default: false).'
+                              type: boolean
+                          required:
+                          - name
+                          type: object
+                        emptyDir:
+                          description: A directory that is deleted with the pod.
+                          properties:
+                            medium:
+                              description: 'With Memory, the files are in memory (default: on the node''s disk).'
+                              pattern: ^(Memory)?$
+                              type: string
+                            sizeLimit:
+                              description: Maximum size, such as 100Mi.
+                              maxLength: 32
+                              pattern: ^([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][-+]?[0-9]+)?$
+                              type: string
+                          type: object
+                        name:
+                          description: Name of the volume; not `data` or `config`.
+                          maxLength: 63
+                          minLength: 1
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: the operator's own volumes have the names data and config
+                            rule: '!(self in [''data'', ''config''])'
+                        persistentVolumeClaim:
+                          description: An existing volume claim. All brokers mount the same one.
+                          properties:
+                            claimName:
+                              description: Name of the PersistentVolumeClaim in the cluster's namespace.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                              type: string
+                            readOnly:
+                              description: 'Whether all mounts are read-only (default: false).'
+                              type: boolean
+                          required:
+                          - claimName
+                          type: object
+                        secret:
+                          description: A Secret in the cluster's namespace.
+                          properties:
+                            defaultMode:
+                              description: 'Permissions of the files (default: 0644).'
+                              format: int32
+                              maximum: 511
+                              minimum: 0
+                              type: integer
+                            items:
+                              description: 'Keys and their files (default: all keys, by their names).'
+                              items:
+                                description: The file for a key of a Secret or ConfigMap.
+                                properties:
+                                  key:
+                                    description: The key.
+                                    maxLength: 253
+                                    minLength: 1
+                                    type: string
+                                  path:
+                                    description: Path of the file in the volume.
+                                    maxLength: 256
+                                    pattern: ^\.?[^/.][^/]*(/\.?[^/.][^/]*)*$
+                                    type: string
+                                required:
+                                - key
+                                - path
+                                type: object
+                              maxItems: 64
+                              type: array
+                            optional:
+                              description: 'Whether the pod starts although the Secret is missing (default: false).'
+                              type: boolean
+                            secretName:
+                              description: Name of the Secret.
+                              maxLength: 253
+                              minLength: 1
+                              pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                              type: string
+                          required:
+                          - secretName
+                          type: object
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of secret, configMap, emptyDir and persistentVolumeClaim is required; other volumes, such as hostPath, are not allowed
+                        rule: '[has(self.secret), has(self.configMap), has(self.emptyDir), has(self.persistentVolumeClaim)].exists_one(given, given)'
+                    maxItems: 32
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
                 type: object
+                x-kubernetes-validations:
+                - fieldPath: .sidecars
+                  message: sidecars and initContainers must have different names
+                  rule: '!has(self.sidecars) || !has(self.initContainers) || self.sidecars.all(one, self.initContainers.all(other, other.name != one.name))'
+                - fieldPath: .volumeMounts
+                  message: volumeMounts can name only podTemplate.volumes
+                  rule: '!has(self.volumeMounts) || self.volumeMounts.all(mount, has(self.volumes) && self.volumes.exists(volume, volume.name == mount.name))'
+                - fieldPath: .sidecars
+                  message: volumeMounts can name only data, config and podTemplate.volumes
+                  rule: '!has(self.sidecars) || self.sidecars.all(one, !has(one.volumeMounts) || one.volumeMounts.all(mount, mount.name in [''data'', ''config''] || (has(self.volumes) && self.volumes.exists(volume, volume.name == mount.name))))'
+                - fieldPath: .initContainers
+                  message: volumeMounts can name only data, config and podTemplate.volumes
+                  rule: '!has(self.initContainers) || self.initContainers.all(one, !has(one.volumeMounts) || one.volumeMounts.all(mount, mount.name in [''data'', ''config''] || (has(self.volumes) && self.volumes.exists(volume, volume.name == mount.name))))'
               rack:
                 description: 'Racks (zones) of the brokers (default for several brokers: topology.kubernetes.io/zone, if the nodes have this label). Brokers are distributed over racks. Since Kubernetes 1.35, they also get their rack as broker.rack, so that the replicas of a partition are in different racks.'
                 properties:
@@ -449,6 +1827,9 @@ spec:
                   properties:
                     bootstrap:
                       description: Bootstrap servers of the listener; absent until all addresses are known.
+                      type: string
+                    bootstrapService:
+                      description: Address of the listener's bootstrap Service; absent without one, and until the address is known.
                       type: string
                     name:
                       description: Name of the listener.

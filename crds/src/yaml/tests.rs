@@ -145,7 +145,67 @@ fn required_fields() {
         BrokerCluster.listeners.name
         BrokerCluster.listeners.port
         BrokerCluster.listeners.type
+        BrokerCluster.listeners[].brokers.broker
         BrokerCluster.podTemplate.env.name
+        BrokerCluster.podTemplate.env[].valueFrom.configMapKeyRef.key
+        BrokerCluster.podTemplate.env[].valueFrom.configMapKeyRef.name
+        BrokerCluster.podTemplate.env[].valueFrom.fieldRef.fieldPath
+        BrokerCluster.podTemplate.env[].valueFrom.secretKeyRef.key
+        BrokerCluster.podTemplate.env[].valueFrom.secretKeyRef.name
+        BrokerCluster.podTemplate.initContainers.image
+        BrokerCluster.podTemplate.initContainers.name
+        BrokerCluster.podTemplate.initContainers[].env.name
+        BrokerCluster.podTemplate.initContainers[].env[].valueFrom.configMapKeyRef.key
+        BrokerCluster.podTemplate.initContainers[].env[].valueFrom.configMapKeyRef.name
+        BrokerCluster.podTemplate.initContainers[].env[].valueFrom.fieldRef.fieldPath
+        BrokerCluster.podTemplate.initContainers[].env[].valueFrom.secretKeyRef.key
+        BrokerCluster.podTemplate.initContainers[].env[].valueFrom.secretKeyRef.name
+        BrokerCluster.podTemplate.initContainers[].envFrom[].configMapRef.name
+        BrokerCluster.podTemplate.initContainers[].envFrom[].secretRef.name
+        BrokerCluster.podTemplate.initContainers[].livenessProbe.exec.command
+        BrokerCluster.podTemplate.initContainers[].livenessProbe.httpGet.port
+        BrokerCluster.podTemplate.initContainers[].livenessProbe.tcpSocket.port
+        BrokerCluster.podTemplate.initContainers[].ports.containerPort
+        BrokerCluster.podTemplate.initContainers[].readinessProbe.exec.command
+        BrokerCluster.podTemplate.initContainers[].readinessProbe.httpGet.port
+        BrokerCluster.podTemplate.initContainers[].readinessProbe.tcpSocket.port
+        BrokerCluster.podTemplate.initContainers[].startupProbe.exec.command
+        BrokerCluster.podTemplate.initContainers[].startupProbe.httpGet.port
+        BrokerCluster.podTemplate.initContainers[].startupProbe.tcpSocket.port
+        BrokerCluster.podTemplate.initContainers[].volumeMounts.mountPath
+        BrokerCluster.podTemplate.initContainers[].volumeMounts.name
+        BrokerCluster.podTemplate.sidecars.image
+        BrokerCluster.podTemplate.sidecars.name
+        BrokerCluster.podTemplate.sidecars[].env.name
+        BrokerCluster.podTemplate.sidecars[].env[].valueFrom.configMapKeyRef.key
+        BrokerCluster.podTemplate.sidecars[].env[].valueFrom.configMapKeyRef.name
+        BrokerCluster.podTemplate.sidecars[].env[].valueFrom.fieldRef.fieldPath
+        BrokerCluster.podTemplate.sidecars[].env[].valueFrom.secretKeyRef.key
+        BrokerCluster.podTemplate.sidecars[].env[].valueFrom.secretKeyRef.name
+        BrokerCluster.podTemplate.sidecars[].envFrom[].configMapRef.name
+        BrokerCluster.podTemplate.sidecars[].envFrom[].secretRef.name
+        BrokerCluster.podTemplate.sidecars[].livenessProbe.exec.command
+        BrokerCluster.podTemplate.sidecars[].livenessProbe.httpGet.port
+        BrokerCluster.podTemplate.sidecars[].livenessProbe.tcpSocket.port
+        BrokerCluster.podTemplate.sidecars[].ports.containerPort
+        BrokerCluster.podTemplate.sidecars[].readinessProbe.exec.command
+        BrokerCluster.podTemplate.sidecars[].readinessProbe.httpGet.port
+        BrokerCluster.podTemplate.sidecars[].readinessProbe.tcpSocket.port
+        BrokerCluster.podTemplate.sidecars[].startupProbe.exec.command
+        BrokerCluster.podTemplate.sidecars[].startupProbe.httpGet.port
+        BrokerCluster.podTemplate.sidecars[].startupProbe.tcpSocket.port
+        BrokerCluster.podTemplate.sidecars[].volumeMounts.mountPath
+        BrokerCluster.podTemplate.sidecars[].volumeMounts.name
+        BrokerCluster.podTemplate.volumeMounts.mountPath
+        BrokerCluster.podTemplate.volumeMounts.name
+        BrokerCluster.podTemplate.volumes.name
+        BrokerCluster.podTemplate.volumes[].configMap.name
+        BrokerCluster.podTemplate.volumes[].configMap.items.key
+        BrokerCluster.podTemplate.volumes[].configMap.items.path
+        BrokerCluster.podTemplate.volumes[].persistentVolumeClaim.claimName
+        BrokerCluster.podTemplate.volumes[].secret.secretName
+        BrokerCluster.podTemplate.volumes[].secret.items.key
+        BrokerCluster.podTemplate.volumes[].secret.items.path
         BrokerCluster.rack.topologyKey
         BrokerCluster.storage.size
         Topic.autoscaling.maxPartitions

@@ -5,8 +5,9 @@ use kube::ResourceExt;
 use millrace_crds::{Condition, Listener, ListenerKind, ListenerStatus};
 
 use super::ValidatedCluster;
+use super::build::addresses;
 use super::build::properties::{Address, Advertised};
-use super::names::listener_service;
+use super::names::{for_broker, listener_bootstrap_service, listener_service};
 use super::observe::Children;
 use crate::conditions::{INSECURE_LISTENERS, is_true};
 
@@ -16,35 +17,69 @@ impl Children {
         let mut advertised = Advertised::new();
         for listener in &cluster.listeners {
             for broker in 0..cluster.replicas {
-                let name = listener_service(&cluster.key.name, &listener.name, broker);
-                let service = self.listener_services.iter().find(|service| service.name_any() == name);
-                let address = address(listener, broker, service);
+                let address = self.broker_address(cluster, listener, broker);
                 if let Some(address) = address.or_else(|| last_address(listener, broker, before)) {
-                    advertised.insert((listener.name.clone(), broker), address);
+                    advertised.brokers.insert((listener.name.clone(), broker), address);
                 }
             }
+            if let Some(address) = self.bootstrap_address(cluster, listener) {
+                advertised.bootstrap.insert(listener.name.clone(), address);
+            }
+        }
+        if let Some(set) = &self.stateful_set {
+            advertised.changes = addresses::changes(cluster, &advertised, set);
         }
         advertised
     }
-}
 
-/// `None` until Kubernetes has assigned the port or address.
-fn address(listener: &Listener, broker: i32, service: Option<&Service>) -> Option<Address> {
-    let host = listener.advertised_host.as_ref();
-    let host = host.map(|host| host.replace("{broker}", &broker.to_string()));
-    let port = listener.advertised_port.map(|first| first + broker);
-    match listener.kind {
-        ListenerKind::NodePort => {
-            let assigned = || service?.spec.as_ref()?.ports.as_ref()?.first()?.node_port;
-            let node_port = listener.node_port.map(|first| first + broker).or_else(assigned);
-            Some(Address { host: host?, port: port.or(node_port)? })
+    /// `None` until Kubernetes has assigned the port or address.
+    fn broker_address(
+        &self,
+        cluster: &ValidatedCluster,
+        listener: &Listener,
+        broker: i32,
+    ) -> Option<Address> {
+        let service = listener_service(&cluster.key.name, &listener.name, broker);
+        let host = listener.advertised_host.as_ref().map(|host| for_broker(host, broker));
+        let port = listener.advertised_port.or(listener.node_port).map(|first| first + broker);
+        Some(Address {
+            host: host.or_else(|| self.host(cluster, listener, &service))?,
+            port: port.or_else(|| self.port(listener, &service))?,
+        })
+    }
+
+    fn bootstrap_address(&self, cluster: &ValidatedCluster, listener: &Listener) -> Option<Address> {
+        listener.bootstrap.as_ref()?;
+        let service = listener_bootstrap_service(&cluster.key.name, &listener.name);
+        Some(Address { host: self.host(cluster, listener, &service)?, port: self.port(listener, &service)? })
+    }
+
+    /// The host at which a Service is reached.
+    fn host(&self, cluster: &ValidatedCluster, listener: &Listener, service: &str) -> Option<String> {
+        match listener.kind {
+            // Every node forwards every node port.
+            ListenerKind::NodePort => listener.advertised_host.as_ref().map(|host| for_broker(host, 0)),
+            ListenerKind::LoadBalancer => {
+                let balancer = self.listener_service(service)?.status.as_ref()?.load_balancer.as_ref()?;
+                let ingress = balancer.ingress.as_ref()?.first()?;
+                ingress.hostname.clone().or_else(|| ingress.ip.clone())
+            }
+            ListenerKind::ClusterIP => Some(format!("{service}.{}.svc", cluster.key.namespace)),
         }
-        ListenerKind::LoadBalancer => {
-            let ingress = || service?.status.as_ref()?.load_balancer.as_ref()?.ingress.as_ref()?.first();
-            let assigned =
-                || ingress().and_then(|ingress| ingress.hostname.clone().or_else(|| ingress.ip.clone()));
-            Some(Address { host: host.or_else(assigned)?, port: port.unwrap_or(listener.port) })
+    }
+
+    /// The port at which a Service is reached.
+    fn port(&self, listener: &Listener, service: &str) -> Option<i32> {
+        match listener.kind {
+            ListenerKind::NodePort => {
+                self.listener_service(service)?.spec.as_ref()?.ports.as_ref()?.first()?.node_port
+            }
+            ListenerKind::LoadBalancer | ListenerKind::ClusterIP => Some(listener.port),
         }
+    }
+
+    fn listener_service(&self, name: &str) -> Option<&Service> {
+        self.listener_services.iter().find(|service| service.name_any() == name)
     }
 }
 
@@ -66,7 +101,11 @@ pub(super) fn statuses(cluster: &ValidatedCluster, advertised: &Advertised) -> V
     let status = |listener: &Listener| {
         let address = |broker| advertised.get(&(listener.name.clone(), broker)).map(ToString::to_string);
         let addresses: Option<Vec<String>> = (0..cluster.replicas).map(address).collect();
-        ListenerStatus { name: listener.name.clone(), bootstrap: addresses.unwrap_or_default().join(",") }
+        ListenerStatus {
+            name: listener.name.clone(),
+            bootstrap: addresses.unwrap_or_default().join(","),
+            bootstrap_service: advertised.bootstrap.get(&listener.name).map(ToString::to_string),
+        }
     };
     cluster.listeners.iter().map(status).collect()
 }

@@ -16,6 +16,7 @@ pub const HTTP_PORT: i32 = 9644;
 /// The label of a listener's Services; its value is the listener's name.
 pub const LISTENER_LABEL: &str = "millrace.dev/listener";
 pub const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
+const SERVICE_NAME_CHARS_MAX: usize = 63;
 
 /// The StatefulSet, ConfigMap, ServiceAccount, PodDisruptionBudget and NetworkPolicy.
 pub fn broker(cluster: &str) -> String {
@@ -41,6 +42,16 @@ pub fn bootstrap_service(cluster: &str) -> String {
 
 pub fn listener_service(cluster: &str, listener: &str, broker: i32) -> String {
     format!("{cluster}-{listener}-{broker}")
+}
+
+/// With the longest names of cluster and listener, the last three letters do not fit.
+pub fn listener_bootstrap_service(cluster: &str, listener: &str) -> String {
+    format!("{cluster}-{listener}-bootstrap").chars().take(SERVICE_NAME_CHARS_MAX).collect()
+}
+
+/// Replaces the placeholder in a host name or annotation of the spec.
+pub fn for_broker(template: &str, broker: i32) -> String {
+    template.replace("{broker}", &broker.to_string())
 }
 
 /// The bootstrap server for clients in Kubernetes.

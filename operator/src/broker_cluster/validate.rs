@@ -9,6 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
 };
 use millrace_crds::{BrokerClusterSpec, Listener, ListenerKind, PodTemplateSpec, ResourcesSpec, StorageSpec};
 
+use super::build::pod_additions;
 use super::config::{MIN_INSYNC_REPLICAS, RESERVED, is_dynamic};
 use super::names::{BROKERS_PORT, HTTP_PORT, KAFKA_PORT};
 use super::volumes::bytes;
@@ -81,7 +82,10 @@ pub fn validate(
     }
     let listeners = spec.listeners.clone().unwrap_or_default();
     validate_listeners(&listeners).map_err(|message| Problem::new("InvalidListener", message))?;
+    validate_node_ports(&listeners, replicas).map_err(|message| Problem::new("InvalidListener", message))?;
     let pod = spec.pod_template.clone().unwrap_or_default();
+    validate_container_ports(&pod, &listeners)
+        .map_err(|message| Problem::new("InvalidContainer", message))?;
     validate_environment(&pod).map_err(|message| Problem::new("InvalidEnvironment", message))?;
     let mut configs =
         configs(spec).map_err(|message| Problem::new("InvalidConfig", format!("config: {message}")))?;
@@ -207,6 +211,38 @@ fn validate_listeners(listeners: &[Listener]) -> Result<(), String> {
     Ok(())
 }
 
+/// The node port of a bootstrap Service must not be that of another Service.
+fn validate_node_ports(listeners: &[Listener], replicas: i32) -> Result<(), String> {
+    let of_bootstrap = |listener: &Listener| listener.bootstrap.as_ref()?.node_port;
+    for listener in listeners {
+        let Some(port) = of_bootstrap(listener) else { continue };
+        let uses_port = |other: &&Listener| {
+            other.node_port.is_some_and(|first| (first..first + replicas).contains(&port))
+                || other.name != listener.name && of_bootstrap(other) == Some(port)
+        };
+        if let Some(other) = listeners.iter().find(uses_port) {
+            return Err(format!(
+                "listener {}: bootstrap.nodePort {port} is also a node port of listener {}",
+                listener.name, other.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// All containers of a pod share its ports.
+fn validate_container_ports(pod: &PodTemplateSpec, listeners: &[Listener]) -> Result<(), String> {
+    for (container, port) in pod_additions::ports(pod) {
+        if let Some(listener) = listeners.iter().find(|listener| listener.port == port.container_port) {
+            return Err(format!(
+                "podTemplate: port {} of container {} is also the port of listener {}",
+                listener.port, container.name, listener.name
+            ));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -262,6 +298,23 @@ mod tests {
         }
         assert!(check(&listener("port: 9094, advertisedHost: h, insecure: true")).is_ok());
         assert!(check(&env("{name: A}, {name: B}")).is_ok());
+    }
+
+    #[test]
+    fn ports_are_used_once() {
+        let spec = |replicas: i32, bootstrap: i32, sidecar: i32| {
+            let common = "type: NodePort, advertisedHost: h, insecure: true";
+            format!(
+                "{{replicas: {replicas}, storage: {{size: 1Gi}}, listeners: [
+                    {{name: a, port: 9094, {common}, nodePort: 30001, bootstrap: {{nodePort: 30000}}}},
+                    {{name: b, port: 9095, {common}, bootstrap: {{nodePort: {bootstrap}}}}}],
+                  podTemplate: {{sidecars: [{{name: s, image: i, ports: [{{containerPort: {sidecar}}}]}}]}}}}"
+            )
+        };
+        assert_eq!(check(&spec(3, 30004, 8080)).err(), None);
+        assert_eq!(check(&spec(4, 30004, 8080)).err(), Some("InvalidListener"));
+        assert_eq!(check(&spec(3, 30000, 8080)).err(), Some("InvalidListener"));
+        assert_eq!(check(&spec(3, 30004, 9095)).err(), Some("InvalidContainer"));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-"""Pod settings of a BrokerCluster, racks and load balancers."""
+"""Pod settings of a BrokerCluster, additional containers, racks and load balancers."""
 
 import json
 import re
@@ -10,8 +10,11 @@ import pytest
 from harness.waiting import until
 from support.kafka import KafkaNamespace, topic
 from support.operator import process_of
+from test_admission import LOAD_BALANCER, NODE_PORT, check
 
 CONFIG = {"group.initial.rebalance.delay.ms": 0}
+# The image of the brokers, which has a shell.
+IMAGE = "millrace:0.1.0"
 # An unused address, which a cloud provider would assign.
 LOAD_BALANCER_IP = "10.250.0.1"
 TEMPLATE = {
@@ -104,6 +107,106 @@ def test_pods_have_the_given_resources_and_template(kafka, local_node):
         assert "team" not in pod(kafka)["metadata"]["labels"]
     finally:
         kafka.shell.run("kubectl delete priorityclass brokers")
+
+
+def test_additional_containers_use_secrets_and_volumes_without_privileges(kafka):
+    # Kubernetes then refuses every pod that could reach the node.
+    kafka.shell.run(f"kubectl label namespace {kafka.name} pod-security.kubernetes.io/enforce=restricted")
+    password = uuid.uuid4().hex
+    kafka.kubectl(f"create secret generic settings --from-literal=password={password}")
+    shared = {"name": "shared", "mountPath": "/mnt/shared"}
+    from_secret = {"name": "PASSWORD", "valueFrom": {"secretKeyRef": {"name": "settings", "key": "password"}}}
+    topics = "kafka-topics --bootstrap-server $KAFKA_SERVER --create --topic from-sidecar"
+    template = {
+        "terminationGracePeriodSeconds": 5,
+        "env": [from_secret],
+        "volumes": [{"name": "shared", "emptyDir": {}}, {"name": "settings", "secret": {"secretName": "settings"}}],
+        "volumeMounts": [shared, {"name": "settings", "mountPath": "/mnt/settings"}],
+        "initContainers": [{
+            "name": "prepare", "image": IMAGE, "command": ["sh", "-c", "echo $PASSWORD > /mnt/shared/prepared"],
+            "env": [from_secret], "volumeMounts": [shared],
+        }],
+        "sidecars": [{
+            "name": "helper", "image": IMAGE, "command": ["sh", "-c", f"until {topics}; do sleep 1; done; touch /mnt/shared/done; sleep 3600"],
+            "env": [{"name": "KAFKA_SERVER", "value": "localhost:9092"}], "envFrom": [{"secretRef": {"name": "settings"}}],
+            "volumeMounts": [shared, {"name": "data", "mountPath": "/data", "readOnly": True}],
+            "resources": {"limits": {"cpu": 1}, "requests": {"cpu": "10m"}},
+            "securityContext": {"privileged": True, "capabilities": {"add": ["SYS_ADMIN"]}},
+        }],
+    }  # fmt: skip
+    # Without validation, the API server drops the sidecar's privileges instead of refusing them.
+    kafka.kubectl("apply --validate=false -f -", stdin=manifest(podTemplate=template))
+    kafka.wait_ready("brokercluster/main", deadline_s=120)
+    run = lambda container, line: kafka.kubectl(f"exec main-broker-0 -c {container} -- sh -c '{line}'").split()
+    assert run("broker", "echo $PASSWORD; cat /mnt/shared/prepared /mnt/settings/password") == [password] * 3
+    until("the sidecar creates a topic", lambda: "done" in run("helper", "ls /mnt/shared"), 120, 0.5)
+    assert kafka.topics() == {"from-sidecar"}
+    assert run("helper", "echo $password; id -u; grep CapBnd /proc/self/status") == [password, "1000", "CapBnd:", "0" * 16]
+    assert "from-sidecar-0" in run("helper", "ls /data/data")
+    assert password not in json.dumps(kafka.get("statefulset main-broker"))
+
+
+def sidecar(**fields):
+    return {"podTemplate": {"sidecars": [{"name": "helper", "image": IMAGE, **fields}]}}
+
+
+def volume(mount_path="/mnt/extra", **fields):
+    return {"podTemplate": {"volumes": [{"name": "extra", **fields}], "volumeMounts": [{"name": "extra", "mountPath": mount_path}]}}
+
+
+def listener(base, **fields):
+    return {"listeners": [{**base, **fields}]}
+
+
+SOURCE = {"secretKeyRef": {"name": "settings", "key": "password"}}
+# Specs, and the field that the API server must name.
+REFUSED = [
+    (sidecar(securityContext={"privileged": True}), "sidecars[0].securityContext.privileged"),
+    (sidecar(securityContext={"capabilities": {"add": ["SYS_ADMIN"]}}), "sidecars[0].securityContext.capabilities"),
+    (sidecar(securityContext={"runAsUser": 0}), "sidecars[0].securityContext.runAsUser"),
+    (sidecar(ports=[{"containerPort": 8080, "hostPort": 8080}]), "sidecars[0].ports[0].hostPort"),
+    (sidecar(livenessProbe={"httpGet": {"host": "example.invalid", "port": 80}}), "sidecars[0].livenessProbe.httpGet.host"),
+    (volume(hostPath={"path": "/mnt"}), "volumes[0].hostPath"),
+    (volume(projected={"sources": [{"serviceAccountToken": {"path": "token"}}]}), "volumes[0].projected"),
+    (volume(), "volumes[0]"),
+    (volume(name="data", emptyDir={}), "volumes[0].name"),
+    (volume("/var/lib/millrace/data", emptyDir={}), "podTemplate.volumeMounts"),
+    (volume("/mnt/../etc/millrace", emptyDir={}), "volumeMounts[0].mountPath"),
+    (volume(name="other", emptyDir={}), "podTemplate.volumeMounts"),
+    (sidecar(name="broker"), "sidecars[0].name"),
+    (sidecar(comand=["sh"]), "sidecars[0].comand"),
+    (sidecar(ports=[{"containerPort": 9092}]), "sidecars[0].ports[0].containerPort"),
+    (sidecar(volumeMounts=[{"name": "missing", "mountPath": "/mnt"}]), "podTemplate.sidecars"),
+    (sidecar(resources={"limits": {"memory": "1GB"}}), "sidecars[0].resources.limits.memory"),
+    ({"podTemplate": dict.fromkeys(["sidecars", "initContainers"], [{"name": "twice", "image": IMAGE}])}, "podTemplate.sidecars"),
+    ({"podTemplate": {"env": [{"name": "KAFKA_LISTENERS", "valueFrom": SOURCE}]}}, "env[0].name"),
+    ({"podTemplate": {"env": [{"name": "A", "value": "a", "valueFrom": SOURCE}]}}, "env[0].valueFrom"),
+    (listener(NODE_PORT, nodePort=30092, bootstrap={"nodePort": 30093}), "listeners[0].bootstrap.nodePort"),
+    (listener(NODE_PORT, nodePort=30092, bootstrap={}), "listeners[0].bootstrap.nodePort"),
+    (listener(NODE_PORT, loadBalancerSourceRanges=["10.0.0.0/8"]), "listeners[0].loadBalancerSourceRanges"),
+    (listener(LOAD_BALANCER, loadBalancerSourceRanges=["10.0.0.1"]), "listeners[0].loadBalancerSourceRanges"),
+    (listener(LOAD_BALANCER, brokers=[{"broker": 0, "annotations": {"a b": "c"}}]), "listeners[0].brokers[0].annotations"),
+    (listener(LOAD_BALANCER, type="ClusterIP", advertisedPort=443), "listeners[0].advertisedPort"),
+]
+ACCEPTED = [
+    sidecar(readinessProbe={"httpGet": {"port": 8080}}, livenessProbe={"tcpSocket": {"port": "http"}}, resources={"limits": {"cpu": 1}}),
+    volume("/etc/millrace-extra", emptyDir={"sizeLimit": "1Gi"}),
+    {"podTemplate": {"env": [{"name": "A", "valueFrom": SOURCE}]}},
+    listener(NODE_PORT, nodePort=30092, bootstrap={"nodePort": 30091}),
+    listener(LOAD_BALANCER, loadBalancerSourceRanges=["10.0.0.0/8", "2001:db8::/32"], perBrokerAnnotationsTemplate={"a.b/c": "{broker}"}),
+]
+
+
+def test_invalid_containers_volumes_and_services_are_refused_by_name(kafka):
+    """`millrace-operator check` agrees with the API server."""
+    create = lambda spec: kafka.shell.try_run(f"kubectl -n {kafka.name} create --dry-run=server -f -", stdin=manifest(**spec))
+    for spec, field in REFUSED:
+        done = create(spec)
+        assert done.code != 0 and field in done.err, f"{spec}\n{done}"
+        assert not check(manifest(**spec)), spec
+    for spec in ACCEPTED:
+        done = create(spec)
+        assert done.code == 0 and check(manifest(**spec)), f"{spec}\n{done}"
 
 
 def test_contradictory_resources_are_reported_in_the_status(kafka):

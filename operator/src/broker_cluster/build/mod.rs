@@ -1,7 +1,10 @@
 //! Builds the Kubernetes objects of a cluster as JSON for server-side apply, which removes fields that are
 //! missing. Has no side effects.
 
+pub(super) mod addresses;
 mod disruption;
+mod listener_services;
+pub(super) mod pod_additions;
 pub mod properties;
 pub mod stateful_set;
 
@@ -9,11 +12,10 @@ use serde_json::{Map, Value, json};
 
 use super::ValidatedCluster;
 use super::names::{
-    self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, LISTENER_LABEL, bootstrap_service, headless_service, labels,
-    listener_service, pod, selector,
+    self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, bootstrap_service, headless_service, labels, selector,
 };
 pub use disruption::*;
-use millrace_crds::{Listener, ListenerKind};
+pub use listener_services::listener_services;
 use properties::{Advertised, properties};
 
 /// An object of the cluster with these fields. Fields with the value null are removed.
@@ -85,38 +87,6 @@ pub fn bootstrap(cluster: &ValidatedCluster) -> Value {
     object(cluster, "v1", "Service", bootstrap_service(&cluster.key.name), json!({ "spec": spec }))
 }
 
-/// One Service for each listener and broker, because Kafka clients connect to each broker.
-pub fn listener_services(cluster: &ValidatedCluster) -> Vec<Value> {
-    let services = cluster.listeners.iter().flat_map(|listener| {
-        (0..cluster.replicas).map(move |broker| service_of_broker(cluster, listener, broker))
-    });
-    services.collect()
-}
-
-fn service_of_broker(cluster: &ValidatedCluster, listener: &Listener, broker: i32) -> Value {
-    let name = &cluster.key.name;
-    let mut selector = selector(name);
-    selector.insert("statefulset.kubernetes.io/pod-name".to_owned(), pod(name, broker));
-    let mut port = service_port("kafka", listener.port);
-    port["nodePort"] = json!(listener.node_port.map(|first| first + broker));
-    let spec = json!({
-        "type": match listener.kind {
-            ListenerKind::NodePort => "NodePort",
-            ListenerKind::LoadBalancer => "LoadBalancer",
-        },
-        "publishNotReadyAddresses": publishes_unready(cluster),
-        "selector": selector,
-        "ports": [port],
-    });
-    let service_name = listener_service(name, &listener.name, broker);
-    let mut service = object(cluster, "v1", "Service", service_name, json!({ "spec": spec }));
-    service["metadata"]["labels"][LISTENER_LABEL] = json!(listener.name);
-    if let Some(annotations) = listener.annotations.as_ref().filter(|annotations| !annotations.is_empty()) {
-        service["metadata"]["annotations"] = json!(annotations);
-    }
-    service
-}
-
 /// Several brokers have to find each other before they are ready. A single broker does not: its address is
 /// removed as soon as the pod is deleted, while the broker still responds. So no client connects to the
 /// address of a pod that does not exist any more.
@@ -140,6 +110,11 @@ pub fn network_policy(cluster: &ValidatedCluster, operator_namespace: &str) -> O
     }));
     let port = |port: i32| json!([{ "port": port, "protocol": "TCP" }]);
     let mut ingress = vec![json!({ "from": clients, "ports": port(KAFKA_PORT) })];
+    for (_, own) in pod_additions::ports(&cluster.pod) {
+        let ports =
+            json!([{ "port": own.container_port, "protocol": own.protocol.as_deref().unwrap_or("TCP") }]);
+        ingress.push(json!({ "from": clients, "ports": ports }));
+    }
     if cluster.replicas > 1 {
         ingress.push(json!({ "from": [{ "podSelector": brokers }], "ports": port(BROKERS_PORT) }));
     }

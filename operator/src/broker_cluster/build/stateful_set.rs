@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use crc_fast::{CrcAlgorithm, Digest};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use millrace_crds::{Listener, ListenerKind, ResourcesSpec, Scalar, StorageSpec};
+use millrace_crds::{ResourcesSpec, Scalar, StorageSpec};
 use serde_json::{Value, json};
 
 use super::super::ValidatedCluster;
 use super::super::names::{self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, headless_service, labels, selector};
 use super::properties::{Advertised, DATA_MOUNT, properties};
-use super::{file_name, object};
+use super::{addresses, file_name, object, pod_additions};
 
 /// The annotation with the [`revision`].
 pub const REVISION_ANNOTATION: &str = "millrace.dev/revision";
@@ -64,7 +64,11 @@ pub fn stateful_set(
             "whenScaled": "Retain",
         })),
     });
-    object(cluster, "apps/v1", "StatefulSet", names::broker(name), json!({ "spec": spec }))
+    let mut set = object(cluster, "apps/v1", "StatefulSet", names::broker(name), json!({ "spec": spec }));
+    for (label, hash) in addresses::labels(cluster, advertised, pods) {
+        set["metadata"]["labels"][label] = json!(hash);
+    }
+    set
 }
 
 /// The generation of the BrokerCluster, and a hash of the pod template. If only the hash changes, a new
@@ -91,6 +95,9 @@ fn template(cluster: &ValidatedCluster, advertised: &Advertised) -> Value {
     let mut annotations = pod.annotations.clone().unwrap_or_default();
     // A changed file restarts the brokers.
     annotations.insert("millrace.dev/config-hash".to_owned(), config_hash(cluster, advertised));
+    if advertised.changes > 0 {
+        annotations.insert(addresses::CHANGES_ANNOTATION.to_owned(), advertised.changes.to_string());
+    }
     if cluster.scrape_annotations {
         let port = HTTP_PORT.to_string();
         for (name, value) in [("scrape", "true"), ("port", port.as_str()), ("path", "/metrics")] {
@@ -117,7 +124,7 @@ fn template(cluster: &ValidatedCluster, advertised: &Advertised) -> Value {
         }])
     });
     let constraints = pod.topology_spread_constraints.as_ref();
-    json!({
+    let mut template = json!({
         "metadata": { "labels": all_labels, "annotations": annotations },
         "spec": {
             "containers": [container(cluster)],
@@ -136,7 +143,9 @@ fn template(cluster: &ValidatedCluster, advertised: &Advertised) -> Value {
             "priorityClassName": pod.priority_class_name,
             "imagePullSecrets": pod.image_pull_secrets,
         },
-    })
+    });
+    pod_additions::add(&mut template["spec"], pod);
+    template
 }
 
 fn grace_seconds(cluster: &ValidatedCluster) -> i64 {
@@ -216,7 +225,10 @@ fn environment(cluster: &ValidatedCluster) -> Vec<Value> {
     let mut variables = vec![from_label("POD_INDEX", "apps.kubernetes.io/pod-index")];
     variables.extend(cluster.rack_key.as_ref().map(|key| from_label("KAFKA_BROKER_RACK", key)));
     let own = cluster.pod.env.iter().flatten();
-    variables.extend(own.map(|variable| json!({ "name": variable.name, "value": variable.value })));
+    variables.extend(own.map(|variable| match &variable.value_from {
+        Some(source) => json!({ "name": variable.name, "valueFrom": source }),
+        None => json!({ "name": variable.name, "value": variable.value }),
+    }));
     variables
 }
 
@@ -235,27 +247,15 @@ fn resources(spec: &ResourcesSpec) -> Value {
     json!({ "requests": not_empty(requests), "limits": not_empty(limits) })
 }
 
-/// The hash of the configuration; a change restarts all brokers. It covers the file of broker 0, and the external addresses of the
-/// other brokers, because these can change alone. Without such addresses, a new broker does not restart the others.
+/// The hash of the configuration; a change restarts all brokers. It covers the file of broker 0 and the host names in the spec,
+/// but not the addresses that other brokers were assigned, so that a new broker restarts nothing: see [`addresses`].
 fn config_hash(cluster: &ValidatedCluster, advertised: &Advertised) -> String {
     let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
     // Brokers need only some of the controllers to find the others.
     let first = ValidatedCluster { is_created: false, ..cluster.clone() };
     digest.update(properties(&first, 0, advertised).as_bytes());
-    for listener in &cluster.listeners {
-        if let Some(host) = listener.advertised_host.as_ref().filter(|_| has_fixed_port(listener)) {
-            digest.update(host.as_bytes());
-            continue;
-        }
-        for ((name, broker), address) in advertised {
-            if *name == listener.name && *broker > 0 {
-                digest.update(format!("{name} {broker} {address}\n").as_bytes());
-            }
-        }
+    for listener in cluster.listeners.iter().filter(|listener| !addresses::is_assigned(listener)) {
+        digest.update(listener.advertised_host.as_deref().unwrap_or_default().as_bytes());
     }
     format!("{:016x}", digest.finalize())
-}
-
-fn has_fixed_port(listener: &Listener) -> bool {
-    listener.kind == ListenerKind::LoadBalancer || listener.advertised_port.or(listener.node_port).is_some()
 }

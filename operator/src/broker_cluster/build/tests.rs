@@ -92,6 +92,103 @@ fn three_brokers() {
     check("{replicas: 3, storage: {size: 1Gi}}", &Advertised::new(), expect_file!["snapshots/three.yaml"]);
 }
 
+const SERVICES: &str = r"
+replicas: 2
+storage: {size: 1Gi}
+listeners:
+- name: cloud
+  type: LoadBalancer
+  port: 9094
+  insecure: true
+  loadBalancerSourceRanges: [192.0.2.0/24]
+  annotations: {example.com/kind: internal, example.com/host: none}
+  perBrokerAnnotationsTemplate: {example.com/host: 'broker-{broker}'}
+  brokers: [{broker: 1, annotations: {example.com/host: second}}, {broker: 7, annotations: {a: b}}]
+  bootstrap: {annotations: {example.com/host: all}}
+- {name: nodes, type: NodePort, port: 9095, advertisedHost: h, nodePort: 30092, insecure: true, bootstrap: {nodePort: 30091}}
+- {name: inside, type: ClusterIP, port: 9096, insecure: true}
+";
+
+#[test]
+fn the_services_of_listeners() {
+    let services: String = listener_services(&cluster(SERVICES)).iter().map(yaml::<Service>).collect();
+    expect_file!["snapshots/listeners.yaml"].assert_eq(&services);
+}
+
+#[test]
+fn settings_of_services_restart_no_broker() {
+    let template = |fields: &str| {
+        let listener = "name: cloud, type: LoadBalancer, port: 9094, advertisedHost: h, insecure: true";
+        part(&format!("listeners: [{{{listener}, {fields}}}]"), "/spec/template")
+    };
+    let fields =
+        "bootstrap: {}, loadBalancerSourceRanges: [10.0.0.0/8], brokers: [{broker: 0, annotations: {a: b}}]";
+    assert_eq!(template(""), template(fields));
+}
+
+#[test]
+fn the_longest_names_fit_into_that_of_a_bootstrap_service() {
+    let name = names::listener_bootstrap_service(&"c".repeat(40), &"l".repeat(15));
+    assert_eq!((name.len(), &name[55..]), (63, "l-bootst"));
+}
+
+const ADDITIONS: &str = r"
+podTemplate:
+  env: [{name: LEVEL, valueFrom: {secretKeyRef: {name: settings, key: level, optional: true}}}]
+  volumes:
+  - {name: scratch, emptyDir: {medium: Memory, sizeLimit: 1Mi}}
+  - {name: keys, secret: {secretName: keys, defaultMode: 288, optional: true, items: [{key: a, path: b}]}}
+  - {name: scripts, configMap: {name: scripts, defaultMode: 365, optional: false, items: [{key: a, path: b}]}}
+  - {name: backup, persistentVolumeClaim: {claimName: backup, readOnly: true}}
+  volumeMounts: [{name: keys, mountPath: /mnt/key, subPath: b, readOnly: true}]
+  initContainers:
+  - {name: prepare, image: tools, command: [touch], args: [ready], workingDir: /tmp}
+  - {name: proxy, image: proxy, restartPolicy: Always, startupProbe: {tcpSocket: {port: 8443}}}
+  sidecars:
+  - name: exporter
+    image: exporter
+    imagePullPolicy: Always
+    env:
+    - {name: KAFKA_SERVER, value: 'localhost:9092'}
+    - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+    - {name: MODE, valueFrom: {configMapKeyRef: {name: scripts, key: mode}}}
+    envFrom: [{secretRef: {name: keys}, prefix: KEY_}, {configMapRef: {name: scripts, optional: true}}]
+    ports: [{name: http, containerPort: 8080}, {containerPort: 8125, protocol: UDP}]
+    resources: {requests: {cpu: 10m}, limits: {memory: 32Mi}}
+    volumeMounts: [{name: data, mountPath: /data, readOnly: true}]
+    securityContext: {runAsUser: 7, runAsGroup: 8, readOnlyRootFilesystem: false}
+    livenessProbe: {exec: {command: [check]}, initialDelaySeconds: 1, periodSeconds: 2}
+    readinessProbe: {httpGet: {path: /ready, port: http, scheme: HTTP}, timeoutSeconds: 3, failureThreshold: 4}
+";
+
+#[test]
+fn additional_containers_and_volumes() {
+    let cluster = &cluster(ADDITIONS);
+    let all = yaml::<NetworkPolicy>(&network_policy(cluster, "millrace").unwrap())
+        + &yaml::<StatefulSet>(&stateful_set(cluster, &Advertised::new(), 1, None));
+    expect_file!["snapshots/additions.yaml"].assert_eq(&all);
+}
+
+/// The API server removes these fields. A definition that keeps them must not help either.
+#[test]
+fn fields_that_give_access_to_the_node_never_reach_the_pods() {
+    let template = |container: &str, mount: &str, volume: &str| {
+        let mount = format!("volumeMounts: [{{name: v, mountPath: /v, {mount}}}]");
+        let containers = format!("[{{name: c, image: i, {mount}, {container}}}]");
+        let volumes = format!("[{{name: v, emptyDir: {{}}, {volume}}}]");
+        let spec = format!(
+            "podTemplate: {{sidecars: {containers}, initContainers: {containers}, volumes: {volumes}}}"
+        );
+        part(&spec, "/spec/template")
+    };
+    let privileged = "ports: [{containerPort: 80, hostPort: 80}], securityContext: \
+        {privileged: true, runAsNonRoot: false, allowPrivilegeEscalation: true, capabilities: {add: [SYS_ADMIN]}}";
+    assert_eq!(
+        template(privileged, "mountPropagation: Bidirectional", "hostPath: {path: /mnt}"),
+        template("ports: [{containerPort: 80}]", "", "")
+    );
+}
+
 /// The part of the StatefulSet at this path, without known addresses.
 fn part(spec: &str, path: &str) -> Value {
     let set = stateful_set(&cluster(spec), &Advertised::new(), 1, None);
@@ -126,8 +223,7 @@ fn a_new_broker_does_not_restart_the_others() {
     let fixed = ", nodePort: 30092";
     assert_eq!(template(3, fixed), template(5, fixed));
     assert_ne!(template(1, fixed), template(3, fixed));
-    // Kubernetes can assign another port to an existing broker.
-    assert_ne!(template(3, ""), template(5, ""));
+    assert_eq!(template(3, ""), template(5, ""));
 }
 
 #[test]

@@ -1,0 +1,54 @@
+//! Restarts the brokers when Kubernetes assigns another address to one of them, but not when a broker is added
+//! or removed. The StatefulSet has a label with a hash of each broker's addresses, and its pod template counts
+//! how often one of these has changed. Both are written in one request, so no change is missed.
+
+use std::collections::BTreeMap;
+
+use crc_fast::CrcAlgorithm;
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt;
+use millrace_crds::{Listener, ListenerKind};
+
+use super::properties::Advertised;
+use crate::broker_cluster::ValidatedCluster;
+
+/// The annotation of the pods with the number of changes. It is absent before the first one.
+pub(super) const CHANGES_ANNOTATION: &str = "millrace.dev/address-changes";
+
+/// Whether Kubernetes or the cloud provider chooses a part of the listener's addresses.
+pub(super) fn is_assigned(listener: &Listener) -> bool {
+    match listener.kind {
+        ListenerKind::NodePort => listener.advertised_port.or(listener.node_port).is_none(),
+        ListenerKind::LoadBalancer => listener.advertised_host.is_none(),
+        ListenerKind::ClusterIP => false,
+    }
+}
+
+/// The labels of a StatefulSet with this number of pods. Broker 0 needs none: the pod template has a hash of
+/// its whole file.
+pub(super) fn labels(
+    cluster: &ValidatedCluster,
+    advertised: &Advertised,
+    pods: i32,
+) -> BTreeMap<String, String> {
+    let assigned: Vec<&Listener> =
+        cluster.listeners.iter().filter(|listener| is_assigned(listener)).collect();
+    let label = |broker: i32| {
+        let addresses = assigned.iter().filter_map(|listener| {
+            Some(format!("{} {}\n", listener.name, advertised.get(&(listener.name.clone(), broker))?))
+        });
+        let hash = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, addresses.collect::<String>().as_bytes());
+        (format!("millrace.dev/addresses-{broker}"), format!("{hash:016x}"))
+    };
+    if assigned.is_empty() { BTreeMap::new() } else { (1..pods).map(label).collect() }
+}
+
+/// The number of changes, including one from the addresses in `set` to `advertised`.
+pub(crate) fn changes(cluster: &ValidatedCluster, advertised: &Advertised, set: &StatefulSet) -> u64 {
+    let annotations = || set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref();
+    let before = annotations().and_then(|all| all.get(CHANGES_ANNOTATION)?.parse::<u64>().ok());
+    let has_changed = labels(cluster, advertised, cluster.replicas)
+        .iter()
+        .any(|(label, hash)| set.labels().get(label).is_some_and(|applied| applied != hash));
+    before.unwrap_or(0).wrapping_add(has_changed.into())
+}
