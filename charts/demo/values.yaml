@@ -12,8 +12,7 @@ cluster:
     listeners:
       # For clients on your machine, which reach each broker through a forwarded port.
       - name: laptop
-        type: NodePort
-        nodePort: 30092
+        type: ClusterIP
         port: 9094
         advertisedHost: 127.0.0.1
         insecure: true

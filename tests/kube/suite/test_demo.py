@@ -202,7 +202,7 @@ def test_the_demo_runs_in_a_named_context_and_leaves_the_rest_alone(shell, local
         assert cluster_wide() == before
         assert {service["spec"]["type"] for service in namespace.all("services")} == {"ClusterIP"}
         assert "millrace.json" in namespace.get("configmap millrace-dashboards")["data"]
-        assert "INFO" in namespace.kubectl("exec deployment/parse-logs -- millrace consume logss --from-beginning -n 1")
+        assert "INFO" in shell.run(f"{MILLRACE} consume logss --from-beginning -n 1 -b {printed.addresses['Bootstrap server']}")
         assert printed.commands[-1] == "make demo-down DEMO_CONTEXT=tests"
     finally:
         shell.run(f"make demo-down {named}", deadline_s=900)
