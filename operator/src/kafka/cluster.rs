@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use millrace_client::{
     Admin, AlterConfigOp, Assignment, BrokerNode, ClientError, ConfigResource, ConfigSource,
-    DescribeConfigsOptions, ResourceKind, TopicPartition, TopicScope,
+    DescribeConfigsOptions, ResourceKind, TopicPartition, TopicScope, TopicView,
 };
 use millrace_protocol::Uuid;
 
 use super::configs::{Configs, set_at};
-use super::topics::{count, single_result};
+use super::topics::{Reassignments, count, reassignments, single_result};
 
 /// The topic in which groups store their offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -69,7 +69,8 @@ pub struct ReplicaSet {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReplicationSummary {
-    /// Partitions with replicas that are not in sync.
+    /// Partitions with fewer in-sync replicas than their replication factor. Replicas that a reassignment adds are not part
+    /// of the replication factor (KIP-352).
     pub under_replicated: i32,
     /// Topics with partitions that have a single replica, except for [`OFFSETS_TOPIC`].
     pub single_replica_topics: i32,
@@ -80,8 +81,17 @@ pub struct ReplicationSummary {
 }
 
 impl ReplicationSummary {
+    /// The summary of partitions that are not being reassigned.
     pub fn new(partitions: &[ReplicaSet]) -> Self {
-        let behind = partitions.iter().filter(|one| one.isr.len() < one.replicas.len()).count();
+        Self::with_reassignments(partitions, &Reassignments::new())
+    }
+
+    fn with_reassignments(partitions: &[ReplicaSet], reassignments: &Reassignments) -> Self {
+        let is_under_replicated = |one: &&ReplicaSet| {
+            let adding = reassignments.get(&one.partition).map_or(&[][..], |moving| &moving.adding);
+            one.isr.len() < one.replicas.iter().filter(|id| !adding.contains(id)).count()
+        };
+        let behind = partitions.iter().filter(is_under_replicated).count();
         let (offsets, others): (Vec<_>, Vec<_>) =
             partitions.iter().partition(|one| &*one.partition.topic == OFFSETS_TOPIC);
         let single = others.into_iter().filter(|one| one.replicas.len() == 1);
@@ -140,14 +150,28 @@ pub async fn alter_configs(
 /// The replicas of all partitions.
 pub async fn replica_sets(admin: &Admin) -> Result<Vec<ReplicaSet>, ClientError> {
     let view = admin.client().metadata(TopicScope::All).await?;
-    let sets = view.topics.values().flat_map(|topic| {
+    Ok(replica_sets_of(view.topics.values().map(Arc::as_ref)))
+}
+
+/// The replication of all partitions.
+pub async fn replication(admin: &Admin) -> Result<ReplicationSummary, ClientError> {
+    let view = admin.client().metadata(TopicScope::All).await?;
+    let moving = reassignments(admin, view.topics.values().map(Arc::as_ref)).await?;
+    Ok(ReplicationSummary::with_reassignments(
+        &replica_sets_of(view.topics.values().map(Arc::as_ref)),
+        &moving,
+    ))
+}
+
+fn replica_sets_of<'a>(topics: impl Iterator<Item = &'a TopicView>) -> Vec<ReplicaSet> {
+    let sets = topics.flat_map(|topic| {
         topic.partitions.iter().map(|partition| ReplicaSet {
             partition: TopicPartition::new(Arc::clone(&topic.name), partition.partition),
             replicas: partition.replicas.clone(),
             isr: partition.isr.clone(),
         })
     });
-    Ok(sets.collect())
+    sets.collect()
 }
 
 /// Changes the replicas of partitions (KIP-455). They are copied in the background.
@@ -164,6 +188,8 @@ fn all_brokers() -> ConfigResource {
 
 #[cfg(test)]
 mod tests {
+    use millrace_client::Reassignment;
+
     use super::*;
 
     #[test]
@@ -187,5 +213,16 @@ mod tests {
             offsets_replicas: Some(1),
         };
         assert_eq!(ReplicationSummary::new(&partitions), expected);
+    }
+
+    #[test]
+    fn a_moving_partition_is_under_replicated_only_below_its_previous_replication_factor() {
+        let under_replicated = |isr: &[i32]| {
+            let (partition, replicas) = (TopicPartition::new("a", 0), vec![0, 2, 1]);
+            let moving = Reassignment { replicas: replicas.clone(), adding: vec![2], removing: vec![1] };
+            let set = ReplicaSet { partition: partition.clone(), replicas, isr: isr.to_vec() };
+            ReplicationSummary::with_reassignments(&[set], &[(partition, moving)].into()).under_replicated
+        };
+        assert_eq!([&[0, 1][..], &[0, 2], &[0]].map(under_replicated), [0, 0, 1]);
     }
 }

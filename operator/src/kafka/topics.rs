@@ -31,6 +31,8 @@ pub struct PartitionObservation {
     pub replicas: Vec<i32>,
     pub isr: Vec<i32>,
     pub is_reassigning: bool,
+    /// The replication factor before the reassignment in progress.
+    pub replicas_before: Option<usize>,
 }
 
 /// The reassignments in progress (KIP-455).
@@ -49,6 +51,7 @@ impl TopicObservation {
                 replicas: reassignment.map_or_else(|| partition.replicas.clone(), Reassignment::target),
                 isr: partition.isr.clone(),
                 is_reassigning: reassignment.is_some(),
+                replicas_before: reassignment.map(|it| it.replicas.len().saturating_sub(it.adding.len())),
             }
         });
         let id = if view.id.is_zero() { String::new() } else { view.id.to_string() };
@@ -64,8 +67,10 @@ impl TopicObservation {
         count(self.partitions.iter().map(|partition| partition.replicas.len()).min().unwrap_or(0))
     }
 
+    /// Replicas that a reassignment adds do not count as missing (KIP-352).
     pub fn under_replicated(&self) -> i32 {
-        count(self.partitions.iter().filter(|one| one.isr.len() < one.replicas.len()).count())
+        let expected = |one: &PartitionObservation| one.replicas_before.unwrap_or(one.replicas.len());
+        count(self.partitions.iter().filter(|one| one.isr.len() < expected(one)).count())
     }
 
     /// The number of partitions to which a reassignment adds replicas.

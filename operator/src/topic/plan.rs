@@ -148,7 +148,7 @@ mod tests {
             leader: replicas.first().copied(),
             replicas: replicas.to_vec(),
             isr: replicas.to_vec(),
-            is_reassigning: false,
+            ..PartitionObservation::default()
         };
         let configs = configs.iter().map(|(name, value, kind)| {
             ((*name).to_owned(), Config { value: Some((*value).to_owned()), kind: *kind })

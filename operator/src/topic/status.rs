@@ -119,7 +119,7 @@ mod tests {
 
     fn outcome(leader: Option<i32>) -> ApplyOutcome {
         let partitions =
-            vec![PartitionObservation { leader, replicas: vec![1, 2], isr: vec![1], is_reassigning: false }];
+            vec![PartitionObservation { leader, replicas: vec![1, 2], isr: vec![1], ..Default::default() }];
         let topic = TopicObservation { id: "abc".into(), partitions, configs: Default::default() };
         ApplyOutcome { topic: Some(Arc::new(topic)), ..ApplyOutcome::default() }
     }

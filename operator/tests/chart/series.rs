@@ -6,8 +6,9 @@ use std::net::{SocketAddr, TcpStream};
 
 use millrace_client::{CommittedOffset, TopicPartition};
 use millrace_operator::kafka::connect::connect;
-use millrace_operator::kafka::groups::{GroupObservation, Position};
+use millrace_operator::kafka::groups::{self, GroupObservation, GroupQuery, Position};
 use millrace_operator::kafka::monitor::{Health, TopicStats};
+use millrace_operator::kafka::record_times::RecordTimes;
 use millrace_operator::metrics::{Gauges, Metrics};
 use millrace_operator::objects::ObjectState;
 use millrace_operator::resource::ObjectKey;
@@ -138,21 +139,68 @@ fn all_queried_metrics_exist() {
     assert!(missing.is_empty(), "unknown metrics: {missing:?}");
 }
 
+/// The operator polls all ConsumerGroups, so each error that it causes would stay on the dashboard.
+#[test]
+fn observing_groups_without_members_causes_only_an_error_that_the_dashboard_ignores() {
+    let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let broker = Millrace::start(&[&format!("http.listen={http}")]);
+    broker.create_topic("orders", &[]);
+    let errors = || {
+        let page = get(http, "/metrics").unwrap();
+        let lines =
+            page.lines().filter_map(|it| it.strip_prefix("kafka_network_requestmetrics_errors_total"));
+        lines.map(str::to_owned).collect::<BTreeSet<_>>()
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let admin = runtime.block_on(async { connect(&broker.address.to_string()).unwrap() });
+    let offsets = [(TopicPartition::new("orders", 0), 0)].into();
+    runtime.block_on(groups::commit(&admin, "left", &offsets, "")).unwrap();
+    let queries = ["left", "not-joined"].map(|group| GroupQuery {
+        group: group.to_owned(),
+        topics: Some(["orders".to_owned()].into()),
+        ..GroupQuery::default()
+    });
+    let observe = || {
+        let observed = runtime.block_on(groups::observe(&admin, &queries, &mut RecordTimes::default()));
+        observed.into_iter().map(|group| group.unwrap().state).collect::<Vec<_>>()
+    };
+    // The first requests wait for the coordinators to load.
+    observe();
+    let before = errors();
+    assert_eq!(observe(), ["Empty", "Dead"]);
+    let after = errors();
+    let counted: Vec<_> = after.difference(&before).map(|line| line.split_once(' ').unwrap().0).collect();
+    assert_eq!(counted, [r#"{error="GROUP_ID_NOT_FOUND",request="DescribeGroups"}"#]);
+}
+
 /// Except for metrics about the operator itself.
 #[test]
 fn all_panels_select_a_cluster() {
     for (title, target) in panels() {
         let (queried, legend) = (target["expr"].as_str().unwrap(), target["legendFormat"].as_str().unwrap());
-        let of_brokers = ["kafka_", "millrace_disk_", "millrace_request_", "millrace_ready"];
+        let of_brokers = [
+            "kafka_",
+            "millrace_disk_",
+            "millrace_request_",
+            "millrace_ready",
+            "millrace_controller_",
+            "millrace_quorum_",
+            "millrace_registered_",
+            "millrace_replicas_",
+        ];
         for selector in of_brokers.iter().flat_map(|name| queried.split(name).skip(1)) {
             let labels = selector.split_once('{').and_then(|(_, rest)| rest.split_once('}')).unwrap().0;
             let chosen = r#"namespace=~"$namespace", app_kubernetes_io_instance=~"$cluster""#;
             assert!(labels.starts_with(chosen), "{title}: {queried}");
-            for (label, variable) in [("{{topic}}", "$topic"), ("{{consumergroup}}", "$group")] {
-                assert!(!legend.contains(label) || labels.contains(variable), "{title}: {queried}");
-            }
             let has_cluster = legend.starts_with("{{namespace}}/") || title == "Brokers";
             assert!(legend.is_empty() || has_cluster, "{title}: {legend}");
+        }
+        for (label, variable) in [("{{topic}}", "$topic"), ("{{consumergroup}}", "$group")] {
+            let mut selectors = queried.split("kafka_").skip(1).map(|rest| rest.split_once('}').unwrap().0);
+            assert!(
+                !legend.contains(label) || selectors.all(|it| it.contains(variable)),
+                "{title}: {queried}"
+            );
         }
         for selector in queried.split("millrace_resource_ready").skip(1) {
             assert!(selector.starts_with(r#"{namespace=~"$namespace"}"#), "{title}: {queried}");

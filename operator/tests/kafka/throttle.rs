@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use millrace_client::TopicPartition;
-use millrace_operator::kafka::cluster::configs;
+use millrace_operator::kafka::cluster::{configs, replication};
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::kafka::monitor::ClusterMonitor;
-use millrace_operator::kafka::throttle;
+use millrace_operator::kafka::{throttle, topics};
 use millrace_tests::{Cluster, until};
 
 use crate::fixture::Fixture;
@@ -40,6 +40,10 @@ fn replicas_are_limited_while_a_reassignment_is_in_progress() {
         ["follower.replication.throttled.replicas=0:2", "leader.replication.throttled.replicas=0:1"];
     assert_eq!(fixture.configs("moving"), throttled);
     assert_eq!(fixture.configs("other"), [""; 0]);
+    assert_eq!(fixture.wait(replication(&fixture.admin)).unwrap().under_replicated, 0);
+    let moving =
+        fixture.wait(topics::observe(&fixture.admin, vec!["moving".into()])).remove(0).unwrap().unwrap();
+    assert_eq!((moving.growing(), moving.under_replicated()), (1, 0));
 
     cluster.broker_mut(2).respawn();
     until("the limit is removed after the reassignment", || (!is_limited()).then_some(()));

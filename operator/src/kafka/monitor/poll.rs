@@ -95,8 +95,8 @@ impl Poller {
         let is_behind = self.replication.as_ref().is_none_or(|replication| replication.under_replicated > 0);
         let is_due = self.polls.is_multiple_of(STATS_EVERY) || is_behind;
         if is_due && (brokers > 1 || self.replication.is_some()) {
-            match cluster::replica_sets(&self.admin).await {
-                Ok(partitions) => self.replication = Some(ReplicationSummary::new(&partitions)),
+            match cluster::replication(&self.admin).await {
+                Ok(replication) => self.replication = Some(replication),
                 Err(error) => tracing::debug!(%error, "cannot read the replicas of all partitions"),
             }
         }
