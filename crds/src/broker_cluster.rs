@@ -20,6 +20,11 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
     category = "millrace",
     namespaced,
     status = "BrokerClusterStatus",
+    scale(
+        spec_replicas_path = ".spec.replicas",
+        status_replicas_path = ".status.replicas",
+        label_selector_path = ".status.selector"
+    ),
     derive = "PartialEq",
     derive = "Default",
     doc = "A cluster of Millrace brokers, which are compatible with Kafka. Clients connect to the Service NAME-bootstrap on port 9092.",
@@ -30,6 +35,9 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
     // While an increase has not happened yet, the size can be reduced to status.volumeSize.
     validation = Rule::new("!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)")
         .message("volumes can grow, not shrink").field_path(".spec.storage.size"),
+    // Brokers that have never joined have no data, so an increase can be taken back.
+    validation = Rule::new("(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(self.status) && has(self.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= self.status.joinedReplicas)")
+        .message("brokers can be removed only down to three, which the replicas of topics need").field_path(".spec.replicas"),
     printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.replicas"),
     printcolumn(name = "Up", type_ = "integer", json_path = ".status.readyReplicas"),
     printcolumn(name = "Quorum", type_ = "string", json_path = ".status.quorum"),
@@ -54,13 +62,12 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
 )]
 #[x_kube(validation = Rule::new("has(oldSelf.storage) == has(self.storage)")
     .message("storage cannot be added or removed; create a new BrokerCluster instead").field_path(".storage"))]
-#[x_kube(validation = Rule::new("(has(self.replicas) ? self.replicas : 1) >= (has(oldSelf.replicas) ? oldSelf.replicas : 1) || (has(self.replicas) && self.replicas >= 3)")
-    .message("brokers can be removed only down to three, which the replicas of topics need").field_path(".replicas"))]
 #[x_kube(validation = Rule::new("!has(self.replicas) || self.replicas == 1 || has(self.storage)")
     .message("several brokers need storage: without it, a broker that restarts has lost its records").field_path(".storage"))]
 pub struct BrokerClusterSpec {
     /// Number of brokers (default: 1). Several brokers need storage. Brokers can be added, and removed down to
-    /// three: their replicas first move to the others. In a cluster of three or more brokers, new topics have
+    /// three: their replicas first move to the others. Brokers that have never joined the cluster can always be
+    /// removed (see status.joinedReplicas). In a cluster of three or more brokers, new topics have
     /// three replicas, and records are acknowledged when two replicas have them (default.replication.factor
     /// and min.insync.replicas), unless config has other values. Existing topics keep their number of
     /// replicas: see replicationFactor of the Topic. The first brokers are also the controllers: one, three
@@ -216,6 +223,12 @@ pub struct BrokerClusterStatus {
     /// Number of brokers that are ready.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready_replicas: Option<i32>,
+    /// Number of brokers up to the last one that has ever joined the cluster. spec.replicas can be reduced to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub joined_replicas: Option<i32>,
+    /// Label selector of the brokers' pods, for the scale subresource.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub selector: Option<String>,
     /// Controllers that are running, and all controllers, such as 3/3, or ?/3 if no controller is active. They
     /// are the voters of the metadata quorum: without a majority of them, topics, configs and leaders cannot
     /// change.
@@ -249,6 +262,8 @@ pub struct BrokerClusterStatus {
     /// Replicated: all topics have several replicas, so that they remain available while a broker restarts.
     /// Rebalancing: partitions move, because brokers were added or removed.
     /// StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack.
+    /// StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs
+    /// no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync.
     /// Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is
     /// ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can
     /// reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the

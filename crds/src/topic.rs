@@ -181,7 +181,9 @@ pub struct TopicStatus {
     /// Approximate size in bytes on the disks of the partitions' leaders.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<i64>,
-    /// Conditions. Ready: the topic matches the spec. Paused: the annotation millrace.dev/pause: "true"
+    /// Conditions. Ready: the topic matches the spec. FaultTolerant: False if the topic has several replicas,
+    /// but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does
+    /// not restart the brokers. Paused: the annotation millrace.dev/pause: "true"
     /// stops the operator for this resource; if it is deleted meanwhile, the topic is kept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]

@@ -21,6 +21,10 @@ pub const RACK_KNOWN: &str = "RackKnown";
 pub const REPLICATED: &str = "Replicated";
 pub const REBALANCING: &str = "Rebalancing";
 pub const INSECURE_LISTENERS: &str = "InsecureListeners";
+pub const STORAGE_WRITABLE: &str = "StorageWritable";
+pub const CONFIG_APPLIED: &str = "ConfigApplied";
+pub const EVICTABLE: &str = "Evictable";
+pub const FAULT_TOLERANT: &str = "FaultTolerant";
 
 // Reasons that several modules use.
 pub const BROKER_ERROR: &str = "BrokerError";

@@ -1666,7 +1666,7 @@ spec:
                     type: boolean
                 type: object
               replicas:
-                description: 'Number of brokers (default: 1). Several brokers need storage. Brokers can be added, and removed down to three: their replicas first move to the others. In a cluster of three or more brokers, new topics have three replicas, and records are acknowledged when two replicas have them (default.replication.factor and min.insync.replicas), unless config has other values. Existing topics keep their number of replicas: see replicationFactor of the Topic. The first brokers are also the controllers: one, three in a cluster of three or four brokers, and five in a larger one.'
+                description: 'Number of brokers (default: 1). Several brokers need storage. Brokers can be added, and removed down to three: their replicas first move to the others. Brokers that have never joined the cluster can always be removed (see status.joinedReplicas). In a cluster of three or more brokers, new topics have three replicas, and records are acknowledged when two replicas have them (default.replication.factor and min.insync.replicas), unless config has other values. Existing topics keep their number of replicas: see replicationFactor of the Topic. The first brokers are also the controllers: one, three in a cluster of three or four brokers, and five in a larger one.'
                 format: int32
                 maximum: 1000
                 minimum: 1
@@ -1718,9 +1718,6 @@ spec:
             - fieldPath: .storage
               message: storage cannot be added or removed; create a new BrokerCluster instead
               rule: has(oldSelf.storage) == has(self.storage)
-            - fieldPath: .replicas
-              message: brokers can be removed only down to three, which the replicas of topics need
-              rule: '(has(self.replicas) ? self.replicas : 1) >= (has(oldSelf.replicas) ? oldSelf.replicas : 1) || (has(self.replicas) && self.replicas >= 3)'
             - fieldPath: .storage
               message: 'several brokers need storage: without it, a broker that restarts has lost its records'
               rule: '!has(self.replicas) || self.replicas == 1 || has(self.storage)'
@@ -1773,7 +1770,7 @@ spec:
                 description: Id of the Kafka cluster. It changes only if the data is lost or replaced.
                 type: string
               conditions:
-                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -1820,6 +1817,10 @@ spec:
               image:
                 description: Image of the brokers.
                 type: string
+              joinedReplicas:
+                description: Number of brokers up to the last one that has ever joined the cluster. spec.replicas can be reduced to it.
+                format: int32
+                type: integer
               listeners:
                 description: Listeners for clients outside Kubernetes.
                 items:
@@ -1856,6 +1857,9 @@ spec:
                 description: Desired number of brokers.
                 format: int32
                 type: integer
+              selector:
+                description: Label selector of the brokers' pods, for the scale subresource.
+                type: string
               underReplicatedPartitions:
                 description: Number of partitions with replicas that are not in sync.
                 format: int32
@@ -1876,7 +1880,14 @@ spec:
         - fieldPath: .spec.storage.size
           message: volumes can grow, not shrink
           rule: '!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)'
+        - fieldPath: .spec.replicas
+          message: brokers can be removed only down to three, which the replicas of topics need
+          rule: '(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(self.status) && has(self.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= self.status.joinedReplicas)'
     served: true
     storage: true
     subresources:
+      scale:
+        labelSelectorPath: .status.selector
+        specReplicasPath: .spec.replicas
+        statusReplicasPath: .status.replicas
       status: {}

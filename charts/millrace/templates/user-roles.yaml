@@ -13,6 +13,9 @@ rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters, topics, consumergroups]
     verbs: [get, list, watch]
+  - apiGroups: [millrace.dev]
+    resources: [brokerclusters/scale]
+    verbs: [get]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -26,4 +29,7 @@ rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters, topics, consumergroups]
     verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [millrace.dev]
+    resources: [brokerclusters/scale]
+    verbs: [update, patch]
 {{- end }}

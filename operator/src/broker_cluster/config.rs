@@ -10,7 +10,7 @@ use millrace_protocol::ErrorCode;
 
 use super::plan::roll::{MinInsyncReplicas, replicated_topics};
 use crate::kafka::cluster::{ReplicaSet, alter_configs, configs};
-use crate::kafka::configs::{ConfigChange, diff};
+use crate::kafka::configs::{ConfigChange, Configs, diff};
 use crate::kafka::{throttle, topics};
 use crate::problem::Problem;
 
@@ -43,14 +43,20 @@ pub fn is_dynamic(name: &str) -> bool {
     broker_def(name).is_some_and(|def| def.update == UpdateMode::ClusterWide)
 }
 
+/// The changes from the `current` dynamic configs to the `wanted` ones. The limits of reassignments remain.
+pub fn changes(wanted: &BTreeMap<String, String>, current: &Configs) -> Vec<ConfigChange> {
+    let wanted = wanted.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+    let mut changes = diff(&wanted, current);
+    changes.retain(|change| !throttle::RATES.contains(&change.name.as_str()));
+    changes
+}
+
 /// Sets the dynamic configs of all brokers. Returns the changes, or the problem if the brokers reject them.
 pub async fn apply(
     admin: &Admin,
     wanted: &BTreeMap<String, String>,
 ) -> Result<Result<Vec<ConfigChange>, Problem>, ClientError> {
-    let wanted = wanted.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
-    let mut changes = diff(&wanted, &configs(admin).await?);
-    changes.retain(|change| !throttle::RATES.contains(&change.name.as_str()));
+    let changes = changes(wanted, &configs(admin).await?);
     if changes.is_empty() {
         return Ok(Ok(changes));
     }

@@ -1,11 +1,13 @@
-//! Clusters of brokers: observe, validate, build, apply, restart, move partitions, report.
+//! Clusters of brokers: observe, validate, plan, apply, restart, move partitions, report.
 
 pub mod build;
 pub mod config;
+mod execute;
 mod listeners;
 pub mod names;
 pub mod observe;
 pub mod plan;
+mod probe;
 mod rebalance;
 pub mod reconcile;
 mod scale;

@@ -1,5 +1,8 @@
 //! Reads the Kubernetes objects of a cluster.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodCondition, Service};
 use k8s_openapi::api::events::v1::Event;
@@ -11,7 +14,7 @@ use super::ValidatedCluster;
 use super::build::stateful_set::{REVISION_ANNOTATION, has_same_template};
 use super::names::{self, LISTENER_LABEL, label_query};
 use super::plan::roll::PodState;
-use super::volumes::Volume;
+use super::volumes::{Volume, is_unbound};
 use crate::api::apply::list;
 use crate::api::error::ReconcileError;
 
@@ -24,6 +27,8 @@ pub struct Children {
     pub volumes: Vec<Volume>,
     /// The number of brokers that have data, including removed brokers whose volumes remain.
     pub brokers_with_data: i32,
+    /// Claims of removed brokers that were never bound.
+    pub unused_claims: Vec<String>,
     pub listener_services: Vec<Service>,
 }
 
@@ -33,6 +38,7 @@ pub struct BrokerPod {
     pub name: String,
     pub uid: String,
     pub node: Option<String>,
+    pub ip: Option<IpAddr>,
     /// From the pod's labels.
     pub rack: Option<String>,
     /// `None` if the pod is not ready.
@@ -64,12 +70,15 @@ pub async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Chil
     pods.sort_by_key(|pod| pod.state.broker);
     let brokers_with_data = brokers_with_data(&claims);
     let mut children =
-        Children { stateful_set, pods, volumes: Vec::new(), brokers_with_data, listener_services };
+        Children { stateful_set, pods, brokers_with_data, listener_services, ..Children::default() };
     // Volumes of removed brokers may remain.
     let brokers = cluster.replicas.max(children.pod_count().unwrap_or(0));
     let is_used =
         |claim: &&PersistentVolumeClaim| broker_of(&claim.name_any()).is_some_and(|id| id < brokers);
     children.volumes = claims.iter().filter(is_used).map(volume).collect();
+    let unused = claims.iter().filter(|claim| !is_used(claim) && is_unbound(claim));
+    let unused = unused.filter(|claim| claim.metadata.deletion_timestamp.is_none());
+    children.unused_claims = unused.map(ResourceExt::name_any).collect();
     Ok(children)
 }
 
@@ -78,7 +87,23 @@ pub async fn pod_rejection(client: &Client, set: &StatefulSet) -> Result<Option<
     let api: Api<Event> = Api::namespaced(client.clone(), &set.namespace().unwrap_or_default());
     let regarding = format!("regarding.uid={}", set.uid().unwrap_or_default());
     let events = api.list(&ListParams::default().fields(&regarding).limit(EVENTS_MAX)).await?.items;
-    Ok(last_rejection(&events))
+    Ok(first_rejection(
+        &events,
+        &set.name_any(),
+        set.spec.as_ref().and_then(|spec| spec.replicas).unwrap_or(1),
+    ))
+}
+
+/// The error of the first of the StatefulSet's pods that was not created.
+fn first_rejection(events: &[Event], set: &str, pods: i32) -> Option<String> {
+    let (prefix, mut by_pod) = (format!("Pod {set}-"), BTreeMap::<i32, Vec<Event>>::new());
+    for event in events {
+        let pod = || event.note.as_ref()?.split_once(&prefix)?.1.split(' ').next()?.parse().ok();
+        if let Some(pod) = pod().filter(|pod: &i32| *pod < pods) {
+            by_pod.entry(pod).or_default().push(event.clone());
+        }
+    }
+    by_pod.values().find_map(|events| last_rejection(events))
 }
 
 /// The error of the last creation; `None` if it succeeded.
@@ -131,10 +156,15 @@ impl Children {
         self.stateful_set.as_ref()?.annotations().get(REVISION_ANNOTATION).map(String::as_str)
     }
 
-    /// Whether the broker has a pod that is ready and not being deleted.
+    /// The first broker of the StatefulSet that has no pod.
+    pub fn missing_pod(&self) -> Option<i32> {
+        (0..self.pod_count()?).find(|broker| !self.pods.iter().any(|pod| pod.state.broker == *broker))
+    }
+
+    /// Whether the broker has a pod that is ready, not being deleted, and without a fault.
     pub fn is_ready(&self, broker: i32) -> bool {
         let mut pods = self.pods.iter().map(|pod| &pod.state);
-        pods.any(|pod| pod.broker == broker && pod.is_ready && !pod.is_deleted)
+        pods.any(|pod| pod.broker == broker && pod.is_serving())
     }
 
     /// Whether all brokers are ready.
@@ -169,7 +199,14 @@ fn broker_pod(
             is_current,
             is_ready: ready.is_some(),
             is_deleted: pod.metadata.deletion_timestamp.is_some(),
+            is_new: pod
+                .metadata
+                .creation_timestamp
+                .as_ref()
+                .is_some_and(|at| now.duration_since(at.0) < POD_GRACE),
+            fault: None,
         },
+        ip: pod.status.as_ref().and_then(|status| status.pod_ip.as_ref()?.parse().ok()),
         rack: rack.filter(|rack| !rack.is_empty()).cloned(),
         uid: pod.uid().unwrap_or_default(),
         node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),

@@ -1,4 +1,4 @@
-//! Reconciles BrokerClusters.
+//! Reconciles BrokerClusters: observes a cluster, lets `plan` decide each step, executes it, and reports the result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,42 +8,46 @@ use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service,
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
 use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{Action, Controller as Runner};
 use kube::runtime::reflector::ObjectRef;
-use kube::{Api, Resource, ResourceExt};
+use kube::{Resource, ResourceExt};
+use millrace_client::ClientError;
 use millrace_crds::{BrokerCluster, BrokerClusterStatus, Condition, ConditionStatus};
-use serde_json::{Value, json};
 
-use super::ValidatedCluster;
-use super::build::{self, stateful_set};
 use super::config::{self, MIN_INSYNC_REPLICAS};
+use super::execute::allow_evictions;
 use super::names::{self, bootstrap};
 use super::observe::{Children, observe, pod_rejection};
-use super::plan::quorum::voter_count;
-use super::plan::roll::{ClusterState, Step, next, pod_count, unavailable_without};
-use super::status::{StatusInput, data_losses, status, storage_resized, upgrade_in_progress};
+use super::plan::evictions::{self, Evictions};
+use super::plan::roll::{ClusterState, Step, needs_cluster_state, next, unavailable_without};
+use super::plan::{configs, objects};
+use super::probe::probe;
+use super::status::{StatusInput, data_losses, runs_current_spec, status, upgrade_in_progress};
 use super::upgrades::{Upgrade, Upgrades};
 use super::validate::validate;
-use super::volumes;
-use crate::api::apply::{AppliedObjects, Child, MANAGED_BY, apply, delete_own};
-use crate::api::error::{ReconcileError, has_code};
+use super::{ValidatedCluster, volumes};
+use crate::api::apply::{AppliedObjects, Child, MANAGED_BY};
+use crate::api::error::ReconcileError;
 use crate::api::{namespaced, watches};
 use crate::conditions::{
-    INSECURE_LISTENERS, PERSISTENT_STORAGE, PROGRESSING, READY, UPGRADING, age, find, has, has_new_reason,
+    BROKER_ERROR, CONFIG_APPLIED, EVICTABLE, INSECURE_LISTENERS, PERSISTENT_STORAGE, PROGRESSING, READY,
+    STORAGE_WRITABLE, UPGRADING, age, find, has, has_new_reason, is_false, is_unknown,
 };
 use crate::context::Context;
 use crate::controller::{Controller, Reconciler};
 use crate::index::{ClusterEntry, ReconcileQueue};
 use crate::kafka::cluster::{self, ReplicaSet, replica_sets};
+use crate::kafka::connect::error_text;
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::problem::Problem;
-use crate::resource::{FIELD_MANAGER, ObjectKey, is_deleted};
+use crate::resource::{ObjectKey, is_deleted, is_paused};
 
 /// How often a ready cluster is reconciled. No event reports a config that was changed by other clients.
 const READY_PERIOD: Duration = Duration::from_secs(60);
 const PROGRESSING_PERIOD: Duration = Duration::from_secs(3);
+/// For requests while brokers are missing, which must not delay the status for long.
+const DEGRADED_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub struct BrokerClusterController {
     context: Arc<Context>,
@@ -51,7 +55,7 @@ pub struct BrokerClusterController {
     image: String,
     /// The namespace of the operator, which may always connect to brokers.
     operator_namespace: String,
-    applied: AppliedObjects,
+    pub(super) applied: AppliedObjects,
     pub upgrades: Upgrades,
 }
 
@@ -80,6 +84,18 @@ impl Controller for BrokerClusterController {
             self.upgrades.resume(key);
         }
         self.context.index.set_cluster(key, cluster.map(|cluster| entry(key, cluster)));
+        let has_refused = |cluster: &&BrokerCluster| {
+            cluster.status.as_ref().is_some_and(|status| find(&status.conditions, EVICTABLE).is_some())
+        };
+        if let Some(paused) = cluster.filter(|cluster| is_paused(*cluster)).filter(has_refused) {
+            let (client, key) = (self.context.client.clone(), key.clone());
+            let owner = paused.controller_owner_ref(&()).unwrap_or_default();
+            tokio::spawn(async move {
+                if let Err(error) = allow_evictions(&client, &key, owner).await {
+                    tracing::warn!(cluster = %key, %error, "cannot allow evictions in the paused cluster");
+                }
+            });
+        }
     }
 
     fn deleted(&self, key: &ObjectKey, _: Option<&BrokerCluster>) {
@@ -101,7 +117,17 @@ impl Controller for BrokerClusterController {
         let entry = entry(&key, object);
         let monitor = reconciler.context.monitors.get(&key, &entry)?;
         monitor.set_reassignment_limit(entry.reassignment_limit);
-        let cluster = validate(key, owner, &object.spec, &reconciler.controller.image)?;
+        let cluster = validate(key.clone(), owner.clone(), &object.spec, &reconciler.controller.image);
+        if cluster.is_err() {
+            allow_evictions(&reconciler.context.client, &key, owner).await?;
+        }
+        let cluster = cluster?;
+        // Topics wait for the first response anyway.
+        if monitor.set_min_insync_replicas(min_insync_replicas(&cluster))
+            && monitor.health() != Health::Unknown
+        {
+            reconciler.context.index.enqueue_dependents(&key);
+        }
         monitor.while_open(reconciler.apply(cluster, &monitor)).await
     }
 
@@ -157,34 +183,15 @@ impl Reconciler<'_, BrokerClusterController> {
         monitor: &ClusterMonitor,
     ) -> Result<Action, ReconcileError> {
         cluster.is_created = self.status.cluster_id.is_some();
-        let client = &self.context.client;
-        let mut children = observe(client, &cluster).await?;
-        if children.stateful_set.is_none() && children.volumes.iter().any(|volume| volume.capacity.is_none())
-        {
-            volumes::delete_unbound(client, &self.key).await?;
-        }
-        let majority = voter_count(children.brokers_with_data) / 2 + 1;
-        if children.stateful_set.is_none() && cluster.replicas < majority {
-            let message = format!(
-                "the volumes belong to a cluster of {} brokers, and a majority of its controllers must run: set replicas to at \
-                 least {majority}, or delete the volumes",
-                children.brokers_with_data
-            );
-            return Err(Problem::new("TooFewBrokers", message).into());
-        }
-        let mut removal = self.remove_brokers(&mut cluster, &children, monitor).await?;
-        let voters = self.change_voters(&cluster, &children, monitor).await;
-        let pods = children.pod_count().unwrap_or(0);
-        if voters != Step::Done && pods > cluster.replicas {
-            // Removed brokers run as long as they are voters.
-            (cluster.replicas, removal) = (pods, voters.clone());
-        }
-        let upgrade = self.upgrade(&cluster, &children).await?;
-        if let (Some(Upgrade::WaitingFor(_)), None, Some(image)) =
-            (&upgrade, &self.object.spec.image, children.image())
-        {
-            cluster.image.clone_from(image);
-        }
+        let mut children = self.observe(&cluster).await?;
+        volumes::delete_unused(&self.context.client, &cluster, &children).await?;
+        objects::check_volumes(&cluster, &children)?;
+        // Before all steps that can fail, so that the budget follows the replicas in any case.
+        let evictions = self.evictions(&children, monitor);
+        self.execute(Vec::from_iter(evictions.change(&cluster))).await?;
+
+        let (removal, voters) = self.scale(&mut cluster, &children, monitor).await?;
+        let mut upgrade = self.upgrade(&mut cluster, &children).await?;
         let health = monitor.health();
         if health == Health::Reachable
             && children.are_ready(&cluster)
@@ -194,36 +201,21 @@ impl Reconciler<'_, BrokerClusterController> {
             return Err(problem.into());
         }
         if self.apply_objects(&cluster, &children, upgrade.as_ref()).await? {
-            children = observe(client, &cluster).await?;
+            children = self.observe(&cluster).await?;
         }
+
         let pod_rejection = match &children.stateful_set {
-            Some(set) if children.pods.is_empty() => pod_rejection(client, set).await?,
+            Some(set) if children.missing_pod().is_some() => pod_rejection(&self.context.client, set).await?,
             _ => None,
         };
-        let (mut roll, partitions) = self.next_step(&cluster, &children, monitor, &health).await?;
-        if let Step::Restart(broker) = roll {
-            if self.restart(&children, broker, unavailable_without(broker, &partitions)).await? {
-                monitor.poll_now();
-            } else {
-                roll = Step::Wait(format!("the pod of broker {broker} was replaced in the meantime"));
-            }
-        }
+        let roll = self.roll(&cluster, &children, monitor, pod_rejection.is_some(), &mut upgrade).await?;
         let is_ready = health == Health::Reachable && roll == Step::Done && children.are_ready(&cluster);
-        let mut problem = None;
-        if is_ready {
-            problem = self.apply_dynamic_configs(&cluster, monitor).await?;
-        }
+        let (problem, config) = self.apply_dynamic_configs(&cluster, &children, monitor, is_ready).await?;
         let rebalancing = self.rebalance(&cluster, monitor, is_ready && removal == Step::Done).await?;
-        let mut is_limited = false;
-        if cluster.replicas > 1 && health == Health::Reachable {
-            // After an error, the status is written nevertheless.
-            is_limited = monitor.throttle().await.unwrap_or_else(|error| {
-                tracing::warn!(cluster = %self.key, %error, "cannot limit the reassignments");
-                true
-            });
-        }
+        let is_limited = cluster.replicas > 1 && health == Health::Reachable && self.throttle(monitor).await;
         let are_moving = rebalancing.is_some() || is_limited || matches!(removal, Step::Wait(_));
-        let observation = monitor.cluster();
+
+        let (observation, faults) = (monitor.cluster(), monitor.faults());
         let input = StatusInput {
             cluster: &cluster,
             generation: self.generation(),
@@ -231,52 +223,89 @@ impl Reconciler<'_, BrokerClusterController> {
             upgrade: upgrade.as_ref(),
             advertised: &children.advertised(&cluster, &self.status.listeners),
             observation: observation.as_deref(),
+            faults: &faults,
             health: &health,
             roll: &roll,
             removal: &removal,
             voters: &voters,
             rebalancing,
             problem: problem.as_ref(),
+            config,
+            evictions: evictions.condition(),
             storage: self.resize_volumes(&cluster, &children).await?,
             children: &children,
         };
         let status = status(&self.status, &input, Timestamp::now());
         self.publish_events(&status).await;
         self.update_status(status).await?;
-        if has(&self.status.conditions, READY, ConditionStatus::True) && roll == Step::Done {
+        if find(&self.status.conditions, READY).is_some_and(runs_current_spec) {
             self.controller.queue().add(self.controller.upgrades.finish(&self.key));
-            return Ok(Action::requeue(if are_moving { PROGRESSING_PERIOD } else { READY_PERIOD }));
         }
-        let period = requeue_after(&self.status.conditions, Timestamp::now());
-        Ok(Action::requeue(if are_moving { PROGRESSING_PERIOD } else { period }))
+        Ok(Action::requeue(match has(&self.status.conditions, READY, ConditionStatus::True) {
+            _ if are_moving => PROGRESSING_PERIOD,
+            true => READY_PERIOD,
+            false => requeue_after(&self.status.conditions, Timestamp::now()),
+        }))
     }
 
-    /// Whether a new release of the operator changes the pods. `None` if it does not, or if only the spec
-    /// changed.
+    /// Until the cluster is settled, also checks whether each broker serves clients.
+    async fn observe(&self, cluster: &ValidatedCluster) -> Result<Children, ReconcileError> {
+        let mut children = observe(&self.context.client, cluster).await?;
+        if !self.is_settled() || children.pods.iter().any(|pod| !pod.state.is_current) {
+            probe(&mut children.pods).await;
+        }
+        Ok(children)
+    }
+
+    fn evictions(&self, children: &Children, monitor: &ClusterMonitor) -> Evictions {
+        let lagging = match (monitor.health(), find(&self.status.conditions, EVICTABLE)) {
+            (Health::Unknown, Some(refused)) => return Evictions::Unchanged(refused.clone()),
+            (Health::Reachable, _) => monitor.faults().lagging,
+            // An observation that does not change any more must not block drains.
+            _ => Default::default(),
+        };
+        evictions::plan(children.pod_count().unwrap_or(0), &children.pod_states(), &lagging)
+    }
+
+    /// Returns the progress of removing brokers and of changing the voters. Afterwards, `cluster.replicas` includes removed
+    /// brokers that still have to run.
+    async fn scale(
+        &self,
+        cluster: &mut ValidatedCluster,
+        children: &Children,
+        monitor: &ClusterMonitor,
+    ) -> Result<(Step, Step), ReconcileError> {
+        let mut removal = self.remove_brokers(cluster, children, monitor).await?;
+        let voters = self.change_voters(cluster, children, monitor).await;
+        let pods = children.pod_count().unwrap_or(0);
+        if voters != Step::Done && pods > cluster.replicas {
+            // Removed brokers run as long as they are voters.
+            (cluster.replicas, removal) = (pods, voters.clone());
+        }
+        Ok((removal, voters))
+    }
+
+    /// The state of the upgrade if a new release of the operator changes the pods. `None` if it does not, or if only the spec
+    /// changed. While the upgrade waits, `cluster.image` remains the old one.
     async fn upgrade(
         &mut self,
-        cluster: &ValidatedCluster,
+        cluster: &mut ValidatedCluster,
         children: &Children,
     ) -> Result<Option<Upgrade>, ReconcileError> {
-        let upgrades = &self.controller.upgrades;
-        let (Some(generation), Some(image)) = (self.generation(), children.image()) else {
-            return Ok(upgrades.is_in_progress(&self.key).then_some(Upgrade::InProgress));
-        };
-        let is_upgrade = match children.revision() {
-            Some(before) if stateful_set::has_generation(before, generation) => {
-                before != stateful_set::revision(cluster, generation)
-            }
-            // A changed spec does not wait for other clusters, but a new default image does.
-            Some(_) => self.object.spec.image.is_none() && cluster.image != *image,
-            None => true,
-        };
-        if !is_upgrade {
-            return Ok(upgrades.is_in_progress(&self.key).then_some(Upgrade::InProgress));
+        let (upgrades, has_own_image) = (&self.controller.upgrades, self.object.spec.image.is_some());
+        let is_upgrade = |generation| objects::is_upgrade(cluster, children, generation, has_own_image);
+        if !self.generation().is_some_and(is_upgrade) {
+            let was_blocked =
+                find(&self.status.conditions, UPGRADING).is_some_and(|one| one.reason == "Blocked");
+            let in_progress = upgrades.is_in_progress(&self.key).then_some(Upgrade::InProgress);
+            return Ok(in_progress.or(was_blocked.then_some(Upgrade::Blocked)));
         }
         let upgrade = upgrades.begin(&self.key, children.are_ready(cluster))?;
-        if upgrade == Some(Upgrade::InProgress) {
+        match (&upgrade, children.image()) {
             // Written before the restart: another operator that takes over must not restart another cluster.
-            self.update_conditions(vec![upgrade_in_progress()]).await?;
+            (Some(Upgrade::InProgress), _) => self.update_conditions(vec![upgrade_in_progress()]).await?,
+            (Some(Upgrade::WaitingFor(_)), Some(image)) if !has_own_image => cluster.image.clone_from(image),
+            _ => {}
         }
         Ok(upgrade)
     }
@@ -294,174 +323,111 @@ impl Reconciler<'_, BrokerClusterController> {
         !self.is_settled() && self.status.image.as_ref() == Some(&cluster.image)
     }
 
-    async fn apply_object<K: Child>(&self, object: &Value) -> Result<bool, ReconcileError> {
-        apply::<K>(&self.context.client, &self.controller.applied, object).await
-    }
-
-    /// Returns whether any object changed. Services come first, because the brokers' files contain their
-    /// addresses.
+    /// Returns whether any object changed.
     async fn apply_objects(
         &self,
         cluster: &ValidatedCluster,
         children: &Children,
         upgrade: Option<&Upgrade>,
     ) -> Result<bool, ReconcileError> {
-        let (client, namespace) = (&self.context.client, &self.key.namespace);
-        let mut changed = self.apply_object::<ServiceAccount>(&build::service_account(cluster)).await?;
-        changed |= self.apply_object::<Service>(&build::headless(cluster)).await?;
-        changed |= self.apply_object::<Service>(&build::bootstrap(cluster)).await?;
-        let services = build::listener_services(cluster);
-        for service in &services {
-            changed |= self.apply_object::<Service>(service).await?;
-        }
-        for name in children.listener_services.iter().map(ResourceExt::name_any) {
-            if !services.iter().any(|service| service["metadata"]["name"] == name) {
-                let key = ObjectKey::new(namespace, name);
-                changed |= delete_own::<Service>(client, &key, &cluster.owner.uid).await?;
-            }
-        }
-        changed |= self.apply_object::<PodDisruptionBudget>(&build::pod_disruption_budget(cluster)).await?;
-        changed |= match build::network_policy(cluster, &self.controller.operator_namespace) {
-            Some(policy) => self.apply_object::<NetworkPolicy>(&policy).await?,
-            None => {
-                let key = ObjectKey::new(namespace, names::broker(&self.key.name));
-                delete_own::<NetworkPolicy>(client, &key, &cluster.owner.uid).await?
-            }
-        };
-        let generation = self.generation().unwrap_or_default();
-        let has_generation = |before| stateful_set::has_generation(before, generation);
-        let is_same_spec = children.revision().is_none_or(has_generation);
-        // The old image may not support several brokers.
-        let grows_from_one_broker = children.pod_count() == Some(1) && cluster.replicas > 1;
-        if (is_same_spec || grows_from_one_broker) && matches!(upgrade, Some(Upgrade::WaitingFor(_))) {
-            return Ok(changed);
-        }
-        let before = &self.status.listeners;
+        let (namespace, before) = (&self.controller.operator_namespace, &self.status.listeners);
+        let changed = self.execute(objects::prerequisites(cluster, children, namespace)).await?;
         let advertised = match changed {
             // Kubernetes may have assigned addresses.
-            true => observe(client, cluster).await?.advertised(cluster, before),
+            true => observe(&self.context.client, cluster).await?.advertised(cluster, before),
             false => children.advertised(cluster, before),
         };
-        changed |= self.apply_object::<ConfigMap>(&build::config_map(cluster, &advertised)).await?;
-        let revision = stateful_set::revision(cluster, generation);
-        let pods = match children.pod_count() {
-            None => cluster.replicas,
-            Some(existing) if !children.has_template(&revision) => existing.min(cluster.replicas),
-            Some(existing) => pod_count(cluster.replicas, existing, &children.pod_states()),
-        };
-        let mut set = stateful_set::stateful_set(cluster, &advertised, pods, children.claim());
-        set["metadata"]["annotations"] = json!({ stateful_set::REVISION_ANNOTATION: revision });
-        changed |= self.apply_object::<StatefulSet>(&set).await?;
-        let removed: Vec<String> =
-            (pods..children.pod_count().unwrap_or(pods)).map(|id| id.to_string()).collect();
-        if !removed.is_empty() {
-            self.event("RemovingBrokers", format!("removing brokers: {}", removed.join(", "))).await;
-        }
-        Ok(changed)
+        let generation = self.generation().unwrap_or_default();
+        Ok(self.execute(objects::brokers(cluster, children, &advertised, generation, upgrade)).await?
+            || changed)
     }
 
-    /// The next step of the rolling restart. Asks the brokers only if the pods are not enough to decide, and then also
-    /// returns the replicas of all partitions.
-    async fn next_step(
-        &self,
+    /// Takes the next step of the rolling restart. `is_pod_rejected` is true if Kubernetes refuses to create a missing pod.
+    async fn roll(
+        &mut self,
         cluster: &ValidatedCluster,
         children: &Children,
         monitor: &ClusterMonitor,
-        health: &Health,
-    ) -> Result<(Step, Vec<ReplicaSet>), ReconcileError> {
+        is_pod_rejected: bool,
+        upgrade: &mut Option<Upgrade>,
+    ) -> Result<Step, ReconcileError> {
         if !children.is_stateful_set_observed() {
-            let reason = "Kubernetes has not processed the change of the StatefulSet yet";
-            return Ok((Step::Wait(reason.to_owned()), Vec::new()));
+            return Ok(Step::Wait(
+                "Kubernetes has not processed the change of the StatefulSet yet".to_owned(),
+            ));
         }
         let pods = children.pod_states();
-        let step = next(&pods, None);
-        let are_ready = pods.iter().all(|pod| pod.is_ready && !pod.is_deleted);
-        if !matches!(step, Step::Wait(_)) || !are_ready || *health != Health::Reachable {
-            return Ok((step, Vec::new()));
+        if let Some(broker) = children.missing_pod()
+            && !is_pod_rejected
+            && pods.iter().any(|pod| !pod.is_current)
+        {
+            return Ok(Step::Wait(format!("broker {broker} has no pod yet")));
         }
-        let observation = cluster::observe(monitor.admin()).await?;
-        let default = cluster.dynamic_configs.get(MIN_INSYNC_REPLICAS);
-        let default = default.and_then(|value| value.parse().ok()).unwrap_or(1);
-        let partitions = replica_sets(monitor.admin()).await?;
-        let state = ClusterState {
-            registered: observation.brokers.iter().map(|broker| broker.id).collect(),
-            quorum: observation.quorum,
-            min_insync_replicas: config::min_insync_replicas(monitor.admin(), &partitions, default).await?,
-            partitions,
+        let state = match needs_cluster_state(&pods) && monitor.health() == Health::Reachable {
+            true => Some(cluster_state(cluster, monitor).await?),
+            false => None,
         };
-        Ok((next(&pods, Some(&state)), state.partitions))
+        let mut step = next(&pods, state.as_ref());
+        let (before, are_ready) = (upgrade.clone(), children.are_ready(cluster));
+        let released = self.controller.upgrades.follow_roll(&self.key, upgrade, &mut step, are_ready)?;
+        self.controller.queue().add(released);
+        if *upgrade != before && *upgrade == Some(Upgrade::InProgress) {
+            self.update_conditions(vec![upgrade_in_progress()]).await?;
+        }
+        if let Step::Restart(broker) = step {
+            let partitions: &[ReplicaSet] = state.as_ref().map_or(&[], |state| &state.partitions);
+            if !self.restart(children, broker, unavailable_without(broker, partitions)).await? {
+                return Ok(Step::Wait(format!("the pod of broker {broker} was replaced in the meantime")));
+            }
+            monitor.poll_now();
+        }
+        Ok(step)
     }
 
-    /// Deletes the pod of a broker, so that the StatefulSet replaces it. Returns `false` if it has been
-    /// replaced already. `unavailable` partitions have no other replica.
-    async fn restart(
-        &self,
-        children: &Children,
-        broker: i32,
-        unavailable: usize,
-    ) -> Result<bool, ReconcileError> {
-        let Some(pod) = children.pods.iter().find(|pod| pod.state.broker == broker) else { return Ok(false) };
-        let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &self.key.namespace);
-        let preconditions = Preconditions { uid: Some(pod.uid.clone()), ..Preconditions::default() };
-        let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        match api.delete(&pod.name, &params).await {
-            Err(error) if has_code(&error, 404) || has_code(&error, 409) => return Ok(false),
-            deleted => drop(deleted?),
-        }
-        let cost = match unavailable {
-            0 => String::new(),
-            _ if children.pods.len() == 1 => String::new(),
-            count => format!("; {count} partitions without another replica are unavailable meanwhile"),
-        };
-        self.event("Restarting", format!("broker {broker} restarts with the current spec{cost}")).await;
-        Ok(true)
-    }
-
-    /// Returns the problem if the brokers reject a config.
+    /// Returns the problem if the brokers reject a config, and the condition ConfigApplied unless all are set. `is_ready` is true
+    /// if all brokers run with the current spec.
     async fn apply_dynamic_configs(
         &self,
         cluster: &ValidatedCluster,
+        children: &Children,
         monitor: &ClusterMonitor,
-    ) -> Result<Option<Problem>, ReconcileError> {
-        match config::apply(monitor.admin(), &cluster.dynamic_configs).await? {
-            Ok(changes) => {
+        is_ready: bool,
+    ) -> Result<(Option<Problem>, Option<Condition>), ReconcileError> {
+        if monitor.health() != Health::Reachable || !children.pods.iter().any(|pod| pod.state.is_serving()) {
+            return Ok((None, None));
+        }
+        let admin = if is_ready { monitor.admin().clone() } else { monitor.admin().within(DEGRADED_TIMEOUT) };
+        let has_controller = monitor.cluster().is_some_and(|seen| seen.quorum.leader.is_some());
+        let applied = async {
+            let current = cluster::configs(&admin).await?;
+            let plan = configs::plan(&cluster.dynamic_configs, &current, has_controller, is_ready);
+            let Some(wanted) = &plan.set else { return Ok((Ok(Vec::new()), plan.pending)) };
+            Ok::<_, ClientError>((config::apply(&admin, wanted).await?, plan.pending))
+        };
+        match applied.await {
+            Ok((Ok(changes), pending)) => {
                 for change in changes {
                     self.event("ConfigChanged", change.to_string()).await;
                 }
-                Ok(None)
+                Ok((None, pending))
             }
-            Err(problem) => Ok(Some(problem)),
+            Ok((Err(problem), _)) => {
+                let rejected = is_false(CONFIG_APPLIED, problem.reason, &problem.message);
+                // Brokers that still have to restart may support the config afterwards.
+                Ok((is_ready.then_some(problem), Some(rejected)))
+            }
+            Err(error) if is_ready => Err(error.into()),
+            // The status has to name the cause, which is not this error.
+            Err(error) => Ok((None, Some(is_unknown(CONFIG_APPLIED, BROKER_ERROR, error_text(&error))))),
         }
     }
 
-    async fn resize_volumes(
-        &self,
-        cluster: &ValidatedCluster,
-        children: &Children,
-    ) -> Result<Option<Condition>, ReconcileError> {
-        let Some(storage) = &cluster.storage else { return Ok(None) };
-        let mut plan = volumes::plan(&storage.size, &children.volumes);
-        let client = self.context.client.clone();
-        let api: Api<PersistentVolumeClaim> = Api::namespaced(client, &self.key.namespace);
-        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-        let patch =
-            Patch::Merge(json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } }));
-        let mut rejection = None;
-        for name in plan.resize {
-            match api.patch(&name, &params, &patch).await {
-                Ok(_) => {
-                    self.event("VolumeGrowing", format!("requested {} for volume {name}", storage.size))
-                        .await;
-                    plan.resizing.push(name);
-                }
-                // The storage class or a quota does not allow it, or the claim was deleted.
-                Err(kube::Error::Api(status)) if [403, 404, 422].contains(&status.code) => {
-                    rejection = Some(status.message);
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(Some(storage_resized(&plan.resizing, rejection.as_deref())))
+    /// Returns whether reassignments may be limited. After an error, the status is written nevertheless.
+    async fn throttle(&self, monitor: &ClusterMonitor) -> bool {
+        monitor.throttle().await.unwrap_or_else(|error| {
+            tracing::warn!(cluster = %self.key, %error, "cannot limit the reassignments");
+            true
+        })
     }
 
     async fn publish_events(&self, status: &BrokerClusterStatus) {
@@ -485,8 +451,31 @@ impl Reconciler<'_, BrokerClusterController> {
             ["BrokersStarting", "Rolling", "RemovingBrokers", "ChangingControllers", "ListenerPending"]
                 .contains(&ready.reason.as_str())
         };
-        self.warn_if_new(ready.filter(|ready| !is_usual(ready))).await;
+        let storage = find(&status.conditions, STORAGE_WRITABLE);
+        let is_repeated = |ready: &&Condition| storage.is_some_and(|storage| storage.reason == ready.reason);
+        self.warn_if_new(storage).await;
+        self.warn_if_new(ready.filter(|ready| !is_usual(ready) && !is_repeated(ready))).await;
     }
+}
+
+/// What the brokers report now. The monitor's observation can be too old for a restart.
+async fn cluster_state(
+    cluster: &ValidatedCluster,
+    monitor: &ClusterMonitor,
+) -> Result<ClusterState, ClientError> {
+    let observation = cluster::observe(monitor.admin()).await?;
+    let (partitions, default) = (replica_sets(monitor.admin()).await?, min_insync_replicas(cluster));
+    Ok(ClusterState {
+        registered: observation.brokers.iter().map(|broker| broker.id).collect(),
+        quorum: observation.quorum,
+        min_insync_replicas: config::min_insync_replicas(monitor.admin(), &partitions, default).await?,
+        partitions,
+    })
+}
+
+/// The default for all topics in the spec.
+fn min_insync_replicas(cluster: &ValidatedCluster) -> usize {
+    cluster.dynamic_configs.get(MIN_INSYNC_REPLICAS).and_then(|value| value.parse().ok()).unwrap_or(1)
 }
 
 /// Shortly after a change, and later the longer the conditions stay the same.

@@ -4,24 +4,27 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use millrace_crds::{BrokerClusterStatus, BrokerStatus, Condition, ConditionStatus, ListenerStatus};
 
 use super::build::properties::Advertised;
-use super::names::{bootstrap, pod};
+use super::names::{bootstrap, pod, selector};
 use super::observe::{BrokerPod, Children};
-use super::plan::roll::Step;
+use super::plan::roll::{Fault, Step};
 use super::upgrades::Upgrade;
 use super::volumes::smallest_size;
 use super::{ValidatedCluster, listeners};
 use crate::conditions::{
-    PERSISTENT_STORAGE, PROGRESSING, RACK_KNOWN, READY, REBALANCING, REPLICATED, STORAGE_RESIZED, UPGRADING,
-    is_false, is_true, is_unknown, set_conditions,
+    PERSISTENT_STORAGE, PROGRESSING, RACK_KNOWN, READY, REBALANCING, REPLICATED, STORAGE_RESIZED,
+    STORAGE_WRITABLE, UPGRADING, is_false, is_true, is_unknown, set_conditions,
 };
 use crate::kafka::cluster::{ClusterObservation, ReplicationSummary};
-use crate::kafka::monitor::Health;
+use crate::kafka::monitor::{BrokerFaults, DiskFault, Health};
+use crate::kafka::topics::count;
 use crate::problem::Problem;
 
 /// The operator's resolver may remember for 30 seconds that the name of a new broker does not exist.
 const DNS_GRACE: SignedDuration = SignedDuration::from_secs(60);
 /// The node labels that Kubernetes copies to new pods since 1.35 (KEP-4742).
 const COPIED_LABELS: [&str; 2] = ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"];
+const DISK_FULL: &str = "DiskFull";
+const DISK_FAILED: &str = "DiskFailed";
 
 #[derive(Debug)]
 pub struct StatusInput<'a> {
@@ -33,6 +36,7 @@ pub struct StatusInput<'a> {
     pub upgrade: Option<&'a Upgrade>,
     pub advertised: &'a Advertised,
     pub observation: Option<&'a ClusterObservation>,
+    pub faults: &'a BrokerFaults,
     pub health: &'a Health,
     pub roll: &'a Step,
     /// Progress of removing brokers.
@@ -43,6 +47,10 @@ pub struct StatusInput<'a> {
     pub rebalancing: Option<Condition>,
     /// The brokers rejected a config.
     pub problem: Option<&'a Problem>,
+    /// Why dynamic configs are not set.
+    pub config: Option<Condition>,
+    /// Why evictions are refused.
+    pub evictions: Option<Condition>,
     /// `None` without volumes.
     pub storage: Option<Condition>,
 }
@@ -53,7 +61,9 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
         (0..cluster.replicas).map(|broker| broker_status(before, input, broker)).collect();
     let listeners = listeners::statuses(cluster, input.advertised);
     let ready_replicas = brokers.iter().filter(|broker| broker.ready).count();
-    let mut conditions = vec![ready(input, &brokers, &listeners, now), progressing(input, &brokers)];
+    let ready =
+        quorum_lost(before, input, &brokers).unwrap_or_else(|| ready(input, &brokers, &listeners, now));
+    let mut conditions = vec![ready, progressing(input, &brokers)];
     conditions.extend(upgrading(input, &conditions[0]));
     conditions.extend(match input.removal {
         // If the removal is cancelled, partitions move back.
@@ -63,7 +73,8 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
     if cluster.replicas > 1 {
         conditions.extend(input.observation.map(|seen| replicated(&seen.replication)));
     }
-    conditions.extend(input.storage.clone());
+    conditions.extend([&input.config, &input.evictions, &input.storage].into_iter().flatten().cloned());
+    conditions.extend(storage_writable(input));
     if cluster.storage.is_none() {
         let message = "without spec.storage, all records are lost when a broker's pod is replaced: after an upgrade, a config \
                        change, or when its node is drained. To keep records, create a new BrokerCluster with spec.storage";
@@ -72,11 +83,17 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
     conditions.extend(listeners::insecure(cluster));
     let needed_rack = cluster.rack_key.as_ref().filter(|_| cluster.needs_rack);
     conditions.extend(needed_rack.map(|key| rack_known(input, key)));
+    let labels = selector(&cluster.key.name);
+    let current = input.observation.filter(|_| *input.health == Health::Reachable);
     BrokerClusterStatus {
         observed_generation: input.generation,
         replicas: Some(cluster.replicas),
         ready_replicas: Some(i32::try_from(ready_replicas).unwrap_or(i32::MAX)),
-        quorum: input.observation.and_then(quorum).or_else(|| unknown_quorum(before)),
+        joined_replicas: joined_replicas(before, input, &brokers),
+        selector: Some(
+            Vec::from_iter(labels.iter().map(|(name, value)| format!("{name}={value}"))).join(","),
+        ),
+        quorum: current.and_then(quorum).or_else(|| unknown_quorum(before)),
         under_replicated_partitions: input.observation.map(|seen| seen.replication.under_replicated),
         cluster_id: input.observation.map(|seen| seen.id.clone()).or_else(|| before.cluster_id.clone()),
         bootstrap: Some(bootstrap(&cluster.key)),
@@ -86,6 +103,67 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
         brokers,
         conditions: set_conditions(&before.conditions, conditions, input.generation, now),
     }
+}
+
+/// The number of brokers up to the last one that has ever joined. `None` until an active controller has listed the voters, because
+/// the volumes may belong to a larger cluster.
+fn joined_replicas(
+    before: &BrokerClusterStatus,
+    input: &StatusInput<'_>,
+    brokers: &[BrokerStatus],
+) -> Option<i32> {
+    let last_voter = input.observation.and_then(|seen| seen.quorum.voters.keys().next_back());
+    let known = before.joined_replicas.max(last_voter.map(|id| id + 1))?;
+    let joined = brokers.iter().filter(|broker| broker.registered || broker.directory_id.is_some());
+    Some(joined.map(|broker| broker.id + 1).fold(known, i32::max).min(input.cluster.replicas))
+}
+
+/// Ready, if a cluster of several brokers had an active controller and has none now.
+fn quorum_lost(
+    before: &BrokerClusterStatus,
+    input: &StatusInput<'_>,
+    brokers: &[BrokerStatus],
+) -> Option<Condition> {
+    let voters: usize = before.quorum.as_ref()?.split_once('/')?.1.parse().ok()?;
+    let down: Vec<&BrokerStatus> = brokers.iter().take(voters).filter(|broker| !broker.ready).collect();
+    let majority = voters / 2 + 1;
+    let is_lost = match input.health {
+        Health::Unknown => false,
+        Health::Reachable => brokers.len() > 1 && input.observation?.quorum.leader.is_none(),
+        Health::Unreachable(_) => voters > 1 && voters - down.len() < majority,
+    };
+    let causes = down.iter().map(|broker| {
+        let cause = broker.message.as_deref().unwrap_or("not ready");
+        format!("; broker {} ({}): {cause}", broker.id, broker.pod)
+    });
+    let message = format!(
+        "no controller is active, so leaders, topics and configs cannot change: {majority} of the {voters} controllers must \
+         run and reach each other{}",
+        String::from_iter(causes)
+    );
+    is_lost.then(|| is_false(READY, "QuorumLost", message))
+}
+
+/// The warning about disks that reject writes.
+fn storage_writable(input: &StatusInput<'_>) -> Option<Condition> {
+    let disks = input.faults.disks.range(..input.cluster.replicas);
+    let brokers = |fault: DiskFault| {
+        let ids = disks.clone().filter(|(_, one)| **one == fault).map(|(broker, _)| broker.to_string());
+        Some(Vec::from_iter(ids).join(", ")).filter(|ids| !ids.is_empty())
+    };
+    let full = brokers(DiskFault::Full).map(|ids| {
+        format!("the disks of these brokers are full: {ids}. Raise spec.storage.size, or shorten the retention of topics")
+    });
+    let failed = brokers(DiskFault::Failed)
+        .map(|ids| format!("the disks of these brokers have failed: {ids}. Their logs contain the errors"));
+    let reason = if failed.is_some() { DISK_FAILED } else { DISK_FULL };
+    let message = failed.into_iter().chain(full).reduce(|failed, full| format!("{failed}; {full}"))?;
+    Some(is_false(STORAGE_WRITABLE, reason, message))
+}
+
+/// Whether the condition Ready says that all brokers run with the current spec, although their disks may reject writes.
+pub fn runs_current_spec(ready: &Condition) -> bool {
+    ready.status == ConditionStatus::True || [DISK_FULL, DISK_FAILED].contains(&ready.reason.as_str())
 }
 
 /// Running voters and all voters.
@@ -184,6 +262,13 @@ fn ready(
         let message = format!("broker {} ({}): {problem}", broker.id, broker.pod);
         return is_false(READY, "BrokerFailing", message);
     }
+    let with_fault = |fault| input.children.pods.iter().find(|pod| pod.state.fault == Some(fault));
+    let not_serving = |pod: &BrokerPod, fault: Fault| {
+        is_false(READY, "BrokerNotServing", format!("broker {} ({}) {fault}", pod.state.broker, pod.name))
+    };
+    if let Some(pod) = with_fault(Fault::RejectsRequests) {
+        return not_serving(pod, Fault::RejectsRequests);
+    }
     if let Some(broker) = brokers.iter().find(|one| !one.ready) {
         return starting(format!("broker {} ({}) is not ready yet", broker.id, broker.pod));
     }
@@ -197,11 +282,25 @@ fn ready(
     if matches!(input.health, Health::Unreachable(_)) || input.observation.is_none() {
         return starting("the brokers have not responded yet".to_owned());
     }
+    match with_fault(Fault::NoResponse) {
+        Some(pod) if is_new(pod) => {
+            return starting(format!("broker {} has not responded yet", pod.state.broker));
+        }
+        Some(pod) => return not_serving(pod, Fault::NoResponse),
+        None => {}
+    }
     if let Some(broker) = brokers.iter().find(|one| !one.registered) {
         return starting(format!("broker {} is not registered yet", broker.id));
     }
     if let Some(problem) = input.problem {
         return is_false(READY, problem.reason, &problem.message);
+    }
+    if let Step::Blocked(reason) = input.roll {
+        return is_false(
+            READY,
+            "Blocked",
+            format!("the brokers cannot restart with the current spec: {reason}"),
+        );
     }
     if *input.roll != Step::Done {
         return is_false(READY, "Rolling", "some brokers do not run with the current spec yet");
@@ -220,6 +319,12 @@ fn ready(
     }
     if let Some(listener) = listeners.iter().find(|listener| listener.bootstrap.is_empty()) {
         return is_false(READY, "ListenerPending", format!("listener {} has no address yet", listener.name));
+    }
+    // Otherwise other brokers lead the partitions.
+    let have_all_failed =
+        count(input.faults.disks.range(..input.cluster.replicas).count()) == input.cluster.replicas;
+    if let Some(storage) = storage_writable(input).filter(|_| have_all_failed) {
+        return is_false(READY, &storage.reason, storage.message);
     }
     is_true(READY, "Ready", "all brokers run with the current spec")
 }
@@ -243,8 +348,12 @@ fn progressing(input: &StatusInput<'_>, brokers: &[BrokerStatus]) -> Condition {
 
 fn upgrading(input: &StatusInput<'_>, ready: &Condition) -> Option<Condition> {
     match input.upgrade? {
-        Upgrade::InProgress if ready.status == ConditionStatus::True && *input.roll == Step::Done => None,
+        Upgrade::InProgress if runs_current_spec(ready) => None,
         Upgrade::InProgress => Some(upgrade_in_progress()),
+        Upgrade::Blocked => {
+            let message = "other clusters are upgraded first; see the condition Progressing";
+            Some(is_true(UPGRADING, "Blocked", message))
+        }
         Upgrade::WaitingFor(other) => {
             let message = format!("the upgrade starts when BrokerCluster {other} is ready after its upgrade");
             Some(is_true(UPGRADING, "Waiting", message))

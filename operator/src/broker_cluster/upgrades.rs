@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::Mutex;
 
+use super::plan::roll::Step;
 use crate::api::error::ReconcileError;
 use crate::resource::ObjectKey;
 
@@ -24,6 +25,8 @@ struct State {
 pub enum Upgrade {
     InProgress,
     WaitingFor(ObjectKey),
+    /// The cluster works, but its topics do not allow a restart. Other clusters do not wait for it.
+    Blocked,
 }
 
 impl Upgrades {
@@ -58,6 +61,34 @@ impl Upgrades {
         Ok(state.in_progress.contains(cluster).then_some(Upgrade::InProgress))
     }
 
+    /// Lets other clusters go on while the topics of this one block its next `step`. Afterwards, the cluster waits for its turn
+    /// again. A broker that is not ready stops all upgrades, because the release may be the cause. Returns the clusters that can
+    /// go on.
+    pub fn follow_roll(
+        &self,
+        cluster: &ObjectKey,
+        upgrade: &mut Option<Upgrade>,
+        step: &mut Step,
+        is_ready: bool,
+    ) -> Result<BTreeSet<ObjectKey>, ReconcileError> {
+        match (&*upgrade, &*step) {
+            (Some(Upgrade::InProgress), Step::Blocked(_)) if is_ready => {
+                *upgrade = Some(Upgrade::Blocked);
+                return Ok(self.finish(cluster));
+            }
+            (Some(Upgrade::Blocked), Step::Done) => *upgrade = None,
+            (Some(Upgrade::Blocked), Step::Restart(_)) if is_ready => match self.begin(cluster, true)? {
+                Some(Upgrade::WaitingFor(other)) => {
+                    *step =
+                        Step::Wait(format!("waiting until BrokerCluster {other} is ready after its upgrade"));
+                }
+                begun => *upgrade = begun,
+            },
+            _ => {}
+        }
+        Ok(BTreeSet::new())
+    }
+
     pub fn is_in_progress(&self, cluster: &ObjectKey) -> bool {
         self.0.lock().in_progress.contains(cluster)
     }
@@ -89,6 +120,25 @@ mod tests {
         assert_eq!(upgrades.finish(&key("b")), BTreeSet::new());
         assert_eq!(upgrades.finish(&key("a")), [key("b"), key("c")].into());
         assert_eq!((begin("c", false), begin("b", true)), (None, Some(Upgrade::InProgress)));
+    }
+
+    #[test]
+    fn other_clusters_go_on_while_topics_block_an_upgrade() {
+        let upgrades = Upgrades::default();
+        upgrades.start();
+        let mut upgrade = upgrades.begin(&key("a"), true).unwrap();
+        let mut follow = |mut step: Step, is_ready| {
+            let released = upgrades.follow_roll(&key("a"), &mut upgrade, &mut step, is_ready).unwrap();
+            (upgrade.clone().unwrap(), step, released.len())
+        };
+        let blocked = || Step::Blocked(String::new());
+        assert_eq!(upgrades.begin(&key("b"), true).unwrap(), Some(Upgrade::WaitingFor(key("a"))));
+        assert_eq!(follow(blocked(), false), (Upgrade::InProgress, blocked(), 0), "a broker fails");
+        assert_eq!(follow(blocked(), true), (Upgrade::Blocked, blocked(), 1));
+        assert_eq!(upgrades.begin(&key("b"), true).unwrap(), Some(Upgrade::InProgress));
+        assert!(matches!(follow(Step::Restart(1), true), (Upgrade::Blocked, Step::Wait(_), 0)));
+        assert_eq!(upgrades.finish(&key("b")), [key("a")].into());
+        assert_eq!(follow(Step::Restart(1), true), (Upgrade::InProgress, Step::Restart(1), 0));
     }
 
     #[test]

@@ -4,7 +4,9 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{DeleteParams, Preconditions};
 use kube::{Api, Client, ResourceExt};
 
+use super::ValidatedCluster;
 use super::names::label_query;
+use super::observe::Children;
 use crate::api::apply::list;
 use crate::api::error::ReconcileError;
 use crate::resource::ObjectKey;
@@ -82,10 +84,33 @@ pub fn bytes(quantity: &str) -> Option<u128> {
 /// Deletes claims of a cluster that were never bound. They contain no data, and a new cluster with the same
 /// name would use them with their old size and storage class.
 pub async fn delete_unbound(client: &Client, cluster: &ObjectKey) -> Result<(), ReconcileError> {
+    delete_unbound_if(client, cluster, |_| true).await
+}
+
+/// Deletes unbound claims that remain of an earlier cluster, or of brokers that were removed before they were scheduled.
+pub async fn delete_unused(
+    client: &Client,
+    cluster: &ValidatedCluster,
+    children: &Children,
+) -> Result<(), ReconcileError> {
+    if children.stateful_set.is_none() && children.volumes.iter().any(|volume| volume.capacity.is_none()) {
+        delete_unbound(client, &cluster.key).await?;
+    } else if !children.unused_claims.is_empty() {
+        delete_unbound_if(client, &cluster.key, |name| children.unused_claims.contains(name)).await?;
+    }
+    Ok(())
+}
+
+async fn delete_unbound_if(
+    client: &Client,
+    cluster: &ObjectKey,
+    is_unused: impl Fn(&String) -> bool,
+) -> Result<(), ReconcileError> {
     let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.namespace);
-    let claims: Vec<PersistentVolumeClaim> =
+    let mut claims: Vec<PersistentVolumeClaim> =
         list(client, &cluster.namespace, &label_query(&cluster.name)).await?;
-    for claim in claims.into_iter().filter(is_unbound) {
+    claims.retain(|claim| is_unbound(claim) && is_unused(&claim.name_any()));
+    for claim in claims {
         let unchanged = Preconditions { uid: claim.uid(), resource_version: claim.resource_version() };
         let params = DeleteParams { preconditions: Some(unchanged), ..DeleteParams::default() };
         match api.delete(&claim.name_any(), &params).await {
@@ -96,7 +121,7 @@ pub async fn delete_unbound(client: &Client, cluster: &ObjectKey) -> Result<(), 
     Ok(())
 }
 
-fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
+pub(super) fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
     let has_volume = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some());
     let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
     !has_volume && phase == Some("Pending")

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use millrace_client::{
     Admin, AlterConfigOp, Assignment, BrokerNode, ClientError, ConfigResource, ConfigSource,
-    DescribeConfigsOptions, ResourceKind, TopicPartition, TopicScope, TopicView,
+    DescribeConfigsOptions, ResourceKind, TopicPartition, TopicScope,
 };
 use millrace_protocol::Uuid;
 
 use super::configs::{Configs, set_at};
-use super::topics::{Reassignments, count, reassignments, single_result};
+use super::topics::{Reassignments, count, single_result};
 
 /// The topic in which groups store their offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
@@ -86,7 +86,7 @@ impl ReplicationSummary {
         Self::with_reassignments(partitions, &Reassignments::new())
     }
 
-    fn with_reassignments(partitions: &[ReplicaSet], reassignments: &Reassignments) -> Self {
+    pub(super) fn with_reassignments(partitions: &[ReplicaSet], reassignments: &Reassignments) -> Self {
         let is_under_replicated = |one: &&ReplicaSet| {
             let adding = reassignments.get(&one.partition).map_or(&[][..], |moving| &moving.adding);
             one.isr.len() < one.replicas.iter().filter(|id| !adding.contains(id)).count()
@@ -150,28 +150,14 @@ pub async fn alter_configs(
 /// The replicas of all partitions.
 pub async fn replica_sets(admin: &Admin) -> Result<Vec<ReplicaSet>, ClientError> {
     let view = admin.client().metadata(TopicScope::All).await?;
-    Ok(replica_sets_of(view.topics.values().map(Arc::as_ref)))
-}
-
-/// The replication of all partitions.
-pub async fn replication(admin: &Admin) -> Result<ReplicationSummary, ClientError> {
-    let view = admin.client().metadata(TopicScope::All).await?;
-    let moving = reassignments(admin, view.topics.values().map(Arc::as_ref)).await?;
-    Ok(ReplicationSummary::with_reassignments(
-        &replica_sets_of(view.topics.values().map(Arc::as_ref)),
-        &moving,
-    ))
-}
-
-fn replica_sets_of<'a>(topics: impl Iterator<Item = &'a TopicView>) -> Vec<ReplicaSet> {
-    let sets = topics.flat_map(|topic| {
+    let sets = view.topics.values().flat_map(|topic| {
         topic.partitions.iter().map(|partition| ReplicaSet {
             partition: TopicPartition::new(Arc::clone(&topic.name), partition.partition),
             replicas: partition.replicas.clone(),
             isr: partition.isr.clone(),
         })
     });
-    sets.collect()
+    Ok(sets.collect())
 }
 
 /// Changes the replicas of partitions (KIP-455). They are copied in the background.

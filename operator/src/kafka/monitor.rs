@@ -20,10 +20,12 @@ use super::throttle;
 use super::throughput::MetricsClient;
 use super::topics::{self, Observed};
 
+mod faults;
 mod group;
 mod poll;
 mod topic;
 
+pub use faults::{BrokerFaults, DiskFault};
 use group::MonitoredGroup;
 use topic::MonitoredTopic;
 pub use topic::{DisplayedStats, TopicStats};
@@ -40,7 +42,7 @@ const RECONCILES_MAX: usize = 32;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Change {
-    /// Brokers were added or removed.
+    /// The brokers, their faults or the quorum changed.
     Cluster,
     /// The cluster became reachable or unreachable.
     Reachability,
@@ -75,6 +77,8 @@ struct State {
     /// By topic, as of the last poll.
     largest_lags: HashMap<String, GroupLag>,
     cluster: Option<Arc<ClusterObservation>>,
+    faults: BrokerFaults,
+    min_insync_replicas: Option<usize>,
     health: Health,
     failing_since: Option<Instant>,
 }
@@ -104,6 +108,8 @@ impl ClusterMonitor {
             groups: HashMap::new(),
             largest_lags: HashMap::new(),
             cluster: None,
+            faults: BrokerFaults::default(),
+            min_insync_replicas: None,
             health: Health::Unknown,
             failing_since: None,
         }));
@@ -145,6 +151,21 @@ impl ClusterMonitor {
 
     pub fn cluster(&self) -> Option<Arc<ClusterObservation>> {
         self.state.lock().cluster.clone()
+    }
+
+    /// As of the last successful poll.
+    pub fn faults(&self) -> BrokerFaults {
+        self.state.lock().faults.clone()
+    }
+
+    /// The default of `min.insync.replicas` in the spec of the cluster; `None` until the cluster is reconciled.
+    pub fn min_insync_replicas(&self) -> Option<usize> {
+        self.state.lock().min_insync_replicas
+    }
+
+    /// Returns whether the value has changed.
+    pub fn set_min_insync_replicas(&self, default: usize) -> bool {
+        self.state.lock().min_insync_replicas.replace(default) != Some(default)
     }
 
     /// Sets the limit for each broker while replicas are copied to other brokers, in bytes per second.

@@ -12,10 +12,12 @@ use tokio::sync::Semaphore;
 use super::apply::{ApplyOutcome, Creation, apply};
 use super::autoscale::{Demand, Expansion, Load};
 use super::plan::{TOO_FEW_BROKERS, TopicChange};
-use super::status::{REASSIGNING, StatusInput, before_creation, origin_of_existing, status};
+use super::status::{
+    REASSIGNING, StatusInput, before_creation, origin_of_existing, set_fault_tolerance, status,
+};
 use super::validate::{ValidatedTopic, topic_name, validate};
 use crate::api::error::ReconcileError;
-use crate::conditions::{READY, find};
+use crate::conditions::{FAULT_TOLERANT, READY, find};
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
@@ -88,7 +90,10 @@ impl EntityResource for Topic {
         let outcome = apply(monitor, topic, current, origin, demanded, VISIBLE_TIMEOUT).await;
         let (generation, stats) = (reconciler.generation(), monitor.topic_stats(&topic.name));
         let input = StatusInput { name: &topic.name, generation, stats, outcome: &outcome };
-        let status = status(&reconciler.status, &input, Timestamp::now());
+        let mut status = status(&reconciler.status, &input, Timestamp::now());
+        if let (Some(topic), Some(default)) = (&outcome.topic, monitor.min_insync_replicas()) {
+            set_fault_tolerance(&mut status, topic, default, Timestamp::now());
+        }
         reconciler.publish_events(&topic.name, &outcome, expansion.as_ref(), &status).await;
         reconciler.update_status(status).await?;
         if let Some(error) = outcome.error {
@@ -200,6 +205,7 @@ impl EntityReconciler<'_, Topic> {
             };
             self.event(reason, format!("topic {name}: {change}{cause}")).await;
         }
+        self.warn_if_new(find(&status.conditions, FAULT_TOLERANT)).await;
         if outcome.error.is_none() {
             let ready = find(&status.conditions, READY).filter(|ready| ready.reason != REASSIGNING);
             self.warn_if_new(ready).await;

@@ -2,10 +2,12 @@
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{Condition, TopicOrigin, TopicStatus};
+use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 
 use super::apply::{ApplyOutcome, Creation};
-use crate::conditions::{READY, is_false, is_true, update_conditions};
+use crate::conditions::{FAULT_TOLERANT, READY, is_false, is_true, merge_conditions, update_conditions};
 use crate::kafka::monitor::{DisplayedStats, TopicStats};
+use crate::kafka::topics::TopicObservation;
 use crate::problem::Problem;
 
 /// The reason while new replicas are copied.
@@ -71,6 +73,33 @@ pub fn status(before: &TopicStatus, input: &StatusInput<'_>, now: Timestamp) -> 
     }
 }
 
+/// Sets the condition FaultTolerant while the topic has several replicas and needs all of them, and removes it otherwise.
+/// `default` is the cluster's `min.insync.replicas`.
+pub fn set_fault_tolerance(
+    status: &mut TopicStatus,
+    topic: &TopicObservation,
+    default: usize,
+    now: Timestamp,
+) {
+    let own = topic.configs.get(MIN_INSYNC_REPLICAS).and_then(|config| config.value.as_ref()?.parse().ok());
+    let minimum: usize = own.unwrap_or(default);
+    let counts = topic.partitions.iter().map(|partition| partition.replicas.len());
+    let Some(replicas) = counts.filter(|replicas| (2..=minimum).contains(replicas)).min() else {
+        status.conditions.retain(|condition| condition.type_ != FAULT_TOLERANT);
+        return;
+    };
+    let message = format!(
+        "with {replicas} replicas and {MIN_INSYNC_REPLICAS} {minimum}, writes with acks=all stop while one broker is down, so \
+         the operator cannot restart or upgrade the brokers. Set replicationFactor to {}, or {MIN_INSYNC_REPLICAS} in config \
+         to {}",
+        minimum + 1,
+        replicas - 1
+    );
+    let warning = vec![is_false(FAULT_TOLERANT, "TooFewReplicas", message)];
+    status.conditions = merge_conditions(&status.conditions, warning, status.observed_generation, now);
+    status.conditions.sort_by_key(|condition| condition.type_ != READY);
+}
+
 fn origin(before: Option<TopicOrigin>, outcome: &ApplyOutcome) -> Option<TopicOrigin> {
     match outcome.creation {
         Creation::Created(_) => Some(TopicOrigin::Created),
@@ -115,7 +144,8 @@ mod tests {
     use expect_test::expect;
 
     use super::*;
-    use crate::kafka::topics::{PartitionObservation, TopicObservation};
+    use crate::kafka::configs::{Config, ConfigType};
+    use crate::kafka::topics::PartitionObservation;
 
     fn outcome(leader: Option<i32>) -> ApplyOutcome {
         let partitions =
@@ -158,6 +188,29 @@ mod tests {
         "#]]
         .assert_eq(&serde_yaml::to_string(&first).unwrap());
         assert_eq!(after(&first, &outcome(Some(1)), stats(1090.0)), first);
+    }
+
+    #[test]
+    fn a_topic_that_needs_all_its_replicas_has_a_warning() {
+        let outcome = outcome(Some(1));
+        let mut topic = (*outcome.topic.clone().unwrap()).clone();
+        let warned = |before: &TopicStatus, topic: &TopicObservation, second| {
+            let mut status = after(before, &outcome, TopicStats::default());
+            set_fault_tolerance(&mut status, topic, 2, Timestamp::from_second(second).unwrap());
+            status
+        };
+        let first = warned(&TopicStatus::default(), &topic, 0);
+        let reasons: Vec<&str> = first.conditions.iter().map(|one| one.reason.as_str()).collect();
+        assert_eq!(reasons, ["Ready", "TooFewReplicas"]);
+        assert_eq!(warned(&first, &topic, 9), first, "nothing is written again");
+        for replicas in [vec![1], vec![1, 2, 3]] {
+            let mut other = topic.clone();
+            other.partitions[0].replicas = replicas;
+            assert_eq!(warned(&first, &other, 9).conditions.len(), 1);
+        }
+        let own = Config { value: Some("1".into()), kind: ConfigType::Number };
+        topic.configs.insert(MIN_INSYNC_REPLICAS.to_owned(), own);
+        assert_eq!(warned(&first, &topic, 9).conditions.len(), 1);
     }
 
     #[test]

@@ -119,6 +119,8 @@ def test_view_and_edit_roles_include_the_resources(kafka):
         verbs = dict(re.findall(r"^(\w+)\.millrace\.dev .*\[([\w ]+)\]$", listed, re.M))
         sorted_verbs = {resource: " ".join(sorted(set(found.split()))) for resource, found in verbs.items()}
         assert sorted_verbs == dict.fromkeys(["brokerclusters", "topics", "consumergroups"], expected), listed
+        can_scale = kafka.shell.try_run(f"kubectl -n {kafka.name} auth can-i patch brokerclusters --subresource=scale --as {role}er")
+        assert can_scale.out.strip() == ("yes" if role == "edit" else "no"), str(can_scale)
 
 
 def test_the_operator_uses_all_its_permissions(kafka, audit, operator, python):

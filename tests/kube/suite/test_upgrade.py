@@ -59,6 +59,14 @@ def is_upgraded(cluster, image):
     return status["image"] == image and (conditions["Ready"], conditions["Progressing"]) == ("True", "False")
 
 
+def restart_brokers_with(kafka, image):
+    container = kafka.get("deployment millrace-operator")["spec"]["template"]["spec"]["containers"][0]
+    container["args"] = [f"--image={image}" if one.startswith("--image=") else one for one in container["args"]]
+    patch = json.dumps({"spec": {"template": {"spec": {"containers": [{"name": container["name"], "args": container["args"]}]}}}})
+    kafka.kubectl(f"patch deployment millrace-operator --patch '{patch}'")
+    kafka.kubectl("rollout status deployment/millrace-operator --timeout=60s")
+
+
 def test_brokers_are_upgraded_with_the_release(kafka, shell):
     kafka.wait_ready("brokercluster/main")
     kafka.apply(topic("kept", partitions=1))
@@ -93,16 +101,9 @@ def test_an_upgrade_stops_at_the_first_failing_cluster(kafka, shell):
     }))  # fmt: skip
     kafka.wait_ready("brokercluster/main", "brokercluster/second")
 
-    def restart_brokers_with(image):
-        container = kafka.get("deployment millrace-operator")["spec"]["template"]["spec"]["containers"][0]
-        container["args"] = [f"--image={image}" if one.startswith("--image=") else one for one in container["args"]]
-        patch = json.dumps({"spec": {"template": {"spec": {"containers": [{"name": container["name"], "args": container["args"]}]}}}})
-        kafka.kubectl(f"patch deployment millrace-operator --patch '{patch}'")
-        kafka.kubectl("rollout status deployment/millrace-operator --timeout=60s")
-
     upgrade_state = lambda name: kafka.condition(f"brokercluster {name}", "Upgrading").get("reason")
     states = lambda: {upgrade_state(name): name for name in ["main", "second"]}
-    restart_brokers_with("millrace:missing")
+    restart_brokers_with(kafka, "millrace:missing")
     until(lambda: f"one cluster is upgraded, the other one waits: {states()}", lambda: set(states()) == {"InProgress", "Waiting"}, 60)
     failing, waiting = states()["InProgress"], states()["Waiting"]
     kafka.wait_condition(f"brokercluster {failing}", "Ready", "False", "BrokerFailing")
@@ -115,12 +116,33 @@ def test_an_upgrade_stops_at_the_first_failing_cluster(kafka, shell):
     assert images({"items": [kafka.get(f"pod {waiting}-broker-0")]}) == {IMAGE}
     assert states() == {"InProgress": failing, "Waiting": waiting}
 
-    restart_brokers_with(NEXT_IMAGE)
+    restart_brokers_with(kafka, NEXT_IMAGE)
     brokers = "pods --selector app.kubernetes.io/component=broker"
     kafka.wait_for(brokers, "have the next image", lambda pods: len(pods["items"]) == 2 and images(pods) == {NEXT_IMAGE}, 120)
     kafka.wait_ready("brokercluster/main", "brokercluster/second", deadline_s=90)
     until(lambda: f"the upgrade is complete: {states()}", lambda: set(states()) == {None})
     kafka.kubectl("delete brokercluster second --cascade=foreground --timeout=60s", deadline_s=90)
+
+
+def test_other_clusters_are_upgraded_while_a_topic_blocks_one(kafka, local_node):
+    image = "millrace:later"
+    local_node.tag(IMAGE, image)
+    spec = {"replicas": 2, "storage": {"size": "1Gi"}}
+    kafka.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "tight"}, "spec": spec}))
+    pairs = lambda minimum: topic("pairs", clusterRef={"name": "tight"}, replicationFactor=2, config={"min.insync.replicas": minimum})
+    kafka.apply(pairs(2))
+    kafka.wait_ready("brokercluster/main", "brokercluster/tight", "topic/pairs", deadline_s=120)
+    # So that the other cluster comes first.
+    kafka.kubectl("annotate brokercluster main millrace.dev/pause=true")
+    restart_brokers_with(kafka, image)
+    kafka.wait_condition("brokercluster tight", "Progressing", "False", "Blocked", 120)
+    kafka.kubectl("annotate brokercluster main millrace.dev/pause-")
+    kafka.wait_for("brokercluster main", "is upgraded", lambda cluster: is_upgraded(cluster, image), 120)
+    assert kafka.condition("brokercluster tight", "Upgrading")["reason"] == "Blocked"
+    kafka.apply(pairs(1))
+    kafka.wait_for("brokercluster tight", "is upgraded", lambda cluster: is_upgraded(cluster, image), 180)
+    assert kafka.condition("brokercluster tight", "Upgrading") == {}
+    kafka.kubectl("delete topic/pairs brokercluster/tight --cascade=foreground --timeout=60s", deadline_s=90)
 
 
 def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, local_node, record_property):

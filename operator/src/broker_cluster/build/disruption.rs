@@ -9,10 +9,23 @@ use crate::broker_cluster::names::{self, selector};
 /// Allows to evict one broker at a time, which leaves a majority of the controllers. This is allowed even if there is only one
 /// broker: otherwise its node could never be drained.
 pub fn pod_disruption_budget(cluster: &ValidatedCluster) -> Value {
+    budget(cluster, 1, None)
+}
+
+/// Refuses the eviction of all ready brokers, except for this one.
+pub fn exhausted_disruption_budget(cluster: &ValidatedCluster, except: Option<i32>) -> Value {
+    budget(cluster, 0, except)
+}
+
+fn budget(cluster: &ValidatedCluster, unavailable_max: i32, except: Option<i32>) -> Value {
     let name = &cluster.key.name;
+    let others = except.map(|broker| {
+        let pod = names::pod(name, broker);
+        json!([{ "key": "statefulset.kubernetes.io/pod-name", "operator": "NotIn", "values": [pod] }])
+    });
     let spec = json!({
-        "maxUnavailable": 1,
-        "selector": { "matchLabels": selector(name) },
+        "maxUnavailable": unavailable_max,
+        "selector": { "matchLabels": selector(name), "matchExpressions": others },
         "unhealthyPodEvictionPolicy": "AlwaysAllow",
     });
     object(cluster, "policy/v1", "PodDisruptionBudget", names::broker(name), json!({ "spec": spec }))

@@ -108,3 +108,20 @@ fn a_pod_is_rejected_until_one_is_created() {
     let created = event("SuccessfulCreate", 9, "create Pod main-broker-0 successful");
     assert_eq!((last_rejection(&[rejected, created]), last_rejection(&[claimed, other])), (None, None));
 }
+
+#[test]
+fn one_pod_is_rejected_although_another_is_created_later() {
+    let event = |reason: &str, second: i64, pod: i32, result: &str| -> Event {
+        let note = format!("create Pod main-broker-{pod} in StatefulSet main-broker {result}");
+        let last = Timestamp::from_second(second).unwrap().to_string();
+        let event =
+            json!({ "metadata": {}, "reason": reason, "note": note, "deprecatedLastTimestamp": last });
+        serde_json::from_value(event).unwrap()
+    };
+    let events = [
+        event("FailedCreate", 5, 2, "failed error: exceeded quota"),
+        event("SuccessfulCreate", 6, 1, "successful"),
+    ];
+    assert_eq!(first_rejection(&events, "main-broker", 3).as_deref(), Some("exceeded quota"));
+    assert_eq!(first_rejection(&events, "main-broker", 2), None, "the broker was removed");
+}

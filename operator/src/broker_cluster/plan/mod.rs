@@ -1,5 +1,8 @@
-//! Decides what to do with the brokers of a running cluster. Has no side effects.
+//! Decides what to do with the objects and the brokers of a cluster. Has no side effects.
 
+pub mod configs;
+pub mod evictions;
+pub mod objects;
 pub mod quorum;
 pub mod replicas;
 pub mod roll;

@@ -1,17 +1,54 @@
 //! Chooses the next broker of a rolling restart. Brokers restart one at a time, the controller last, and only
-//! while all replicas are in sync and every partition keeps `min.insync.replicas` without the broker.
+//! while all replicas are in sync and every partition keeps `min.insync.replicas` without the broker. The restart
+//! stops at the first broker that does not serve clients with the new spec.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use crate::kafka::cluster::{Quorum, ReplicaSet};
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// A broker has to accept requests of this size, which is the default `batch.size` of Kafka's producer.
+pub const PROBE_BYTES: usize = 16 << 10;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PodState {
     pub broker: i32,
     /// The pod matches the StatefulSet.
     pub is_current: bool,
     pub is_ready: bool,
     pub is_deleted: bool,
+    /// The pod was created within the last minute.
+    pub is_new: bool,
+    /// `None` if the pod is not ready, was not probed, or has responded.
+    pub fault: Option<Fault>,
+}
+
+impl PodState {
+    pub fn is_serving(&self) -> bool {
+        self.is_ready && !self.is_deleted && self.fault.is_none()
+    }
+}
+
+/// Why a ready broker does not serve the operator's request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// The broker itself is the cause.
+    RejectsRequests,
+    /// The cause may also be the operator's network, or a busy node.
+    NoResponse,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RejectsRequests => write!(
+                f,
+                "closes the connection after a request of {} KiB; check its log and socket.request.max.bytes",
+                PROBE_BYTES >> 10
+            ),
+            Self::NoResponse => f.write_str("is ready, but does not respond to the operator; check its log"),
+        }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -62,6 +99,12 @@ pub fn unavailable_without(broker: i32, partitions: &[ReplicaSet]) -> usize {
     partitions.iter().filter(|one| one.replicas == [broker]).count()
 }
 
+/// Whether [`next`] needs the state of the cluster, because the pods are not enough to decide.
+pub fn needs_cluster_state(pods: &[PodState]) -> bool {
+    let is_up = |pod: &PodState| pod.is_ready && !pod.is_deleted && (pod.fault.is_none() || !pod.is_current);
+    pods.iter().all(is_up) && matches!(next(pods, None), Step::Wait(_))
+}
+
 /// `cluster` is `None` if the brokers have not been asked or do not respond.
 pub fn next(pods: &[PodState], cluster: Option<&ClusterState>) -> Step {
     let outdated: Vec<&PodState> = pods.iter().filter(|pod| !pod.is_current).collect();
@@ -71,28 +114,52 @@ pub fn next(pods: &[PodState], cluster: Option<&ClusterState>) -> Step {
     if let Some(stopping) = pods.iter().find(|pod| pod.is_deleted) {
         return Step::Wait(format!("broker {} is stopping", stopping.broker));
     }
-    let starting = pods.iter().find(|pod| !pod.is_ready && pod.is_current);
+    let starting = pods.iter().find(|pod| !pod.is_serving() && pod.is_current);
     // A restart costs nothing if the broker is not ready, and the new config may repair it. But if it became
     // ready in the meantime, while another broker is starting, two brokers would be down.
     let failing = outdated.iter().find(|pod| !pod.is_ready);
     if let Some(failing) = failing.filter(|_| starting.is_none() || pods.iter().all(|pod| !pod.is_ready)) {
         return Step::Restart(failing.broker);
     }
+    let mut faults =
+        pods.iter().filter(|pod| pod.is_current).filter_map(|pod| Some((pod.broker, pod.fault?)));
+    match faults.next() {
+        Some((broker, fault @ Fault::RejectsRequests)) => {
+            return Step::Blocked(format!("no other broker restarts, because broker {broker} {fault}"));
+        }
+        Some((broker, fault)) => return Step::Wait(format!("broker {broker} {fault}")),
+        None => {}
+    }
+    // Such a broker may be the reason why replicas are behind, or why another broker has been starting for long.
+    let rejecting = outdated.iter().find(|pod| pod.fault == Some(Fault::RejectsRequests));
+    if let Some(rejecting) = rejecting.filter(|_| pods.iter().all(|pod| pod.is_ready || !pod.is_new)) {
+        return Step::Restart(rejecting.broker);
+    }
     if let Some(starting) = starting {
         return Step::Wait(format!("broker {} was restarted and is not ready yet", starting.broker));
     }
-    match cluster {
+    let silent: Vec<&PodState> = outdated.iter().copied().filter(|pod| pod.fault.is_some()).collect();
+    if let ([only], [_]) = (&silent[..], pods) {
+        return Step::Restart(only.broker);
+    }
+    match cluster.filter(|_| silent.len() <= 1) {
         None => {
             Step::Wait("the brokers do not respond, so that it is unknown which one can restart".to_owned())
         }
-        Some(cluster) => next_ready(pods, &outdated, cluster),
+        Some(cluster) if silent.is_empty() => next_ready(pods, &outdated, cluster),
+        Some(cluster) => next_ready(pods, &silent, cluster),
     }
 }
 
-/// If all brokers are ready.
+/// Chooses one of the `outdated` brokers if all are ready. A broker that does not respond need not be registered or in sync.
 fn next_ready(pods: &[PodState], outdated: &[&PodState], cluster: &ClusterState) -> Step {
-    if let Some(missing) = pods.iter().find(|pod| !cluster.registered.contains(&pod.broker)) {
-        return Step::Wait(format!("broker {} is not registered yet", missing.broker));
+    let silent = outdated.iter().find(|pod| pod.fault.is_some()).map(|pod| pod.broker);
+    // A voter may have no pod.
+    let mut needed = pods.iter().map(|pod| pod.broker).chain(cluster.quorum.voters.keys().copied());
+    if let Some(missing) =
+        needed.find(|broker| !cluster.registered.contains(broker) && Some(*broker) != silent)
+    {
+        return Step::Wait(format!("broker {missing} is not registered yet"));
     }
     // The state of the partitions may be old, and a broker that restarts could not join.
     if cluster.quorum.leader.is_none() {
@@ -102,7 +169,10 @@ fn next_ready(pods: &[PodState], outdated: &[&PodState], cluster: &ClusterState)
     if cluster.quorum.replaced().next().is_some() || voters > 0 && voters.is_multiple_of(2) {
         return Step::Wait("waiting until the change of the controllers is complete".to_owned());
     }
-    let mut behind = cluster.partitions.iter().filter(|one| one.isr.len() < one.replicas.len());
+    let mut behind = cluster
+        .partitions
+        .iter()
+        .filter(|one| one.replicas.iter().any(|broker| !one.isr.contains(broker) && Some(*broker) != silent));
     if let Some(first) = behind.next() {
         let (first, others) = (&first.partition, behind.count());
         return Step::Wait(format!("replicas of {first} and {others} other partitions are not in sync yet"));
@@ -143,7 +213,11 @@ mod tests {
     use super::*;
 
     fn pod(broker: i32, is_current: bool, is_ready: bool) -> PodState {
-        PodState { broker, is_current, is_ready, is_deleted: false }
+        PodState { broker, is_current, is_ready, is_new: is_current, ..PodState::default() }
+    }
+
+    fn faulty(broker: i32, is_current: bool, fault: Fault) -> PodState {
+        PodState { fault: Some(fault), ..pod(broker, is_current, true) }
     }
 
     fn cluster(controller: i32, partitions: &[(&[i32], &[i32])], min: usize) -> ClusterState {
@@ -254,6 +328,50 @@ mod tests {
         assert_eq!(next(&pods, None), Step::Restart(1));
         let pods = [pod(0, true, false), pod(1, false, false), pod(2, false, true)];
         assert!(matches!(next(&pods, None), Step::Wait(why) if why.contains("broker 0")));
+    }
+
+    #[test]
+    fn a_restart_stops_at_a_broker_that_rejects_requests_and_the_revert_restarts_it() {
+        let safe = cluster(0, &[(ALL, ALL)], 2);
+        let mut pods = [pod(0, false, true), faulty(1, true, Fault::RejectsRequests), pod(2, false, true)];
+        assert!(matches!(next(&pods, Some(&safe)), Step::Blocked(why) if why.contains("broker 1 closes")));
+        pods[2].is_ready = false;
+        assert!(matches!(next(&pods, None), Step::Blocked(_)), "broker 2 would get the same config");
+        let reverted = [pod(0, true, true), faulty(1, false, Fault::RejectsRequests), pod(2, true, true)];
+        assert_eq!((next(&reverted, None), needs_cluster_state(&reverted)), (Step::Restart(1), false));
+    }
+
+    #[test]
+    fn brokers_that_all_reject_requests_restart_one_after_another() {
+        let rejecting = |broker| faulty(broker, false, Fault::RejectsRequests);
+        let mut pods = [pod(0, true, false), rejecting(1), rejecting(2)];
+        assert!(matches!(next(&pods, None), Step::Wait(why) if why.contains("broker 0")));
+        pods[0].is_new = false;
+        assert_eq!(next(&pods, None), Step::Restart(1), "broker 0 cannot fetch from the others");
+    }
+
+    #[test]
+    fn a_broker_that_does_not_respond_restarts_only_if_the_partitions_do_not_need_it() {
+        let silent = |broker, is_current| faulty(broker, is_current, Fault::NoResponse);
+        let with_isr = |isr| cluster(0, &[(ALL, isr)], 2);
+        let pods = [pod(0, false, true), pod(1, false, true), silent(2, false)];
+        assert!(needs_cluster_state(&pods) && matches!(next(&pods, None), Step::Wait(_)));
+        assert_eq!(next(&pods, Some(&with_isr(&[0, 1]))), Step::Restart(2));
+        assert!(matches!(next(&pods, Some(&with_isr(&[0, 2]))), Step::Wait(_)));
+        let restarted = [pod(0, false, true), pod(1, false, true), silent(2, true)];
+        let cut_off = [silent(0, false), silent(1, false), silent(2, false)];
+        for pods in [restarted, cut_off] {
+            assert!(matches!(next(&pods, Some(&with_isr(ALL))), Step::Wait(why) if why.contains("respond")));
+        }
+        assert_eq!(next(&[silent(0, false)], None), Step::Restart(0));
+    }
+
+    #[test]
+    fn no_broker_restarts_while_a_voter_has_no_pod() {
+        let quorum = Quorum { voters: (0..3).map(|broker| (broker, Uuid([1; 16]))).collect(), ..led_by(0) };
+        let two = ClusterState { registered: [0, 1].into(), quorum, ..cluster(0, &[], 2) };
+        let step = next(&[pod(0, false, true), pod(1, false, true)], Some(&two));
+        assert_eq!(step, Step::Wait("broker 2 is not registered yet".to_owned()));
     }
 
     #[test]

@@ -18,6 +18,7 @@ struct Fixture {
     children: Children,
     advertised: Advertised,
     observation: Option<ClusterObservation>,
+    faults: BrokerFaults,
     health: Health,
 }
 
@@ -40,7 +41,8 @@ impl Fixture {
             replication: ReplicationSummary::default(),
         };
         let pod = BrokerPod {
-            state: PodState { broker: 0, is_current: true, is_ready: true, is_deleted: false },
+            state: PodState { broker: 0, is_current: true, is_ready: true, ..PodState::default() },
+            ip: None,
             name: "main-broker-0".into(),
             uid: "u".into(),
             node: Some("node-1".into()),
@@ -53,8 +55,22 @@ impl Fixture {
             children: Children { pods: vec![pod], ..Children::default() },
             advertised: Advertised::new(),
             observation: Some(observation),
+            faults: BrokerFaults::default(),
             health: Health::Reachable,
         }
+    }
+
+    /// With three such brokers.
+    fn three() -> Self {
+        let mut fixture = Self::ready("{replicas: 3, storage: {size: 1Gi}}");
+        let (first, seen) = (fixture.children.pods[0].clone(), fixture.observation.as_mut().unwrap());
+        seen.quorum = quorum(0..3);
+        for id in 1..3 {
+            seen.brokers.push(BrokerNode { id, ..seen.brokers[0].clone() });
+            let state = PodState { broker: id, ..first.state.clone() };
+            fixture.children.pods.push(BrokerPod { state, name: pod("main", id), ..first.clone() });
+        }
+        fixture
     }
 
     fn input(&self) -> StatusInput<'_> {
@@ -66,12 +82,15 @@ impl Fixture {
             upgrade: None,
             advertised: &self.advertised,
             observation: self.observation.as_ref(),
+            faults: &self.faults,
             health: &self.health,
             roll: &Step::Done,
             removal: &Step::Done,
             voters: &Step::Done,
             rebalancing: None,
             problem: None,
+            config: None,
+            evictions: None,
             storage: None,
         }
     }
@@ -107,6 +126,8 @@ fn a_ready_cluster() {
         observedGeneration: 2
         replicas: 1
         readyReplicas: 1
+        joinedReplicas: 1
+        selector: app.kubernetes.io/component=broker,app.kubernetes.io/instance=main,app.kubernetes.io/name=millrace
         quorum: 1/1
         underReplicatedPartitions: 0
         clusterId: abc
@@ -301,4 +322,68 @@ fn an_upgrade_is_reported_until_the_cluster_is_ready() {
         Upgrading True Waiting: the upgrade starts when BrokerCluster shop/first is ready after its upgrade
     "#]]
     .assert_eq(&[upgrading(Upgrade::InProgress, Step::Restart(0)), upgrading(waiting, Step::Done)].concat());
+}
+
+#[test]
+fn a_broker_that_does_not_serve_and_a_blocked_restart_are_named() {
+    let mut fixture = Fixture::three();
+    let blocked = Step::Blocked("t-0 needs it".into());
+    let status = first(&StatusInput { roll: &blocked, ..fixture.input() });
+    assert_eq!(
+        ready_reason(&status),
+        ("Blocked", "the brokers cannot restart with the current spec: t-0 needs it")
+    );
+    fixture.children.pods[1].state.fault = Some(Fault::RejectsRequests);
+    expect![[r#"("BrokerNotServing", "broker 1 (main-broker-1) closes the connection after a request of 16 KiB; check its log and socket.request.max.bytes")"#]]
+        .assert_eq(&format!("{:?}", ready_reason(&first(&StatusInput { roll: &blocked, ..fixture.input() }))));
+    fixture.children.pods[1].state.fault = Some(Fault::NoResponse);
+    assert_eq!(ready_reason(&fixture.status()).0, "BrokersStarting");
+    let later = super::status(&status, &fixture.input(), Timestamp::from_second(60).unwrap());
+    assert_eq!(ready_reason(&later).0, "BrokerNotServing");
+}
+
+#[test]
+fn a_cluster_is_not_ready_if_all_disks_reject_writes() {
+    let mut fixture = Fixture::three();
+    fixture.faults.disks = [(0, DiskFault::Full), (2, DiskFault::Full), (3, DiskFault::Failed)].into();
+    assert_eq!(ready_reason(&fixture.status()).0, "Ready");
+    assert!(
+        others(&fixture.status())
+            .contains("StorageWritable False DiskFull: the disks of these brokers are full: 0, 2.")
+    );
+    fixture.faults.disks.insert(1, DiskFault::Full);
+    let full = first(&StatusInput { upgrade: Some(&Upgrade::InProgress), ..fixture.input() });
+    assert_eq!(ready_reason(&full).0, "DiskFull");
+    assert!(!others(&full).contains("Upgrading"), "other clusters do not wait");
+    fixture.faults.disks.insert(1, DiskFault::Failed);
+    assert_eq!(ready_reason(&fixture.status()).0, "DiskFailed");
+}
+
+#[test]
+fn a_lost_quorum_is_reported_with_its_causes() {
+    let mut fixture = Fixture::three();
+    let before = fixture.status();
+    let after = |fixture: &Fixture| status(&before, &fixture.input(), Timestamp::UNIX_EPOCH);
+    fixture.children.pods.truncate(1);
+    assert_eq!(ready_reason(&after(&fixture)).0, "BrokersStarting", "brokers vote before they are ready");
+    fixture.health = Health::Unreachable("refused".into());
+    let unreachable = after(&fixture);
+    assert_eq!((ready_reason(&unreachable).0, unreachable.quorum.as_deref()), ("QuorumLost", Some("?/3")));
+    fixture.health = Health::Reachable;
+    fixture.observation.as_mut().unwrap().quorum = Quorum::default();
+    assert_eq!(ready_reason(&fixture.status()).0, "BrokersStarting", "a new cluster");
+    let input = StatusInput { pod_rejection: Some("quota"), ..fixture.input() };
+    expect![[r#"("QuorumLost", "no controller is active, so leaders, topics and configs cannot change: 2 of the 3 controllers must run and reach each other; broker 1 (main-broker-1): Kubernetes cannot create the pod: quota; broker 2 (main-broker-2): Kubernetes cannot create the pod: quota")"#]]
+        .assert_eq(&format!("{:?}", ready_reason(&status(&before, &input, Timestamp::UNIX_EPOCH))));
+}
+
+#[test]
+fn brokers_count_as_joined_from_their_first_contact() {
+    let mut fixture = Fixture::ready("{replicas: 3, storage: {size: 1Gi}}");
+    assert_eq!(fixture.status().joined_replicas, Some(1));
+    fixture.observation.as_mut().unwrap().quorum.directories.insert(1, Uuid([8; 16]));
+    let two = fixture.status();
+    fixture.observation.as_mut().unwrap().quorum = Quorum::default();
+    assert_eq!(status(&two, &fixture.input(), Timestamp::UNIX_EPOCH).joined_replicas, Some(2));
+    assert_eq!(fixture.status().joined_replicas, None, "the voters are unknown");
 }

@@ -16,7 +16,9 @@ use super::super::record_times::RecordTimes;
 use super::super::throughput::MetricsClient;
 use super::super::topics::{self, TopicObservation};
 use super::group::{largest_lags, topics_with_unknown_lag};
-use super::{Change, ChangeListener, FAILURE_GRACE, GroupQuery, Health, MonitoredTopic, State, now_ms};
+use super::{
+    BrokerFaults, Change, ChangeListener, FAILURE_GRACE, GroupQuery, Health, MonitoredTopic, State, now_ms,
+};
 
 /// Between two polls.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -25,9 +27,11 @@ const PERIOD_FAILING: Duration = Duration::from_secs(1);
 /// For requests about topics and groups, which must not delay each other. What fails is requested again in
 /// the next poll.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Sizes, the brokers' metrics and the replicas of all partitions are read in every third poll. The replicas are read in every
-/// poll while some are behind.
+/// Sizes, disks and the brokers' metrics are read in every third poll.
 const STATS_EVERY: u64 = 3;
+/// The replicas of this many partitions are read in every poll, because evictions depend on them. Those of more are read with the
+/// sizes, and in every poll while some are behind.
+const FEW_PARTITIONS: usize = 5000;
 /// Configs of topics are read in every twelfth poll.
 const CONFIGS_EVERY: u64 = 12;
 
@@ -41,6 +45,8 @@ pub(super) struct Poller {
     times: RecordTimes,
     /// `None` as long as the cluster has one broker.
     replication: Option<ReplicationSummary>,
+    partition_count: usize,
+    faults: BrokerFaults,
     polls: u64,
 }
 
@@ -52,7 +58,19 @@ impl Poller {
         listener: ChangeListener,
     ) -> Self {
         let (cluster_admin, admin, times) = (admin.clone(), admin.within(TIMEOUT), RecordTimes::default());
-        Self { cluster_admin, admin, metrics, state, listener, times, replication: None, polls: 0 }
+        let faults = BrokerFaults::default();
+        Self {
+            cluster_admin,
+            admin,
+            metrics,
+            state,
+            listener,
+            times,
+            replication: None,
+            partition_count: 0,
+            faults,
+            polls: 0,
+        }
     }
 
     pub(super) async fn run(mut self, poll_now: Arc<Notify>, stop: CancellationToken) {
@@ -74,6 +92,7 @@ impl Poller {
         match cluster::observe(&self.cluster_admin).await {
             Ok(cluster) => {
                 let replication = self.poll_replication(cluster.brokers.len()).await;
+                self.poll_disks().await;
                 self.cluster_observed(ClusterObservation { replication, ..cluster });
             }
             Err(error) => {
@@ -93,20 +112,41 @@ impl Poller {
 
     async fn poll_replication(&mut self, brokers: usize) -> ReplicationSummary {
         let is_behind = self.replication.as_ref().is_none_or(|replication| replication.under_replicated > 0);
-        let is_due = self.polls.is_multiple_of(STATS_EVERY) || is_behind;
+        let is_due =
+            self.polls.is_multiple_of(STATS_EVERY) || is_behind || self.partition_count <= FEW_PARTITIONS;
         if is_due && (brokers > 1 || self.replication.is_some()) {
-            match cluster::replication(&self.admin).await {
-                Ok(replication) => self.replication = Some(replication),
+            match cluster::replica_sets(&self.admin).await {
+                Ok(partitions) => {
+                    let mut reassignments = BTreeMap::new();
+                    if ReplicationSummary::new(&partitions).under_replicated > 0 {
+                        // After an error, new replicas count as lagging, which is the safe side.
+                        reassignments =
+                            self.admin.list_partition_reassignments(None).await.unwrap_or_default();
+                    }
+                    let replication = ReplicationSummary::with_reassignments(&partitions, &reassignments);
+                    self.faults.set_replicas(&partitions, &reassignments);
+                    (self.replication, self.partition_count) = (Some(replication), partitions.len());
+                }
                 Err(error) => tracing::debug!(%error, "cannot read the replicas of all partitions"),
             }
         }
         self.replication.clone().unwrap_or_default()
     }
 
+    async fn poll_disks(&mut self) {
+        if self.polls.is_multiple_of(STATS_EVERY) || !self.faults.disks.is_empty() {
+            match self.admin.describe_disks().await {
+                Ok(brokers) => self.faults.set_disks(brokers),
+                Err(error) => tracing::debug!(%error, "cannot describe the disks"),
+            }
+        }
+    }
+
     fn cluster_observed(&self, cluster: ClusterObservation) {
         let mut state = self.state.lock();
         let recovered = state.health != Health::Reachable;
-        let changed = state.cluster.as_deref() != Some(&cluster);
+        let changed = state.cluster.as_deref() != Some(&cluster) || state.faults != self.faults;
+        state.faults.clone_from(&self.faults);
         (state.health, state.failing_since) = (Health::Reachable, None);
         state.cluster = Some(Arc::new(cluster));
         drop(state);

@@ -123,6 +123,9 @@ rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters, topics, consumergroups]
     verbs: [get, list, watch]
+  - apiGroups: [millrace.dev]
+    resources: [brokerclusters/scale]
+    verbs: [get]
 ---
 # Source: millrace/templates/user-roles.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -141,6 +144,9 @@ rules:
   - apiGroups: [millrace.dev]
     resources: [brokerclusters, topics, consumergroups]
     verbs: [create, update, patch, delete, deletecollection]
+  - apiGroups: [millrace.dev]
+    resources: [brokerclusters/scale]
+    verbs: [update, patch]
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1

@@ -1,0 +1,116 @@
+//! Decides which brokers may be evicted. Kubernetes counts a ready pod as available, although its replicas may have fallen behind.
+//! Has no side effects.
+
+use std::collections::BTreeSet;
+
+use millrace_crds::Condition;
+
+use super::objects::{Change, Kind};
+use super::roll::{Fault, PodState};
+use crate::broker_cluster::{ValidatedCluster, build};
+use crate::conditions::{EVICTABLE, is_false};
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Evictions {
+    /// While all other pods are ready.
+    OneAtATime,
+    /// The partitions need all other brokers while these are `behind`. If the broker `except` is the only one, it may be evicted:
+    /// otherwise a node that slows it down could never be drained.
+    Refused { behind: Vec<i32>, except: Option<i32> },
+    /// An earlier operator has refused them, and this one has not seen the replicas yet.
+    Unchanged(Condition),
+}
+
+/// `pod_count` is the number of pods that should exist. `lagging` are the brokers with replicas that are not in sync.
+pub fn plan(pod_count: i32, pods: &[PodState], lagging: &BTreeSet<i32>) -> Evictions {
+    let ready = || pods.iter().filter(|pod| pod.is_ready && !pod.is_deleted && pod.broker < pod_count);
+    let behind =
+        ready().filter(|pod| lagging.contains(&pod.broker) || pod.fault == Some(Fault::RejectsRequests));
+    let behind: Vec<i32> = behind.map(|pod| pod.broker).collect();
+    if pod_count <= 1 || behind.is_empty() {
+        return Evictions::OneAtATime;
+    }
+    let are_all_ready = usize::try_from(pod_count) == Ok(ready().count());
+    let except = behind.first().copied().filter(|_| behind.len() == 1 && are_all_ready);
+    Evictions::Refused { behind, except }
+}
+
+impl Evictions {
+    /// The change to the PodDisruptionBudget.
+    pub fn change(&self, cluster: &ValidatedCluster) -> Option<Change> {
+        let budget = match self {
+            Self::OneAtATime => build::pod_disruption_budget(cluster),
+            Self::Refused { except, .. } => build::exhausted_disruption_budget(cluster, *except),
+            Self::Unchanged(_) => return None,
+        };
+        Some(Change::Apply(Kind::PodDisruptionBudget, budget))
+    }
+
+    /// The condition Evictable, while evictions are refused.
+    pub fn condition(&self) -> Option<Condition> {
+        let message = match self {
+            Self::OneAtATime => return None,
+            Self::Unchanged(condition) => return Some(condition.clone()),
+            Self::Refused { except: Some(broker), .. } => {
+                format!(
+                    "broker {broker} is out of sync; until it has caught up, only its own pod can be evicted"
+                )
+            }
+            Self::Refused { behind, except: None } => {
+                let behind: Vec<String> = behind.iter().map(ToString::to_string).collect();
+                format!(
+                    "no ready pod can be evicted while these brokers are out of sync: {}",
+                    behind.join(", ")
+                )
+            }
+        };
+        Some(is_false(EVICTABLE, "ReplicasOutOfSync", message))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::broker_cluster::observe::tests::cluster;
+
+    fn ready(count: i32) -> Vec<PodState> {
+        (0..count).map(|broker| PodState { broker, is_ready: true, ..PodState::default() }).collect()
+    }
+
+    fn refused(behind: &[i32], except: Option<i32>) -> Evictions {
+        Evictions::Refused { behind: behind.to_vec(), except }
+    }
+
+    #[test]
+    fn only_the_broker_that_is_behind_can_be_evicted() {
+        assert_eq!(plan(3, &ready(3), &[].into()), Evictions::OneAtATime);
+        let evictions = plan(3, &ready(3), &[1].into());
+        assert_eq!(evictions, refused(&[1], Some(1)));
+        let Some(Change::Apply(_, budget)) = evictions.change(&cluster("{}")) else { panic!("no budget") };
+        assert_eq!(budget["spec"]["maxUnavailable"], 0);
+        assert_eq!(budget["spec"]["selector"]["matchExpressions"][0]["values"], json!(["main-broker-1"]));
+        let mut pods = ready(3);
+        pods[2].fault = Some(Fault::RejectsRequests);
+        assert_eq!(plan(3, &pods, &[].into()), refused(&[2], Some(2)));
+    }
+
+    #[test]
+    fn no_broker_can_be_evicted_while_two_are_missing_or_behind() {
+        assert_eq!(plan(3, &ready(3), &[0, 1].into()), refused(&[0, 1], None));
+        assert_eq!(plan(3, &ready(2), &[1].into()), refused(&[1], None), "the quorum needs broker 1");
+    }
+
+    #[test]
+    fn kubernetes_itself_counts_pods_that_are_not_ready() {
+        let mut pods = ready(3);
+        pods[1].is_ready = false;
+        assert_eq!(plan(3, &pods, &[1].into()), Evictions::OneAtATime);
+    }
+
+    #[test]
+    fn a_single_broker_can_always_be_evicted() {
+        assert_eq!(plan(1, &ready(1), &[0].into()), Evictions::OneAtATime);
+    }
+}

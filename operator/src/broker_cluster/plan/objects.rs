@@ -1,0 +1,190 @@
+//! Lists the changes to the Kubernetes objects of a cluster, in the order in which they are made. Has no side effects.
+
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+use super::quorum::voter_count;
+use super::roll::pod_count;
+use crate::broker_cluster::build::properties::Advertised;
+use crate::broker_cluster::build::{self, stateful_set};
+use crate::broker_cluster::observe::Children;
+use crate::broker_cluster::upgrades::Upgrade;
+use crate::broker_cluster::{ValidatedCluster, names};
+use crate::problem::Problem;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    ServiceAccount,
+    Service,
+    PodDisruptionBudget,
+    NetworkPolicy,
+    ConfigMap,
+    StatefulSet,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Change {
+    /// Does nothing if the object is up to date.
+    Apply(Kind, Value),
+    /// By name. Does nothing if the object does not exist, or belongs to another owner.
+    Delete(Kind, String),
+    /// With reason and note.
+    Event(&'static str, String),
+}
+
+/// Rejects a new cluster whose brokers could not elect a controller with the volumes of an earlier one.
+pub fn check_volumes(cluster: &ValidatedCluster, children: &Children) -> Result<(), Problem> {
+    let majority = voter_count(children.brokers_with_data) / 2 + 1;
+    if children.stateful_set.is_some() || cluster.replicas >= majority {
+        return Ok(());
+    }
+    let message = format!(
+        "the volumes belong to a cluster of {} brokers, and a majority of its controllers must run: set replicas to at least \
+         {majority}, or delete the volumes",
+        children.brokers_with_data
+    );
+    Err(Problem::new("TooFewBrokers", message))
+}
+
+/// Whether a new release of the operator changes the pods. `has_own_image` is true if the spec names the image.
+pub fn is_upgrade(
+    cluster: &ValidatedCluster,
+    children: &Children,
+    generation: i64,
+    has_own_image: bool,
+) -> bool {
+    let Some(image) = children.image() else { return false };
+    match children.revision() {
+        Some(before) if stateful_set::has_generation(before, generation) => {
+            before != stateful_set::revision(cluster, generation)
+        }
+        // A changed spec does not wait for other clusters, but a new default image does.
+        Some(_) => !has_own_image && cluster.image != *image,
+        None => true,
+    }
+}
+
+/// The objects that the brokers need. They come first, because the brokers' files contain the addresses of Services.
+pub fn prerequisites(
+    cluster: &ValidatedCluster,
+    children: &Children,
+    operator_namespace: &str,
+) -> Vec<Change> {
+    let services = build::listener_services(cluster);
+    let existing = children.listener_services.iter().map(ResourceExt::name_any);
+    let unused = existing.filter(|name| !services.iter().any(|service| service["metadata"]["name"] == *name));
+    let deletions: Vec<Change> = unused.map(|name| Change::Delete(Kind::Service, name)).collect();
+    let mut changes = vec![
+        Change::Apply(Kind::ServiceAccount, build::service_account(cluster)),
+        Change::Apply(Kind::Service, build::headless(cluster)),
+        Change::Apply(Kind::Service, build::bootstrap(cluster)),
+    ];
+    changes.extend(services.into_iter().map(|service| Change::Apply(Kind::Service, service)));
+    changes.extend(deletions);
+    changes.push(match build::network_policy(cluster, operator_namespace) {
+        Some(policy) => Change::Apply(Kind::NetworkPolicy, policy),
+        None => Change::Delete(Kind::NetworkPolicy, names::broker(&cluster.key.name)),
+    });
+    changes
+}
+
+/// The brokers' files and pods. Nothing changes while only an upgrade is due, and it waits for another cluster.
+pub fn brokers(
+    cluster: &ValidatedCluster,
+    children: &Children,
+    advertised: &Advertised,
+    generation: i64,
+    upgrade: Option<&Upgrade>,
+) -> Vec<Change> {
+    let is_same_spec =
+        children.revision().is_none_or(|before| stateful_set::has_generation(before, generation));
+    // The old image may not support several brokers.
+    let grows_from_one_broker = children.pod_count() == Some(1) && cluster.replicas > 1;
+    if (is_same_spec || grows_from_one_broker) && matches!(upgrade, Some(Upgrade::WaitingFor(_))) {
+        return Vec::new();
+    }
+    let revision = stateful_set::revision(cluster, generation);
+    let pods = match children.pod_count() {
+        None => cluster.replicas,
+        Some(existing) if !children.has_template(&revision) => existing.min(cluster.replicas),
+        Some(existing) => pod_count(cluster.replicas, existing, &children.pod_states()),
+    };
+    let mut set = stateful_set::stateful_set(cluster, advertised, pods, children.claim());
+    set["metadata"]["annotations"] = json!({ stateful_set::REVISION_ANNOTATION: revision });
+    let mut changes = vec![
+        Change::Apply(Kind::ConfigMap, build::config_map(cluster, advertised)),
+        Change::Apply(Kind::StatefulSet, set),
+    ];
+    let removed: Vec<String> =
+        (pods..children.pod_count().unwrap_or(pods)).map(|id| id.to_string()).collect();
+    if !removed.is_empty() {
+        changes.push(Change::Event("RemovingBrokers", format!("removing brokers: {}", removed.join(", "))));
+    }
+    changes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker_cluster::observe::tests::cluster;
+    use crate::resource::ObjectKey;
+
+    const ONE: &str = "{storage: {size: 1Gi}}";
+    const THREE: &str = "{replicas: 3, storage: {size: 1Gi}}";
+
+    fn plan(spec: &str, children: &Children, generation: i64, upgrade: Option<&Upgrade>) -> Vec<Change> {
+        brokers(&cluster(spec), children, &Advertised::new(), generation, upgrade)
+    }
+
+    /// The objects after Kubernetes has processed the changes.
+    fn after(changes: &[Change]) -> Children {
+        let set = changes.iter().find_map(|change| match change {
+            Change::Apply(Kind::StatefulSet, set) => Some(serde_json::from_value(set.clone()).unwrap()),
+            _ => None,
+        });
+        Children { stateful_set: set, ..Children::default() }
+    }
+
+    #[test]
+    fn a_cluster_grows_after_the_template_has_changed_and_can_shrink_again() {
+        let one = after(&plan(ONE, &Children::default(), 1, None));
+        let prepared = after(&plan(THREE, &one, 2, None));
+        let three = after(&plan(THREE, &prepared, 2, None));
+        assert_eq!([&one, &prepared, &three].map(Children::pod_count), [Some(1), Some(1), Some(3)]);
+        let back = plan(ONE, &three, 3, None);
+        assert_eq!(back.last(), Some(&Change::Event("RemovingBrokers", "removing brokers: 1, 2".to_owned())));
+        let spec = |children: Children| children.stateful_set.unwrap().spec;
+        assert_eq!(spec(after(&back)), spec(one));
+    }
+
+    #[test]
+    fn an_upgrade_waits_for_another_cluster_but_a_changed_spec_does_not() {
+        let running = after(&plan(THREE, &Children::default(), 1, None));
+        let upgraded = ValidatedCluster { image: "millrace:2".to_owned(), ..cluster(THREE) };
+        assert!(
+            !is_upgrade(&cluster(THREE), &running, 1, false) && is_upgrade(&upgraded, &running, 1, false)
+        );
+        assert!(!is_upgrade(&upgraded, &running, 2, true), "the spec names the image");
+        assert!(!is_upgrade(&upgraded, &Children::default(), 1, false), "a new cluster");
+        let waiting = Upgrade::WaitingFor(ObjectKey::new("shop", "other"));
+        assert_eq!(plan(THREE, &running, 1, Some(&waiting)), []);
+        assert_eq!(after(&plan(THREE, &running, 2, Some(&waiting))).pod_count(), Some(3));
+    }
+
+    #[test]
+    fn objects_that_the_spec_does_not_have_are_deleted() {
+        let service = serde_json::from_value(json!({ "metadata": { "name": "main-outside-0" } })).unwrap();
+        let children = Children { listener_services: vec![service], ..Children::default() };
+        let mut changes = prerequisites(&cluster("networkPolicy: {enabled: false}"), &children, "millrace");
+        changes.retain(|change| !matches!(change, Change::Apply(..)));
+        let deleted = [(Kind::Service, "main-outside-0"), (Kind::NetworkPolicy, "main-broker")];
+        assert_eq!(changes, deleted.map(|(kind, name)| Change::Delete(kind, name.to_owned())));
+    }
+
+    #[test]
+    fn old_volumes_need_a_majority_of_their_controllers() {
+        let children = Children { brokers_with_data: 3, ..Children::default() };
+        assert_eq!(check_volumes(&cluster(ONE), &children).unwrap_err().reason, "TooFewBrokers");
+        assert_eq!(check_volumes(&cluster(THREE), &children), Ok(()));
+    }
+}

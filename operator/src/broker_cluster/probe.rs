@@ -1,0 +1,63 @@
+//! Checks whether brokers serve clients. A broker can be ready, registered and in sync although a config makes it reject their
+//! requests, so the operator sends one to each broker, as Strimzi's KafkaRoller does.
+
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use millrace_client::{Backoff, Client, ClientConfig, ClientError, Target};
+use millrace_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+
+use super::names::KAFKA_PORT;
+use super::observe::BrokerPod;
+use super::plan::roll::{Fault, PROBE_BYTES};
+
+/// `ConfigResource.Type.BROKER`.
+const BROKER_RESOURCE: i8 = 4;
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// Brokers that are probed at the same time.
+const CONCURRENCY: usize = 64;
+
+/// Sets the fault of each ready pod. Uses the pod's address, because DNS may still return that of its predecessor.
+pub(super) async fn probe(pods: &mut [BrokerPod]) {
+    for pods in pods.chunks_mut(CONCURRENCY) {
+        let probes =
+            pods.iter().map(|pod| fault(pod.ip.filter(|_| pod.state.is_ready && !pod.state.is_deleted)));
+        let faults = join_all(probes.collect::<Vec<_>>()).await;
+        for (pod, fault) in pods.iter_mut().zip(faults) {
+            pod.state.fault = fault;
+        }
+    }
+}
+
+async fn fault(ip: Option<IpAddr>) -> Option<Fault> {
+    let address = SocketAddr::new(ip?, u16::try_from(KAFKA_PORT).ok()?);
+    // A broker that crashes also closes the connection, but it does not accept the next one.
+    for _ in 0..2 {
+        match request(address).await.err()? {
+            ClientError::TimedOut { last: Some(last), .. }
+                if matches!(*last, ClientError::Disconnected { .. }) => {}
+            _ => return Some(Fault::NoResponse),
+        }
+    }
+    Some(Fault::RejectsRequests)
+}
+
+/// Sends one request on a new connection. It changes nothing, and the response contains no error.
+async fn request(address: SocketAddr) -> Result<(), ClientError> {
+    let mut config = ClientConfig::new(&address.to_string());
+    config.client_id = "millrace-operator".to_owned();
+    (config.timeouts.request, config.timeouts.api) = (TIMEOUT, TIMEOUT);
+    // No time is left for a retry.
+    config.retry = Backoff { first: 2 * TIMEOUT, longest: 2 * TIMEOUT };
+    let resource = DescribeConfigsResource {
+        resource_type: BROKER_RESOURCE,
+        resource_name: String::new(),
+        configuration_keys: Some(vec!["x".repeat(PROBE_BYTES)]),
+    };
+    let client = Client::new(config)?;
+    let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
+    let response = client.send(Target::Any, request).await;
+    client.close();
+    response.map(drop)
+}
