@@ -1657,12 +1657,12 @@ spec:
                 description: How existing partitions move to other brokers.
                 properties:
                   bytesPerSecond:
-                    description: 'Limit for copying new replicas: the bytes per second that each broker sends, and that it receives (default: no limit). Applies when partitions move because brokers are added or removed, and when replicas are added because a Topic''s replicationFactor changes. Must exceed what producers write to these partitions; otherwise the new replicas never catch up.'
+                    description: 'Limit for copying new replicas: the bytes per second that each broker sends, and that it receives (default: no limit). Applies when partitions move because brokers are added, removed or balanced, and when replicas are added because a Topic''s replicationFactor changes. Must exceed what producers write to these partitions; otherwise the new replicas never catch up.'
                     format: int64
                     minimum: 1
                     type: integer
                   enabled:
-                    description: 'Whether existing partitions move to new brokers, until all brokers have about the same number of them (default: true). At most 50 partitions move at the same time. If false, new brokers have only partitions of new topics.'
+                    description: 'Whether existing partitions move to new brokers, until all brokers have about the same number of replicas, bytes and preferred leaders (default: true). At most 50 partitions move at the same time. If false, new brokers have only partitions of new topics, until the annotation millrace.dev/rebalance gets a new value, such as the time. The value stop ends a rebalance.'
                     type: boolean
                 type: object
               replicas:

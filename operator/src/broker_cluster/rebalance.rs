@@ -1,18 +1,30 @@
-//! Distributes partitions over the brokers.
+//! Distributes partitions over the brokers: after brokers were added, and on request. A rebalance is planned once and then
+//! executed, so that it ends although sizes keep changing.
 
-use millrace_client::{Admin, BrokerNode, ClientError};
-use millrace_crds::{Condition, ConditionStatus};
+mod state;
+
+use std::time::Duration;
+
+use kube::ResourceExt;
+use millrace_client::{Admin, BrokerNode, ClientError, ElectionType, Move};
+use millrace_crds::{Condition, ConditionStatus, REBALANCE_ANNOTATION, REBALANCE_STOP};
 
 use super::ValidatedCluster;
 use super::build::properties::offsets_replicas;
 use super::plan::replicas::Replicas;
 use super::reconcile::BrokerClusterController;
 use crate::api::error::ReconcileError;
-use crate::conditions::{REBALANCING, has, is_true};
+use crate::conditions::{REBALANCING, find, is_true};
 use crate::controller::Reconciler;
 use crate::kafka::cluster::{OFFSETS_TOPIC, replica_sets};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::topics::count;
+use state::State;
+
+/// The reason of the condition Rebalancing while a plan is executed. With any other, the brokers may have changed.
+const PARTITIONS_MOVING: &str = "PartitionsMoving";
+/// For the sizes of all partitions, and for elections.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn all_replicas(admin: &Admin) -> Result<Replicas, ClientError> {
     let reassignments = admin.list_partition_reassignments(None).await?;
@@ -20,7 +32,7 @@ pub(super) async fn all_replicas(admin: &Admin) -> Result<Replicas, ClientError>
 }
 
 impl Reconciler<'_, BrokerClusterController> {
-    /// After brokers were added, moves partitions to them, and adds replicas to `__consumer_offsets` if there were too few
+    /// After brokers were added and on request, balances the brokers. Adds replicas to `__consumer_offsets` if there were too few
     /// brokers before. Also distributes partitions again after a cancelled removal. Returns the condition Rebalancing while
     /// partitions move. `is_ready` is true if all brokers run with the current spec.
     pub(super) async fn rebalance(
@@ -30,8 +42,27 @@ impl Reconciler<'_, BrokerClusterController> {
         is_ready: bool,
     ) -> Result<Option<Condition>, ReconcileError> {
         let has_grown = self.status.replicas.is_some_and(|before| before < cluster.replicas);
-        let is_rebalancing = cluster.rebalances
-            && (has_grown || has(&self.status.conditions, REBALANCING, ConditionStatus::True));
+        let before =
+            find(&self.status.conditions, REBALANCING).filter(|it| it.status == ConditionStatus::True);
+        let request = self.object.annotations().get(REBALANCE_ANNOTATION);
+        let is_due = has_grown || before.is_some();
+        let client = &self.context.client;
+        let stored =
+            if is_due || request.is_some() { State::read(client, cluster).await? } else { State::default() };
+        let mut state = stored.clone();
+        if has_grown || before.is_none_or(|condition| condition.reason != PARTITIONS_MOVING) {
+            state.plan.clear();
+        }
+        if let Some(request) = request.filter(|request| state.request.as_ref() != Some(*request)) {
+            let is_requested = request != REBALANCE_STOP;
+            state = State { request: Some(request.clone()), is_requested, ..State::default() };
+            if !is_requested {
+                state.write(client, cluster).await?;
+                self.event("RebalanceStopped", "no more partitions start to move".to_owned()).await;
+                return Ok(None);
+            }
+        }
+        let is_rebalancing = state.is_requested || (cluster.rebalances && is_due);
         let waiting = is_rebalancing
             .then(|| is_true(REBALANCING, "BrokersStarting", "waiting until all brokers are ready"));
         let Some(observation) = monitor.cluster().filter(|_| is_ready) else { return Ok(waiting) };
@@ -46,18 +77,73 @@ impl Reconciler<'_, BrokerClusterController> {
         if !is_rebalancing && !has_too_few {
             return Ok(None);
         }
-        let admin = monitor.admin();
-        let replicas = all_replicas(admin).await?;
-        let mut moves = replicas.replicate_offsets(&brokers, wanted);
+        let replicas = all_replicas(monitor.admin()).await?;
+        let moves = replicas.replicate_offsets(&brokers, wanted);
         if !moves.next.is_empty() {
             monitor.reassign(moves.next, true).await?;
             self.event("ReplicasChanged", format!("{OFFSETS_TOPIC} gets {wanted} replicas")).await;
-        } else if is_rebalancing {
-            moves = replicas.rebalance(&brokers);
-            monitor.reassign(moves.next, false).await?;
+            state.plan.clear();
+            state.write_if_changed(&stored, client, cluster).await?;
+            return Ok(is_rebalancing.then(|| moving(moves.left)));
         }
-        let message = format!("moving {} partitions to other brokers", moves.left);
-        let are_moving = is_rebalancing && moves.left > 0;
-        Ok(are_moving.then(|| is_true(REBALANCING, "PartitionsMoving", message)))
+        if !is_rebalancing {
+            return Ok(None);
+        }
+        let admin = monitor.admin().within(REQUEST_TIMEOUT);
+        if state.plan.is_empty() {
+            let sizes = match admin.sizes(&brokers).await {
+                Err(error) if error.is_retriable() => return Ok(waiting),
+                sizes => sizes?,
+            };
+            let planned = replicas.clone();
+            // A plan for many partitions takes long.
+            let plan = tokio::task::spawn_blocking(move || planned.plan(&brokers, &sizes)).await;
+            match plan.unwrap_or(Err(ClientError::Closed)) {
+                Ok(plan) => state.set_plan(plan),
+                Err(ClientError::Usage(reason)) => {
+                    state.finished().write_if_changed(&stored, client, cluster).await?;
+                    self.warn("RebalanceRefused", reason).await;
+                    return Ok(None);
+                }
+                Err(error) => return Err(error.into()),
+            }
+            if !state.plan.is_empty() {
+                let mib = state.plan.iter().map(Move::copied_bytes).sum::<i64>() >> 20;
+                let note = format!("{} partitions change, which copies {mib} MiB", state.plan.len());
+                self.event("RebalancePlanned", note).await;
+            }
+        }
+        let moves = replicas.follow(&state.plan);
+        if moves.left > 0 {
+            state.write_if_changed(&stored, client, cluster).await?;
+            monitor.reassign(moves.next, false).await?;
+            return Ok(Some(moving(moves.left)));
+        }
+        elect_leaders(&admin, &state.plan).await;
+        if state.is_partial {
+            State { plan: Vec::new(), is_partial: false, ..state }.write(client, cluster).await?;
+            return Ok(Some(is_true(REBALANCING, PARTITIONS_MOVING, "planning the next moves")));
+        }
+        state.finished().write_if_changed(&stored, client, cluster).await?;
+        let note = match state.plan.len() {
+            0 => "the brokers are balanced already".to_owned(),
+            changed => format!("the plan for {changed} partitions is complete"),
+        };
+        self.event("Rebalanced", note).await;
+        Ok(None)
+    }
+}
+
+fn moving(partitions: usize) -> Condition {
+    is_true(REBALANCING, PARTITIONS_MOVING, format!("moving {partitions} partitions to other brokers"))
+}
+
+/// Lets the new preferred leaders lead at once. If that fails, the controller elects them within minutes.
+async fn elect_leaders(admin: &Admin, plan: &[Move]) {
+    let partitions: Vec<_> = plan.iter().map(|one| one.partition.clone()).collect();
+    if !partitions.is_empty()
+        && let Err(error) = admin.elect_leaders(ElectionType::Preferred, Some(&partitions)).await
+    {
+        tracing::warn!(%error, "cannot elect the preferred leaders after a rebalance");
     }
 }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use millrace_client::{
-    Assignment, BrokerNode, ClientError, Placement, Reassignment, TopicPartition, plan_drain, plan_rebalance,
+    Assignment, BrokerNode, ClientError, Move, Placement, Reassignment, Sizes, TopicPartition, plan_drain,
+    plan_rebalance,
 };
 
 use crate::kafka::cluster::{OFFSETS_TOPIC, ReplicaSet};
@@ -66,9 +67,22 @@ impl Replicas {
         self.moves(plan.collect())
     }
 
-    /// Distributes the partitions evenly over all brokers, some at a time.
+    /// Distributes the partitions evenly over all brokers without regard to their sizes, some at a time.
     pub fn rebalance(&self, brokers: &[BrokerNode]) -> Moves {
         self.moves(plan_rebalance(&self.assignments, brokers, self.next_max()))
+    }
+
+    /// The moves that balance counts and sizes.
+    ///
+    /// # Errors
+    /// As [`Sizes::plan`].
+    pub fn plan(&self, brokers: &[BrokerNode], sizes: &Sizes) -> Result<Vec<Move>, ClientError> {
+        sizes.plan(&self.assignments, brokers)
+    }
+
+    /// Continues a plan, some partitions at a time.
+    pub fn follow(&self, plan: &[Move]) -> Moves {
+        self.moves(Move::waiting(plan, &self.assignments))
     }
 
     fn next_max(&self) -> usize {
