@@ -68,6 +68,8 @@ struct Loader<'a> {
     /// The leader epoch of the partition, if other brokers have replicas of it.
     leader_epoch: Option<i32>,
     list: SegmentList,
+    /// The epoch in the last batch after a clean shutdown, or -1.
+    last_epoch: i32,
 }
 
 impl Log {
@@ -111,9 +113,20 @@ impl Log {
             tracing::warn!(partition = %params.partition, checkpoint = params.log_start_offset, listed, "ignoring a start offset that is too high");
             params.log_start_offset = listed;
         }
-        let mut loader =
-            Loader { pool, dir, params: &params, names, segments, epochs, end_offset, leader_epoch, list };
+        let mut loader = Loader {
+            pool,
+            dir,
+            params: &params,
+            names,
+            segments,
+            epochs,
+            end_offset,
+            leader_epoch,
+            list,
+            last_epoch: -1,
+        };
         let restored = loader.load()?;
+        let last_epoch = loader.last_epoch;
         let log = loader.into_log(topic_id, is_new_dir);
         let is_lowered = log.lower_first_dirty_offset(log.end_offset());
         log.truncate_replica_state(log.end_offset());
@@ -123,9 +136,22 @@ impl Log {
         if is_lowered {
             log.update_segment_list()?;
         }
+        if log.is_replicated() && last_epoch > log.epoch_at(log.end_offset() - 1) {
+            // After the next append, the wrong epoch may look right.
+            log.verify(log.end_offset() - 1, u64::MAX)?;
+        }
+        let damaged_file = restored.damaged_file.as_ref().filter(|_| log.is_replicated());
+        let segments = damaged_file.map_or_else(Vec::new, |_| log.view.read().segments.clone());
+        let damaged = segments.iter().find(|segment| Some(&segment.log_file().path()) == damaged_file);
+        if let Some(damaged) = damaged {
+            log.verify(damaged.base_offset(), u64::MAX)?;
+        }
         if restored.lacks_transactions || log.replica.has_stale_transactions.load(Ordering::Acquire) {
             tracing::info!(partition = %log.partition, "rebuilding the transactions from the log");
             log.rebuild_transactions(&mut log.writer.lock())?;
+        } else if damaged.is_some() {
+            // Known damage is skipped, so that retries of the batches around it are recognized.
+            log.restore_producers(&mut log.writer.lock(), &segments, log.end_offset())?;
         } else {
             log.set_producers(&mut log.writer.lock(), restored);
         }
@@ -341,7 +367,7 @@ impl Loader<'_> {
     }
 
     /// The end of the log after a clean shutdown, or `None` if the log needs recovery.
-    fn end_after_clean_shutdown(&self) -> Result<Option<i64>, LogError> {
+    fn end_after_clean_shutdown(&mut self) -> Result<Option<i64>, LogError> {
         let Some(active) = self.segments.last().filter(|_| self.params.clean) else { return Ok(None) };
         if self.leader_epoch.is_some() && self.list.sizes.get(&active.base_offset()) == Some(&None) {
             // Recovery finds its damage again.
@@ -360,7 +386,7 @@ impl Loader<'_> {
         let reason = loop {
             match scan.try_next_header() {
                 Ok(Some((_, header))) if expected.take().is_none_or(|last| last == header.last_offset()) => {
-                    end_offset = header.next_offset();
+                    (end_offset, self.last_epoch) = (header.next_offset(), header.leader_epoch);
                 }
                 Ok(None) if self.leader_epoch.is_some() && end_offset != self.params.recovery_point => {
                     break "the log does not end at its checkpoint".to_owned();

@@ -1,6 +1,6 @@
 //! Producer snapshots of a log: when they are taken, and how producers are restored from them.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use millrace_protocol::records::BatchHeader;
@@ -27,6 +27,8 @@ pub(super) struct Restored {
     pub(super) snapshot_offset: i64,
     /// The snapshot is from a version of Millrace that copied transactions without tracking them.
     pub(super) lacks_transactions: bool,
+    /// A segment whose damage has hidden batches.
+    pub(super) damaged_file: Option<PathBuf>,
     unstable: UnstableOffsets,
     count_max: u32,
     high_watermark: i64,
@@ -39,6 +41,7 @@ impl Restored {
             producers,
             snapshot_offset: -1,
             lacks_transactions: false,
+            damaged_file: None,
             unstable,
             count_max,
             high_watermark,
@@ -164,12 +167,12 @@ fn replay(restored: &mut Restored, segments: &[Arc<Segment>], to: i64) -> Result
     for segment in segments[first..].iter().filter(|segment| segment.size_bytes() > 0) {
         let limit = segment.size_bytes();
         let located = if segment.base_offset() < from { segment.locate(from, limit) } else { Ok(Some(0)) };
-        let position = ignore_damage(located)?.flatten().unwrap_or(limit);
+        let position = ignore_damage(located, restored)?.flatten().unwrap_or(limit);
         for bytes in segment.intact_bytes(position, limit) {
             let mut scan = Scan::new(segment.log_file(), bytes.start, bytes.end, FULL_WINDOW_BYTES)?;
             let log_error = |error: ScanError| error.into_log_error(segment.log_file());
             while let Some((header, marker)) =
-                ignore_damage(scan.try_next_with_marker().map_err(log_error))?.flatten()
+                ignore_damage(scan.try_next_with_marker().map_err(log_error), restored)?.flatten()
             {
                 if header.base_offset >= to {
                     return Ok(());
@@ -182,10 +185,11 @@ fn replay(restored: &mut Restored, segments: &[Arc<Segment>], to: i64) -> Result
 }
 
 /// Damage must not prevent that a log is opened, because only an open log can be repaired.
-fn ignore_damage<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
+fn ignore_damage<T>(read: Result<T, LogError>, restored: &mut Restored) -> Result<Option<T>, LogError> {
     match read {
-        Err(error @ LogError::BadFile { .. }) => {
-            tracing::warn!(%error, "some batches of idempotent producers are unknown");
+        Err(LogError::BadFile { path, reason }) => {
+            tracing::warn!(path = %path.display(), reason, "some batches of idempotent producers are unknown");
+            restored.damaged_file = Some(path);
             Ok(None)
         }
         read => read.map(Some),
@@ -204,7 +208,7 @@ fn backfill(restored: &mut Restored, segments: &[Arc<Segment>], log_end: i64) ->
         producers.backfill(headers);
         producers.is_complete()
     });
-    ignore_damage(read).map(drop)
+    ignore_damage(read, restored).map(drop)
 }
 
 /// Passes the batches before `offset` to `visit`, the last ones first, each time as many as [`STEP_BYTES`] contain. Ends when
@@ -225,9 +229,11 @@ fn read_backwards(
             let from = segment.indexed_position_before(end.saturating_sub(STEP_BYTES))?;
             remaining = remaining.saturating_sub(end - from);
             let mut headers: Vec<BatchHeader> = Vec::new();
-            let mut scan = Scan::new(segment.log_file(), from, end, LOOKUP_WINDOW_BYTES)?;
-            while let Some((_, header)) = scan.next_header()? {
-                headers.push(header);
+            for bytes in segment.intact_bytes(from, end) {
+                let mut scan = Scan::new(segment.log_file(), bytes.start, bytes.end, LOOKUP_WINDOW_BYTES)?;
+                while let Some((_, header)) = scan.next_header()? {
+                    headers.push(header);
+                }
             }
             if visit(&headers) {
                 return Ok(());

@@ -230,6 +230,8 @@ impl LogManager {
             let stray_dir = self.rename_dir(dir_index, partition, STRAY_DIR_SUFFIX)?;
             tracing::warn!(%partition, topic_id = %other, stray_dir = %stray_dir.display(), "renamed the log of an earlier topic with the same name");
             log = self.open_log(dir_index, spec, leader_epoch, now_ms)?;
+            // It may be the id that is damaged.
+            self.states.lock().shortened.insert(partition.clone());
         }
         log.set_topic_id(*topic_id)?;
         if let Some(checkpoints) = self.directories[dir_index].checkpoints() {

@@ -182,7 +182,10 @@ impl Controller {
             }
             // The change takes effect on this node when it has copied the VotersRecord.
             let changed = self.quorum.wait_for(|new| new.voters_offset != status.voters_offset);
-            let _timed_out = tokio::time::timeout(JOIN_PAUSE, changed).await.is_err();
+            if let Ok(Err(_)) = tokio::time::timeout(JOIN_PAUSE, changed).await {
+                // This node has left the quorum.
+                return;
+            }
         }
         if config.voters.len() == 1
             && self.quorum.wait_for(|_| self.quorum.voters().keys.len() > 1).await.is_ok()

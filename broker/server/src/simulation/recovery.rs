@@ -103,6 +103,15 @@ fn a_lost_tail_loses_nothing_after_all_nodes_stopped_cleanly() {
 }
 
 #[test]
+fn a_damaged_topic_id_loses_nothing_after_all_nodes_stopped_cleanly() {
+    restart_all(None, |cluster, id| {
+        let path = cluster.partition_dir(id, PARTITION).unwrap().join("partition.metadata");
+        let digit = cluster.read(id, &path).iter().skip(21).position(|it| (b'b'..=b'y').contains(it));
+        cluster.flip_bit(id, &path, (21 + digit.unwrap()) * 8);
+    });
+}
+
+#[test]
 fn flushed_records_survive_a_power_failure_of_all_nodes() {
     scenario(Nodes::Three, &[], async |mut cluster| {
         let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &["flush.messages=1"]).await;

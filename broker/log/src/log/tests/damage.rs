@@ -303,10 +303,10 @@ fn damage_is_found_although_the_small_files_are_lost_too() {
 /// The followers would adopt the new start of this log, once it leads.
 #[test]
 fn retention_does_not_trust_a_damaged_time_index() {
-    let flipped = |at: usize| move |bytes: &mut Vec<u8>| *bytes.iter_mut().nth_back(at).unwrap() ^= 1;
+    let flipped = |bytes: &mut Vec<u8>| *bytes.iter_mut().nth_back(9).unwrap() ^= 1;
     let padded = |bytes: &mut Vec<u8>| bytes.extend([0; 24]);
     let shortened = |bytes: &mut Vec<u8>| bytes.truncate(12);
-    let damages: [&dyn Fn(&mut Vec<u8>); 3] = [&flipped(9), &padded, &shortened];
+    let damages: [fn(&mut Vec<u8>); 3] = [flipped, padded, shortened];
     for damage in damages {
         let mut fixture = Fixture::with(|config| {
             (config.segment.bytes, config.segment.index_interval_bytes) = (1000, 200);
@@ -337,4 +337,35 @@ fn a_wrong_start_offset_in_the_checkpoint_deletes_nothing() {
         let log = restart(&mut fixture, true);
         assert_eq!((log.start_offset(), log.end_offset()), (10, 2 * BATCHES));
     }
+}
+
+#[test]
+fn a_raised_epoch_in_the_last_batch_is_found_before_the_next_append() {
+    let (mut fixture, log) = replica();
+    let last = log.read_bytes(&read(&log, 2 * BATCHES - 1)).len();
+    log.close().unwrap();
+    let segment = segments(&fixture).len() - 1;
+    let size = read_file(&fixture.disk, &segments(&fixture)[segment]).unwrap().len();
+    flip(&fixture, segment, size - last + 15, 2);
+    assert_eq!(restart(&mut fixture, true).damaged_offsets().len(), 1);
+}
+
+#[test]
+fn a_retry_is_recognized_although_an_earlier_batch_is_damaged() {
+    let (mut fixture, log) = replica();
+    let batch_bytes = log.read_bytes(&read(&log, 2 * BATCHES - 1)).len();
+    log.roll(NOW_MS).unwrap();
+    log.close().unwrap();
+    let segment = segments(&fixture).len() - 2;
+    let size = read_file(&fixture.disk, &segments(&fixture)[segment]).unwrap().len();
+    // The magic byte of the third batch from the end.
+    flip(&fixture, segment, size - 3 * batch_bytes + 16, 7);
+    for name in fixture.files().iter().filter(|name| name.ends_with(".snapshot")).rev().take(1) {
+        write_file(&fixture.disk, &fixture.params.dir.join(name), b"torn", true).unwrap();
+    }
+    let log = restart(&mut fixture, true);
+    let n = BATCHES - 1;
+    let retry = producer_batch(1, 2 * n as i32, &[&format!("a{n}"), &format!("b{n}")]);
+    log.append(retry, &AppendOptions { leader_epoch: LEADER_EPOCH, ..CLIENT }).unwrap();
+    assert_eq!((log.end_offset(), log.damaged_offsets().len()), (2 * BATCHES, 1));
 }
