@@ -242,7 +242,7 @@ spec:
                 description: NetworkPolicy of the brokers.
                 properties:
                   clients:
-                    description: 'Peers that may connect to port 9092, as in NetworkPolicy.spec.ingress.from (default: all pods of the cluster''s namespace and of allowedNamespaces). The brokers and the operator can always connect. The ports of listeners and metrics are open to all.'
+                    description: 'Peers that may connect to port 9092 and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the cluster''s namespace and of allowedNamespaces). The brokers and the operator can always connect. The ports of other listeners and of metrics are open to all.'
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
@@ -1770,7 +1770,7 @@ spec:
                 description: Id of the Kafka cluster. It changes only if the data is lost or replaced.
                 type: string
               conditions:
-                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:

@@ -198,9 +198,9 @@ pub struct NetworkPolicySpec {
     /// connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
-    /// Peers that may connect to port 9092, as in NetworkPolicy.spec.ingress.from (default: all pods of the
+    /// Peers that may connect to port 9092 and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the
     /// cluster's namespace and of allowedNamespaces). The brokers and the operator can always connect. The
-    /// ports of listeners and metrics are open to all.
+    /// ports of other listeners and of metrics are open to all.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -260,7 +260,7 @@ pub struct BrokerClusterStatus {
     pub brokers: Vec<BrokerStatus>,
     /// Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress.
     /// Replicated: all topics have several replicas, so that they remain available while a broker restarts.
-    /// Rebalancing: partitions move, because brokers were added or removed.
+    /// Rebalancing: partitions move, because brokers were added or removed, or on request.
     /// StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack.
     /// StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs
     /// no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync.

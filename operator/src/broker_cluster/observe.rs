@@ -50,6 +50,8 @@ pub struct BrokerPod {
 /// How long a pod can be unscheduled, or run after it should have stopped, before this is reported. Pods often wait some seconds
 /// for their volume.
 const POD_GRACE: SignedDuration = SignedDuration::from_secs(60);
+/// The name of the broker's container.
+const BROKER: &str = "broker";
 const EVENTS_MAX: u32 = 500;
 
 pub async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Children, ReconcileError> {
@@ -198,6 +200,8 @@ fn broker_pod(
             broker,
             is_current,
             is_ready: ready.is_some(),
+            waits_for_sidecar: containers(pod).any(|one| one.name == BROKER && one.ready)
+                && containers(pod).any(|one| !one.ready),
             is_deleted: pod.metadata.deletion_timestamp.is_some(),
             is_new: pod
                 .metadata
@@ -258,8 +262,16 @@ fn pod_problem(pod: &Pod, now: Timestamp) -> Option<String> {
     let limits =
         pod.spec.as_ref()?.containers.first()?.resources.as_ref().and_then(|all| all.limits.as_ref());
     let memory_limit = limits.and_then(|limits| limits.get("memory")).map(|limit| limit.0.as_str());
-    let containers = pod.status.as_ref()?.container_statuses.iter().flatten();
-    containers.into_iter().find_map(|status| container_problem(status, memory_limit))
+    containers(pod).find_map(|one| match one.name.as_str() {
+        BROKER => container_problem(one, memory_limit),
+        _ if one.ready => None,
+        name => Some(format!("container {name}: {}", container_problem(one, None)?)),
+    })
+}
+
+/// Init containers first.
+fn containers(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
+    pod.status.iter().flat_map(|it| it.init_container_statuses.iter().chain(&it.container_statuses).flatten())
 }
 
 /// How the container exited, with the last line of its termination message, and why it is waiting.
@@ -272,6 +284,7 @@ fn container_problem(status: &ContainerStatus, memory_limit: Option<&str>) -> Op
                 Some(limit) => format!(
                     "OOMKilled: the broker exceeded its memory limit of {limit} (spec.resources.limits.memory)"
                 ),
+                None if status.name != BROKER => "OOMKilled".to_owned(),
                 None => "OOMKilled: the node ran out of memory".to_owned(),
             });
         }

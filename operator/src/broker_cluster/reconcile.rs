@@ -393,7 +393,9 @@ impl Reconciler<'_, BrokerClusterController> {
         monitor: &ClusterMonitor,
         is_ready: bool,
     ) -> Result<(Option<Problem>, Option<Condition>), ReconcileError> {
-        if monitor.health() != Health::Reachable || !children.pods.iter().any(|pod| pod.state.is_serving()) {
+        // A broker that refuses new connections may need this very change, and open connections still work.
+        let is_any_ready = children.pods.iter().any(|pod| children.is_ready(pod.state.broker));
+        if monitor.health() != Health::Reachable || !is_any_ready {
             return Ok((None, None));
         }
         let admin = if is_ready { monitor.admin().clone() } else { monitor.admin().within(DEGRADED_TIMEOUT) };

@@ -86,7 +86,7 @@ impl ReplicationSummary {
         Self::with_reassignments(partitions, &Reassignments::new())
     }
 
-    pub(super) fn with_reassignments(partitions: &[ReplicaSet], reassignments: &Reassignments) -> Self {
+    pub fn with_reassignments(partitions: &[ReplicaSet], reassignments: &Reassignments) -> Self {
         let is_under_replicated = |one: &&ReplicaSet| {
             let adding = reassignments.get(&one.partition).map_or(&[][..], |moving| &moving.adding);
             one.isr.len() < one.replicas.iter().filter(|id| !adding.contains(id)).count()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use millrace_client::TopicPartition;
-use millrace_operator::kafka::cluster::{configs, replication};
+use millrace_operator::kafka::cluster::{ReplicationSummary, configs, replica_sets};
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::kafka::monitor::ClusterMonitor;
 use millrace_operator::kafka::{throttle, topics};
@@ -40,7 +40,9 @@ fn replicas_are_limited_while_a_reassignment_is_in_progress() {
         ["follower.replication.throttled.replicas=0:2", "leader.replication.throttled.replicas=0:1"];
     assert_eq!(fixture.configs("moving"), throttled);
     assert_eq!(fixture.configs("other"), [""; 0]);
-    assert_eq!(fixture.wait(replication(&fixture.admin)).unwrap().under_replicated, 0);
+    let partitions = fixture.wait(replica_sets(&fixture.admin)).unwrap();
+    let reassignments = fixture.wait(fixture.admin.list_partition_reassignments(None)).unwrap();
+    assert_eq!(ReplicationSummary::with_reassignments(&partitions, &reassignments).under_replicated, 0);
     let moving =
         fixture.wait(topics::observe(&fixture.admin, vec!["moving".into()])).remove(0).unwrap().unwrap();
     assert_eq!((moving.growing(), moving.under_replicated()), (1, 0));

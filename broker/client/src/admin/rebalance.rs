@@ -45,7 +45,8 @@ impl Sizes {
     ///
     /// # Errors
     /// [`ClientError::Usage`] if a replica is on a broker that is not in `brokers`, or if a broker has too little space for its
-    /// new replicas. Those that it gives away do not count, because they may leave last.
+    /// new replicas. Those that it gives away do not count, because they may leave last. A fifth of the
+    /// free space is left for producers.
     pub fn plan(&self, partitions: &[Assignment], brokers: &[BrokerNode]) -> Result<Vec<Move>, ClientError> {
         for (partition, replicas) in partitions {
             if let Some(id) = replicas.iter().find(|id| brokers.iter().all(|broker| broker.id != **id)) {
@@ -58,9 +59,9 @@ impl Sizes {
         for (broker, free) in &self.free {
             let received = plan.iter().filter(|one| one.receivers().any(|id| id == *broker));
             let needed = received.map(|one| one.size_bytes).reduce(i64::saturating_add);
-            if let Some(needed) = needed.filter(|needed| needed >= free) {
+            if let Some(needed) = needed.filter(|needed| *needed >= free - free / 5) {
                 return Err(ClientError::Usage(format!(
-                    "broker {broker} has {free} bytes free, too few for new replicas of {needed} bytes; free or add disk space"
+                    "broker {broker} has {free} bytes free, too few for new replicas of {needed} bytes and a reserve; free or add disk space"
                 )));
             }
         }
@@ -81,6 +82,7 @@ mod tests {
             free: [(0, 0), (1, free)].into(),
         };
         assert_eq!(sizes(2000).plan(&partitions, &brokers).unwrap().len(), 1, "a full broker can give");
+        assert!(sizes(1100).plan(&partitions, &brokers).is_err(), "producers need space too");
         let error = sizes(999).plan(&partitions, &brokers).unwrap_err().to_string();
         assert!(
             error.starts_with("broker 1 has 999 bytes free, too few for new replicas of 1000"),

@@ -8,6 +8,7 @@ pub(super) mod pod_additions;
 pub mod properties;
 pub mod stateful_set;
 
+use millrace_crds::ListenerKind;
 use serde_json::{Map, Value, json};
 
 use super::ValidatedCluster;
@@ -119,8 +120,11 @@ pub fn network_policy(cluster: &ValidatedCluster, operator_namespace: &str) -> O
         ingress.push(json!({ "from": [{ "podSelector": brokers }], "ports": port(BROKERS_PORT) }));
     }
     // No selector matches clients outside Kubernetes, nor the kubelet's probes.
-    let open = cluster.listeners.iter().map(|listener| listener.port).chain([HTTP_PORT]);
-    ingress.extend(open.map(|number| json!({ "ports": port(number) })));
+    ingress.extend(cluster.listeners.iter().map(|listener| match listener.kind {
+        ListenerKind::ClusterIP => json!({ "from": clients, "ports": port(listener.port) }),
+        ListenerKind::NodePort | ListenerKind::LoadBalancer => json!({ "ports": port(listener.port) }),
+    }));
+    ingress.push(json!({ "ports": port(HTTP_PORT) }));
     let spec = json!({ "podSelector": brokers, "ingress": ingress, "policyTypes": ["Ingress"] });
     let fields = json!({ "spec": spec });
     Some(object(cluster, "networking.k8s.io/v1", "NetworkPolicy", names::broker(name), fields))

@@ -16,6 +16,8 @@ pub struct PodState {
     /// The pod matches the StatefulSet.
     pub is_current: bool,
     pub is_ready: bool,
+    /// The broker is ready, but a sidecar is not, and so the pod is not either.
+    pub waits_for_sidecar: bool,
     pub is_deleted: bool,
     /// The pod was created within the last minute.
     pub is_new: bool,
@@ -118,7 +120,8 @@ pub fn next(pods: &[PodState], cluster: Option<&ClusterState>) -> Step {
     // A restart costs nothing if the broker is not ready, and the new config may repair it. But if it became
     // ready in the meantime, while another broker is starting, two brokers would be down.
     let failing = outdated.iter().find(|pod| !pod.is_ready);
-    if let Some(failing) = failing.filter(|_| starting.is_none() || pods.iter().all(|pod| !pod.is_ready)) {
+    let are_down = pods.iter().all(|pod| !pod.is_ready && !pod.waits_for_sidecar);
+    if let Some(failing) = failing.filter(|_| starting.is_none() || are_down) {
         return Step::Restart(failing.broker);
     }
     let mut faults =
@@ -251,6 +254,14 @@ mod tests {
         }
         assert_eq!(next(&pods, Some(&cluster)), Step::Done);
         restarted
+    }
+
+    #[test]
+    fn brokers_with_a_failing_sidecar_restart_one_at_a_time() {
+        let failing = |broker| PodState { waits_for_sidecar: true, ..pod(broker, false, false) };
+        assert_eq!(next(&[failing(0), failing(1), failing(2)], None), Step::Restart(0));
+        assert!(matches!(next(&[pod(0, true, false), failing(1), failing(2)], None), Step::Wait(_)));
+        assert_eq!(next(&[pod(0, true, true), failing(1), failing(2)], None), Step::Restart(1));
     }
 
     #[test]
