@@ -309,3 +309,14 @@ fn only_several_brokers_have_addresses_before_they_are_ready() {
         }
     }
 }
+
+#[test]
+fn only_clients_may_connect_to_a_listener_of_type_cluster_ip() {
+    let listeners = "listeners: [{name: own, type: ClusterIP, port: 9094, insecure: true},
+        {name: cloud, type: LoadBalancer, port: 9095, insecure: true}]";
+    let policy = network_policy(&cluster(listeners), "millrace").unwrap();
+    let rules = policy["spec"]["ingress"].as_array().unwrap();
+    let peers = |port: i32| &rules.iter().find(|rule| rule["ports"][0]["port"] == port).unwrap()["from"];
+    assert!(peers(9092).is_array() && peers(9095).is_null());
+    assert_eq!(peers(9094), peers(9092));
+}
