@@ -81,7 +81,7 @@ soak: setup build ## random faults for ten minutes (SEED=n, SECONDS=300 each wit
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
 	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
 
-lint: ## check formatting, clippy, licences and the Helm chart
+lint: ## check formatting, clippy, new Python files, licences and the Helm chart
 	@.ci/dependencies restore
 	tests/bin/lint
 

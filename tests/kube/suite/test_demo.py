@@ -120,8 +120,8 @@ class Printed:
 
     def __init__(self, text):
         self.text = text
-        self.addresses = dict(re.findall(r"^(\w+(?: \w+)?)   +(.*)$", text, re.M))
-        self.commands = re.findall(r"^  (\S.*)$", text.partition("The demo is running.")[2], re.M)
+        self.addresses = dict(re.findall(r"^(\w+(?: \w+)?)   +(.*)$", text, re.MULTILINE))
+        self.commands = re.findall(r"^  (\S.*)$", text.partition("The demo is running.")[2], re.MULTILINE)
 
     def query(self, query):
         response = get(f"{self.addresses['Prometheus']}api/v1/query?{urllib.parse.urlencode({'query': query})}")
@@ -225,7 +225,7 @@ def test_missing_prerequisites_are_named_before_the_build(user):
     assert "needs Debian or Ubuntu" in user.refused("make image")
     assert "docker: the engine is stopped" in user.refused("make demo")
     user.install("podman", '[ "$1" = ps ]')
-    assert re.findall(r"^  (\w+): https://", user.refused("make demo"), re.M) == ["kind", "kubectl", "helm"]
+    assert re.findall(r"^  (\w+): https://", user.refused("make demo"), re.MULTILINE) == ["kind", "kubectl", "helm"]
     for program in ["kubectl", "helm"]:
         user.install(program, "exit 1")
     user.install("kind", "echo kind v0.20.0 go1.20.4 linux/amd64")

@@ -34,7 +34,7 @@ def test_every_example_is_tested_and_listed():
     names = {path.name for path in EXAMPLES.glob("*.yaml")}
     with open(__file__) as tests:
         assert set(re.findall(r'example\("(\S+)"\)', tests.read())) == names
-    assert set(re.findall(r"^\| \[(\S+\.yaml)\]", (EXAMPLES / "README.md").read_text(), re.M)) == names
+    assert set(re.findall(r"^\| \[(\S+\.yaml)\]", (EXAMPLES / "README.md").read_text(), re.MULTILINE)) == names
 
 
 def test_production(kafka):

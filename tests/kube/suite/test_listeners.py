@@ -64,7 +64,7 @@ def assert_usable(kafka, python, listener):
     for address in [bootstrap, *brokers]:
         until(f"kube-proxy forwards {address}", lambda address=address: accepts_connections(kafka, address), 60)
     versions = lambda: kafka.shell.try_run(f"{MILLRACE} kafka-broker-api-versions --bootstrap-server {bootstrap}")
-    advertised = lambda: set(re.findall(r"^(\S+) \(id: ", versions().out, re.M))
+    advertised = lambda: set(re.findall(r"^(\S+) \(id: ", versions().out, re.MULTILINE))
     until(lambda: f"the brokers advertise {brokers}: {versions()}", lambda: advertised() == set(brokers), 60)
     sent = python("produce", bootstrap, "--topic", "orders", "--count", str(RECORDS), "--rate", "1000")
     assert sent.wait(120) == 0 and f"sent {RECORDS}, all answered" in sent.log_tail(), sent.log_tail()

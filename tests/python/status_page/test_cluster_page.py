@@ -25,7 +25,7 @@ class Cluster(MillraceCluster):
 
     def run(self, *arguments, stdin=""):
         argv = [MILLRACE, *arguments, "--bootstrap-server", self.bootstrap]
-        done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=60)
+        done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=60, check=False)
         assert done.returncode == 0, done.stderr
 
     def kill_broker(self, number):
