@@ -1,9 +1,10 @@
 //! Reads the timestamp of the next record of consumer groups, from which their lag in seconds is computed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
-use millrace_client::{Admin, ClientError, ClusterView, Target, TopicPartition};
+use millrace_client::{Admin, ClientError, ClusterView, Target, TopicPartition, TopicScope};
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
@@ -42,9 +43,10 @@ impl RecordTimes {
     pub async fn update(&mut self, admin: &Admin, wanted: &BTreeSet<PartitionOffset>) {
         self.records
             .retain(|entry, record| wanted.contains(entry) && matches!(record, NextRecord::Timestamp(_)));
-        let cluster = admin.client().cluster();
+        let unread = Vec::from_iter(wanted.iter().filter(|entry| !self.records.contains_key(entry)));
+        let cluster = with_topics(admin, unread.iter().map(|(partition, _)| &*partition.topic)).await;
         let mut by_leader: BTreeMap<i32, Vec<PartitionOffset>> = BTreeMap::new();
-        for entry in wanted.iter().filter(|entry| !self.records.contains_key(entry)) {
+        for entry in unread {
             if let Some(leader) = cluster.leader(&entry.0) {
                 by_leader.entry(leader).or_default().push(entry.clone());
             }
@@ -61,6 +63,17 @@ impl RecordTimes {
         });
         self.records.extend(join_all(reads).await.into_iter().flatten());
     }
+}
+
+/// The metadata. It is requested if it lacks one of `topics`: a poll drops the topics of groups that are not monitored yet.
+async fn with_topics(admin: &Admin, topics: impl Iterator<Item = &str>) -> Arc<ClusterView> {
+    let (known, topics) = (admin.client().cluster(), BTreeSet::from_iter(topics));
+    if topics.iter().all(|topic| known.topic(topic).is_some()) {
+        return known;
+    }
+    let scope = TopicScope::Named(topics.into_iter().map(str::to_owned).collect());
+    let requested = tokio::time::timeout(admin.limit(), admin.client().metadata(scope)).await;
+    requested.ok().and_then(Result::ok).unwrap_or(known)
 }
 
 async fn read(

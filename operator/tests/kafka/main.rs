@@ -34,6 +34,7 @@ const SCENARIOS: &[fn(&Fixture)] = &[
     monitor::a_collision_names_the_other_topic,
     monitor::an_interrupted_reset_is_not_applied_twice,
     monitor::only_changes_are_reported,
+    monitor::record_times_are_read_after_a_poll_has_dropped_the_metadata,
 ];
 
 fn run_all(servers: &str) {

@@ -13,7 +13,7 @@ use millrace_operator::consumer_group::reset::{self, ResetState, status_before, 
 use millrace_operator::consumer_group::validate::{ResetTarget, ValidatedReset};
 use millrace_operator::kafka::cluster::ReplicaSet;
 use millrace_operator::kafka::connect::{connect, error_text};
-use millrace_operator::kafka::groups::{self, GroupQuery};
+use millrace_operator::kafka::groups::{self, GroupQuery, NextRecord};
 use millrace_operator::kafka::monitor::{Change, ClusterMonitor, Health};
 use millrace_operator::kafka::record_times::RecordTimes;
 use millrace_operator::kafka::topics;
@@ -51,6 +51,15 @@ pub(crate) fn a_topic_that_a_producer_creates_first_is_adopted(cluster: &Fixture
         (3, vec!["cleanup.policy=compact".into(), "retention.ms=60000".into()])
     );
     cluster.delete("raced");
+}
+
+pub(crate) fn record_times_are_read_after_a_poll_has_dropped_the_metadata(cluster: &Fixture) {
+    cluster.create("timed", 1);
+    cluster.produce("timed", 0, 3);
+    cluster.admin.client().retain_topics(|_| false);
+    let (mut times, partition) = (RecordTimes::default(), TopicPartition::new("timed", 0));
+    cluster.wait(times.update(&cluster.admin, &[(partition.clone(), 1)].into()));
+    assert!(matches!(times.get(&partition, 1), NextRecord::Timestamp(_)), "{times:?}");
 }
 
 pub(crate) fn a_collision_names_the_other_topic(cluster: &Fixture) {
