@@ -11,6 +11,7 @@ mod error;
 mod group_protocol;
 pub mod net;
 mod producer;
+pub mod text;
 mod topic_partition;
 
 pub use admin::{

@@ -1,0 +1,87 @@
+//! Reads text files as editors, spreadsheets and shells save them. Record payloads are bytes, and are not read here.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+/// The largest text file that is read.
+pub const FILE_BYTES_MAX: usize = 32 << 20;
+
+/// How to read a file that is neither UTF-8 nor UTF-16.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fallback {
+    /// It is an error.
+    None,
+    /// As Latin-1, which Java assumes for `.properties` files.
+    Latin1,
+}
+
+/// Reads and [decodes](decode) a file.
+///
+/// # Errors
+/// As [`read_from`].
+pub fn read(path: &Path, fallback: Fallback) -> io::Result<String> {
+    read_from(File::open(path)?, fallback)
+}
+
+/// Reads and [decodes](decode) all input.
+///
+/// # Errors
+/// Those of the reader and of [`decode`], and if there are more than [`FILE_BYTES_MAX`] bytes.
+pub fn read_from(reader: impl Read, fallback: Fallback) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if reader.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > FILE_BYTES_MAX {
+        let message = format!("it is larger than the limit of {} MiB", FILE_BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, message));
+    }
+    decode(&bytes, fallback)
+}
+
+/// Decodes UTF-8 or UTF-16. Every line end becomes `\n`. A byte order mark is removed at the start of every line, where
+/// joining files leaves them.
+///
+/// # Errors
+/// [`io::ErrorKind::InvalidData`], with the line and the remedy, for other encodings and for files that are not text.
+pub fn decode(bytes: &[u8], fallback: Fallback) -> io::Result<String> {
+    let text = match bytes {
+        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(invalid("", "is UTF-32")),
+        [0xff, 0xfe, ..] | [1..=255, 0, ..] => utf_16(bytes, u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=255, ..] => utf_16(bytes, u16::from_be_bytes)?,
+        _ => match std::str::from_utf8(bytes) {
+            Ok(text) => text.to_owned(),
+            Err(_) if fallback == Fallback::Latin1 => {
+                let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+                bytes.iter().copied().map(char::from).collect()
+            }
+            Err(error) => {
+                return Err(invalid(&String::from_utf8_lossy(&bytes[..error.valid_up_to()]), "is not UTF-8"));
+            }
+        },
+    };
+    if let Some((before, _)) = text.split_once('\0') {
+        return Err(invalid(
+            before,
+            "contains a zero byte, as UTF-16 does when it is appended to other text",
+        ));
+    }
+    Ok(with_line_feeds(text.trim_start_matches('\u{feff}')).replace("\n\u{feff}", "\n"))
+}
+
+fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
+    let (pairs, rest) = bytes.as_chunks();
+    let mut text = String::with_capacity(pairs.len());
+    for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
+        text.push(letter.map_err(|_| invalid(&text, "is not valid UTF-16"))?);
+    }
+    if rest.is_empty() { Ok(text) } else { Err(invalid(&text, "is not valid UTF-16")) }
+}
+
+fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+/// An error for the line in which `before` ends.
+fn invalid(before: &str, problem: &str) -> io::Error {
+    let line = with_line_feeds(before).matches('\n').count() + 1;
+    io::Error::new(io::ErrorKind::InvalidData, format!("line {line} {problem}; save the file as UTF-8"))
+}
