@@ -25,6 +25,8 @@ pub(crate) struct SessionEntry {
     pub(super) index: i32,
     session: Weak<ChangedPartitions>,
     is_listed: AtomicBool,
+    /// Whether the leader has yet to record the follower's position in this session.
+    has_new_position: AtomicBool,
 }
 
 impl ChangedPartitions {
@@ -48,7 +50,19 @@ impl ChangedPartitions {
 
 impl SessionEntry {
     pub(super) fn new(topic: TopicKey, index: i32, session: &Arc<ChangedPartitions>) -> Arc<Self> {
-        Arc::new(Self { topic, index, session: Arc::downgrade(session), is_listed: AtomicBool::new(false) })
+        let (is_listed, has_new_position) = Default::default();
+        Arc::new(Self { topic, index, session: Arc::downgrade(session), is_listed, has_new_position })
+    }
+
+    /// Makes the next read record the follower's position, and with it this session as the one that learns of changes.
+    pub(super) fn add_position(self: &Arc<Self>) {
+        self.has_new_position.store(true, Ordering::Release);
+        self.add_change(false);
+    }
+
+    /// Whether [`Self::add_position`] was called since the last call.
+    pub(super) fn take_position(&self) -> bool {
+        self.has_new_position.swap(false, Ordering::AcqRel)
     }
 
     /// Adds the partition to the list. Call it after the change. An urgent change ends the wait of a Fetch; others, such as

@@ -40,8 +40,6 @@ pub(crate) struct SessionPartition {
     sent_error: bool,
     /// `None` for clients.
     pub(crate) entry: Option<Arc<SessionEntry>>,
-    /// Whether the follower has sent a position that the leader has not recorded yet.
-    has_new_position: bool,
 }
 
 impl SessionPartition {
@@ -53,7 +51,6 @@ impl SessionPartition {
             sent_log_start_offset: -1,
             sent_error: false,
             entry: None,
-            has_new_position: false,
         }
     }
 
@@ -153,10 +150,8 @@ impl Session {
             }
         };
         if let Some(changed) = &self.changed {
-            let partition = &mut self.partitions[position];
-            partition.has_new_position = true;
             let new = || SessionEntry::new(topic.clone(), index, changed);
-            partition.entry.get_or_insert_with(new).add_change(false);
+            self.partitions[position].entry.get_or_insert_with(new).add_position();
         }
     }
 
@@ -172,8 +167,7 @@ impl Session {
         let known = changed.into_iter().filter_map(|entry| {
             // The follower may have removed the partition from the session.
             let position = *self.index.get(&(entry.topic.clone(), entry.index))?;
-            let has_new_position = std::mem::take(&mut self.partitions[position].has_new_position);
-            Some((position, has_new_position))
+            Some((position, self.partitions[position].entry.as_ref()?.take_position()))
         });
         known.collect()
     }

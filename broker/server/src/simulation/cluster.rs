@@ -26,6 +26,8 @@ pub(super) const CLIENT_PORT: u16 = 9092;
 pub(super) const CONTROLLER_PORT: u16 = 9093;
 /// Maximum time for the clean shutdown of a broker.
 const STOP_MAX: Duration = Duration::from_secs(60);
+/// A log that a full disk has taken offline is opened again within this time. Until then, a shutdown is unclean.
+const REOPEN_MAX: Duration = Duration::from_secs(2);
 
 /// How a broker ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +58,8 @@ struct Machine {
 struct Broker {
     shutdown: CancellationToken,
     task: JoinHandle<anyhow::Result<()>>,
+    /// When its disk was last full.
+    full_until: Option<Instant>,
 }
 
 impl Cluster {
@@ -109,7 +113,7 @@ impl Cluster {
         let levels = std::env::var("MILLRACE_LOG_LEVEL").unwrap_or_else(|_| "off".to_owned());
         let levels = logging::start(LogFormat::Text, &levels).unwrap();
         let task = tokio::spawn(run_in(environment, config, levels, shutdown.clone()));
-        machine.broker = Some(Broker { shutdown, task });
+        machine.broker = Some(Broker { shutdown, task, full_until: None });
     }
 
     fn config(&self, id: HostId) -> LiveConfig {
@@ -145,8 +149,11 @@ impl Cluster {
         let Some(broker) = self.machines.get_mut(&id).and_then(|machine| machine.broker.take()) else {
             return;
         };
+        let may_be_offline = broker.full_until.is_some_and(|until| until.elapsed() < REOPEN_MAX);
         broker.shutdown.cancel();
         match tokio::time::timeout(STOP_MAX, broker.task).await {
+            Ok(Ok(Err(error)))
+                if may_be_offline && error.to_string().starts_with("cannot close all logs") => {}
             Ok(result) => result.unwrap().unwrap(),
             Err(_) => panic!("broker {id} does not stop"),
         }
@@ -220,6 +227,13 @@ impl Cluster {
     pub(super) fn fill_disk(&self, id: HostId, free_bytes: usize) {
         self.network.log(&format!("fill the disk of {id} up to {free_bytes} bytes"));
         self.disk(id).set_capacity(self.disk(id).used_bytes() + free_bytes);
+    }
+
+    /// Notes that the disk of a broker has been full until now.
+    pub(super) fn end_full_disk(&mut self, id: HostId) {
+        if let Some(broker) = self.machines.get_mut(&id).and_then(|machine| machine.broker.as_mut()) {
+            broker.full_until = Some(Instant::now());
+        }
     }
 
     /// Ends the faults of a disk that is hung, slow or full.

@@ -155,7 +155,10 @@ impl<'a> Injector<'a> {
             }
         }
         self.cluster.check_processes().await;
-        for (id, _) in self.disk_repairs.extract_if(.., |_, (at, _)| *at <= now) {
+        for (id, (_, kind)) in self.disk_repairs.extract_if(.., |_, (at, _)| *at <= now) {
+            if kind == Kind::FullDisk {
+                self.cluster.end_full_disk(id);
+            }
             self.cluster.repair_disk(id);
         }
         for (id, _) in self.restarts.extract_if(.., |_, at| *at <= now) {

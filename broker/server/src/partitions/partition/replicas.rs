@@ -298,7 +298,8 @@ impl Partition {
         if let Some(session) = session {
             match replicas.sessions.iter_mut().find(|(id, _)| *id == fetch.replica_id) {
                 Some((_, known)) if Arc::ptr_eq(known, session) => {}
-                Some((_, known)) => *known = Arc::clone(session),
+                // This Fetch may be a late one of a closed connection. If the other session is still used, it takes over again.
+                Some((_, known)) => std::mem::replace(known, Arc::clone(session)).add_position(),
                 None => replicas.sessions.push((fetch.replica_id, Arc::clone(session))),
             }
         }

@@ -270,6 +270,20 @@ fn a_follower_fetches_only_partitions_that_have_changed() {
     assert_eq!((high_watermark(7), high_watermark(3)), (2, 1));
 }
 
+/// The first Fetch on a connection that the follower has closed is handled after the first one on its next connection.
+#[test]
+fn a_late_fetch_does_not_take_the_changes_from_the_current_session() {
+    let fixture = Fixture::new();
+    create_replicated(&fixture, 1);
+    let fetch = |request: FetchRequest| fixture.fetch_of(Some(FOLLOWER), BY_NAME, &request).read_again();
+    let session_id = fetch(request(Uuid::ZERO, 0, &[0])).response.session_id;
+    assert_ne!(fetch(request(Uuid::ZERO, 0, &[0])).response.session_id, session_id);
+    let next = |session_epoch| fetch(FetchRequest { session_id, ..request(Uuid::ZERO, session_epoch, &[]) });
+    assert_eq!(next(1).files.len(), 0);
+    append(&fixture, 0);
+    assert_eq!(next(2).files.len(), 1);
+}
+
 #[tokio::test]
 async fn an_append_ends_the_wait_of_a_follower() {
     let fixture = Fixture::new();
