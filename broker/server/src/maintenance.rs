@@ -14,7 +14,7 @@ use crate::{controller, groups, replication};
 
 /// How often the logs are checked. Less frequent work has its own interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
-const METADATA_INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const METADATA_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of logs that are flushed at the same time.
 const FLUSHERS_MAX: usize = 8;
 

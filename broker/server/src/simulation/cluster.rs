@@ -17,6 +17,7 @@ use crate::clock::now_ms;
 use crate::config::{Inputs, LiveConfig};
 use crate::connections::BoundListener;
 use crate::logging::{self, LogFormat};
+use crate::maintenance::METADATA_INTERVAL;
 use crate::startup::{Environment, Sockets, run_in};
 
 /// The data directories on the simulated disks. Unless `log.dirs` is set, brokers use the first one.
@@ -26,8 +27,6 @@ pub(super) const CLIENT_PORT: u16 = 9092;
 pub(super) const CONTROLLER_PORT: u16 = 9093;
 /// Maximum time for the clean shutdown of a broker.
 const STOP_MAX: Duration = Duration::from_secs(60);
-/// A log that a full disk has taken offline is opened again within this time. Until then, a shutdown is unclean.
-const REOPEN_MAX: Duration = Duration::from_secs(2);
 
 /// How a broker ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +148,8 @@ impl Cluster {
         let Some(broker) = self.machines.get_mut(&id).and_then(|machine| machine.broker.take()) else {
             return;
         };
-        let may_be_offline = broker.full_until.is_some_and(|until| until.elapsed() < REOPEN_MAX);
+        // A log that a full disk has taken offline is opened again regularly. Until then, a shutdown is unclean.
+        let may_be_offline = broker.full_until.is_some_and(|until| until.elapsed() <= METADATA_INTERVAL);
         broker.shutdown.cancel();
         match tokio::time::timeout(STOP_MAX, broker.task).await {
             Ok(Ok(Err(error)))
