@@ -12,6 +12,26 @@ use tokio::runtime::Runtime;
 
 use super::replication::{consume, produce, producer};
 
+/// Runs `action` while a producer sends numbers to `topic`. Passes and returns how many it has sent.
+pub(super) fn while_producing(cluster: &Cluster, topic: &str, action: impl FnOnce(&AtomicUsize)) -> usize {
+    let runtime = Runtime::new().unwrap();
+    let producer = runtime.block_on(producer(cluster));
+    let (sent, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    // Ends also if the test fails.
+    let end = Instant::now() + 3 * DEADLINE;
+    let numbers = (0..).take_while(|number| {
+        sent.store(*number, Ordering::Relaxed);
+        !is_done.load(Ordering::Relaxed) && Instant::now() < end
+    });
+    std::thread::scope(|scope| {
+        scope.spawn(|| runtime.block_on(produce(&producer, topic, numbers)));
+        until("the producer sends records", || (sent.load(Ordering::Relaxed) > 10_000).then_some(()));
+        action(&sent);
+        is_done.store(true, Ordering::Relaxed);
+    });
+    sent.into_inner()
+}
+
 /// Runs `millrace` with arguments separated by spaces. `{brokers}` is the address of each broker.
 pub(super) fn run(cluster: &Cluster, arguments: &str) -> String {
     let brokers: Vec<_> = cluster.brokers.iter().map(|broker| broker.address.to_string()).collect();
@@ -47,18 +67,7 @@ fn a_partition_moves_under_load() {
         run(&cluster, &format!("{tool} {} {options}", file.display()))
     };
 
-    let runtime = Runtime::new().unwrap();
-    let producer = runtime.block_on(producer(&cluster));
-    let (sent, has_moved) = (AtomicUsize::new(0), AtomicBool::new(false));
-    // Ends also if the test fails.
-    let end = Instant::now() + 3 * DEADLINE;
-    let numbers = (0..).take_while(|number| {
-        sent.store(*number, Ordering::Relaxed);
-        !has_moved.load(Ordering::Relaxed) && Instant::now() < end
-    });
-    std::thread::scope(|scope| {
-        let producing = scope.spawn(|| runtime.block_on(produce(&producer, "t", numbers)));
-        until("the producer sends records", || (sent.load(Ordering::Relaxed) > 10_000).then_some(()));
+    let sent = while_producing(&cluster, "t", |sent| {
         let started = reassign("--execute --throttle 1000");
         assert!(started.contains("Successfully started partition reassignment for t-0"), "{started}");
         let log = cluster.broker(to).data.join("t-0/00000000000000000000.log");
@@ -78,12 +87,10 @@ fn a_partition_moves_under_load() {
         });
         let moved_at = sent.load(Ordering::Relaxed);
         until("the producer continues", || (sent.load(Ordering::Relaxed) > moved_at + 1_000).then_some(()));
-        has_moved.store(true, Ordering::Relaxed);
-        producing.join().unwrap();
     });
     let partition = cluster.partition(1, "t").unwrap();
     assert_eq!((partition.leader_id, partition.replica_nodes), (to, vec![to, stays]));
-    assert!(consume(&cluster, to, "t").into_iter().eq(0..sent.into_inner()));
+    assert!(consume(&cluster, to, "t").into_iter().eq(0..sent));
     until("the old log is deleted", || (!has_log(&cluster, from, "t-0")).then_some(()));
     assert!(has_log(&cluster, to, "t-0") && has_log(&cluster, stays, "t-0"));
 }

@@ -1,21 +1,19 @@
 //! `millrace cluster rebalance`.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Instant;
 
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest,
 };
 use millrace_tests::records::{batch, produce, read_all};
-use millrace_tests::{Cluster, DEADLINE, Process, until};
+use millrace_tests::{Cluster, Process, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
 
+use super::administration::{run, while_producing};
 use super::health::{command, json, ok, output};
-use super::replication::{self, consume, producer};
+use super::replication::consume;
 
 const RECORD_BYTES: usize = 512 << 10;
 /// The records of a large partition: 19 MiB.
@@ -66,7 +64,7 @@ fn is_throttled(cluster: &Cluster) -> bool {
     ["brokers", "topics"].iter().any(|kind| {
         let describe =
             format!("kafka-configs --describe --entity-type {kind} --bootstrap-server {{brokers}}");
-        super::administration::run(cluster, &describe).contains("throttled")
+        run(cluster, &describe).contains("throttled")
     })
 }
 
@@ -85,6 +83,14 @@ fn sizes_are_balanced_within_a_limit_and_after_interruptions() {
     );
     let (status, _, refused) = output(&cluster, "cluster rebalance");
     assert!(status == 2 && refused.contains("--yes"), "{refused}");
+    let alter = "kafka-configs --bootstrap-server {brokers} --alter --topic t0";
+    run(&cluster, &format!("{alter} --add-config leader.replication.throttled.replicas=*"));
+    until("a permanent limit is not replaced", || {
+        let (status, _, refused) = output(&cluster, "cluster rebalance --dry-run --throttle 10k");
+        (status == 1 && refused.contains("permanent limit of topic 't0'")).then_some(())
+    });
+    run(&cluster, &format!("{alter} --delete-config leader.replication.throttled.replicas"));
+    until("the permanent limit is removed", || (!is_throttled(&cluster)).then_some(()));
     assert_eq!(mib(&cluster), [0, 19, 19, 38, 38]);
 
     let directory = tempfile::tempdir().unwrap();
@@ -140,20 +146,8 @@ fn new_brokers_get_replicas_and_leaders_in_their_racks_under_load() {
     create_topic(&cluster, "wide", &[&[1, 2][..]; 119]);
     // Both replicas are in the same rack.
     create_topic(&cluster, "busy", &[&[1, 3]]);
-    let runtime = Runtime::new().unwrap();
-    let producer = runtime.block_on(producer(&cluster));
-    let (sent, has_moved) = (AtomicUsize::new(0), AtomicBool::new(false));
-    // Ends also if the test fails.
-    let end = Instant::now() + 3 * DEADLINE;
-    let numbers = (0..).take_while(|number| {
-        sent.store(*number, Ordering::Relaxed);
-        !has_moved.load(Ordering::Relaxed) && Instant::now() < end
-    });
-    std::thread::scope(|scope| {
-        scope.spawn(|| runtime.block_on(replication::produce(&producer, "busy", numbers)));
-        until("the producer sends records", || (sent.load(Ordering::Relaxed) > 10_000).then_some(()));
+    let sent = while_producing(&cluster, "busy", |_| {
         let moved = ok(&cluster, "cluster rebalance --yes");
-        has_moved.store(true, Ordering::Relaxed);
         assert!(moved.ends_with("all partitions have moved\n"), "{moved}");
     });
     until("all brokers have the same number of replicas and leaders", || {
@@ -168,9 +162,40 @@ fn new_brokers_get_replicas_and_leaders_in_their_racks_under_load() {
         assert_eq!((partition.replica_nodes.len(), racks.len()), (2, 2), "{partition:?}");
     }
     let leader = cluster.partition(1, "busy").unwrap().leader_id;
-    assert!(consume(&cluster, leader, "busy").into_iter().eq(0..sent.into_inner()));
+    assert!(consume(&cluster, leader, "busy").into_iter().eq(0..sent));
 
     assert_eq!(cluster.broker_mut(4).process.terminate(), Some(0));
     let (status, _, refused) = output(&cluster, "cluster rebalance --yes");
     assert!(status == 1 && refused.contains("broker 4"), "{refused}");
+}
+
+#[test]
+fn a_slow_drain_to_as_many_brokers_as_replicas_can_be_canceled_and_completed() {
+    let cluster = Cluster::start(4, &[]);
+    create_topic(&cluster, "t", &[&[1, 2, 4]]);
+    fill(&cluster, "t", 1);
+    let alter = "kafka-configs --bootstrap-server {brokers} --alter";
+    let limit = |rate: u32| {
+        run(&cluster, &format!("{alter} --broker 3 --add-config follower.replication.throttled.rate={rate}"))
+    };
+    limit(10_000);
+    run(&cluster, &format!("{alter} --topic t --add-config follower.replication.throttled.replicas=*"));
+    let directory = tempfile::tempdir().unwrap();
+    let drain = |name: &str| {
+        let process = Process::start(command(&cluster, "cluster drain 4"), &directory.path().join(name));
+        until("the partition moves", || (json(&cluster, "topics list")[0]["moving"] == 1).then_some(()));
+        process
+    };
+    let mut canceled = drain("canceled");
+    assert_eq!(json(&cluster, "cluster drain 4 --cancel")["canceled"], 1);
+    assert_eq!(canceled.wait(), Some(1));
+    assert!(canceled.output().contains("another client has canceled the moves"), "{}", canceled.output());
+    assert_eq!(cluster.partition(1, "t").unwrap().replica_nodes, [1, 2, 4]);
+
+    let mut completed = drain("completed");
+    limit(1_000_000_000);
+    assert_eq!(completed.wait(), Some(0), "{}", completed.output());
+    until("the partition has moved", || {
+        (cluster.partition(1, "t")?.replica_nodes == [1, 2, 3]).then_some(())
+    });
 }

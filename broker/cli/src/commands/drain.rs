@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
-use millrace_client::{Assignment, ClusterView, TopicPartition, plan_drain};
+use millrace_client::{Assignment, ClientError, ClusterView, TopicPartition, plan_drain};
 use serde_json::json;
 
 use super::failure::Failure;
+use super::rebalance::targets;
 use super::screen::{Screen, Unit};
 use super::session::Session;
 use super::units;
@@ -16,6 +17,44 @@ use super::units;
 /// Maximum number of partitions that move at the same time, so that clients notice little of it.
 pub(super) const MOVES_MAX: usize = 50;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the metadata of a broker may lag behind the controller's list of reassignments.
+const METADATA_LAG_MAX: Duration = Duration::from_secs(10);
+
+/// The moves that a command has started. It starts none twice, so that another client can cancel them.
+#[derive(Default)]
+pub(super) struct StartedMoves {
+    partitions: BTreeSet<TopicPartition>,
+    /// Since when the metadata contradicts them.
+    contradicted_at: Option<Instant>,
+}
+
+impl StartedMoves {
+    pub(super) fn add(&mut self, started: &[Assignment]) {
+        self.partitions.extend(started.iter().map(|(partition, _)| partition.clone()));
+    }
+
+    /// Returns a plan that repeats no move. Otherwise waits for newer metadata, and fails if that does not help.
+    pub(super) async fn check(
+        &mut self,
+        plan: Result<Vec<Assignment>, ClientError>,
+    ) -> Result<Option<Vec<Assignment>>, Failure> {
+        let failure = match plan {
+            Ok(plan) if plan.iter().all(|(partition, _)| !self.partitions.contains(partition)) => {
+                self.contradicted_at = None;
+                return Ok(Some(plan));
+            }
+            Ok(_) => Failure::new("another client has canceled the moves"),
+            Err(error) => error.into(),
+        };
+        if self.partitions.is_empty()
+            || self.contradicted_at.get_or_insert_with(Instant::now).elapsed() > METADATA_LAG_MAX
+        {
+            return Err(failure);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        Ok(None)
+    }
+}
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct DrainArgs {
@@ -44,14 +83,24 @@ pub(super) fn replicas(cluster: &ClusterView) -> Vec<Assignment> {
 
 async fn drain(session: &Session, broker: i32, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let removed = BTreeSet::from([broker]);
-    let mut total = 0;
+    let (mut total, mut started) = (0, StartedMoves::default());
     let mut bar = screen.progress(None, Unit::Records);
     loop {
+        let moving = session.admin().list_partition_reassignments(None).await?;
         let cluster = session.cluster().await?;
         let brokers: Vec<_> = cluster.brokers.values().cloned().collect();
         // Topics that are created meanwhile can have replicas on the broker, too.
-        let plan = plan_drain(&replicas(&cluster), &brokers, &removed)?;
-        let remaining = plan.len();
+        let partitions = targets(&cluster, &moving);
+        let Some(mut plan) = started.check(plan_drain(&partitions, &brokers, &removed)).await? else {
+            continue;
+        };
+        if total == 0 && !plan.is_empty() {
+            let sizes = session.admin().sizes(&brokers).await;
+            let sizes = sizes
+                .map_err(|error| Failure::with_context("cannot read the free space of all brokers", error))?;
+            sizes.check_space(&partitions, &plan)?;
+        }
+        let remaining = plan.len() + moving.values().filter(|it| it.removing.contains(&broker)).count();
         if remaining == 0 {
             break;
         }
@@ -61,15 +110,9 @@ async fn drain(session: &Session, broker: i32, screen: &mut Screen<'_>) -> Resul
             bar = screen.progress(Some(total as u64), Unit::Records);
         }
         bar.set_position((total - remaining) as u64);
-        let moving = session.admin().list_partition_reassignments(None).await?;
-        let is_leaving = |partition: &TopicPartition| {
-            moving.get(partition).is_some_and(|reassignment| reassignment.removing.contains(&broker))
-        };
-        let waiting = plan.into_iter().filter(|(partition, _)| !is_leaving(partition));
-        session
-            .admin()
-            .move_partitions(waiting.take(MOVES_MAX.saturating_sub(moving.len())).collect())
-            .await?;
+        plan.truncate(MOVES_MAX.saturating_sub(moving.len()));
+        started.add(&plan);
+        session.admin().move_partitions(plan).await?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
     bar.finish_and_clear();

@@ -10,7 +10,7 @@ use millrace_protocol::ErrorCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::drain::{MOVES_MAX, POLL_INTERVAL, replicas};
+use super::drain::{MOVES_MAX, POLL_INTERVAL, StartedMoves, replicas};
 use super::failure::Failure;
 use super::replication::ids;
 use super::screen::{Screen, Unit};
@@ -73,6 +73,9 @@ pub(super) async fn run(
     if args.cancel {
         return cancel(session, args.yes, screen).await;
     }
+    if args.throttle.is_some() {
+        throttle::refuse_permanent(session).await?;
+    }
     let moving = session.admin().list_partition_reassignments(None).await?;
     let cluster = session.cluster().await?;
     let (partitions, nodes) = (targets(&cluster, &moving), Vec::from_iter(cluster.brokers.values().cloned()));
@@ -101,7 +104,7 @@ pub(super) async fn run(
 }
 
 /// The replicas of all partitions after the reassignments in progress.
-fn targets(cluster: &ClusterView, moving: &Reassignments) -> Vec<Assignment> {
+pub(super) fn targets(cluster: &ClusterView, moving: &Reassignments) -> Vec<Assignment> {
     let mut partitions = replicas(cluster);
     for (partition, replicas) in &mut partitions {
         if let Some(reassignment) = moving.get(partition) {
@@ -206,6 +209,7 @@ async fn execute(
     let bar =
         screen.progress(Some(total as u64), Unit::Bytes).with_finish(indicatif::ProgressFinish::AndClear);
     let (mut is_first, mut reported_at, mut reported) = (true, Instant::now(), String::new());
+    let mut started = StartedMoves::default();
     loop {
         let moving = admin.list_partition_reassignments(None).await?;
         let cluster = session.cluster().await?;
@@ -214,6 +218,7 @@ async fn execute(
         if waiting.is_empty() && moving.is_empty() {
             break;
         }
+        let Some(mut waiting) = started.check(Ok(waiting)).await? else { continue };
         if reported_at.elapsed() >= PROGRESS_INTERVAL {
             let copied = total - bytes_left(session, plan, &waiting, &moving).await;
             let left = units::plural((waiting.len() + moving.len()) as i64, "partition");
@@ -232,10 +237,11 @@ async fn execute(
             throttle::throttle(session, &throttle::moves(&moving, &next, &current), rate).await?;
         }
         is_first = false;
+        started.add(&waiting);
         match admin.move_partitions(waiting).await {
             // The topic was deleted.
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
-            started => started?,
+            result => result?,
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

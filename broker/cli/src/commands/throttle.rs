@@ -90,6 +90,20 @@ pub(crate) fn delete(names: [&str; 2]) -> Vec<AlterConfigOp> {
     names.map(|name| AlterConfigOp { name: name.to_owned(), op: AlterOp::Delete, value: None }).to_vec()
 }
 
+/// Fails if a topic is limited permanently, because [`throttle`] would replace that limit.
+pub(super) async fn refuse_permanent(session: &Session) -> Result<(), Failure> {
+    let topics = session.cluster().await?.topics.keys().map(ToString::to_string).collect();
+    let limited = set_in(session, ResourceKind::Topic, topics, REPLICAS).await?;
+    match limited.iter().find(|(_, values)| values.iter().any(|value| value == ALL)) {
+        Some((topic, _)) => {
+            let message = format!("--throttle would replace the permanent limit of topic '{}'", topic.name);
+            Err(Failure::new(message)
+                .hint(format!("leave out --throttle, or remove {}", REPLICAS.join(" and "))))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Removes the limits of reassignments that have ended, also those of an interrupted command. The brokers keep their rates
 /// if a topic is limited permanently, or if none is limited.
 pub(super) async fn remove_all(session: &Session) -> Result<(), Failure> {

@@ -147,7 +147,7 @@ struct Loads<'a> {
     average_bytes: i64,
 }
 
-/// Stands for all topics of which the smaller broker has more replicas than the larger one.
+/// Matches every topic of which the smaller broker has more replicas than the larger one.
 const ANY_TOPIC: usize = usize::MAX;
 
 impl<'a> Loads<'a> {
