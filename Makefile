@@ -6,15 +6,16 @@ PREFIX ?= /usr/local
 INSTALLED = $(DESTDIR)$(PREFIX)
 KAFKA_TOOLS := topics console-producer console-consumer consumer-groups configs get-offsets delete-records \
 	broker-api-versions producer-perf-test consumer-perf-test reassign-partitions leader-election metadata-quorum cluster features
+TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image build install uninstall test test-rust test-clients test-kube simulate soak verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive test test-rust test-clients test-kube test-install simulate soak verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-run: build ## build the release and start a broker on 127.0.0.1:9092, data in ./millrace-data
+run: broker ## build and start a broker on 127.0.0.1:9092, data in ./millrace-data
 	exec $(BIN) serve
 
 # charts/demo/README.md describes the variables.
@@ -27,28 +28,40 @@ demo: ## start three brokers with clients, Prometheus and Grafana on a new Kuber
 demo-down: ## remove the demo
 	@charts/demo/demo down $(DEMO_CLUSTER_FLAGS)
 
-build: ## build target/release/millrace
+broker: ## build target/release/millrace
 	@.ci/dependencies restore
 	$(CARGO) build --release --locked --package millrace
 	@.ci/dependencies save
 
-install: ## install what is built, Kafka's tool names and shell completions (PREFIX=/usr/local)
-	@test -x $(BIN) || { echo "$(BIN) does not exist; run make build first" >&2; exit 1; }
-	install -D --target-directory=$(INSTALLED)/bin $(wildcard $(BIN) $(BIN)-operator)
-	for tool in $(KAFKA_TOOLS); do ln -sfn millrace $(INSTALLED)/bin/kafka-$$tool; done
-	install -d $(dir $(addprefix $(INSTALLED)/share/,$(COMPLETIONS)))
-	$(BIN) completions bash >$(INSTALLED)/share/$(word 1,$(COMPLETIONS))
-	$(BIN) completions fish >$(INSTALLED)/share/$(word 2,$(COMPLETIONS))
-	{ $(BIN) completions zsh; echo _clap_dynamic_completer_millrace; } >$(INSTALLED)/share/$(word 3,$(COMPLETIONS))
-
-uninstall: ## remove what `make install` has installed
-	cd $(INSTALLED) && rm -f bin/millrace bin/millrace-operator $(KAFKA_TOOLS:%=bin/kafka-%) $(COMPLETIONS:%=share/%)
-
-image: ## build the container image target/image/millrace.tar with Debian's tools, without Docker
-	@.ci/image --check
+build: ## build target/release/millrace and millrace-operator
 	@.ci/dependencies restore
 	$(CARGO) build --release --locked --package millrace --package millrace-operator
 	@.ci/dependencies save
+
+# It does not build, because root usually has no Rust. `millrace apply` runs millrace-operator.
+install: ## install both programs, Kafka's tool names and shell completions (PREFIX=/usr/local)
+	@for file in $(BIN) $(BIN)-operator; do test -x $$file || { echo "$$file does not exist; run make build first" >&2; exit 1; }; done
+	install -d "$(INSTALLED)/bin" $(foreach file,$(COMPLETIONS),"$(INSTALLED)/share/$(dir $(file))")
+	install $(BIN) $(BIN)-operator "$(INSTALLED)/bin"
+	@for link in $(TOOL_LINKS); do ln -sfn millrace "$(INSTALLED)/$$link" || exit; done
+	$(BIN) completions bash >"$(INSTALLED)/share/$(word 1,$(COMPLETIONS))"
+	$(BIN) completions fish >"$(INSTALLED)/share/$(word 2,$(COMPLETIONS))"
+	{ $(BIN) completions zsh; echo _clap_dynamic_completer_millrace; } >"$(INSTALLED)/share/$(word 3,$(COMPLETIONS))"
+
+uninstall: ## remove what `make install` has installed
+	cd "$(INSTALLED)" && rm -f bin/millrace bin/millrace-operator $(TOOL_LINKS) $(COMPLETIONS:%=share/%)
+
+# The name has no version, so that releases/latest/download/NAME always works.
+DIST ?= target/dist
+archive: ## pack what `make install` installs as a release archive in target/dist
+	rm -rf "$(DIST)/millrace"
+	$(MAKE) --no-print-directory install DESTDIR= PREFIX="$(DIST)/millrace"
+	cp LICENSE "$(DIST)/millrace"
+	cd "$(DIST)" && tar czf "millrace-$$(uname -s | tr A-Z a-z)-$$(uname -m).tar.gz" millrace && rm -r millrace
+
+image: ## build the container image target/image/millrace.tar with Debian's tools, without Docker
+	@.ci/image --check
+	@$(MAKE) --no-print-directory build
 	.ci/image
 
 setup: ## install the tools for the tests (Debian packages as root)
@@ -66,6 +79,9 @@ test-clients: setup build ## run the tests with client programs
 test-kube: setup image ## run the Kubernetes tests (KUBECONFIG, kind or a local node)
 	tests/bin/test-all --only kube
 
+test-install: setup image ## install with cargo, from the release archive and from the packaged chart, and use each (long; as root)
+	tests/bin/installation make archive cargo chart
+
 SEEDS ?= 10000
 BROKER_SEEDS ?= $$((($(SEEDS) + 99) / 100))
 simulate: ## run the metadata quorum and partitions (SEEDS new seeds) and whole brokers (BROKER_SEEDS, SEEDS/100) with random faults
@@ -76,7 +92,7 @@ SECONDS ?= 300
 soak: export CI = true
 soak: export MILLRACE_BIN = $(BIN)
 soak: export MILLRACE_FAULTS_SECONDS = $(SECONDS)
-soak: setup build ## random faults for ten minutes (SEED=n, SECONDS=300 each with three and five brokers), then none
+soak: setup broker ## random faults for ten minutes (SEED=n, SECONDS=300 each with three and five brokers), then none
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
 	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
@@ -92,7 +108,7 @@ fix: ## format the code and apply clippy's suggestions
 	$(CARGO) fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-bench: build ## run the benchmarks, and compare with Apache Kafka and MariaDB
+bench: broker ## run the benchmarks, and compare with Apache Kafka and MariaDB
 	tests/bin/bench
 
 bench-kube: setup image ## measure three brokers with 10,000 partitions on Kubernetes
