@@ -31,5 +31,34 @@ jobs:
           path: ~/.cache/millrace
           key: millrace-${{ hashFiles('Cargo.lock', 'tests/setup') }}
           restore-keys: millrace-
+      # The checkout belongs to another user than the container's. Without its history, the upgrade test would be left out.
+      - name: Allow Git to read the history
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          test "$(git rev-parse --is-shallow-repository)" = false
       - run: rustup component add clippy rustfmt
       - run: .ci/run
+      - name: The upgrade test was not left out
+        run: test ! -e target/tests-output/left-out/upgrade && test ! -e target/tests-output/left-out/kubernetes
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      # With the system's own make and bash.
+      - run: PATH="$HOME/.cargo/bin:/usr/bin:/bin" make broker
+      - name: Start a broker, produce and consume
+        timeout-minutes: 5
+        shell: bash
+        run: |
+          PATH="$HOME/.cargo/bin:/usr/bin:/bin" make run >broker.log 2>&1 &
+          until curl --fail --silent http://127.0.0.1:9644/readyz; do kill -0 $!; sleep 1; done
+          # More than the socket's buffers hold.
+          seq -f %.0f 3000000 >sent
+          target/release/millrace topics create numbers --partitions 1
+          target/release/millrace produce numbers <sent
+          target/release/millrace consume numbers --group readers --from-beginning --until-end | cmp - sent
+      - if: failure()
+        run: cat broker.log

@@ -1,4 +1,5 @@
-# A tag such as v0.2.0 publishes the binaries, the container image and the Helm chart of that version.
+# A tag such as v0.2.0 publishes the binaries, the container image and the Helm chart of that version. A tag with a
+# hyphen, such as v0.2.0-rc.1, is a pre-release and does not become `latest`.
 name: Release
 
 on:
@@ -29,12 +30,9 @@ jobs:
         run: grep -qx "version = \"${VERSION#v}\"" Cargo.toml
       - run: make image
       - run: |
-          make install PREFIX="$PWD/millrace"
-          cp LICENSE millrace
-          mkdir dist
-          # The name has no version, so that releases/latest/download/NAME always works.
-          tar czf "dist/millrace-linux-$(uname -m).tar.gz" millrace
+          make archive DIST=dist
           gzip < target/image/millrace.tar > "dist/image-${{ matrix.arch }}.tar.gz"
+      - run: tests/bin/installation archive
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
@@ -63,7 +61,9 @@ jobs:
             docker tag "${loaded##*: }" "$IMAGE:$version-$arch"
             docker push "$IMAGE:$version-$arch"
           done
-          for tag in "$version" latest; do
+          tags=("$version")
+          [[ $version == *-* ]] || tags+=(latest)
+          for tag in "${tags[@]}"; do
             docker manifest create "$IMAGE:$tag" "$IMAGE:$version-amd64" "$IMAGE:$version-arm64"
             docker manifest push "$IMAGE:$tag"
           done
@@ -75,6 +75,8 @@ jobs:
         run: |
           rm dist/image-*.tar.gz
           (cd dist && sha256sum -- * > SHA256SUMS)
-          gh release create "$VERSION" dist/* --title "Millrace ${VERSION#v}" --notes-file CHANGELOG.md
+          flags=()
+          [[ $VERSION != *-* ]] || flags=(--prerelease --latest=false)
+          gh release create "$VERSION" dist/* --title "Millrace ${VERSION#v}" --notes-file CHANGELOG.md "${flags[@]}"
         env:
           GH_TOKEN: ${{ github.token }}
