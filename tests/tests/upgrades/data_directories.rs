@@ -1,0 +1,96 @@
+//! The data directories of released versions open whole. `recording.rs` made the archives in `data/`.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use millrace_protocol::ErrorCode;
+use millrace_tests::records::{batch, produce};
+use millrace_tests::{Cluster, Millrace, local_address, paths, wait_for_replicas};
+
+use crate::contents::{contents, leader};
+use crate::recording::{IDEMPOTENT_BATCHES, idempotent_batch, new_producer};
+use crate::run;
+
+pub(crate) fn archive(name: &str) -> PathBuf {
+    paths::repository().join(format!("tests/tests/upgrades/data/{name}.tar.gz"))
+}
+
+/// Starts a broker in `directory/1`, `directory/2` and so on for each controller, or a single broker without any.
+pub(crate) fn start(directory: &Path, controllers: &[SocketAddr], overrides: &[&str]) -> Cluster {
+    let voters: Vec<_> = controllers.iter().zip(1..).map(|(address, id)| format!("{id}@{address}")).collect();
+    let spawn = |index: usize| {
+        let (address, directory) = (local_address(), directory.join((index + 1).to_string()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let quorum = controllers.get(index).map(|controller| {
+            [
+                format!("node.id={}", index + 1),
+                format!("controller.quorum.voters={}", voters.join(",")),
+                "controller.listener.names=CONTROLLER".to_owned(),
+                format!("listeners=PLAINTEXT://{address},CONTROLLER://{controller}"),
+            ]
+        });
+        // The archives grow older, and their committed offsets must not expire.
+        let mut settings = [&["offsets.retention.minutes=2147483647"], overrides].concat();
+        settings.extend(quorum.iter().flatten().map(String::as_str));
+        Millrace::spawn_with(&[], address, &directory, &settings)
+    };
+    let mut cluster = Cluster { brokers: (0..controllers.len().max(1)).map(spawn).collect() };
+    cluster.brokers.iter_mut().for_each(Millrace::wait_ready);
+    cluster.wait_complete();
+    cluster
+}
+
+/// Waits until all replicas of all partitions are in sync.
+pub(crate) fn wait_in_sync(cluster: &Cluster, brokers: &[i32]) {
+    for topic in ["__consumer_offsets", "codecs", "compacted", "idempotent", "segments", "recreated"] {
+        wait_for_replicas(cluster.broker(1).address, topic, brokers);
+    }
+}
+
+fn assert_same(cluster: &Cluster, expected: &str) {
+    let found = contents(cluster);
+    for (number, (found, expected)) in found.iter().zip(expected.lines()).enumerate() {
+        assert_eq!(found, expected, "line {} of contents.txt", number + 1);
+    }
+    assert_eq!(found.len(), expected.lines().count());
+}
+
+fn opens_whole(name: &str, controllers: &[SocketAddr]) {
+    let directory = tempfile::tempdir().unwrap();
+    run(Command::new("tar").arg("-xzf").arg(archive(name)).arg("-C").arg(directory.path()));
+    let read = |file: &str| std::fs::read_to_string(directory.path().join(file)).unwrap();
+    let expected = read("contents.txt");
+    let mut cluster = start(directory.path(), controllers, &[]);
+    let all: Vec<_> = (1..).take(cluster.brokers.len()).collect();
+    wait_in_sync(&cluster, &all);
+    assert_same(&cluster, &expected);
+
+    // The new version also reads what it has made of the files. Each restart makes other replicas lead.
+    for id in all.iter().copied().rev() {
+        assert_eq!(cluster.broker_mut(id).process.terminate(), Some(0));
+        cluster.broker_mut(id).restart();
+        cluster.wait_complete();
+        wait_in_sync(&cluster, &all);
+        assert_same(&cluster, &expected);
+    }
+
+    // A producer repeats its last batch, leaves a gap, and continues. The offsets equal its sequence numbers.
+    let producer = read("producer.txt").parse().unwrap();
+    let mut connection = leader(&cluster, "idempotent", 0);
+    let mut send = |number| {
+        let response = produce(&mut connection, "idempotent", idempotent_batch(producer, number));
+        (response.error_code, response.base_offset)
+    };
+    let next = i64::from(IDEMPOTENT_BATCHES);
+    assert_eq!(send(IDEMPOTENT_BATCHES - 1), (ErrorCode::NONE, next - 1));
+    assert_ne!(send(IDEMPOTENT_BATCHES + 1).0, ErrorCode::NONE);
+    assert_eq!(send(IDEMPOTENT_BATCHES), (ErrorCode::NONE, next));
+    assert_eq!(produce(&mut connection, "idempotent", batch(&[b"new"])).base_offset, next + 1);
+    assert!(new_producer(&cluster) > producer, "a producer id is used twice");
+}
+
+#[test]
+fn three_brokers_of_174a233() {
+    opens_whole("174a233", &[local_address(), local_address(), local_address()]);
+}

@@ -1,0 +1,27 @@
+//! What worked with a released version still works: its names, its data directories, and `make install`.
+#![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+
+mod contents;
+mod data_directories;
+mod recording;
+
+use std::process::Command;
+
+use millrace_tests::paths;
+
+/// Runs a program with the binary under test in `MILLRACE_BIN`, and fails if it fails.
+fn run(command: &mut Command) {
+    let output = command.env("MILLRACE_BIN", paths::millrace()).output().unwrap();
+    let [out, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    assert!(output.status.success(), "{command:?}: {}\n{out}{error}", output.status);
+}
+
+#[test]
+fn no_released_name_has_disappeared() {
+    run(&mut Command::new(paths::repository().join("tests/bin/surface")));
+}
+
+#[test]
+fn the_installed_programs_work_outside_the_checkout() {
+    run(Command::new(paths::repository().join("tests/bin/installation")).arg("make"));
+}

@@ -1,0 +1,168 @@
+//! Makes an archive in `data/` with the binary of a released version: the data directories after a clean shutdown, and
+//! in `contents.txt` what that version served. `tests/README.md` has the command.
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use bytes::Bytes;
+use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
+use millrace_protocol::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression, Header, ProducerState};
+use millrace_tests::records::{PRODUCE_VERSION, produce_request, read_all};
+use millrace_tests::{Cluster, free_port, paths, until};
+
+use crate::contents::{contents, coordinator, leader};
+use crate::data_directories::{archive, start, wait_in_sync};
+use crate::run;
+
+pub(crate) const IDEMPOTENT_BATCHES: i32 = 8;
+/// In the year 2100, so that neither records nor producers expire.
+const TIME_MS: i64 = 4_102_444_800_000;
+const MEGABYTE: usize = 1 << 20;
+
+/// A batch with one record, whose sequence number is `number`.
+pub(crate) fn idempotent_batch(id: i64, number: i32) -> Bytes {
+    let producer = Some(ProducerState { id, epoch: 0, base_sequence: number });
+    let mut builder = BatchBuilder::new(BatchOptions { producer, ..Default::default() });
+    builder.append(TIME_MS, None, Some(number.to_string().as_bytes()), &[]);
+    builder.build().unwrap()
+}
+
+pub(crate) fn new_producer(cluster: &Cluster) -> i64 {
+    let request = InitProducerIdRequest { producer_id: -1, producer_epoch: -1, ..Default::default() };
+    let request = InitProducerIdRequest { transactional_id: None, ..request };
+    until("a producer id", || {
+        let response = cluster.broker(1).connect().request(&request, 4);
+        response.error_code.is_ok().then_some(response.producer_id)
+    })
+}
+
+/// A batch of records with one key, two headers, and values of `bytes` bytes. Records without bytes are tombstones.
+fn batch(compression: Compression, key: &str, numbers: std::ops::Range<i64>, bytes: usize) -> Bytes {
+    let mut builder = BatchBuilder::new(BatchOptions { compression, ..Default::default() });
+    for number in numbers {
+        let value = (bytes > 0).then(|| format!("{number}{}", " ".repeat(bytes)).into_bytes());
+        let headers =
+            [Some(Bytes::from_static(b"\xff")), None].map(|value| Header { key: "h".into(), value });
+        builder.append(TIME_MS + number, Some(key.as_bytes()), value.as_deref(), &headers);
+    }
+    builder.build().unwrap()
+}
+
+fn send(cluster: &Cluster, topic: &str, index: i32, batch: Bytes) {
+    let request = produce_request(topic, index, -1, Some(batch));
+    let response = leader(cluster, topic, index).request(&request, PRODUCE_VERSION);
+    assert!(response.responses[0].partition_responses[0].error_code.is_ok(), "{response:?}");
+}
+
+fn commit(cluster: &Cluster, group: &str, partition_index: i32, committed_offset: i64) {
+    let committed_metadata = Some(format!("at {committed_offset}"));
+    let partition = OffsetCommitRequestPartition {
+        partition_index,
+        committed_offset,
+        committed_metadata,
+        ..Default::default()
+    };
+    let topics = vec![OffsetCommitRequestTopic { name: "codecs".to_owned(), partitions: vec![partition] }];
+    let request = OffsetCommitRequest { group_id: group.to_owned(), topics, ..Default::default() };
+    let response = coordinator(cluster, group).request(&request, 8);
+    assert!(response.topics[0].partitions[0].error_code.is_ok(), "{response:?}");
+}
+
+/// Returns the id of the idempotent producer.
+fn fill(cluster: &Cluster, directory: &std::path::Path) -> i64 {
+    let millrace = |line: &str| {
+        let server = ["--bootstrap-server".to_owned(), cluster.broker(1).address.to_string()];
+        run(Command::new(paths::millrace()).args(line.split(' ')).args(server).current_dir(directory));
+    };
+    let create = |topic: &str| {
+        let future = format!("--config message.timestamp.after.max.ms={}", i64::MAX);
+        millrace(&format!("topics create {topic} {future} --replicas {}", cluster.brokers.len()));
+    };
+
+    create("codecs --partitions 2");
+    millrace("topics alter codecs --partitions 6");
+    let codecs =
+        [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd];
+    for (index, codec) in (0..).zip(codecs) {
+        send(cluster, "codecs", index, batch(codec, codec.name(), 0..20, 10));
+        send(cluster, "codecs", index, batch(codec, codec.name(), 20..25, 0));
+    }
+
+    create(&format!("segments --config segment.bytes={MEGABYTE}"));
+    for number in 0..20 {
+        send(cluster, "segments", 0, batch(Compression::None, "large", number..number + 1, MEGABYTE / 6));
+    }
+    let plan = r#"{"version": 1, "partitions": [{"topic": "segments", "partition": 0, "offset": 2}]}"#;
+    std::fs::write(directory.join("delete.json"), plan).unwrap();
+    millrace("kafka-delete-records --offset-json-file delete.json");
+
+    // Each batch begins a segment. Compaction leaves the last `a`, the tombstone of `b`, `c`, and the active segment.
+    let compact =
+        "--config cleanup.policy=compact --config min.cleanable.dirty.ratio=0 --config segment.ms=1";
+    create(&format!("compacted {compact} --config delete.retention.ms={TIME_MS}"));
+    for (at, (key, bytes)) in (0..).zip([("a", 1), ("b", 1), ("c", 1), ("a", 2), ("b", 0), ("d", 1)]) {
+        send(cluster, "compacted", 0, batch(Compression::None, key, at * 10..at * 10 + 1, bytes));
+    }
+    until("the topic is compacted", || {
+        (read_all(&mut leader(cluster, "compacted", 0), "compacted").len() == 4).then_some(())
+    });
+
+    create("idempotent");
+    let producer = new_producer(cluster);
+    (0..IDEMPOTENT_BATCHES)
+        .for_each(|number| send(cluster, "idempotent", 0, idempotent_batch(producer, number)));
+
+    for topic in ["deleted", "recreated"] {
+        create(topic);
+        send(cluster, topic, 0, batch(Compression::None, "old", 0..3, 1));
+        millrace(&format!("topics delete {topic} --yes"));
+    }
+    create("recreated --config retention.bytes=1000000 --config max.message.bytes=5000");
+    send(cluster, "recreated", 0, batch(Compression::None, "new", 0..1, 1));
+    millrace("configs set topic recreated retention.ms=-1");
+    millrace("configs unset topic recreated retention.bytes");
+    millrace("configs set broker default log.retention.bytes=1000000000");
+    millrace("configs set broker 1 log.cleaner.backoff.ms=100");
+
+    millrace("consume codecs --group members --from-beginning --until-end");
+    for (group, index, offset) in [("manual", 0, 3), ("manual", 0, 7), ("manual", 4, 25), ("removed", 0, 1)] {
+        commit(cluster, group, index, offset);
+    }
+    millrace("groups delete removed --yes");
+    producer
+}
+
+#[test]
+#[ignore = "makes an archive with the binary in MILLRACE_BIN"]
+fn record() {
+    let name = std::env::var("MILLRACE_RELEASE").unwrap();
+    let count: u8 = std::env::var("MILLRACE_BROKERS").unwrap().parse().unwrap();
+    // The metadata log keeps these addresses. No other test listens on them.
+    let controllers =
+        (1..=count).filter(|_| count > 1).map(|id| SocketAddr::from(([127, 255, 0, id], free_port())));
+    let directory = tempfile::tempdir().unwrap();
+    let replicas = format!("offsets.topic.replication.factor={count}");
+    let settings = [&*replicas, "offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=100"];
+    let mut cluster = start(directory.path(), &controllers.collect::<Vec<_>>(), &settings);
+    let producer = fill(&cluster, directory.path());
+    wait_in_sync(&cluster, &Vec::from_iter(1..=i32::from(count)));
+    // Each replica is compacted separately.
+    for broker in &cluster.brokers {
+        until("all replicas are compacted", || {
+            let checkpoint = std::fs::read_to_string(broker.data.join("cleaner-offset-checkpoint")).ok()?;
+            checkpoint.contains("compacted 0 5").then_some(())
+        });
+    }
+    std::fs::write(directory.path().join("contents.txt"), contents(&cluster).join("\n")).unwrap();
+    std::fs::write(directory.path().join("producer.txt"), producer.to_string()).unwrap();
+    for broker in &mut cluster.brokers {
+        assert_eq!(broker.process.terminate(), Some(0));
+    }
+    let directories = (1..=count).map(|id| format!("{id}/data"));
+    let mut tar = Command::new("tar");
+    tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(archive(&name));
+    run(tar.args(["contents.txt", "producer.txt"]).args(directories).current_dir(directory.path()));
+}
