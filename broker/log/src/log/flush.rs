@@ -17,6 +17,8 @@ pub(super) struct FlushState {
     running: Mutex<bool>,
     finished: Condvar,
     recovery_point: AtomicI64,
+    /// The highest recovery point that the checkpoint may have, although the log has become shorter since.
+    checkpoint_max: AtomicI64,
     last_flush_ms: AtomicI64,
     /// Files were created since the partition's directory was last synced.
     has_new_files: AtomicBool,
@@ -27,11 +29,12 @@ pub(super) struct FlushState {
 }
 
 impl FlushState {
-    pub(super) fn new(recovery_point: i64, is_new_dir: bool, now_ms: i64) -> Self {
+    pub(super) fn new(recovery_point: i64, checkpoint: i64, is_new_dir: bool, now_ms: i64) -> Self {
         Self {
             running: Mutex::new(false),
             finished: Condvar::new(),
             recovery_point: AtomicI64::new(recovery_point),
+            checkpoint_max: AtomicI64::new(checkpoint),
             last_flush_ms: AtomicI64::new(now_ms),
             has_new_files: AtomicBool::new(true),
             is_new_dir: AtomicBool::new(is_new_dir || recovery_point == 0),
@@ -45,7 +48,13 @@ impl FlushState {
 
     /// Lowers the recovery point after a truncation.
     pub(super) fn truncate(&self, offset: i64) {
-        self.recovery_point.fetch_min(offset, Ordering::AcqRel);
+        let before = self.recovery_point.fetch_min(offset, Ordering::AcqRel);
+        self.checkpoint_max.fetch_max(before, Ordering::AcqRel);
+    }
+
+    /// The recovery point, if that in the checkpoint may be higher.
+    pub(super) fn lowered_recovery_point(&self) -> Option<i64> {
+        Some(self.recovery_point()).filter(|offset| *offset < self.checkpoint_max.load(Ordering::Acquire))
     }
 
     pub(super) fn file_created(&self) {

@@ -113,6 +113,10 @@ impl Log {
             tracing::warn!(partition = %params.partition, checkpoint = params.log_start_offset, listed, "ignoring a start offset that is too high");
             params.log_start_offset = listed;
         }
+        let checkpoint = params.recovery_point;
+        if let Some(listed) = list.recovery_point.filter(|_| !params.clean) {
+            params.recovery_point = checkpoint.min(listed);
+        }
         let mut loader = Loader {
             pool,
             dir,
@@ -127,13 +131,13 @@ impl Log {
         };
         let restored = loader.load()?;
         let last_epoch = loader.last_epoch;
-        let log = loader.into_log(topic_id, is_new_dir);
+        let log = loader.into_log(topic_id, is_new_dir, checkpoint);
         let is_lowered = log.lower_first_dirty_offset(log.end_offset());
         log.truncate_replica_state(log.end_offset());
         if log.first_dirty_offset() < params.first_dirty_offset {
             log.raise_cleaned_elsewhere(params.first_dirty_offset);
         }
-        if is_lowered {
+        if is_lowered || log.is_replicated() && log.flushed.lowered_recovery_point().is_some() {
             log.update_segment_list()?;
         }
         if log.is_replicated() && last_epoch > log.epoch_at(log.end_offset() - 1) {
@@ -403,7 +407,7 @@ impl Loader<'_> {
         Ok(None)
     }
 
-    fn into_log(self, topic_id: Option<Uuid>, is_new_dir: bool) -> Log {
+    fn into_log(self, topic_id: Option<Uuid>, is_new_dir: bool, checkpoint: i64) -> Log {
         let listed_end_offset = self.listed_end_offset();
         let Self { params, end_offset, segments, mut epochs, leader_epoch, ref list, .. } = self;
         let active = Arc::clone(&segments[segments.len() - 1]);
@@ -445,7 +449,7 @@ impl Loader<'_> {
             epochs: RwLock::new(epochs),
             view: RwLock::new(view),
             position_cache: Mutex::default(),
-            flushed: FlushState::new(recovery_point, is_new_dir, params.now_ms),
+            flushed: FlushState::new(recovery_point, checkpoint, is_new_dir, params.now_ms),
             high_watermark: AtomicI64::new(high_watermark),
             replicated_offset: AtomicI64::new(if leader_epoch.is_some() { 0 } else { i64::MAX }),
             replica: ReplicaState::new(leader_epoch.is_some(), is_new_dir, list),

@@ -2,8 +2,8 @@
 //! offsets does not, because compaction leaves gaps too. A segment leaves the list before it is deleted or changed.
 //!
 //! The file is text. Its first line is the version and the CRC-32C of the rest. Each further line is `BASE_OFFSET SIZE`,
-//! `BASE_OFFSET damaged`, `0 transactions`, `0 incomplete`, `END_OFFSET outdated`, `END_OFFSET cleaned`, `OFFSET dirty`, `OFFSET start` or
-//! `END_OFFSET led EPOCH`.
+//! `BASE_OFFSET damaged`, `0 transactions`, `0 incomplete`, `END_OFFSET outdated`, `END_OFFSET cleaned`, `OFFSET dirty`, `OFFSET start`,
+//! `END_OFFSET flushed` or `END_OFFSET led EPOCH`.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -39,6 +39,9 @@ pub(super) struct SegmentList {
     pub(super) dirty_from: Option<i64>,
     /// The start offset, because no checksum covers the checkpoint.
     pub(super) start_offset: Option<i64>,
+    /// The recovery point, while the checkpoint may have a higher one from before a truncation. Kafka writes the checkpoint of
+    /// all partitions instead.
+    pub(super) recovery_point: Option<i64>,
 }
 
 impl SegmentList {
@@ -66,6 +69,7 @@ impl SegmentList {
                 "cleaned" => list.cleaned_to = Some(offset.parse().ok()?),
                 "dirty" => list.dirty_from = Some(offset.parse().ok()?),
                 "start" => list.start_offset = Some(offset.parse().ok()?),
+                "flushed" => list.recovery_point = Some(offset.parse().ok()?),
                 "outdated" => list.outdated_to = Some(offset.parse().ok()?),
                 led if led.starts_with("led ") => {
                     list.led = Some((offset.parse().ok()?, led[4..].parse().ok()?))
@@ -83,6 +87,7 @@ impl SegmentList {
         text.extend(self.cleaned_to.map(|offset| format!("{offset} cleaned\n")));
         text.extend(self.dirty_from.map(|offset| format!("{offset} dirty\n")));
         text.extend(self.start_offset.map(|offset| format!("{offset} start\n")));
+        text.extend(self.recovery_point.map(|offset| format!("{offset} flushed\n")));
         text.extend(self.led.map(|(offset, epoch)| format!("{offset} led {epoch}\n")));
         for (base_offset, size) in &self.sizes {
             // Writing to a string cannot fail.
@@ -151,6 +156,7 @@ impl Log {
             list.is_incomplete = self.replica.is_incomplete.load(Ordering::Acquire);
             list.cleaned_to = Some(self.cleaned_elsewhere()).filter(|offset| *offset > 0);
             list.dirty_from = Some(self.first_dirty_offset()).filter(|offset| *offset > 0);
+            list.recovery_point = self.flushed.lowered_recovery_point();
             let (view, recovery_point) = (self.view.read(), self.recovery_point());
             list.start_offset = Some(view.start_offset).filter(|offset| *offset > 0);
             for (at, segment) in

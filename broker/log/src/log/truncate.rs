@@ -77,7 +77,7 @@ impl Log {
         self.view.write().invalidate();
         writer.active = Arc::clone(active);
         writer.end_offset = offset;
-        self.flushed.truncate(offset);
+        self.lower_recovery_point(offset)?;
         self.restore_producers(writer, &kept, offset)?;
         self.truncate_epochs(writer, offset)
     }
@@ -103,9 +103,15 @@ impl Log {
         }
         writer.active = segment;
         writer.end_offset = offset;
-        self.flushed.truncate(offset);
+        self.lower_recovery_point(offset)?;
         self.restore_producers(writer, &[], -1)?;
         self.truncate_epochs(writer, 0)
+    }
+
+    /// Saves it before the next append. Otherwise recovery would skip the new records, although they were never flushed.
+    fn lower_recovery_point(&self, offset: i64) -> Result<(), LogError> {
+        self.flushed.truncate(offset);
+        self.list_segments(|_| true)
     }
 
     fn remove_segments(&self, segments: &[Arc<Segment>]) -> Result<(), LogError> {

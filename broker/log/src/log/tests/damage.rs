@@ -83,6 +83,33 @@ fn catch_up(log: &Log, leader: &Log) {
 }
 
 #[test]
+fn records_that_replace_flushed_ones_are_recovered_despite_an_old_checkpoint() {
+    for is_lost_at_start in [false, true] {
+        let (mut fixture, mut log) = replica();
+        let checkpoint = log.flush(i64::MAX).unwrap();
+        log.truncate_to(10, NOW_MS).unwrap();
+        let reopen = |fixture: &mut Fixture| {
+            fixture.disk.kill();
+            fixture.restart();
+            let params = OpenLog { recovery_point: checkpoint, high_watermark: 10, ..fixture.params.clone() };
+            Arc::new(Log::open_replica(&fixture.pool, params, Some(LEADER_EPOCH)).unwrap())
+        };
+        if is_lost_at_start {
+            fixture.disk.remove_file(&fixture.params.dir.join("segment-list")).unwrap();
+            log = reopen(&mut fixture);
+        }
+        for n in 0..BATCHES as i32 {
+            let options = AppendOptions { leader_epoch: LEADER_EPOCH, ..CLIENT };
+            log.append(producer_batch(2, 2 * n, &["c", "d"]), &options).unwrap();
+        }
+        let log = reopen(&mut fixture);
+        scan(&log);
+        assert_eq!((log.epoch_at(10), log.damaged_offsets()), (LEADER_EPOCH, vec![]), "{is_lost_at_start}");
+        assert_eq!(log.end_offset(), 10 + 2 * BATCHES);
+    }
+}
+
+#[test]
 fn a_flipped_bit_anywhere_is_found_and_repaired() {
     let (intact, source) = replica();
     let sizes: Vec<_> =
