@@ -138,7 +138,7 @@ async fn random_faults(seed: u64) {
         count.send_replace(Some(produced.iter().map(|each| each.offsets.len()).sum()));
         consumer.await.unwrap();
         waits_for = "the group coordinator";
-        assert!(commits.await.unwrap() >= 0, "no offset was committed");
+        commits.await.unwrap();
         waits_for = "the in-sync replicas";
         until(async || leaders.lock().are_in_sync(3, 3).then_some(())).await;
         (produced, table)

@@ -210,7 +210,7 @@ pub(super) async fn consume_into(
     }
 }
 
-/// Commits offsets for a group, and reads them back. Returns the last acknowledged one.
+/// Commits offsets for a group, at least one, and reads them back. Returns the last acknowledged one.
 pub(super) async fn commit_offsets(
     mut client: ClientConfig,
     partition: TopicPartition,
@@ -235,7 +235,7 @@ pub(super) async fn commit_offsets(
         }
         if let Some(found) = committed_offset(&admin, &group, &partition).await {
             check(found, committed, &unknown);
-            if Instant::now() >= until {
+            if Instant::now() >= until && committed >= 0 {
                 break;
             }
         }
