@@ -91,6 +91,11 @@ fn opens_whole(name: &str, controllers: &[SocketAddr]) {
 }
 
 #[test]
+fn one_broker_of_40e36f2() {
+    opens_whole("40e36f2", &[]);
+}
+
+#[test]
 fn three_brokers_of_174a233() {
     opens_whole("174a233", &[local_address(), local_address(), local_address()]);
 }
