@@ -13,7 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 use millrace_client::ClientError;
 use millrace_crds::{ConditionStatus, ConsumerGroupStatus, PAUSE_ANNOTATION, TopicOrigin, TopicStatus};
 
-use crate::check::{Checker, Finding, Resource, is_ours};
+use crate::check::{Checker, Finding, Resource, is_ours, notes, partition_limit_error};
 use crate::conditions::{LAGGING, READY};
 use crate::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::consumer_group::{self, ValidatedGroup};
@@ -24,7 +24,7 @@ use crate::manifests;
 use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_paused};
 use crate::topic::apply::{ApplyOutcome, apply, rejections};
-use crate::topic::plan::plan;
+use crate::topic::plan::{TopicChange, plan};
 use crate::topic::{self, ValidatedTopic};
 
 mod diff;
@@ -43,10 +43,10 @@ pub struct ResourceSet {
     pub groups: Vec<ValidatedGroup>,
     /// `topic` or `group`, and the name in Kafka.
     pub paused: Vec<(&'static str, String)>,
-    /// The number of BrokerClusters, which need Kubernetes.
-    pub clusters: usize,
     /// The number of resources of other clusters.
     pub others: usize,
+    /// The documents and fields that have no effect.
+    pub notes: Vec<Finding>,
 }
 
 /// `[NAMESPACE/]NAME`.
@@ -84,24 +84,28 @@ pub fn load(
         return Ok(Err(findings));
     }
     let ours = manifests.iter().filter(|manifest| is_ours(manifest));
-    let resources: Vec<Resource> = ours.filter_map(|manifest| Resource::parse(manifest).ok()).collect();
+    let resources =
+        Vec::from_iter(ours.filter_map(|manifest| Some((manifest, Resource::parse(manifest).ok()?))));
     let matches = |key: &ObjectKey| cluster.is_none_or(|cluster| cluster.matches(key));
     let clusters: BTreeSet<ObjectKey> =
-        resources.iter().filter_map(|resource| Some(resource.entity()?.cluster)).collect();
+        resources.iter().filter_map(|(_, resource)| Some(resource.entity()?.cluster)).collect();
     let matching = clusters.iter().filter(|key| matches(key)).count();
     if matching > 1 || (matching == 0 && !clusters.is_empty()) {
         let names: Vec<String> = clusters.iter().map(ToString::to_string).collect();
         anyhow::bail!("the manifests belong to the clusters {}; choose one with --cluster", names.join(", "));
     }
-    let mut set = ResourceSet::default();
-    for resource in resources {
+    let mut set = ResourceSet { notes: notes(&manifests), ..ResourceSet::default() };
+    for (manifest, resource) in resources {
         if resource.entity().is_some_and(|entity| !matches(&entity.cluster)) {
             set.others += 1;
+            set.notes.push(Finding::new(manifest, "", "skipped: it belongs to another cluster"));
             continue;
         }
         let problem = |problem: Problem| anyhow::anyhow!(problem.message);
         match resource {
-            Resource::Cluster(_) => set.clusters += 1,
+            Resource::Cluster(_) => {
+                set.notes.push(Finding::new(manifest, "", "skipped: it needs Kubernetes"))
+            }
             Resource::Topic(topic) if is_paused(&*topic) => set.paused.push(("topic", topic.entity().name)),
             Resource::Group(group) if is_paused(&*group) => set.paused.push(("group", group.entity().name)),
             Resource::Topic(topic) => set.topics.push(topic.validate().map_err(problem)?),
@@ -165,12 +169,17 @@ impl Applier<'_> {
         let origin = if current.is_some() { TopicOrigin::Adopted } else { TopicOrigin::Created };
         let plan = plan(topic, current.as_deref(), origin, None, &self.monitor.brokers().await?);
         (self.show)(&diff::topic(&topic.name, current.as_deref(), &plan.changes, self.color));
-        let row = |is_ready, reason: &str, detail| Row {
+        // The brokers' error does not name their limit.
+        let limit = plan.changes.iter().find_map(|change| partition_limit_error(added_partitions(change)?));
+        let row = |is_ready: bool, reason: &str, detail: String| Row {
             kind: "topic",
             name: topic.name.clone(),
             is_ready,
             reason: reason.to_owned(),
-            detail,
+            detail: match &limit {
+                Some(limit) if !is_ready => format!("{detail} {limit}").trim_start().to_owned(),
+                _ => detail,
+            },
             would_change: self.dry_run && !plan.changes.is_empty(),
         };
         if self.dry_run && !plan.changes.is_empty() {
@@ -274,5 +283,13 @@ impl Applier<'_> {
             detail,
             would_change,
         })
+    }
+}
+
+fn added_partitions(change: &TopicChange) -> Option<usize> {
+    match change {
+        TopicChange::Create(new) => new.num_partitions?.try_into().ok(),
+        TopicChange::AddPartitions { from, to } => (to - from).try_into().ok(),
+        TopicChange::Reassign { .. } | TopicChange::Config(_) => None,
     }
 }

@@ -3,13 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use jsonschema::Validator as SchemaValidator;
+use jsonschema::error::ValidationErrorKind;
+use jsonschema::{ValidationError, Validator as SchemaValidator};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::core::cel::{CompiledSchema, Validator as CelValidator, compile_schema};
 use millrace_crds::{API_VERSION, BrokerCluster, ConsumerGroup, Topic};
 use millrace_metadata::config::{
     BrokerKey, ConfigError, ConfigMap, classify_broker_key, is_disabled, validate_topic_configs,
 };
+use millrace_metadata::controller::PARTITIONS_PER_REQUEST_MAX;
 use serde_json::{Map, Value, json};
 
 use crate::broker_cluster;
@@ -19,12 +21,16 @@ use crate::manifests::Manifest;
 use crate::problem::Problem;
 use crate::resource::ObjectKey;
 
-/// An error in a manifest.
+mod notes;
+
+pub use notes::notes;
+
+/// An error in a manifest, or a note about it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     /// The file.
     pub source: String,
-    /// `Kind namespace/name`.
+    /// `Kind namespace/name`; empty if the manifest has neither.
     pub object: String,
     /// Such as `spec.partitions`; empty for the whole resource.
     pub field: String,
@@ -35,7 +41,7 @@ impl Finding {
     pub fn new(manifest: &Manifest, field: impl Into<String>, message: impl Into<String>) -> Self {
         Self {
             source: manifest.source.clone(),
-            object: format!("{} {}", manifest.kind(), manifest.key()),
+            object: format!("{} {}", manifest.kind(), manifest.key()).trim().to_owned(),
             field: field.into(),
             message: message.into(),
         }
@@ -52,7 +58,7 @@ pub enum Resource {
 
 impl Resource {
     pub fn parse(manifest: &Manifest) -> Result<Self, String> {
-        let value = manifest.value.clone();
+        let value = without_nulls(&manifest.value);
         let parsed = match manifest.kind() {
             "BrokerCluster" => serde_json::from_value(value).map(Self::Cluster),
             "Topic" => serde_json::from_value(value).map(Self::Topic),
@@ -138,15 +144,8 @@ impl Checker {
             return vec![Finding::new(manifest, "kind", message)];
         };
         let value = without_nulls(&manifest.value);
-        let mut findings: Vec<Finding> = kind
-            .structure
-            .iter_errors(&value)
-            .map(|error| {
-                let field = error.instance_path().to_string();
-                let field = field.trim_start_matches('/').replace('/', ".");
-                Finding::new(manifest, field, error.to_string())
-            })
-            .collect();
+        let errors = kind.structure.iter_errors(&value);
+        let mut findings: Vec<Finding> = errors.map(|error| schema_finding(manifest, &error)).collect();
         if findings.is_empty() {
             let mut duplicates = Vec::new();
             find_duplicates(&kind.schema, &value, "", &mut duplicates);
@@ -168,6 +167,50 @@ impl Checker {
         findings.sort();
         findings
     }
+}
+
+fn schema_finding(manifest: &Manifest, error: &ValidationError) -> Finding {
+    let mut pointer = error.instance_path().to_string();
+    let message = match (error.kind(), &**error.instance()) {
+        (ValidationErrorKind::Required { property: Value::String(name) }, _)
+            if manifest.value.pointer(&format!("{pointer}/{name}")).is_some() =>
+        {
+            pointer = format!("{pointer}/{name}");
+            "the field is empty, but requires a value".to_owned()
+        }
+        (ValidationErrorKind::Type { .. }, Value::Null) => "the item is empty".to_owned(),
+        (ValidationErrorKind::Type { .. }, Value::Bool(_) | Value::Number(_))
+            if error.to_string().ends_with("type \"string\"") =>
+        {
+            format!("{error}; put the value in quotes")
+        }
+        _ => error.to_string(),
+    };
+    let field = pointer.trim_start_matches('/').replace('/', ".").replace("~1", "/").replace("~0", "~");
+    Finding::new(manifest, field, message)
+}
+
+/// Topics with more new partitions than brokers create at once. All are new unless the Topic is in `before`.
+pub fn too_many_partitions(manifests: &[Manifest], before: &[Manifest]) -> Vec<Finding> {
+    let is_topic = |manifest: &&Manifest| is_ours(manifest) && manifest.kind() == "Topic";
+    let partitions =
+        |manifest: &Manifest| manifest.value["spec"]["partitions"].as_u64().unwrap_or(0) as usize;
+    let old: BTreeMap<ObjectKey, usize> =
+        before.iter().filter(is_topic).map(|manifest| (manifest.key(), partitions(manifest))).collect();
+    let findings = manifests.iter().filter(is_topic).filter_map(|manifest| {
+        let added = partitions(manifest).saturating_sub(old.get(&manifest.key()).copied().unwrap_or(0));
+        let message =
+            format!("{}, and pass the current manifest with --against", partition_limit_error(added)?);
+        Some(Finding::new(manifest, "spec.partitions", message))
+    });
+    findings.collect()
+}
+
+/// Why brokers refuse to create this many partitions at once, if they do.
+pub fn partition_limit_error(added: usize) -> Option<String> {
+    (added > PARTITIONS_PER_REQUEST_MAX).then(|| {
+        format!("{added} new partitions exceed the limit of {PARTITIONS_PER_REQUEST_MAX} at a time; add them in steps")
+    })
 }
 
 /// Topic and broker configs that Millrace rejects: misspelled names, invalid values and contradictions.
@@ -256,11 +299,16 @@ fn resource_schema(schema: &Value) -> Value {
     schema["properties"]["metadata"] = json!({
         "type": "object",
         "required": ["name"],
-        "properties": { "name": {
-            "type": "string",
-            "maxLength": 253,
-            "pattern": "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$",
-        } },
+        "properties": {
+            "name": {
+                "type": "string",
+                "maxLength": 253,
+                "pattern": "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$",
+            },
+            "namespace": { "type": "string" },
+            "labels": { "type": "object", "additionalProperties": { "type": "string" } },
+            "annotations": { "type": "object", "additionalProperties": { "type": "string" } },
+        },
     });
     if let Some(required) = schema["required"].as_array_mut() {
         required.push(json!("metadata"));

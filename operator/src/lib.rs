@@ -22,6 +22,7 @@ pub mod metrics;
 pub mod monitors;
 pub mod namespace_owner;
 pub mod objects;
+pub mod printable;
 pub mod problem;
 pub mod resource;
 pub mod topic;

@@ -1,12 +1,20 @@
-//! Reads manifests from files, directories and standard input: YAML with any number of documents, JSON, and
-//! Lists.
+//! Reads manifests from files, directories and standard input as kubectl does: YAML with any number of
+//! documents, streams of JSON objects, and Lists.
+
+mod document;
+mod scalar;
+#[cfg(test)]
+mod tests;
+mod value;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-use serde::Deserialize;
+use millrace_client::text::{self, Fallback};
 use serde_json::Value;
 
+use self::value::Limits;
+use crate::check::is_ours;
 use crate::resource::ObjectKey;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -36,14 +44,14 @@ pub fn read(paths: &[PathBuf]) -> anyhow::Result<Vec<Manifest>> {
     let mut manifests = Vec::new();
     for path in paths {
         if path.as_os_str() == "-" {
-            let text = std::io::read_to_string(std::io::stdin()).context("standard input")?;
+            let text = text::read_from(std::io::stdin(), Fallback::None).context("standard input")?;
             manifests.extend(parse("standard input", &text)?);
             continue;
         }
         let files = if path.is_dir() { files_of(path)? } else { vec![path.clone()] };
         for file in files {
             let name = file.display().to_string();
-            let text = std::fs::read_to_string(&file).with_context(|| name.clone())?;
+            let text = text::read(&file, Fallback::None).with_context(|| name.clone())?;
             manifests.extend(parse(&name, &text)?);
         }
     }
@@ -68,54 +76,47 @@ fn files_of(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
 
 /// Empty documents are ignored.
 pub fn parse(source: &str, text: &str) -> anyhow::Result<Vec<Manifest>> {
-    let documents = serde_yaml::Deserializer::from_str(text).map(Value::deserialize);
-    let documents: Vec<Value> = documents.collect::<Result<_, _>>().with_context(|| source.to_owned())?;
-    let (is_single, mut manifests) = (documents.len() == 1, Vec::new());
-    for (number, document) in (1..).zip(documents) {
+    let (limits, mut values) = (Limits::for_file(text.len()), Vec::new());
+    for document in document::split(text) {
+        let parsed = document.parse(&limits).with_context(|| source.to_owned())?;
+        // Like kubectl, accept duplicate keys within resources of other kinds: Helm charts often repeat labels.
+        if limits.take_has_duplicates() && parsed.iter().any(contains_ours) {
+            return Err(document.error(&Limits::for_file(text.len()).strict()).context(source.to_owned()));
+        }
+        values.extend(parsed);
+    }
+    let (is_single, mut manifests) = (values.len() == 1, Vec::new());
+    for (number, value) in (1..).zip(values).filter(|(_, value)| !value.is_null()) {
         let source = if is_single { source.to_owned() } else { format!("{source}#{number}") };
-        add(source, document, &mut manifests);
+        add(Manifest { source, value }, &mut manifests)?;
     }
     Ok(manifests)
 }
 
-fn add(source: String, mut value: Value, manifests: &mut Vec<Manifest>) {
-    if value["kind"] == "List" {
-        let items = value["items"].take();
-        for (number, item) in (1..).zip(items.as_array().into_iter().flatten()) {
-            add(format!("{source}, item {number}"), item.clone(), manifests);
-        }
-    } else if !value.is_null() {
-        manifests.push(Manifest { source, value });
-    }
+fn contains_ours(value: &Value) -> bool {
+    let mut manifests = Vec::new();
+    let added = add(Manifest { source: String::new(), value: value.clone() }, &mut manifests);
+    added.is_ok() && manifests.iter().any(is_ours)
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn documents_lists_and_empty_documents() {
-        let text = "---\n# nothing\n---\nkind: Topic\nmetadata: {name: a}\n---\nkind: List\nitems:\n- kind: Topic\n  metadata: {name: b, namespace: n}\n";
-        let found: Vec<(String, String)> = parse("f.yaml", text)
-            .unwrap()
-            .into_iter()
-            .map(|manifest| (manifest.source.clone(), manifest.key().to_string()))
-            .collect();
-        assert_eq!(found, [("f.yaml#2".into(), "a".into()), ("f.yaml#3, item 1".into(), "n/b".into())]);
-        assert!(parse("f.yaml", "a: [").unwrap_err().to_string().contains("f.yaml"));
-    }
-
-    #[test]
-    fn files_of_a_directory_are_sorted() {
-        let directory = tempfile::tempdir().unwrap();
-        for (name, kind) in [("b.yml", "B"), ("a.yaml", "A"), ("c.txt", "C")] {
-            std::fs::write(directory.path().join(name), format!("kind: {kind}")).unwrap();
+/// Adds a resource, or the items of a `List` or of a list of one kind, such as `TopicList`.
+fn add(mut manifest: Manifest, manifests: &mut Vec<Manifest>) -> anyhow::Result<()> {
+    let item_kind = manifest.kind().strip_suffix("List").map(str::to_owned);
+    let (Some(item_kind), Some(items)) = (item_kind, manifest.value.get_mut("items")) else {
+        manifests.push(manifest);
+        return Ok(());
+    };
+    let items = match items.take() {
+        Value::Array(items) => items,
+        Value::Null => Vec::new(),
+        _ => bail!("{}: items must be a list; start each item with \"- \"", manifest.source),
+    };
+    for (number, mut value) in (1..).zip(items) {
+        if value.is_object() && value["kind"].is_null() && value["apiVersion"].is_null() {
+            value["kind"] = item_kind.as_str().into();
+            value["apiVersion"] = manifest.api_version().into();
         }
-        let kinds: Vec<String> = read(&[directory.path().to_owned()])
-            .unwrap()
-            .iter()
-            .map(|manifest| manifest.kind().to_owned())
-            .collect();
-        assert_eq!(kinds, ["A", "B"]);
+        add(Manifest { source: format!("{}, item {number}", manifest.source), value }, manifests)?;
     }
+    Ok(())
 }

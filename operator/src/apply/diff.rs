@@ -1,6 +1,7 @@
 //! Shows changes of topics and offsets as differences.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use millrace_client::TopicPartition;
 use owo_colors::OwoColorize;
@@ -8,6 +9,7 @@ use similar::{ChangeTag, TextDiff};
 
 use crate::kafka::groups::GroupObservation;
 use crate::kafka::topics::TopicObservation;
+use crate::printable::printable;
 use crate::topic::plan::TopicChange;
 
 const CONTEXT_LINES: usize = 2;
@@ -23,7 +25,7 @@ pub(super) fn topic(
         return String::new();
     }
     let lines = |partitions: String, replicas: String, configs: &BTreeMap<String, String>| -> String {
-        let configs = configs.iter().map(|(name, value)| format!("{name}: {value}\n"));
+        let configs = configs.iter().map(|(name, value)| line(name, value));
         format!("partitions: {partitions}\nreplicas: {replicas}\n{}", configs.collect::<String>())
     };
     let (mut partitions, mut replicas, mut configs) = Default::default();
@@ -64,14 +66,19 @@ pub(super) fn offsets(
     color: bool,
 ) -> String {
     let committed = |partition| current.positions.get(partition)?.committed;
-    let before = new.keys().filter_map(|one| Some(format!("{one}: {}\n", committed(one)?)));
-    let after = new.iter().map(|(partition, offset)| format!("{partition}: {offset}\n"));
+    let before = new.keys().filter_map(|one| Some(line(one, committed(one)?)));
+    let after = new.iter().map(|(partition, offset)| line(partition, offset));
     let title = format!("committed offsets of group {group}");
     render(&title, &before.collect::<String>(), &after.collect::<String>(), color)
 }
 
+fn line(name: impl Display, value: impl Display) -> String {
+    printable(&format!("{name}: {value}")) + "\n"
+}
+
 fn render(title: &str, before: &str, after: &str, color: bool) -> String {
-    let mut lines = vec![if color { title.bold().to_string() } else { title.to_owned() }];
+    let title = printable(title);
+    let mut lines = vec![if color { title.bold().to_string() } else { title }];
     let diff = TextDiff::from_lines(before, after);
     let operations = diff.grouped_ops(CONTEXT_LINES);
     for change in operations.iter().flatten().flat_map(|operation| diff.iter_changes(operation)) {

@@ -1,5 +1,6 @@
-//! `millrace-operator apply`: applies manifests to a Kafka cluster without Kubernetes.
+//! `millrace-operator apply` and `local`: apply manifests to a Kafka cluster without Kubernetes.
 
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -7,41 +8,61 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use clap::Args;
 use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
+use futures_util::future::join_all;
+use millrace_client::TopicScope;
 use millrace_client::config::with_default_ports;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::check::print_findings;
-use super::print;
+use super::{print, print_error};
 use crate::apply::{Applier, ClusterName, PAUSED, ResourceSet, Row, WOULD_CHANGE, load};
 use crate::check::Checker;
 use crate::kafka::connect::{connect, error_text};
 use crate::kafka::monitor::ClusterMonitor;
+use crate::printable::printable;
 use crate::topic::status::REASSIGNING;
 
+const SERVERS_VARIABLE: &str = "MILLRACE_BOOTSTRAP_SERVER";
+const DEFAULT_SERVER: &str = "127.0.0.1";
+/// How long to wait for the cluster id of a bootstrap server.
+const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Args)]
+#[command(mut_arg("dry_run", |flag| flag.help(
+    "Show the changes without applying them; exit with 1 if there are any, and with 2 after an error"
+)))]
 pub(super) struct ApplyArgs {
+    /// Brokers to connect to first
+    #[arg(short, long, env = SERVERS_VARIABLE, default_value = DEFAULT_SERVER, value_name = "HOST:PORT,...")]
+    bootstrap_server: String,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct LocalArgs {
+    /// Brokers to connect to first (default: MILLRACE_BOOTSTRAP_SERVER, or 127.0.0.1 after confirmation)
+    #[arg(short, long, env = "BOOTSTRAP_SERVER", value_name = "HOST:PORT,...")]
+    bootstrap_server: Option<String>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+#[derive(Debug, Args)]
+struct CommonArgs {
     /// Files or directories with manifests; - for standard input
     #[arg(short, long = "filename", required = true)]
     filename: Vec<PathBuf>,
-    /// Brokers to connect to first
-    #[arg(
-        short,
-        long,
-        env = "MILLRACE_BOOTSTRAP_SERVER",
-        default_value = "127.0.0.1",
-        value_name = "HOST:PORT,..."
-    )]
-    bootstrap_server: String,
     /// Apply only the manifests of this cluster, [NAMESPACE/]NAME; required if there are several
     #[arg(long)]
     cluster: Option<ClusterName>,
     /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
-    /// Show the changes without applying them; exit with 1 if there are any, and with 2 after an error
+    /// Show the changes without applying them
     #[arg(long)]
     dry_run: bool,
     /// Read and apply the manifests again and again without asking, until stopped
@@ -55,16 +76,43 @@ pub(super) struct ApplyArgs {
     reset_offsets: bool,
 }
 
-impl ApplyArgs {
-    /// The exit status after an error. That of a dry run differs from 1, which means that something would change, as for
-    /// `kubectl diff`.
-    pub(super) fn failure(&self) -> ExitCode {
-        ExitCode::from(if self.dry_run { 2 } else { 1 })
+/// What `apply` or `local` is asked to do.
+pub(super) struct Request {
+    servers: String,
+    args: CommonArgs,
+    /// The exit status is 1 after any error, and otherwise 0: also without resources, and if a dry run finds changes.
+    is_local: bool,
+}
+
+impl From<ApplyArgs> for Request {
+    fn from(args: ApplyArgs) -> Self {
+        Self { servers: args.bootstrap_server, args: args.common, is_local: false }
     }
 }
 
+impl From<LocalArgs> for Request {
+    fn from(LocalArgs { bootstrap_server, common: mut args }: LocalArgs) -> Self {
+        let servers = bootstrap_server.or_else(|| std::env::var(SERVERS_VARIABLE).ok());
+        // A cluster that the user has not named does not change without a question.
+        args.yes |= servers.is_some();
+        Self { servers: servers.unwrap_or_else(|| DEFAULT_SERVER.to_owned()), args, is_local: true }
+    }
+}
+
+impl ApplyArgs {
+    /// The exit status after an error.
+    pub(super) fn failure(&self) -> ExitCode {
+        failure(self.common.dry_run)
+    }
+}
+
+/// If 1 means that something would change, as for `kubectl diff`, an error needs another exit status.
+fn failure(reports_changes: bool) -> ExitCode {
+    ExitCode::from(if reports_changes { 2 } else { 1 })
+}
+
 /// Shows the changes, asks for confirmation and applies them.
-pub(super) async fn run(args: ApplyArgs) -> anyhow::Result<ExitCode> {
+pub(super) async fn run(Request { servers, args, is_local }: Request) -> anyhow::Result<ExitCode> {
     let checker = Checker::new()?;
     let set = match load(&checker, &args.filename, args.cluster.as_ref())? {
         Ok(set) => set,
@@ -73,16 +121,18 @@ pub(super) async fn run(args: ApplyArgs) -> anyhow::Result<ExitCode> {
             bail!("the manifests are invalid; nothing was changed");
         }
     };
-    if set.clusters > 0 {
-        eprintln!("skipping {} BrokerClusters, which need Kubernetes", set.clusters);
-    }
+    print_findings(&set.notes)?;
     if set.others > 0 {
-        eprintln!("skipping {} Topics and ConsumerGroups of other clusters", set.others);
+        print_error(&format!("skipping {} Topics and ConsumerGroups of other clusters", set.others));
     }
     if !args.watch && set.topics.is_empty() && set.groups.is_empty() && set.paused.is_empty() {
-        bail!("found no Topics or ConsumerGroups of millrace.dev; nothing was changed");
+        let message = "found no Topics or ConsumerGroups of millrace.dev; nothing was changed";
+        ensure!(is_local, message);
+        print_error(message);
+        return Ok(ExitCode::SUCCESS);
     }
-    let servers = with_default_ports(&args.bootstrap_server);
+    let servers = with_default_ports(&servers);
+    check_one_cluster(&servers).await?;
     let monitor = ClusterMonitor::start(connect(&servers)?, None, Arc::new(|_| {}));
     let needs_confirmation = !(args.yes || args.watch || args.dry_run);
     let mut applier = Applier {
@@ -117,10 +167,34 @@ pub(super) async fn run(args: ApplyArgs) -> anyhow::Result<ExitCode> {
     }
     show(&table(&rows, applier.color));
     let is_expected = |row: &Row| row.is_ready || [WOULD_CHANGE, PAUSED, REASSIGNING].contains(&&*row.reason);
+    let reports_changes = args.dry_run && !is_local;
     if !rows.iter().all(is_expected) {
-        return Ok(args.failure());
+        return Ok(failure(reports_changes));
     }
-    Ok(ExitCode::from(u8::from(rows.iter().any(|row| row.would_change))))
+    Ok(ExitCode::from(u8::from(reports_changes && rows.iter().any(|row| row.would_change))))
+}
+
+/// With servers of several clusters, the changes would go to any of them. Servers that are down do not count.
+async fn check_one_cluster(servers: &str) -> anyhow::Result<()> {
+    let servers: BTreeSet<&str> = servers.split(',').collect();
+    if servers.len() < 2 {
+        return Ok(());
+    }
+    let requests = servers.into_iter().map(|server| async move {
+        let admin = connect(server).ok()?;
+        let cluster = tokio::time::timeout(CLUSTER_ID_TIMEOUT, admin.client().metadata(TopicScope::None))
+            .await
+            .ok()?
+            .ok()?;
+        Some((server, cluster.cluster_id.clone()?))
+    });
+    let ids = Vec::from_iter(join_all(requests).await.into_iter().flatten());
+    ensure!(
+        ids.windows(2).all(|pair| pair[0].1 == pair[1].1),
+        "the bootstrap servers belong to different clusters: {}; name the brokers of one cluster",
+        Vec::from_iter(ids.iter().map(|(server, id)| format!("{server} in cluster {id}"))).join("; ")
+    );
+    Ok(())
 }
 
 async fn apply(applier: &Applier<'_>, set: &ResourceSet) -> anyhow::Result<Vec<Row>> {
@@ -140,7 +214,7 @@ fn confirm(question: &str) -> anyhow::Result<bool> {
 
 /// Prints the table when a resource has a new reason. Invalid manifests do not replace the last valid ones.
 async fn watch(
-    args: &ApplyArgs,
+    args: &CommonArgs,
     checker: &Checker,
     mut set: ResourceSet,
     applier: &Applier<'_>,
@@ -156,13 +230,18 @@ async fn watch(
                     printed = reasons;
                 }
             }
-            Err(error) => eprintln!("{}", error_text(&error)),
+            Err(error) => print_error(&error_text(&error)),
         }
         tokio::time::sleep(Duration::from_secs(args.interval)).await;
         match load(checker, &args.filename, args.cluster.as_ref()) {
-            Ok(Ok(valid)) => set = valid,
+            Ok(Ok(valid)) => {
+                if valid.notes != set.notes {
+                    print_findings(&valid.notes)?;
+                }
+                set = valid;
+            }
             Ok(Err(findings)) => print_findings(&findings)?,
-            Err(error) => eprintln!("{error:#}"),
+            Err(error) => print_error(&format!("{error:#}")),
         }
     }
 }
@@ -182,7 +261,8 @@ fn table(rows: &[Row], color: bool) -> String {
     for row in rows {
         let (text, foreground) = if row.is_ready { ("yes", Color::Green) } else { ("no", Color::Yellow) };
         let ready = if color { Cell::new(text).fg(foreground) } else { Cell::new(text) };
-        let [kind, name, reason, detail] = [row.kind, &row.name, &row.reason, &row.detail].map(Cell::new);
+        let [kind, name, reason, detail] =
+            [row.kind, &row.name, &row.reason, &row.detail].map(|text| Cell::new(printable(text)));
         table.add_row([kind, name, ready, reason, detail]);
     }
     for column in table.column_iter_mut() {

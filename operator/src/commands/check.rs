@@ -9,8 +9,12 @@ use clap::Args;
 use owo_colors::OwoColorize;
 
 use super::print;
-use crate::check::{Checker, Finding, invalid_configs, is_ours};
+use crate::check::{Checker, Finding, invalid_configs, is_ours, notes, too_many_partitions};
 use crate::manifests;
+use crate::printable::printable;
+
+/// Of each part of a finding. Messages quote values, which can be as large as the file.
+const LETTERS_MAX: usize = 1000;
 
 #[derive(Debug, Args)]
 pub(super) struct CheckArgs {
@@ -29,11 +33,13 @@ pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
     let mut findings = Checker::new()?.check(&manifests, &before);
     if findings.is_empty() {
         findings = invalid_configs(&manifests);
+        findings.extend(too_many_partitions(&manifests, &before));
     }
     print_findings(&findings)?;
     if !findings.is_empty() {
         return Ok(ExitCode::FAILURE);
     }
+    print_findings(&notes(&manifests))?;
     let ours = manifests.iter().filter(|manifest| is_ours(manifest)).count();
     let others = manifests.len() - ours;
     let skipped = if others > 0 { format!(", {others} of other kinds skipped") } else { String::new() };
@@ -46,12 +52,25 @@ pub(super) fn run(args: &CheckArgs) -> anyhow::Result<ExitCode> {
 pub(super) fn print_findings(findings: &[Finding]) -> std::io::Result<()> {
     let (color, mut lines) = (std::io::stderr().is_terminal(), String::new());
     for Finding { source, object, field, message } in findings {
-        let field = if field.is_empty() { String::new() } else { format!(" {field}:") };
+        let [source, object, field, message] = [source, object, field, message].map(|text| shortened(text));
+        let [object, field] =
+            [object, field].map(|text| if text.is_empty() { text } else { format!(" {text}:") });
         let _ = if color {
-            writeln!(lines, "{source}: {}:{} {message}", object.bold(), field.cyan())
+            writeln!(lines, "{source}:{}{} {message}", object.bold(), field.cyan())
         } else {
-            writeln!(lines, "{source}: {object}:{field} {message}")
+            writeln!(lines, "{source}:{object}{field} {message}")
         };
     }
     print(std::io::stderr(), &lines)
+}
+
+/// Printable, and without the middle if it is too long.
+fn shortened(text: &str) -> String {
+    let head = text.char_indices().nth(LETTERS_MAX / 2);
+    match head.zip(text.char_indices().nth_back(LETTERS_MAX / 2)) {
+        Some(((head, _), (tail, _))) if head < tail => {
+            printable(&format!("{}...{}", &text[..head], &text[tail..]))
+        }
+        _ => printable(text),
+    }
 }

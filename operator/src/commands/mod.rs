@@ -11,6 +11,8 @@ use std::process::ExitCode;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use tracing_subscriber::EnvFilter;
 
+use crate::printable::{PrintableFields, printable};
+
 /// Runs Millrace clusters, topics and consumer groups on Kubernetes.
 #[derive(Debug, Parser)]
 #[command(
@@ -32,11 +34,13 @@ enum Command {
     #[command(after_help = "Examples:\n  millrace-operator run --watch-namespaces=shop --log-level=debug")]
     Run(run::RunArgs),
     /// Apply Topic and ConsumerGroup manifests to any Kafka cluster, without Kubernetes
-    #[command(alias = "local")]
     #[command(
         after_help = "Examples:\n  millrace apply -f manifests/ --dry-run\n  millrace apply -f orders.yaml -b kafka-1,kafka-2"
     )]
     Apply(apply::ApplyArgs),
+    /// Like apply, for scripts: does not ask, and --dry-run exits with 0 if there are changes
+    #[command(after_help = "Examples:\n  millrace-operator local -f manifests/ -b kafka-1:9092")]
+    Local(apply::LocalArgs),
     /// Validate manifests offline, as the Kubernetes API server and the brokers would
     #[command(after_help = "Examples:\n  millrace-operator check -f manifests/")]
     Check(check::CheckArgs),
@@ -78,7 +82,7 @@ pub fn run(cli: Cli) -> ExitCode {
         _ => ExitCode::FAILURE,
     };
     cli.logging.start().and_then(|()| run_command(cli.command)).unwrap_or_else(|error| {
-        let _ = print(io::stderr(), &format!("millrace-operator: {error:#}\n"));
+        print_error(&format!("millrace-operator: {error:#}"));
         failure
     })
 }
@@ -86,7 +90,8 @@ pub fn run(cli: Cli) -> ExitCode {
 fn run_command(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Run(args) => block_on(run::run(args)),
-        Command::Apply(args) => block_on(apply::run(args)),
+        Command::Apply(args) => block_on(apply::run(args.into())),
+        Command::Local(args) => block_on(apply::run(args.into())),
         Command::Check(args) => check::run(&args),
         Command::Crds => print_crds(),
         Command::Delete(args) => block_on(uninstall::delete(args)),
@@ -115,6 +120,11 @@ fn print(mut out: impl Write, text: &str) -> io::Result<()> {
     }
 }
 
+/// Prints one line to standard error.
+fn print_error(text: &str) {
+    let _ = print(io::stderr(), &(printable(text) + "\n"));
+}
+
 impl Logging {
     fn start(&self) -> anyhow::Result<()> {
         let filter = EnvFilter::try_new(&self.log_level)?;
@@ -129,7 +139,7 @@ impl Logging {
             // The same fields as in the brokers' logs.
             builder.json().flatten_event(true).with_current_span(false).with_span_list(false).init()
         } else {
-            builder.with_ansi(is_terminal).init()
+            builder.with_ansi(is_terminal).fmt_fields(PrintableFields).init()
         }
         Ok(())
     }

@@ -31,7 +31,8 @@ pub(super) struct DeleteArgs {
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..=3600))]
     timeout: u64,
     /// Remove the finalizers of resources that still exist after the timeout
-    #[arg(long)]
+    // The hook of earlier charts passes --or-let-go.
+    #[arg(long, alias = "or-let-go")]
     remove_finalizers: bool,
 }
 
@@ -113,7 +114,15 @@ pub(super) async fn clean_up(args: CleanUpArgs) -> anyhow::Result<ExitCode> {
     let release = release_name(&args.namespace, &args.lease_name);
     let by_name = ListParams::default().fields(&format!("metadata.name={LEASE_NAME}"));
     for api in namespaced::<Lease>(&client, &args.watch_namespaces) {
-        for lease in api.list(&by_name).await.context("cannot list the Leases")?.items {
+        let leases = match api.list(&by_name).await {
+            // The hook of earlier charts does not have this permission, and the finalizers have to go nevertheless.
+            Err(kube::Error::Api(status)) if status.code == 403 => {
+                tracing::warn!("Leases named {LEASE_NAME} may remain: {}", status.message);
+                continue;
+            }
+            listed => listed.context("cannot list the Leases")?,
+        };
+        for lease in leases.items {
             let holder = lease.spec.as_ref().and_then(|spec| spec.holder_identity.as_ref());
             if holder == Some(&release) {
                 delete_lease(&client, &ObjectKey::of(&lease)).await?;

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::{Command, Stdio};
 
-use millrace_tests::{Process, paths, until};
+use millrace_tests::{Millrace, Process, paths, until};
 
 use crate::fixture::{Fixture, Output, binary, group, output, topic};
 
@@ -81,6 +81,75 @@ pub(crate) fn changes_need_confirmation(cluster: &Fixture) {
     assert_eq!(confirmed.out.matches("+ partitions: 2").count(), 1, "{}", confirmed.out);
     assert_eq!(cluster.partitions("confirmed"), 2);
     assert_eq!(cluster.apply_command(&[]).code, 0, "no question without changes");
+}
+
+pub(crate) fn local_does_not_ask(cluster: &Fixture) {
+    let local = |variables: &[(&str, &str)], flags: &[&str]| {
+        let mut command = binary();
+        command.args(["local", "-f"]).arg(&cluster.manifests).args(flags).envs(variables.iter().copied());
+        output(&command.output().unwrap())
+    };
+    let variables =
+        [("BOOTSTRAP_SERVER", &*cluster.servers), ("MILLRACE_BOOTSTRAP_SERVER", "not an address")];
+    cluster.write(&topic("scripted", "partitions: 2"));
+    let dry = local(&variables, &["--dry-run"]);
+    assert!(dry.code == 0 && dry.out.contains("+ partitions: 2"), "{}{}", dry.out, dry.err);
+    assert_eq!(cluster.partitions("scripted"), 0);
+    assert_eq!(local(&variables, &[]).code, 0);
+    assert_eq!(cluster.partitions("scripted"), 2);
+
+    cluster.write(&topic("scripted", "partitions: 3"));
+    assert_eq!(local(&[("MILLRACE_BOOTSTRAP_SERVER", &cluster.servers)], &["--yes"]).code, 0);
+    assert_eq!(cluster.partitions("scripted"), 3);
+    for invalid in ["partitions: 0", "config: {retention.mss: 1}"] {
+        cluster.write(&topic("scripted", invalid));
+        assert_eq!(local(&variables, &["--dry-run"]).code, 1, "{invalid}");
+    }
+}
+
+#[test]
+fn servers_of_different_clusters_are_refused() {
+    let brokers = [Millrace::start(&[]), Millrace::start(&[])];
+    let clusters = brokers.each_ref().map(|broker| Fixture::new(&broker.address.to_string()));
+    let run = |command, second: &str| {
+        let servers = format!("{},{second}", clusters[0].servers);
+        output(
+            &binary()
+                .args([command, "--yes", "-b", &servers, "-f"])
+                .arg(&clusters[0].manifests)
+                .output()
+                .unwrap(),
+        )
+    };
+    clusters[0].write(&topic("orders", "partitions: 1"));
+    for command in ["apply", "local"] {
+        let refused = run(command, &clusters[1].servers);
+        assert!(refused.code == 1 && refused.err.contains("belong to different clusters"), "{}", refused.err);
+    }
+    assert_eq!(clusters.each_ref().map(|cluster| cluster.partitions("orders")), [0, 0]);
+    let applied = run("apply", &format!("localhost:{}", brokers[0].address.port()));
+    assert_eq!((applied.code, clusters[0].partitions("orders")), (0, 1), "{}", applied.err);
+}
+
+pub(crate) fn names_stay_text(cluster: &Fixture) {
+    let manifests = [
+        group("wide", "groupId: 订单"),
+        group("lines", r#"groupId: "a\nb\e[2J""#),
+        topic("escapes", r#"config: {"c\nd": "\e[2J"}"#),
+    ];
+    cluster.write(&manifests.concat());
+    let shown = cluster.dry_run(&[]);
+    assert!(!shown.out.contains('\u{1b}') && !shown.err.contains('\u{1b}'), "{:?}{:?}", shown.out, shown.err);
+    assert!(shown.out.contains(r"+ c\nd: \u{1b}[2J"), "{}", shown.out);
+    // Each of these letters takes two columns.
+    let ready_column = |name| row(&shown, name).replace("订单", "1234").find("  yes ").unwrap();
+    assert_eq!(ready_column("订单"), ready_column(r"a\nb\u{1b}[2J"), "{}", shown.out);
+}
+
+pub(crate) fn the_limit_of_partitions_is_named(cluster: &Fixture) {
+    cluster.write(&topic("huge", "partitions: 10001"));
+    let refused = cluster.apply(&[]);
+    assert!(refused.code == 1 && row(&refused, "huge").contains("limit of 10000"), "{}", refused.out);
 }
 
 /// `millrace apply` runs the operator that is in the same directory.

@@ -171,7 +171,7 @@ impl Fixture {
 /// The operator, without its environment variables.
 pub(crate) fn binary() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_millrace-operator"));
-    for name in ["RUST_LOG", "MILLRACE_BOOTSTRAP_SERVER", "MILLRACE_LOG_FORMAT"] {
+    for name in ["RUST_LOG", "BOOTSTRAP_SERVER", "MILLRACE_BOOTSTRAP_SERVER", "MILLRACE_LOG_FORMAT"] {
         command.env_remove(name);
     }
     command

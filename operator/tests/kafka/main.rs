@@ -6,6 +6,7 @@ mod apply;
 mod broker_failures;
 mod check;
 mod fixture;
+mod input;
 mod monitor;
 mod proxy;
 mod throttle;
@@ -17,6 +18,9 @@ use millrace_tests::{Kafka, Millrace, paths};
 const SCENARIOS: &[fn(&Fixture)] = &[
     apply::a_topic_is_created_and_changed,
     apply::changes_need_confirmation,
+    apply::local_does_not_ask,
+    apply::names_stay_text,
+    apply::the_limit_of_partitions_is_named,
     apply::millrace_apply_runs_the_operator,
     apply::rejected_configs_are_reported,
     apply::partitions_are_not_removed,
