@@ -36,7 +36,7 @@ pub fn topic_defs() -> impl Iterator<Item = &'static ConfigDef> {
     table::TOPIC.iter()
 }
 
-/// All broker settings that have an effect, grouped by subject.
+/// All broker settings that DescribeConfigs lists, grouped by subject.
 pub fn broker_defs() -> impl Iterator<Item = &'static ConfigDef> {
     table::BROKER.iter().flat_map(|table| table.iter())
 }
@@ -74,7 +74,8 @@ pub fn is_disabled(value: &str) -> bool {
 /// # Errors
 /// [`ConfigError::Unknown`] if neither Kafka nor Millrace has the setting.
 pub fn classify_broker_key(name: &str) -> Result<BrokerKey, ConfigError> {
-    if let Some(def) = broker_def(name) {
+    // This setting is ignored. It has a definition because scripts read it with DescribeConfigs.
+    if let Some(def) = broker_def(name).filter(|def| def.name != "request.timeout.ms") {
         return Ok(BrokerKey::Known(def));
     }
     if let Some((name, reason)) = refused_names().find(|(known, _)| *known == name) {

@@ -66,6 +66,13 @@ pub(super) static NODE: &[ConfigDef] = &[
     ),
     broker("num.partitions", Int, Some("1"), AtLeast(1), "Default number of partitions of new topics."),
     broker(
+        "request.timeout.ms",
+        Int,
+        Some("30000"),
+        AtLeast(1),
+        "Has no effect: requests to other brokers have fixed timeouts. Clients have a setting of the same name.",
+    ),
+    broker(
         "controller.listener.names",
         List,
         None,
