@@ -45,6 +45,10 @@ pub fn read_from(reader: impl Read, fallback: Fallback) -> io::Result<String> {
 pub fn decode(bytes: &[u8], fallback: Fallback) -> io::Result<String> {
     let text = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(invalid("", "is UTF-32")),
+        [b'P', b'K', 3, 4, ..] => {
+            let message = "it is a ZIP archive, such as an Excel workbook; save it as text or CSV";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
         [0xff, 0xfe, ..] | [1..=255, 0, ..] => utf_16(bytes, u16::from_le_bytes)?,
         [0xfe, 0xff, ..] | [0, 1..=255, ..] => utf_16(bytes, u16::from_be_bytes)?,
         _ => match std::str::from_utf8(bytes) {
@@ -64,7 +68,8 @@ pub fn decode(bytes: &[u8], fallback: Fallback) -> io::Result<String> {
             "contains a zero byte, as UTF-16 does when it is appended to other text",
         ));
     }
-    Ok(with_line_feeds(text.trim_start_matches('\u{feff}')).replace("\n\u{feff}", "\n"))
+    let text = with_line_feeds(&text);
+    Ok(text.split_inclusive('\n').map(|line| line.trim_start_matches('\u{feff}')).collect())
 }
 
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
@@ -84,4 +89,59 @@ fn with_line_feeds(text: &str) -> String {
 fn invalid(before: &str, problem: &str) -> io::Error {
     let line = with_line_feeds(before).matches('\n').count() + 1;
     io::Error::new(io::ErrorKind::InvalidData, format!("line {line} {problem}; save the file as UTF-8"))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    #[test]
+    fn errors_name_the_line_and_the_cause() {
+        for (bytes, error) in [
+            (&b"a\rb\r\n\xe4"[..], "line 3 is not UTF-8"),
+            (b"a=1\nb\0=\0", "line 2 contains a zero byte"),
+            (b"\xff\xfea\0\n\0b", "line 2 is not valid UTF-16"),
+            (b"\xff\xfe\x3d\xd8a\0", "line 1 is not valid UTF-16"),
+            (b"\xff\xfe\0\0a\0\0\0", "line 1 is UTF-32"),
+            (b"PK\x03\x04\x14\0", "it is a ZIP archive"),
+        ] {
+            let found = decode(bytes, Fallback::None).unwrap_err().to_string();
+            assert!(found.starts_with(error), "{found}");
+        }
+        assert_eq!(decode(b"\xef\xbb\xbf\xe4\r", Fallback::Latin1).unwrap(), "ä\n");
+    }
+
+    #[test]
+    fn endless_input_is_refused() {
+        let error = read_from(io::repeat(b'a'), Fallback::None).unwrap_err();
+        assert_eq!(error.to_string(), "it is larger than the limit of 32 MiB");
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn every_encoding_and_line_end_gives_the_same_text(
+            lines in prop::collection::vec(("\u{feff}{0,2}", "[a-z][ -~ä订😀]{0,9}", "\n|\r\n|\r"), 0..5),
+        ) {
+            let text: String = lines.iter().map(|(mark, line, end)| format!("{mark}{line}{end}")).collect();
+            let expected: String = lines.iter().map(|(_, line, _)| format!("{line}\n")).collect();
+            let utf_16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+            for bytes in [text.clone().into_bytes(), utf_16(u16::to_le_bytes), utf_16(u16::to_be_bytes)] {
+                prop_assert_eq!(&decode(&bytes, Fallback::None).unwrap(), &expected);
+            }
+        }
+
+        #[test]
+        fn decoded_text_decodes_to_itself(
+            bytes in prop::collection::vec(prop::sample::select(&b"\0\r\na\xef\xbb\xbf\xfe\xff\xd8"[..]), 0..9),
+        ) {
+            if let Ok(text) = decode(&bytes, Fallback::Latin1) {
+                prop_assert_eq!(decode(text.as_bytes(), Fallback::None).unwrap(), text);
+            }
+        }
+    }
 }
