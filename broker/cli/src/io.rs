@@ -2,6 +2,9 @@
 //!
 //! Failed writes do not panic. If the reader has closed the pipe (`| head`), [`Io::is_broken`] is true and
 //! the command stops.
+//!
+//! [`Io::line`] and [`Io::error_line`] escape control characters. [`Io::print`] and [`Io::error`] do not: they are for
+//! records, and for text with colors whose parts are already escaped.
 
 use std::io::{BufRead, BufReader, BufWriter, Cursor, IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -9,6 +12,8 @@ use std::time::Duration;
 
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
+
+use crate::escape;
 
 /// Buffer size of standard input and output.
 const BUFFER_BYTES: usize = 64 * 1024;
@@ -86,8 +91,18 @@ impl Io {
         }
     }
 
-    /// Writes a line to standard output.
+    /// Writes one line of text to standard output.
     pub fn line(&mut self, text: impl AsRef<[u8]>) {
+        self.raw_line(escape::text(&String::from_utf8_lossy(text.as_ref())).as_bytes());
+    }
+
+    /// Writes several lines. Names in `text` must already be escaped, because they could add lines.
+    pub(crate) fn lines(&mut self, text: &str) {
+        text.split('\n').for_each(|line| self.line(line));
+    }
+
+    /// Like [`Io::print`], with a line end.
+    pub(crate) fn raw_line(&mut self, text: impl AsRef<[u8]>) {
         self.print(text);
         self.print("\n");
     }
@@ -100,11 +115,9 @@ impl Io {
         }
     }
 
-    /// Writes a line to standard error.
+    /// Writes one line of text to standard error.
     pub fn error_line(&mut self, text: impl AsRef<[u8]>) {
-        let mut line = text.as_ref().to_vec();
-        line.push(b'\n');
-        self.error(line);
+        self.error(format!("{}\n", escape::text(&String::from_utf8_lossy(text.as_ref()))));
     }
 
     /// Flushes standard output.

@@ -2,6 +2,8 @@
 
 mod benchmark;
 mod commands;
+mod escape;
+mod files;
 mod io;
 mod kafka;
 mod properties;
@@ -11,3 +13,10 @@ pub use commands::{CliCommand, usage_error_text};
 pub use io::{Captured, Io};
 pub use kafka::{Tool, run_tool};
 pub use properties::parse_properties;
+
+/// The settings of property tests, which try the same cases in every run.
+#[cfg(test)]
+fn seeded() -> proptest::test_runner::Config {
+    use proptest::test_runner::{Config, RngSeed};
+    Config { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Config::default() }
+}

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use millrace_client::config::check_key_length;
+use millrace_client::text::{self, Fallback};
+
 use crate::commands::failure::Failure;
 
 pub(crate) type Properties = BTreeMap<String, String>;
@@ -10,9 +13,8 @@ pub(crate) type Properties = BTreeMap<String, String>;
 /// Reads a `.properties` file; without a path there are no properties.
 pub(crate) fn load(path: Option<&Path>) -> Result<Properties, Failure> {
     let Some(path) = path else { return Ok(Properties::new()) };
-    let bytes = std::fs::read(path).map_err(|error| Failure::file(path, &error))?;
-    let properties =
-        parse_properties(&bytes).map_err(|error| Failure::new(format!("{}:{error}", path.display())))?;
+    let text = text::read(path, Fallback::Latin1).map_err(|error| Failure::file(path, &error))?;
+    let properties = parse(&text).map_err(|error| Failure::new(format!("{}:{error}", path.display())))?;
     Ok(properties.into_iter().map(|(_, key, value)| (key, value)).collect())
 }
 
@@ -24,43 +26,63 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     }
 }
 
-/// White space within a line.
+/// White space within a line, as Java defines it.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
+/// Maximum number of properties in a file. Kafka has about 400 settings.
+const PROPERTIES_MAX: usize = 2000;
 
-/// Parses a `.properties` file in UTF-8 or Latin-1, as `java.util.Properties.load` does. Returns the line number, the key
-/// and the value of each property.
+/// Parses a `.properties` file as `java.util.Properties.load` does. Returns the line number, the key and the value of each
+/// property. Unlike Java, this also reads UTF-8 and UTF-16, and drops invisible characters around keys and values.
 ///
 /// # Errors
-/// `LINE: REASON` for a malformed `\u` escape.
+/// A text to follow `FILE:`. It is `LINE: REASON` for a malformed `\u` escape, a key that is too long or contains
+/// a misleading character, and too many properties; or the error of [`text::decode`].
 pub fn parse_properties(bytes: &[u8]) -> Result<Vec<(usize, String, String)>, String> {
-    let latin_1 = |_| bytes.iter().copied().map(char::from).collect();
-    let text = std::str::from_utf8(bytes).map_or_else(latin_1, str::to_owned);
-    let mut lines = (1..).zip(text.lines());
+    parse(&text::read_from(bytes, Fallback::Latin1).map_err(|error| format!(" {error}"))?)
+}
+
+fn parse(text: &str) -> Result<Vec<(usize, String, String)>, String> {
+    let mut lines = (1..).zip(text.lines().map(|line| line.trim_start_matches(is_blank)));
     let mut properties = Vec::new();
-    while let Some((number, line)) = lines.next() {
-        let mut line = line.trim_start_matches(BLANKS).to_owned();
-        if line.is_empty() || line.starts_with(['#', '!']) {
+    while let Some((number, mut part)) = lines.next() {
+        if part.is_empty() || part.starts_with(['#', '!']) {
             continue;
         }
-        // An odd number of backslashes at the end continues the line.
-        while line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1 {
-            line.pop();
-            let Some((_, next)) = lines.next() else { break };
-            line.push_str(next.trim_start_matches(BLANKS));
+        if properties.len() == PROPERTIES_MAX {
+            return Err(format!("{number}: the file has more than the limit of {PROPERTIES_MAX} properties"));
         }
-        let (key, value) = split(&line);
-        let malformed = || format!("{number}: malformed \\uxxxx escape");
-        properties.push((
-            number,
-            unescape(key).ok_or_else(malformed)?,
-            unescape(value).ok_or_else(malformed)?,
-        ));
+        let mut line = String::new();
+        while ends_with_escape(part) {
+            line.push_str(&part[..part.len() - 1]);
+            part = lines.next().map_or("", |(_, next)| next);
+        }
+        line.push_str(part);
+        let (key, value) = property(&line).map_err(|reason| format!("{number}: {reason}"))?;
+        properties.push((number, key, value));
     }
     Ok(properties)
 }
 
-/// Splits at the first `=`, `:` or blank that is not escaped.
-fn split(line: &str) -> (&str, &str) {
+/// White space that Java does not know, and characters without width. Input methods and web pages add them.
+fn is_invisible(letter: char) -> bool {
+    let has_no_width = matches!(
+        letter,
+        '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}'
+    );
+    has_no_width || (letter.is_whitespace() && !BLANKS.contains(&letter))
+}
+
+fn is_blank(letter: char) -> bool {
+    BLANKS.contains(&letter) || is_invisible(letter)
+}
+
+/// Whether the text ends with an odd number of backslashes.
+fn ends_with_escape(text: &str) -> bool {
+    text.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
+}
+
+/// Splits a line at the first `=`, `:` or blank that is not escaped.
+fn property(line: &str) -> Result<(String, String), String> {
     let mut escaped = false;
     let end = line.find(|letter| {
         let is_separator = !escaped && (BLANKS.contains(&letter) || letter == '=' || letter == ':');
@@ -68,35 +90,58 @@ fn split(line: &str) -> (&str, &str) {
         is_separator
     });
     let (key, value) = line.split_at(end.unwrap_or(line.len()));
-    let value = value.trim_start_matches(BLANKS);
-    (key, value.strip_prefix(['=', ':']).unwrap_or(value).trim_start_matches(BLANKS))
+    let key = without_invisible_end(key);
+    check_key_length(key)?;
+    // Such a key would be ignored as unknown, although it looks right.
+    if let Some(letter) = key.chars().find(|letter| is_invisible(*letter) || ['＝', '：'].contains(letter))
+    {
+        return Err(format!(
+            "the key '{key}' contains U+{:04X}; type the line again in ASCII",
+            u32::from(letter)
+        ));
+    }
+    let value = value.trim_start_matches(is_blank);
+    let value = value.strip_prefix(['=', ':']).unwrap_or(value).trim_start_matches(is_blank);
+    unescape(key)
+        .zip(unescape(without_invisible_end(value)))
+        .ok_or_else(|| "malformed \\uxxxx escape".to_owned())
+}
+
+/// Removes the blanks at the end if one of them is invisible. Java keeps spaces, and separators need them.
+fn without_invisible_end(text: &str) -> &str {
+    let trimmed = text.trim_end_matches(is_blank);
+    if text[trimmed.len()..].contains(is_invisible) && !ends_with_escape(trimmed) { trimmed } else { text }
 }
 
 fn unescape(text: &str) -> Option<String> {
-    let mut unescaped = String::with_capacity(text.len());
+    // UTF-16, because a character above U+FFFF is written as two escapes.
+    let mut units = Vec::with_capacity(text.len());
     let mut letters = text.chars();
-    while let Some(letter) = letters.next() {
-        if letter != '\\' {
-            unescaped.push(letter);
-            continue;
+    while let Some(mut letter) = letters.next() {
+        if letter == '\\' {
+            letter = match letters.next()? {
+                't' => '\t',
+                'n' => '\n',
+                'r' => '\r',
+                'f' => '\u{c}',
+                'u' => {
+                    let code =
+                        (0..4).try_fold(0, |code, _| Some(code * 16 + letters.next()?.to_digit(16)?))?;
+                    units.push(code as u16);
+                    continue;
+                }
+                other => other,
+            };
         }
-        unescaped.push(match letters.next()? {
-            't' => '\t',
-            'n' => '\n',
-            'r' => '\r',
-            'f' => '\u{c}',
-            'u' => {
-                let code = letters.by_ref().take(4).collect::<String>();
-                u32::from_str_radix(&code, 16).ok().filter(|_| code.len() == 4).and_then(char::from_u32)?
-            }
-            other => other,
-        });
+        units.extend_from_slice(letter.encode_utf16(&mut [0; 2]));
     }
-    Some(unescaped)
+    String::from_utf16(&units).ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
 
     #[test]
@@ -111,6 +156,7 @@ mod tests {
             ("a=x\\\n# no comment\nb=y", &[(1, "a", "x# no comment"), (3, "b", "y")]),
             ("a=x\\\\\nb=y", &[(1, "a", "x\\"), (2, "b", "y")]),
             ("a=\\u0041\\t\\q", &[(1, "a", "A\tq")]),
+            ("a=\\uD83D\\ude00\rb=\\u3000", &[(1, "a", "😀"), (2, "b", "\u{3000}")]),
             ("a=end\\", &[(1, "a", "end")]),
             ("listeners=PLAINTEXT://:9092", &[(1, "listeners", "PLAINTEXT://:9092")]),
         ];
@@ -128,6 +174,58 @@ mod tests {
     fn a_malformed_escape_names_its_line() {
         assert_eq!(parse_properties(b"a=1\nb=\\u00g0").unwrap_err(), "2: malformed \\uxxxx escape");
         assert_eq!(parse_properties(b"b=\\u12").unwrap_err(), "1: malformed \\uxxxx escape");
+    }
+
+    #[test]
+    fn names_what_cannot_be_read() {
+        for (text, error) in [
+            ("a=\\ud83d", "1: malformed"),
+            ("a=\\u+123", "1: malformed"),
+            ("\nsecurity.\u{200b}protocol=SSL", "2: the key 'security.\u{200b}protocol' contains U+200B"),
+            ("security.protocol＝SSL", "1: the key 'security.protocol＝SSL' contains U+FF1D"),
+            (&"k".repeat(1025), "1: the key that starts with 'kkk"),
+            (&"k\n".repeat(2001), "2001: the file has more than the limit of 2000 properties"),
+            ("a=1\nb\0=\0", " line 2 contains a zero byte"),
+        ] {
+            let found = parse_properties(text.as_bytes()).unwrap_err();
+            assert!(found.starts_with(error), "{found}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded())]
+
+        #[test]
+        fn reads_the_same_however_it_is_typed_and_saved(
+            written in prop::collection::vec(
+                ("[a-z.]{1,9}", "[a-z订😀=:#]{1,9}", prop::array::uniform4("([ \t]?[\u{3000}\u{a0}\u{200b}] ?)?")),
+                1..5,
+            ),
+            end in "\n|\r\n|\r",
+            is_utf_16: bool,
+        ) {
+            let (mut text, mut expected) = (format!("\u{feff}# comment{end}"), Vec::new());
+            for (line, (key, value, [first, second, third, fourth])) in (2..).zip(written) {
+                text += &format!("{first}{key}{second}={third}{value}{fourth}{end}");
+                expected.push((line, key, value));
+            }
+            let bytes = if is_utf_16 { text.encode_utf16().flat_map(u16::to_le_bytes).collect() } else { text.into_bytes() };
+            prop_assert_eq!(parse_properties(&bytes), Ok(expected));
+        }
+
+        #[test]
+        fn escaped_text_reads_back(key in "(?s).{1,9}", value in "(?s).{0,9}") {
+            let escaped = |text: &str| text.encode_utf16().map(|unit| format!("\\u{unit:04x}")).collect::<String>();
+            let line = format!("{}={}", escaped(&key), escaped(&value));
+            prop_assert_eq!(parse_properties(line.as_bytes()), Ok(vec![(1, key, value)]));
+        }
+
+        #[test]
+        fn only_escapes_and_keys_can_be_wrong(text in "[\\\\u0d8=: #\n\r\u{3000}]{0,20}") {
+            if let Err(error) = parse(&text) {
+                prop_assert!(error.contains("U+") || text.contains('u'), "{error}");
+            }
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use millrace_client::{Admin, Client, ClientConfig, ClientError, ListGroupsOption
 use millrace_metadata::config::{broker_defs, topic_defs};
 
 use super::session::bootstrap_servers;
+use crate::escape;
 
 /// A slow broker must not block the shell.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -52,5 +53,6 @@ fn request(names: impl AsyncFnOnce(&Admin) -> Result<Vec<String>, ClientError>) 
         tokio::time::timeout(TIMEOUT, names(&admin)).await.ok()?.ok()
     });
     runtime.shutdown_background();
-    names.unwrap_or_default().into_iter().map(CompletionCandidate::new).collect()
+    let names = names.unwrap_or_default().into_iter().filter(|name| !name.contains(escape::is_unsafe));
+    names.map(CompletionCandidate::new).collect()
 }

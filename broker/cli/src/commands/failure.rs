@@ -7,10 +7,14 @@ use std::path::Path;
 use clap::error::ErrorKind;
 use millrace_client::ClientError;
 
+use crate::escape;
+
 /// Exit status of a command that failed.
 const FAILED: u8 = 1;
 /// Exit status of a wrong command line.
 pub(crate) const USAGE_ERROR: u8 = 2;
+/// Longer names get no suggestion.
+const TYPED_NAME_BYTES_MAX: usize = 255;
 
 /// Why a command failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,7 +83,8 @@ impl Failure {
 
     /// One line of JSON: `{"error": ..., "hint": ...}`.
     pub(crate) fn json(&self) -> String {
-        serde_json::json!({ "error": self.message, "hint": self.hint }).to_string()
+        escape::json(&serde_json::json!({ "error": self.message, "hint": self.hint }).to_string())
+            .into_owned()
     }
 }
 
@@ -92,7 +97,12 @@ impl From<ClientError> for Failure {
 
 /// The most similar name, if one is similar enough to suggest.
 pub(crate) fn closest_name<'a>(name: &str, names: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    let similarity = |other: &str| strsim::jaro_winkler(&name.to_lowercase(), &other.to_lowercase());
+    // The time of a comparison grows with the product of the lengths, and such a name is not typed.
+    if name.len() > TYPED_NAME_BYTES_MAX {
+        return None;
+    }
+    let name = name.to_lowercase();
+    let similarity = |other: &str| strsim::jaro_winkler(&name, &other.to_lowercase());
     let rated = names.into_iter().map(|other| (similarity(other), other));
     let closest = rated.max_by(|(left, _), (right, _)| left.total_cmp(right));
     closest.filter(|(similarity, _)| *similarity >= 0.8).map(|(_, other)| other)

@@ -206,7 +206,7 @@ fn show(report: &Report, is_watching: bool, screen: &mut Screen<'_>) {
         if let Some(moving @ 1..) = report.moving {
             line += &format!(", {moving} moving");
         }
-        screen.line(line);
+        screen.styled_line(line);
         report.problems.iter().for_each(|(_, problem)| screen.line(format!("  {problem}")));
     }
     screen.io().flush();

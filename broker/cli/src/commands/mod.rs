@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `screen`, `table`, `units` | output |
 //! | `failure` | errors |
-//! | `session`, `replication` | requests to the cluster, and the state of partitions |
+//! | `session`, `cluster_ids`, `replication` | requests to the cluster, and the state of partitions |
 //! | `position`, `payload` | arguments and data formats |
 //!
 //! Exit status: 0 success, 1 failure, 2 usage error; `health` has two more.
@@ -16,6 +16,7 @@ macro_rules! examples {
 
 mod apply;
 mod cluster;
+pub(crate) mod cluster_ids;
 mod completion;
 mod config;
 pub(crate) mod consume;
@@ -25,7 +26,7 @@ pub(crate) mod groups;
 mod health;
 mod logs;
 mod offsets;
-mod payload;
+pub(crate) mod payload;
 mod perf;
 pub(crate) mod position;
 pub(crate) mod produce;
@@ -141,10 +142,13 @@ impl<T: Args> Connected<T> {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime =
                 runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}")))?;
-            runtime.block_on(async {
+            let result = runtime.block_on(async {
                 let session = Session::open(&connection, limit(&args), screen).await?;
                 command(&session, args, screen).await
-            })
+            });
+            // Does not wait for the name lookup of a bootstrap server that is down.
+            runtime.shutdown_background();
+            result
         })
     }
 }
@@ -205,7 +209,7 @@ impl CliCommand {
                 let options = options.mut_args(|option| option.hide_short_help(false).hide_long_help(false));
                 let mut options =
                     options.disable_help_flag(true).help_template("{options}").max_term_width(100);
-                screen.line(options.render_help().to_string().trim_end());
+                screen.io().lines(options.render_help().to_string().trim_end());
                 Ok(())
             }),
         }

@@ -4,6 +4,7 @@
 use serde_json::{Map, Value};
 
 use super::screen::{Screen, Tone};
+use crate::escape;
 
 /// Inserts bytes as `name`, or as `name_hex` if they are not UTF-8. `None` becomes null.
 pub(crate) fn put(fields: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
@@ -39,6 +40,11 @@ pub(crate) fn headers<'a>(headers: impl Iterator<Item = (&'a [u8], Option<&'a [u
         Value::Object(fields)
     };
     Value::Array(headers.map(header).collect())
+}
+
+/// The name of a header within output that is otherwise bytes. Only a terminal gets it escaped.
+pub(crate) fn header_name(name: &[u8], is_terminal: bool) -> Vec<u8> {
+    if is_terminal { escape::text(&String::from_utf8_lossy(name)).as_bytes().to_vec() } else { name.to_vec() }
 }
 
 /// Key and value in text output: `key "k"  value "v"`.
@@ -92,7 +98,11 @@ pub(crate) fn json_text(bytes: &[u8], screen: &Screen<'_>) -> Option<String> {
             }
             _ => (first.len_utf8(), Tone::Plain),
         };
-        colored.push_str(&screen.styled(&rest[..length], tone));
+        if first == '\n' || rest.starts_with("\r\n") {
+            colored.push(first);
+        } else {
+            colored.push_str(&screen.styled(&rest[..length], tone));
+        }
         rest = &rest[length..];
     }
     Some(colored)

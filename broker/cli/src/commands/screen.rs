@@ -13,6 +13,7 @@ use serde_json::json;
 
 use super::failure::Failure;
 use super::table::Table;
+use crate::escape;
 use crate::io::Io;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -51,7 +52,7 @@ pub(crate) enum Tone {
     Bad,
 }
 
-/// The text in the color of its tone.
+/// The text in the color of its tone, with control characters escaped.
 pub(super) fn styled(use_colors: bool, text: &str, tone: Tone) -> String {
     let style = Style::new();
     let style = match tone {
@@ -63,7 +64,8 @@ pub(super) fn styled(use_colors: bool, text: &str, tone: Tone) -> String {
         Tone::Bad => style.red(),
         Tone::Plain => style,
     };
-    if use_colors { text.style(style).to_string() } else { text.to_owned() }
+    let text = escape::text(text);
+    if use_colors { text.style(style).to_string() } else { text.into_owned() }
 }
 
 /// Prints results, notes and errors.
@@ -105,7 +107,7 @@ impl<'a> Screen<'a> {
         self.io.is_terminal
     }
 
-    /// The text in the color of its tone, for standard output.
+    /// The text in the color of its tone, for [`Screen::styled_line`].
     pub(crate) fn styled(&self, text: impl AsRef<str>, tone: Tone) -> String {
         styled(self.use_colors, text.as_ref(), tone)
     }
@@ -139,16 +141,24 @@ impl<'a> Screen<'a> {
 
     /// Prints a value as indented JSON.
     pub(crate) fn json<T: Serialize + ?Sized>(&mut self, value: &T) {
-        self.io.line(serde_json::to_string_pretty(value).unwrap_or_else(|error| error.to_string()));
+        let json = serde_json::to_string_pretty(value).unwrap_or_else(|error| error.to_string());
+        self.io.raw_line(escape::json(&json).as_bytes());
     }
 
     /// Prints a value as one line of JSON.
     pub(crate) fn json_line<T: Serialize + ?Sized>(&mut self, value: &T) {
-        self.io.line(serde_json::to_string(value).unwrap_or_else(|error| error.to_string()));
+        let json = serde_json::to_string(value).unwrap_or_else(|error| error.to_string());
+        self.io.raw_line(escape::json(&json).as_bytes());
     }
 
+    /// Prints one line, with control characters escaped.
     pub(crate) fn line(&mut self, text: impl AsRef<str>) {
         self.io.line(text.as_ref());
+    }
+
+    /// Prints a line with colors. All names in it must come from [`Screen::styled`].
+    pub(crate) fn styled_line(&mut self, text: impl AsRef<str>) {
+        self.io.raw_line(text.as_ref());
     }
 
     /// Prints `name   value` lines with aligned values.
@@ -156,21 +166,21 @@ impl<'a> Screen<'a> {
         let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         for (name, value) in fields {
             let name = self.styled(format!("{name:width$}"), Tone::Heading);
-            self.line(format!("{name}  {value}").trim_end());
+            self.styled_line(format!("{name}  {}", escape::text(value)).trim_end());
         }
     }
 
     /// Prints information that is not part of the result.
     pub(crate) fn note(&mut self, text: impl AsRef<str>) {
         let line = match self.format {
-            Format::Json => json!({ "note": text.as_ref() }).to_string(),
+            Format::Json => json_message("note", text.as_ref()),
             Format::Table => styled(self.use_error_colors, text.as_ref(), Tone::Faint),
         };
-        self.io.error_line(line);
+        self.io.error(line + "\n");
     }
 
     pub(crate) fn warn(&mut self, text: impl AsRef<str>) {
-        self.io.error_line(warning(self.format, self.use_error_colors, text.as_ref()));
+        self.io.error(warning(self.format, self.use_error_colors, text.as_ref()) + "\n");
     }
 
     /// Prints warnings from other tasks, above the progress bar.
@@ -188,11 +198,14 @@ impl<'a> Screen<'a> {
         if self.is_json() {
             return self.io.error_line(failure.json());
         }
-        let mut text = format!("{} {}", styled(self.use_error_colors, "error:", Tone::Bad), failure.message);
-        if let Some(hint) = &failure.hint {
-            text.push_str(&format!("\n {} {hint}", styled(self.use_error_colors, "hint:", Tone::Name)));
-        }
-        self.io.error_line(text);
+        let line = |label, tone, text| {
+            format!("{} {}\n", styled(self.use_error_colors, label, tone), escape::text(text))
+        };
+        let hint = failure
+            .hint
+            .as_deref()
+            .map_or(String::new(), |hint| format!(" {}", line("hint:", Tone::Name, hint)));
+        self.io.error(line("error:", Tone::Bad, &failure.message) + &hint);
     }
 
     /// Asks for confirmation, unless `yes` is set.
@@ -241,9 +254,13 @@ impl<'a> Screen<'a> {
 
 fn warning(format: Format, use_colors: bool, text: &str) -> String {
     match format {
-        Format::Json => json!({ "warning": text }).to_string(),
-        Format::Table => format!("{} {text}", styled(use_colors, "warning:", Tone::Warn)),
+        Format::Json => json_message("warning", text),
+        Format::Table => format!("{} {}", styled(use_colors, "warning:", Tone::Warn), escape::text(text)),
     }
+}
+
+fn json_message(kind: &str, text: &str) -> String {
+    escape::json(&json!({ kind: text }).to_string()).into_owned()
 }
 
 /// The unit of a progress bar.

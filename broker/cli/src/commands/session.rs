@@ -17,6 +17,7 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::metadata::MetadataRequest;
 use tokio::time::{sleep, timeout};
 
+use super::cluster_ids;
 use super::failure::Failure;
 use super::screen::Screen;
 use super::units;
@@ -119,10 +120,12 @@ impl Session {
             }
             RetryLimit::Unlimited => None,
         };
+        let one_cluster = cluster_ids::check(client.config());
         let cluster = connect(&client, screen).await?;
         if retry_limit == RetryLimit::Read {
             session.find_unreachable(&cluster).await;
         }
+        one_cluster.await?;
         for broker in cluster.brokers.values().cloned() {
             if session.unreachable.contains(&broker.id) {
                 screen.warn(format!("{} does not respond", broker_name(&broker)));
@@ -173,6 +176,7 @@ impl Session {
     pub(crate) async fn reconnect(&self) -> Result<Self, Failure> {
         let mut config = self.client().config().clone();
         config.bootstrap_servers = ClientConfig::from_properties(self.properties.clone())?.bootstrap_servers;
+        let one_cluster = cluster_ids::check(&config);
         let servers = config.bootstrap_servers.join(",");
         for RegisteredBroker { node: BrokerNode { host, port, .. }, .. } in &self.registered {
             let address =
@@ -185,6 +189,7 @@ impl Session {
         let cluster = timeout(2 * UNRESPONSIVE_AFTER, session.client().metadata(TopicScope::None)).await;
         let cluster = cluster.map_err(|_| Failure::new(format!("{servers} does not respond")))??;
         session.find_unreachable(&cluster).await;
+        one_cluster.await?;
         Ok(session)
     }
 

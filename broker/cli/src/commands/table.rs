@@ -1,6 +1,9 @@
 //! Tables with aligned columns. On a terminal, long text is shortened so that the rows fit.
 
+use unicode_width::UnicodeWidthStr;
+
 use super::screen::{Tone, styled};
+use crate::escape;
 
 /// A value in a table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,8 +15,8 @@ pub(crate) struct Cell {
 impl Cell {
     /// A value with a tone.
     pub(crate) fn toned(text: impl ToString, tone: Tone) -> Self {
-        // Newlines and tabs would break the row.
-        Self { text: text.to_string().replace(char::is_control, " "), tone }
+        // Escaped here, so that the width is known. Tabs would shift the row.
+        Self { text: escape::text(&text.to_string()).replace('\t', "\\t"), tone }
     }
 
     /// The name of the row's subject.
@@ -102,7 +105,7 @@ impl Table {
         }
     }
 
-    /// Shortens text until the rows have at most `width` characters. Names and numbers stay complete.
+    /// Shortens text until the rows have at most `width` columns. Names and numbers stay complete.
     pub(crate) fn fit(mut self, width: usize) -> Self {
         loop {
             let widths = self.widths();
@@ -115,15 +118,19 @@ impl Table {
             let limit = widths[widest].saturating_sub(excess).max(WIDTH_MIN);
             for line in &mut self.lines {
                 let text = &mut line[widest].text;
-                if text.chars().count() > limit {
-                    *text = text.chars().take(limit - 1).chain(['…']).collect();
+                if text.width() > limit {
+                    *text = text.chars().take(limit - 1).collect();
+                    while text.width() >= limit {
+                        text.pop();
+                    }
+                    text.push('…');
                 }
             }
         }
     }
 
     fn widths(&self) -> Vec<usize> {
-        let width = |at: usize| self.lines.iter().map(|line| line[at].text.chars().count()).max();
+        let width = |at: usize| self.lines.iter().map(|line| line[at].text.width()).max();
         (0..self.alignment.len()).filter_map(width).collect()
     }
 
@@ -134,7 +141,7 @@ impl Table {
         for line in &self.lines {
             let mut text = String::new();
             for ((cell, width), is_right) in line.iter().zip(&widths).zip(&self.alignment) {
-                let padding = " ".repeat(width - cell.text.chars().count());
+                let padding = " ".repeat(width - cell.text.width());
                 let value = styled(use_colors, &cell.text, cell.tone);
                 text +=
                     &if *is_right { format!("{padding}{value}  ") } else { format!("{value}{padding}  ") };
@@ -152,6 +159,18 @@ mod tests {
     use expect_test::expect;
 
     #[test]
+    fn wide_and_combining_characters_do_not_shift_columns() {
+        let rows = [("订单", "结算服务的第一个客户端"), ("cafe\u{301}", "a\tb")];
+        let columns = [
+            left("GROUP", |(group, _): &(&str, &str)| Cell::name(group)),
+            left("CLIENT", |(_, client)| client.into()),
+            right("LAG", |_| 1.into()),
+        ];
+        let expected = "GROUP  CLIENT     LAG\n订单   结算服务…    1\ncafe\u{301}   a\\tb         1\n";
+        assert_eq!(Table::new(&rows, &columns).fit(22).render(false), expected);
+    }
+
+    #[test]
     fn columns_are_aligned() {
         let rows = [("orders", 7, None), ("größen", 12_000, Some("a\nb")), ("empty", 0, Some(""))];
         let table = Table::new(
@@ -166,7 +185,7 @@ mod tests {
         expect![[r#"
             TOPIC     LAG  OWNER
             orders      7  -
-            größen  12000  a b
+            größen  12000  a\nb
             empty       0
         "#]]
         .assert_eq(&table.render(false));

@@ -7,8 +7,10 @@ use millrace_client::{ApiVersionTable, TopicScope};
 use millrace_protocol::VersionRange;
 
 use super::ClientArgs;
+use crate::commands::cluster_ids;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
+use crate::escape;
 use crate::io::Io;
 
 /// Print the API versions that each broker supports
@@ -120,17 +122,17 @@ const KNOWN_APIS: [(i16, &str, i16, i16, bool); 93] = [
 pub(super) async fn run(args: ApiVersionsArgs, io: &mut Io) -> Result<(), Failure> {
     let session = Session::retrying(args.client.properties()?)?;
     // Health checks use this tool, so it fails at once if no broker answers.
+    let one_cluster = cluster_ids::check(session.client().config());
     session.client().metadata(TopicScope::None).await?;
+    one_cluster.await?;
     for (node, versions) in session.admin().api_versions_of_all().await? {
         let versions = match versions {
             Ok(versions) => version_list(&versions),
-            Err(error) => format!("ERROR: {error}"),
+            Err(error) => format!("ERROR: {}", escape::text(&error.to_string())),
         };
         let rack = node.rack.as_deref().unwrap_or("null");
-        io.line(format!(
-            "{}:{} (id: {} rack: {rack} isFenced: false) -> {versions}",
-            node.host, node.port, node.id
-        ));
+        let broker = format!("{}:{} (id: {} rack: {rack} isFenced: false)", node.host, node.port, node.id);
+        io.lines(&format!("{} -> {versions}", escape::text(&broker)));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups, resets and deletes their offsets.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser};
@@ -10,7 +10,7 @@ use millrace_client::{
     ClientError, GroupDescription, GroupListing, GroupMember, ListGroupsOptions, TopicPartition,
 };
 
-use super::{ClientArgs, report};
+use super::{ClientArgs, offsets_csv, report};
 use crate::commands::failure::Failure;
 use crate::commands::groups::describe::group_descriptions;
 use crate::commands::groups::lag::{PartitionLag, partition_lags};
@@ -386,19 +386,30 @@ async fn reset_offsets(
     if !args.dry_run && !args.execute {
         io.error_line("warning: this is a dry run; use --execute to apply the offsets");
     }
-    let mut rows = Vec::new();
-    for group in groups {
+    // Nothing is committed until the offsets of all groups are known.
+    let mut plan = BTreeMap::new();
+    if let Some(path) = &args.target.from_file {
+        plan = offsets_csv::read(session, path, groups, io).await?;
+    } else {
+        for group in groups {
+            plan.insert(group.clone(), new_offsets(session, args, group).await?);
+        }
+    }
+    for group in plan.keys() {
         reset::check_members(session, group).await?;
-        let offsets = new_offsets(session, args, group).await?;
-        rows.extend(offsets.clone().into_iter().map(|(partition, offset)| (group, partition, offset)));
+    }
+    let mut rows = Vec::new();
+    for (group, offsets) in &plan {
+        rows.extend(offsets.iter().map(|(partition, offset)| (group, partition.clone(), *offset)));
         if args.execute {
-            reset::commit(session, group, offsets).await?;
+            reset::commit(session, group, offsets.clone()).await?;
         }
     }
     if args.export {
-        for (group, TopicPartition { topic, partition }, offset) in rows {
-            let prefix = if groups.len() > 1 { format!("{group},") } else { String::new() };
-            io.line(format!("{prefix}{topic},{partition},{offset}"));
+        for (group, partition, offset) in rows {
+            let row = offsets_csv::format_row((groups.len() > 1).then_some(group), &partition, offset);
+            // A file needs the exact names.
+            if io.is_terminal { io.line(row) } else { io.raw_line(row) }
         }
         return Ok(());
     }
@@ -415,12 +426,6 @@ async fn reset_offsets(
 async fn new_offsets(session: &Session, args: &GroupsArgs, group: &str) -> Result<Offsets, Failure> {
     let committed = reset::committed(session, group).await?;
     let target = &args.target;
-    if let Some(path) = &target.from_file {
-        let offsets = offsets_from_file(path, group)?;
-        let partitions: Vec<TopicPartition> = offsets.keys().cloned().collect();
-        // A shift by 0 only limits the offsets to those that exist.
-        return reset::shifted(session, &partitions, &offsets, 0).await;
-    }
     let partitions = reset::partitions(session, &args.topics, &committed).await?;
     let position = if let Some(by) = target.shift_by {
         return reset::shifted(session, &partitions, &committed, by).await;
@@ -445,42 +450,9 @@ async fn new_offsets(session: &Session, args: &GroupsArgs, group: &str) -> Resul
     Ok(offsets)
 }
 
-/// The lines for a group; lines without a group are for every group.
-fn offsets_from_file(path: &Path, group: &str) -> Result<Offsets, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
-    let mut offsets = Offsets::new();
-    for line in text.lines().filter(|line| !line.is_empty()) {
-        let Some((owner, partition, offset)) = parse_csv(line) else {
-            return Err(Failure::new(format!("{}: '{line}' is not topic,partition,offset", path.display())));
-        };
-        if owner.is_none_or(|owner| owner == group) {
-            offsets.insert(partition, offset);
-        }
-    }
-    Ok(offsets)
-}
-
-fn parse_csv(line: &str) -> Option<(Option<&str>, TopicPartition, i64)> {
-    // Only the name of the group can contain commas.
-    let mut cells = line.rsplitn(4, ',').map(|cell| cell.trim().trim_matches('"'));
-    let offset = cells.next()?.parse().ok()?;
-    let partition = cells.next()?.parse().ok()?;
-    let topic = cells.next()?;
-    Some((cells.next(), TopicPartition::new(topic, partition), offset))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_csv_with_and_without_a_group() {
-        let partition = TopicPartition::new("orders", 3);
-        assert_eq!(parse_csv("orders,3,42"), Some((None, partition.clone(), 42)));
-        assert_eq!(parse_csv("\"a,b\",orders,3,42"), Some((Some("a,b"), partition, 42)));
-        assert_eq!(parse_csv("orders,zero,42"), None);
-        assert_eq!(parse_csv("orders"), None);
-    }
 
     #[test]
     fn times_without_an_offset_are_utc() {

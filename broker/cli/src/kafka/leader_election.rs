@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::ClientArgs;
 use crate::commands::failure::Failure;
+use crate::files;
 use crate::io::Io;
 
 /// Elect the leaders of partitions
@@ -57,9 +58,8 @@ struct PartitionName {
 }
 
 fn read_partitions(path: &Path) -> Result<Vec<TopicPartition>, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
     let invalid = |what: String| Failure::new(format!("{}: {what}", path.display()));
-    let file: PartitionsFile = serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))?;
+    let file: PartitionsFile = files::json(path)?;
     let partitions = file.partitions.into_iter().map(|it| TopicPartition::new(it.topic, it.partition));
     let partitions: Vec<_> = partitions.collect();
     if partitions.iter().collect::<BTreeSet<_>>().len() < partitions.len() {

@@ -86,7 +86,7 @@ pub(super) async fn run(args: QuorumArgs, io: &mut Io) -> Result<(), Failure> {
         }
     } else {
         let cluster_id = session.admin().describe_cluster().await?.cluster_id;
-        io.line(status(&cluster_id, &quorum, leader));
+        status(&cluster_id, &quorum, leader).iter().for_each(|line| io.line(line));
     }
     Ok(())
 }
@@ -155,7 +155,7 @@ fn parse_listener(text: &str) -> Option<Listener> {
     Some(Listener { name: name.to_uppercase(), host: host.to_owned(), port: port.parse().ok()? })
 }
 
-fn status(cluster_id: &str, quorum: &QuorumDescription, leader: &QuorumReplica) -> String {
+fn status(cluster_id: &str, quorum: &QuorumDescription, leader: &QuorumReplica) -> Vec<String> {
     let slowest = quorum.voters.iter().min_by_key(|voter| voter.log_end_offset).unwrap_or(leader);
     let lag_ms = if slowest.id == leader.id {
         0
@@ -173,8 +173,7 @@ fn status(cluster_id: &str, quorum: &QuorumDescription, leader: &QuorumReplica) 
         ("CurrentVoters", nodes(quorum, &quorum.voters)),
         ("CurrentObservers", nodes(quorum, &quorum.observers)),
     ];
-    let lines = lines.map(|(name, value)| format!("{:<24}{value}", format!("{name}:")));
-    lines.join("\n")
+    lines.map(|(name, value)| format!("{:<24}{value}", format!("{name}:"))).into()
 }
 
 fn nodes(quorum: &QuorumDescription, replicas: &[QuorumReplica]) -> String {

@@ -11,6 +11,7 @@ mod groups;
 mod leader_election;
 mod metadata_quorum;
 mod offsets;
+mod offsets_csv;
 mod perf;
 mod reassign_partitions;
 mod topics;
@@ -22,6 +23,7 @@ use clap::{Args, Parser};
 use millrace_client::{Client, TopicScope};
 use regex::Regex;
 
+use crate::commands::cluster_ids;
 use crate::commands::failure::{Failure, USAGE_ERROR, usage_failure};
 use crate::commands::session::Session;
 use crate::io::Io;
@@ -184,14 +186,15 @@ impl ClientArgs {
     /// so requests are retried until `default.api.timeout.ms`.
     async fn connect(&self, io: &mut Io) -> Result<Session, Failure> {
         let session = Session::retrying(self.properties()?)?;
-        warn_if_unreachable(session.client(), io).await;
+        check_connection(session.client(), io).await?;
         Ok(session)
     }
 }
 
 /// Prints a warning for unknown settings, and if no broker answers, so that a wrong address is noticed before
-/// the retries end.
-async fn warn_if_unreachable(client: &Client, io: &mut Io) {
+/// the retries end. Fails if the bootstrap servers belong to different clusters.
+async fn check_connection(client: &Client, io: &mut Io) -> Result<(), Failure> {
+    let one_cluster = cluster_ids::check(client.config());
     let unknown = client.config().unknown.join(", ");
     if !unknown.is_empty() {
         io.error_line(format!("warning: unknown properties have no effect: {unknown}"));
@@ -201,6 +204,7 @@ async fn warn_if_unreachable(client: &Client, io: &mut Io) {
     {
         io.error_line(format!("warning: {error}; trying again"));
     }
+    one_cluster.await
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use serde::Deserialize;
 
 use super::{ClientArgs, topic_pattern};
 use crate::commands::failure::Failure;
+use crate::files;
 use crate::io::Io;
 
 /// Print offsets of partitions as topic:partition:offset
@@ -144,7 +145,7 @@ fn supported_version() -> i32 {
 
 pub(super) async fn delete_records(args: DeleteRecordsArgs, io: &mut Io) -> Result<(), Failure> {
     let path = &args.offset_json_file;
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
+    let text = files::text(path)?;
     let offsets =
         parse_offsets(&text).map_err(|error| Failure::new(format!("{}: {error}", path.display())))?;
     let session = args.client.connect(io).await?;
@@ -162,7 +163,7 @@ pub(super) async fn delete_records(args: DeleteRecordsArgs, io: &mut Io) -> Resu
 }
 
 fn parse_offsets(text: &str) -> Result<BTreeMap<TopicPartition, i64>, String> {
-    let file: OffsetFile = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let file: OffsetFile = files::parse_json(text)?;
     if file.version != supported_version() {
         return Err(format!("version {} is not supported", file.version));
     }

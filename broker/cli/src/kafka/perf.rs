@@ -11,8 +11,10 @@ use super::{ClientArgs, report};
 use crate::benchmark::{
     BURST_INTERVAL, Benchmark, ConsumerLoad, ProducerLoad, Stats, Values, start_consumers, start_producers,
 };
+use crate::commands::cluster_ids;
 use crate::commands::failure::Failure;
 use crate::commands::produce::delivery::check_delivery;
+use crate::files;
 use crate::io::Io;
 use crate::properties::{Properties, key_value};
 
@@ -108,8 +110,8 @@ impl ProducerPerfArgs {
 }
 
 fn read_values(path: &Path, delimiter: &str, io: &mut Io) -> Result<Values, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
-    let delimiter = delimiter.replace("\\n", "\n");
+    let text = files::text(path)?;
+    let delimiter = delimiter.replace("\\n", "\n").replace("\r\n", "\n").replace('\r', "\n");
     let values = text.trim_end_matches('\n').split(&delimiter);
     let values: Vec<Vec<u8>> = values.map(|value| value.as_bytes().to_vec()).collect();
     if text.is_empty() {
@@ -122,7 +124,9 @@ fn read_values(path: &Path, delimiter: &str, io: &mut Io) -> Result<Values, Fail
 }
 
 pub(super) async fn produce(args: ProducerPerfArgs, io: &mut Io) -> Result<(), Failure> {
-    let mut benchmark = start_producers(&args.load(io)?)?;
+    let load = args.load(io)?;
+    cluster_ids::check(&load.config.client).await?;
+    let mut benchmark = start_producers(&load)?;
     wait(&mut benchmark, REPORT_INTERVAL, io, |interval, elapsed| {
         format!("{}.", produce_summary(interval, elapsed, 1))
     })
@@ -199,7 +203,7 @@ async fn wait(
 /// Prints a table of metrics with Kafka's names.
 fn print_metrics(metrics: &[(&str, u64)], io: &mut Io) {
     let width = metrics.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    io.line(format!("\n{:width$}   Value", "Metric Name"));
+    io.lines(&format!("\n{:width$}   Value", "Metric Name"));
     for (name, value) in metrics {
         io.line(format!("{name:width$} : {value}.000"));
     }
@@ -283,6 +287,7 @@ pub(super) async fn consume(args: ConsumerPerfArgs, io: &mut Io) -> Result<(), F
         idle_timeout: Duration::from_millis(args.timeout),
         timestamps: None,
     };
+    cluster_ids::check(&load.config.client).await?;
     if !output.hide_header {
         let times = if output.show_detailed_stats { "time, threadId" } else { "start.time, end.time" };
         io.line(format!(

@@ -11,6 +11,7 @@ use super::ClientArgs;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
 use crate::commands::throttle::{RATES, REPLICAS, alter_configs, delete, moves, throttle};
+use crate::files;
 use crate::io::Io;
 
 /// The value of `log_dirs` that lets the broker choose the data directory.
@@ -135,11 +136,6 @@ pub(super) async fn run(args: ReassignArgs, io: &mut Io) -> Result<(), Failure> 
     }
 }
 
-fn read<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<T, Failure> {
-    let text = std::fs::read_to_string(path).map_err(|error| Failure::file(path, &error))?;
-    serde_json::from_str(&text).map_err(|error| Failure::new(format!("{}: {error}", path.display())))
-}
-
 fn check_version(path: &Path, version: i32) -> Result<(), Failure> {
     if version == supported_version() {
         return Ok(());
@@ -148,7 +144,7 @@ fn check_version(path: &Path, version: i32) -> Result<(), Failure> {
 }
 
 fn read_assignment(path: &Path) -> Result<Assignment, Failure> {
-    let file: ReassignmentFile = read(path)?;
+    let file: ReassignmentFile = files::json(path)?;
     check_version(path, file.version)?;
     let invalid = |what: String| Err(Failure::new(format!("{}: {what}", path.display())));
     let mut assignment = Assignment::new();
@@ -226,7 +222,7 @@ async fn list_reassignments(session: &Session, io: &mut Io) -> Result<(), Failur
 
 async fn propose(session: &Session, args: &ReassignArgs, io: &mut Io) -> Result<(), Failure> {
     let path = args.topics_to_move_json_file.as_deref().unwrap_or(Path::new(""));
-    let file: TopicsFile = read(path)?;
+    let file: TopicsFile = files::json(path)?;
     check_version(path, file.version)?;
     let current = replicas_of(session, file.topics.into_iter().map(|topic| topic.topic)).await?;
     let mut brokers = session.admin().describe_cluster().await?.brokers;
@@ -254,8 +250,8 @@ async fn propose(session: &Session, args: &ReassignArgs, io: &mut Io) -> Result<
         });
         proposed.extend(replicas);
     }
-    io.line(format!("Current partition replica assignment\n{}\n", to_json(&current)));
-    io.line(format!("Proposed partition reassignment configuration\n{}", to_json(&proposed)));
+    io.lines(&format!("Current partition replica assignment\n{}\n", to_json(&current)));
+    io.lines(&format!("Proposed partition reassignment configuration\n{}", to_json(&proposed)));
     Ok(())
 }
 
@@ -298,7 +294,7 @@ async fn start(
     if let Some(missing) = target.keys().find(|partition| !current.contains_key(partition)) {
         return Err(Failure::new(format!("Unable to find partition: {missing}")));
     }
-    io.line(format!(
+    io.lines(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during \
          rollback",
         to_json(&current)
@@ -329,7 +325,7 @@ fn check(
         Some(format!("{partition}: {}", error.message_text()))
     });
     let failed: Vec<_> = failed.collect();
-    if failed.is_empty() { Ok(()) } else { Err(Failure::new(format!("{what}\n{}", failed.join("\n")))) }
+    if failed.is_empty() { Ok(()) } else { Err(Failure::new(format!("{what} {}", failed.join("; ")))) }
 }
 
 /// Removes the throttles of all brokers and of the topics, because it is not known which brokers have copied records.

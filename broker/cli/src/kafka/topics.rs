@@ -127,7 +127,7 @@ pub(super) async fn run(args: TopicsArgs, io: &mut Io) -> Result<(), Failure> {
     }
     let names = matching_topics(&session, &args).await?;
     if args.action.list {
-        io.line(names.join("\n"));
+        io.lines(&names.join("\n"));
         return Ok(());
     }
     if names.is_empty() {

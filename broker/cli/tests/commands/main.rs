@@ -5,8 +5,12 @@
 
 mod support;
 
+mod bootstrap;
+mod files;
 mod groups;
+mod limits;
 mod logs;
+mod names;
 mod offline;
 mod perf;
 mod records;

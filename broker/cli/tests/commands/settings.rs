@@ -100,3 +100,11 @@ fn describes_the_cluster() {
         assert!(produce["used"].as_i64().is_some_and(|used| used >= 9), "{produce}");
     });
 }
+
+#[test]
+fn the_request_timeout_of_a_broker_can_be_read() {
+    each_broker(|broker| {
+        let id = broker.run("cluster -o json").json()["brokers"][0]["id"].clone();
+        assert_eq!(broker.run(&format!("configs get broker {id} request.timeout.ms")).ok(), "30000\n");
+    });
+}

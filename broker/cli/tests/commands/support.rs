@@ -50,6 +50,15 @@ impl CommandResult {
 
 /// Runs a command line. Arguments are separated by spaces; `~` is a space within an argument.
 pub(crate) fn millrace(line: &str, stdin: &[u8]) -> CommandResult {
+    run_on(line, stdin, false)
+}
+
+/// Like [`millrace`], with a terminal as standard output.
+pub(crate) fn on_terminal(line: &str) -> CommandResult {
+    run_on(line, b"", true)
+}
+
+fn run_on(line: &str, stdin: &[u8], is_terminal: bool) -> CommandResult {
     let words = line.split_whitespace().map(|word| word.replace('~', " "));
     let words: Vec<_> = std::iter::once("millrace".to_owned()).chain(words).map(OsString::from).collect();
     let root = match Root::try_parse_from(&words) {
@@ -61,6 +70,7 @@ pub(crate) fn millrace(line: &str, stdin: &[u8]) -> CommandResult {
         }
     };
     let (mut io, captured) = Io::captured(stdin);
+    io.is_terminal = is_terminal;
     let status = root.command.run(&mut io);
     CommandResult { status, out: captured.out(), err: captured.err() }
 }
@@ -90,6 +100,11 @@ impl Broker {
     /// Runs a command on this broker, with standard input.
     pub(crate) fn run_with(&self, line: &str, stdin: &[u8]) -> CommandResult {
         millrace(&format!("{line} -b {}", self.address), stdin)
+    }
+
+    /// Runs one of Kafka's tools on this broker.
+    pub(crate) fn tool(&self, name: &str, line: &str) -> CommandResult {
+        kafka_tool(name, &format!("--bootstrap-server {} {line}", self.address))
     }
 
     /// Its address.

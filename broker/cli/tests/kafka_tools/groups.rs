@@ -1,5 +1,6 @@
 //! `kafka-consumer-groups`.
 
+use crate::script::parse;
 use crate::support::with_brokers;
 
 const WITHOUT_MEMBERS: &str = "
@@ -68,6 +69,33 @@ fn lists_describes_resets_and_deletes_groups() {
             ],
             WITHOUT_MEMBERS,
         );
+    });
+}
+
+#[test]
+fn kafkas_tool_reads_exported_offsets() {
+    with_brokers(|brokers| {
+        let mut exported = String::new();
+        let groups = "--reset-offsets --group a,\"b --group 2026-billing";
+        let (_, address) = brokers.addresses().remove(0);
+        let script = format!(
+            "kafka-topics --create --topic exported
+            kafka-consumer-groups {groups} --topic exported --to-earliest --export --dry-run"
+        );
+        for step in parse(&script, &address, "") {
+            exported = brokers.run_millrace(step.tool, &step.arguments, b"").out;
+            millrace_tests::until("the topic has a leader", || {
+                let step = parse("kafka-get-offsets --topic exported", &address, "").remove(0);
+                (brokers.run_millrace(step.tool, &step.arguments, b"").out == "exported:0:0\n").then_some(())
+            });
+        }
+        assert_eq!(exported, "2026-billing,exported,0,0\n\"a,\"\"b\",exported,0,0\n");
+        let script = format!(
+            "kafka-topics --create --topic exported
+            kafka-consumer-groups {groups} --from-file {{files}}/exported.csv --execute
+            kafka-consumer-groups --list"
+        );
+        brokers.compare(&[("exported.csv", &exported)], &script);
     });
 }
 

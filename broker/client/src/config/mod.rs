@@ -13,6 +13,7 @@ pub(crate) use producer::IDEMPOTENT_IN_FLIGHT_MAX;
 pub use producer::{
     Acks, BatchCallback, BatchReport, Batching, Partitioning, ProducerConfig, RetryCallback, RetryReport,
 };
+pub use properties::check_key_length;
 use properties::{Properties, invalid, rejected};
 
 use crate::backoff::Backoff;

@@ -13,6 +13,20 @@ const KAFKA_KEYS: &str = include_str!("kafka-keys.txt");
 /// An unknown key that is at least this similar to a known one is a misspelling.
 const SIMILARITY_MIN: f64 = 0.8;
 
+/// Maximum length of the key of a setting.
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Checks that a key of a client's or broker's setting has at most 1,024 bytes.
+///
+/// # Errors
+/// A message with the start of the key and the limit.
+pub fn check_key_length(key: &str) -> Result<(), String> {
+    if key.len() <= KEY_BYTES_MAX {
+        return Ok(());
+    }
+    Err(format!("the key that starts with '{key:.40}' is longer than the limit of {KEY_BYTES_MAX} bytes"))
+}
+
 pub(super) struct Properties(BTreeMap<String, String>);
 
 impl Properties {
@@ -86,12 +100,22 @@ impl Properties {
     /// The keys that Kafka's clients do not know.
     ///
     /// # Errors
-    /// A misspelled key.
+    /// A key that is misspelled or too long.
     pub(super) fn unknown(&self) -> Result<Vec<String>, ClientError> {
         let mut unknown = Vec::new();
         for key in self.0.keys().filter(|key| !KAFKA_KEYS.lines().any(|known| known == key.as_str())) {
+            check_key_length(key).map_err(|message| rejected(key, message))?;
+            // The difference of the lengths is a lower bound of the distance, which takes much longer to compute.
+            let length = key.chars().count();
+            let can_be_similar = |known: &&str| {
+                known.len().min(length) as f64 >= (known.len().max(length) as f64 * SIMILARITY_MIN).floor()
+            };
             let similarity = |known| (strsim::normalized_damerau_levenshtein(key, known), known);
-            let nearest = KAFKA_KEYS.lines().map(similarity).max_by(|left, right| left.0.total_cmp(&right.0));
+            let nearest = KAFKA_KEYS
+                .lines()
+                .filter(can_be_similar)
+                .map(similarity)
+                .max_by(|left, right| left.0.total_cmp(&right.0));
             match nearest {
                 Some((similarity, known)) if similarity >= SIMILARITY_MIN => {
                     return Err(rejected(key, format!("Unknown property {key}: did you mean {known}?")));

@@ -1,5 +1,6 @@
 //! The definitions of all settings, for `millrace config list` and `millrace config explain`.
 
+use millrace_client::config::check_key_length;
 use millrace_metadata::config::{
     BrokerKey, ConfigDef, ConfigType, Scope, UpdateMode, Validator, broker_def, broker_defs,
     classify_broker_key, nearest_name, topic_def, topic_defs,
@@ -48,6 +49,7 @@ pub(super) fn list(topic: bool, screen: &mut Screen<'_>) -> Result<(), Failure> 
 
 /// Explains a setting. The error for an unknown one suggests a similar name.
 pub(super) fn explain(name: &str, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    check_key_length(name).map_err(Failure::usage)?;
     let defs: Vec<&ConfigDef> = broker_def(name).into_iter().chain(topic_def(name)).collect();
     let text = match classify_broker_key(name) {
         _ if !defs.is_empty() && screen.is_json() => {

@@ -282,7 +282,8 @@ async fn list(
     for Setting { key, documentation, .. } in &settings {
         if let Some(text) = documentation.as_deref().filter(|text| !text.is_empty()) {
             let key = screen.styled(key, Tone::Name);
-            screen.line(format!("\n{key}\n  {}", text.trim()));
+            screen.styled_line(format!("\n{key}"));
+            text.trim().lines().for_each(|line| screen.line(format!("  {line}")));
         }
     }
     if !all && defaults > 0 {

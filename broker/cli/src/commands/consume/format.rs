@@ -35,16 +35,19 @@ impl Printer {
             Self::Value => {
                 let value = record.value.as_deref().unwrap_or(b"null");
                 match payload::json_text(value, screen) {
-                    Some(json) => screen.line(json),
-                    None => screen.io().line(value),
+                    Some(json) => screen.styled_line(json),
+                    None => screen.io().raw_line(value),
                 }
             }
             Self::Verbose => {
                 let line = verbose(record, screen);
-                screen.line(line);
+                screen.styled_line(line);
             }
             Self::Json => screen.json_line(&json_record(record)),
-            Self::Template(template) => screen.io().print(template.render(record)),
+            Self::Template(template) => {
+                let bytes = template.render(record, screen.is_terminal());
+                screen.io().print(bytes);
+            }
         }
     }
 }
@@ -116,9 +119,11 @@ impl Template {
         Ok(Self(pieces))
     }
 
-    fn render(&self, record: &ConsumerRecord) -> Vec<u8> {
+    fn render(&self, record: &ConsumerRecord, is_terminal: bool) -> Vec<u8> {
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(-1, |bytes| bytes.len() as i64);
-        let header = |(name, value): (&[u8], Option<&[u8]>)| [name, b"=", value.unwrap_or(b"null")].concat();
+        let header = |(name, value): (&[u8], Option<&[u8]>)| {
+            [&payload::header_name(name, is_terminal)[..], b"=", value.unwrap_or(b"null")].concat()
+        };
         let render = |piece: &Piece| match piece {
             Piece::Text(bytes) => bytes.clone(),
             Piece::Field('k') => record.key.as_deref().unwrap_or_default().to_vec(),
@@ -182,7 +187,7 @@ mod tests {
     }
 
     fn rendered(template: &str) -> String {
-        String::from_utf8_lossy(&Template::parse(template).unwrap().render(&record())).into_owned()
+        String::from_utf8_lossy(&Template::parse(template).unwrap().render(&record(), false)).into_owned()
     }
 
     #[test]

@@ -74,7 +74,7 @@ fn dump(found: &[LogFile], args: &DumpArgs, screen: &mut Screen<'_>) -> Result<u
     for (at, file) in found.iter().enumerate() {
         if found.len() > 1 && !screen.is_json() {
             let heading = screen.styled(file.path.display().to_string(), Tone::Heading);
-            screen.line(if at > 0 { format!("\n{heading}") } else { heading });
+            screen.styled_line(if at > 0 { format!("\n{heading}") } else { heading });
         }
         problems += match file.kind {
             Kind::Text => dump_text(&file.path, screen)?,

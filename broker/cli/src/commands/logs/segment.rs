@@ -170,10 +170,10 @@ fn dump_batch(
     let is_control = batch.header.attributes.is_control();
     if !screen.is_json() {
         let line = screen.styled(row.line(), Tone::Name);
-        screen.line(line);
+        screen.styled_line(line);
         return for_each_record(batch, |record| {
             let line = record_line(record, decoder, is_control, screen);
-            screen.line(line);
+            screen.styled_line(line);
         });
     }
     let mut fields = row.json();
@@ -199,7 +199,7 @@ fn for_each_record(batch: &Batch, mut visit: impl FnMut(&RecordRef<'_>)) -> Resu
 fn record_line(record: &RecordRef<'_>, decoder: Decoder, is_control: bool, screen: &Screen<'_>) -> String {
     let time = screen.styled(units::local_time(record.timestamp_ms), Tone::Faint);
     let content = match decoder.decode(record.key, record.value, is_control) {
-        Some(decoded) => decode::text(&decoded),
+        Some(decoded) => screen.styled(decode::text(&decoded), Tone::Plain),
         None => payload::key_and_value(record.key, record.value, screen),
     };
     format!("  {}  {time}  {content}{}", record.offset, payload::header_text(record.headers(), screen))

@@ -21,7 +21,7 @@ use super::session::{Session, warn_of_disk_errors};
 use super::value_name;
 use crate::io::STOP_TIMEOUT;
 use delivery::DeliveryStats;
-use input::{InputLine, read_lines};
+use input::{Framing, InputLine, line_bytes_max, read_lines};
 use record::RecordParser;
 
 /// How much longer than `delivery.timeout.ms` a producer may take to close, so that records that fail report
@@ -110,6 +110,7 @@ pub(super) async fn run(
         on_retry: Some(warn_of_disk_errors(screen)),
         ..ProducerConfig::from_properties(session.properties(&settings(&args, exists)))?
     };
+    let bytes_max = line_bytes_max(&config);
     let producer = Producer::new(config).await?;
     let mut signals = screen.io().signals();
     let bar = if args.files.is_empty() {
@@ -126,7 +127,7 @@ pub(super) async fn run(
     };
     let (sent, close_timeout) = tokio::select! {
         sent = async {
-            let sent = send_lines(&producer, &args, screen, &bar).await;
+            let sent = send_lines(&producer, &args, bytes_max, screen, &bar).await;
             // Records that were accepted before a failure are still delivered.
             sent.and(producer.flush().await.map_err(Failure::from))
         } => (sent, CLOSE_MARGIN),
@@ -196,6 +197,7 @@ fn total_bytes(files: &[PathBuf]) -> Result<u64, Failure> {
 async fn send_lines(
     producer: &Producer,
     args: &ProduceArgs,
+    bytes_max: usize,
     screen: &mut Screen<'_>,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
@@ -209,10 +211,18 @@ async fn send_lines(
     };
     let is_interactive = args.files.is_empty() && screen.io().is_interactive;
     let standard = args.files.is_empty().then(|| screen.io().take_input());
-    let mut lines = read_lines(standard, args.files.clone(), args.format == InputFormat::Whole);
+    let framing = match args.format {
+        InputFormat::Lines => Framing::Bytes,
+        InputFormat::Json => Framing::Text,
+        InputFormat::Whole => Framing::Whole,
+    };
+    let mut lines = read_lines(standard, args.files.clone(), framing, bytes_max);
     let mut partition_count = 0;
     while let Some(line) = lines.recv().await {
-        let InputLine { location, bytes, bytes_read } = line?;
+        let InputLine { location, bytes, bytes_read, warning, .. } = line?;
+        if let Some(warning) = warning {
+            screen.warn(format!("{location}: {warning}"));
+        }
         let record = parser.record(bytes).map_err(|reason| Failure::new(format!("{location}: {reason}")))?;
         let fail = |error| Failure::with_context(&location, error);
         if record.partition >= Some(partition_count) {

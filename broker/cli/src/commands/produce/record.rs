@@ -6,6 +6,8 @@ use serde_json::{Map, Value, json};
 
 use crate::commands::failure::closest_name;
 use crate::commands::payload;
+use crate::escape::excerpt;
+use crate::files;
 
 /// Fields of a JSON line. Those from `topic` on are printed by `millrace consume` and ignored here.
 const FIELDS: [&str; 12] = [
@@ -76,11 +78,16 @@ impl RecordParser {
 
     fn json_record(&self, line: &[u8]) -> Result<InputRecord, String> {
         let mut fields: Map<String, Value> =
-            serde_json::from_slice(line).map_err(|error| format!("invalid JSON object: {error}"))?;
+            files::parse_json(&String::from_utf8_lossy(line)).map_err(|reason| {
+                format!(
+                    "invalid JSON object: {}; write one object per line",
+                    reason.replace(" line 1 column ", " column ")
+                )
+            })?;
         if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
             let near = closest_name(unknown, FIELDS)
                 .map_or(String::new(), |near| format!("; did you mean '{near}'?"));
-            return Err(format!("unknown field '{unknown}'{near}"));
+            return Err(format!("unknown field '{}'{near}", excerpt(unknown)));
         }
         let number = |fields: &mut Map<String, Value>, name: &str| match fields.remove(name) {
             None | Some(Value::Null) => Ok(None),

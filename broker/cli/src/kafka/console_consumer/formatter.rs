@@ -8,6 +8,7 @@ use millrace_client::ConsumerRecord;
 use super::coordinator_records::{self, RecordKind};
 use super::deserializer::{Deserializer, deserializer};
 use crate::commands::failure::Failure;
+use crate::commands::payload;
 use crate::properties::{self, Properties, key_value};
 
 const PACKAGE: &str = "org.apache.kafka.tools.consumer.";
@@ -62,10 +63,10 @@ pub(super) enum Formatter {
 }
 
 impl Formatter {
-    pub(super) fn new(args: &FormatterArgs) -> Result<Self, Failure> {
+    pub(super) fn new(args: &FormatterArgs, is_terminal: bool) -> Result<Self, Failure> {
         Ok(match args.formatter.strip_prefix(PACKAGE).unwrap_or_default() {
             "DefaultMessageFormatter" | "LoggingMessageFormatter" => {
-                Self::Fields(Box::new(Fields::new(&args.properties()?)?))
+                Self::Fields(Box::new(Fields::new(&args.properties()?, is_terminal)?))
             }
             "NoOpMessageFormatter" => Self::Nothing,
             "OffsetsMessageFormatter" => Self::Coordinator(RecordKind::Offsets),
@@ -100,10 +101,11 @@ pub(super) struct Fields {
     key: Option<Deserializer>,
     value: Option<Deserializer>,
     headers: Option<Deserializer>,
+    is_terminal: bool,
 }
 
 impl Fields {
-    fn new(properties: &Properties) -> Result<Self, Failure> {
+    fn new(properties: &Properties, is_terminal: bool) -> Result<Self, Failure> {
         let is_selected = |field: &&'static str| match properties.get(&format!("print.{field}")) {
             Some(value) => value.trim().eq_ignore_ascii_case("true"),
             None => *field == "value",
@@ -120,6 +122,7 @@ impl Fields {
             key: deserializer("key.deserializer")?,
             value: deserializer("value.deserializer")?,
             headers: deserializer("headers.deserializer")?,
+            is_terminal,
         })
     }
 
@@ -152,7 +155,7 @@ impl Fields {
             if at > 0 {
                 out.extend(self.headers_separator.bytes());
             }
-            out.extend_from_slice(&header.key);
+            out.extend(payload::header_name(&header.key, self.is_terminal));
             out.push(b':');
             self.write_bytes(self.headers, header.value.as_deref(), out)?;
         }
@@ -197,7 +200,7 @@ mod tests {
             ],
         };
         let mut out = Vec::new();
-        Fields::new(&properties.collect()).unwrap().write(&record, &mut out).unwrap();
+        Fields::new(&properties.collect(), false).unwrap().write(&record, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 

@@ -11,7 +11,7 @@ use clap::{Args, Parser};
 use millrace_client::{Consumer, ConsumerConfig, TopicFilter, TopicPartition, TopicScope};
 use regex::Regex;
 
-use super::{ClientArgs, report, topic_pattern, warn_if_unreachable};
+use super::{ClientArgs, check_connection, report, topic_pattern};
 use crate::commands::consume::{poll, seek_back};
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
@@ -121,10 +121,10 @@ impl ConsoleConsumerArgs {
 }
 
 pub(super) async fn run(args: ConsoleConsumerArgs, io: &mut Io) -> Result<(), Failure> {
-    let formatter = Formatter::new(&args.formatter)?;
+    let formatter = Formatter::new(&args.formatter, io.is_terminal)?;
     let mut consumer = Consumer::new(ConsumerConfig::from_properties(args.properties()?)?).await?;
     subscribe(&mut consumer, &args)?;
-    warn_if_unreachable(consumer.client(), io).await;
+    check_connection(consumer.client(), io).await?;
     warn_if_missing(&consumer, args.source.topic.as_deref(), io).await;
     let mut count = 0;
     let result = print_records(&mut consumer, &args, &formatter, &mut count, io).await;

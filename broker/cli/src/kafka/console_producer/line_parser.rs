@@ -7,6 +7,7 @@ use bytes::Bytes;
 use millrace_client::Header;
 
 use crate::commands::failure::Failure;
+use crate::escape::excerpt;
 use crate::properties::Properties;
 
 /// The parts of a line.
@@ -89,7 +90,7 @@ impl LineParser {
         match line.split_once(separator) {
             Some((first, rest)) => Ok((Some(first), rest)),
             None if self.ignore_error => Ok((None, line)),
-            None => Err(format!("no {name} in '{line}'")),
+            None => Err(format!("no {name} in '{}'", excerpt(line))),
         }
     }
 

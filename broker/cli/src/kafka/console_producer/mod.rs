@@ -2,16 +2,17 @@
 
 mod line_parser;
 
+use std::borrow::Cow;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser};
 use millrace_client::{ClientError, Producer, ProducerConfig, Record};
 
-use super::{ClientArgs, report, warn_if_unreachable};
+use super::{ClientArgs, check_connection, report};
 use crate::commands::failure::Failure;
 use crate::commands::produce::delivery::DeliveryStats;
-use crate::commands::produce::input::read_lines;
+use crate::commands::produce::input::{Framing, line_bytes_max, read_lines};
 use crate::io::Io;
 use crate::properties::{self, Properties, key_value};
 use line_parser::LineParser;
@@ -125,9 +126,10 @@ pub(super) async fn run(args: ConsoleProducerArgs, io: &mut Io) -> Result<(), Fa
         on_batch: Some(stats.callback()),
         ..ProducerConfig::from_properties(args.properties()?)?
     };
+    let bytes_max = line_bytes_max(&config);
     let producer = Producer::new(config).await?;
-    warn_if_unreachable(producer.client(), io).await;
-    let result = send_lines(&producer, &args, &parser, io).await;
+    check_connection(producer.client(), io).await?;
+    let result = send_lines(&producer, &args, &parser, bytes_max, io).await;
     let closed = producer.close(CLOSE_TIMEOUT).await;
     // Like Kafka's tool, this one exits with 0 if records were not delivered, except with --sync.
     if let Err(failure) = stats.into_result()
@@ -142,10 +144,12 @@ async fn send_lines(
     producer: &Producer,
     args: &ConsoleProducerArgs,
     parser: &LineParser,
+    bytes_max: usize,
     io: &mut Io,
 ) -> Result<(), Failure> {
     let mut signals = io.signals();
-    let mut lines = read_lines(Some(io.take_input()), Vec::new(), false);
+    let mut lines = read_lines(Some(io.take_input()), Vec::new(), Framing::Bytes, bytes_max);
+    let mut has_warned = false;
     loop {
         if io.is_interactive {
             io.print(">");
@@ -158,6 +162,11 @@ async fn send_lines(
         let Some(line) = line else { return Ok(()) };
         let line = line?;
         let text = String::from_utf8_lossy(&line.bytes);
+        let replaced = "bytes that are not UTF-8 are replaced, as in Kafka; `millrace produce` keeps them";
+        let is_first_replaced = matches!(text, Cow::Owned(_)) && !std::mem::replace(&mut has_warned, true);
+        for warning in line.warning.into_iter().chain(is_first_replaced.then_some(replaced)) {
+            io.error_line(format!("warning: {}: {warning}", line.location));
+        }
         let parsed = parser.parse(&text);
         let parsed = parsed.map_err(|message| Failure::new(format!("{}: {message}", line.location)))?;
         let record = Record {

@@ -1,0 +1,73 @@
+//! Makes text safe for terminals. Clients choose the names of groups, members and headers, so these can contain anything.
+
+use std::borrow::Cow;
+use std::fmt::Write;
+
+/// Whether a character moves the cursor, starts an escape sequence or changes the direction of text. Tabs are harmless.
+pub(crate) fn is_unsafe(letter: char) -> bool {
+    let is_layout = matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    is_layout || (letter.is_control() && letter != '\t')
+}
+
+/// The text with unsafe characters as Rust writes them: `\n`, `\u{1b}`.
+pub(crate) fn text(text: &str) -> Cow<'_, str> {
+    replace(text, is_unsafe, |out, letter| out.extend(letter.escape_default()))
+}
+
+/// JSON of the same value, without unsafe characters. `serde_json` escapes only those below the space.
+pub(crate) fn json(json: &str) -> Cow<'_, str> {
+    replace(
+        json,
+        |letter| letter > ' ' && is_unsafe(letter),
+        |out, letter| {
+            let _written = write!(out, "\\u{:04x}", u32::from(letter)).is_ok();
+        },
+    )
+}
+
+fn replace(text: &str, matches: fn(char) -> bool, write: fn(&mut String, char)) -> Cow<'_, str> {
+    if text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) || !text.contains(matches) {
+        return Cow::Borrowed(text);
+    }
+    let mut out = String::with_capacity(text.len() + 8);
+    for letter in text.chars() {
+        if matches(letter) { write(&mut out, letter) } else { out.push(letter) }
+    }
+    Cow::Owned(out)
+}
+
+/// The start of a text from a file, for an error message.
+pub(crate) fn excerpt(text: &str) -> String {
+    const LETTERS_MAX: usize = 60;
+    match text.char_indices().nth(LETTERS_MAX) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn escapes_only_unsafe_characters() {
+        assert_eq!(text("a\u{1b}[2J\r\n\u{9b}\u{202e}\u{7f}"), r"a\u{1b}[2J\r\n\u{9b}\u{202e}\u{7f}");
+        let harmless = "订单\tgröße 👩\u{200d}🔬 C:\\new";
+        assert_eq!(text(harmless), harmless);
+    }
+
+    proptest! {
+        #![proptest_config(crate::seeded())]
+
+        #[test]
+        fn json_keeps_its_value(name in "[\\x00-\\xff\u{2020}-\u{2070}]{0,20}") {
+            let written = serde_json::to_string_pretty(&[&name]).unwrap();
+            let escaped = json(&written);
+            prop_assert_eq!(serde_json::from_str::<Vec<String>>(&escaped).unwrap(), [name.clone()]);
+            prop_assert_eq!(escaped.matches(is_unsafe).collect::<String>(), "\n\n");
+            prop_assert!(!text(&name).contains(is_unsafe));
+        }
+    }
+}
