@@ -6,7 +6,7 @@ PREFIX ?= /usr/local
 INSTALLED = $(DESTDIR)$(PREFIX)
 KAFKA_TOOLS := topics console-producer console-consumer consumer-groups configs get-offsets delete-records \
 	broker-api-versions producer-perf-test consumer-perf-test reassign-partitions leader-election metadata-quorum cluster features
-TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%)
+TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
