@@ -10,7 +10,7 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive test test-rust test-clients test-kube test-install simulate soak verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive test test-rust test-clients test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -96,6 +96,9 @@ soak: setup broker ## random faults for ten minutes (SEED=n, SECONDS=300 each wi
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
 	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
+
+fuzz: ## fuzz the parsers of requests, batches, segments and properties (FUZZ_SECONDS=60 each)
+	tests/bin/fuzz
 
 lint: ## check formatting, clippy, new Python files, licences and the Helm chart
 	@.ci/dependencies restore
