@@ -40,9 +40,10 @@ build: ## build target/release/millrace and millrace-operator
 
 # It does not build, because root usually has no Rust. `millrace apply` runs millrace-operator.
 install: ## install both programs, Kafka's tool names and shell completions (PREFIX=/usr/local)
-	@for file in $(BIN) $(BIN)-operator; do test -x $$file || { echo "$$file does not exist; run make build first" >&2; exit 1; }; done
+	@test -x $(BIN) || { echo "$(BIN) does not exist; run make build first" >&2; exit 1; }
+	@test -x $(BIN)-operator || echo "warning: millrace apply will not work without $(BIN)-operator; run make build first" >&2
 	install -d "$(INSTALLED)/bin" $(foreach file,$(COMPLETIONS),"$(INSTALLED)/share/$(dir $(file))")
-	install $(BIN) $(BIN)-operator "$(INSTALLED)/bin"
+	install $(wildcard $(BIN) $(BIN)-operator) "$(INSTALLED)/bin"
 	@for link in $(TOOL_LINKS); do ln -sfn millrace "$(INSTALLED)/$$link" || exit; done
 	$(BIN) completions bash >"$(INSTALLED)/share/$(word 1,$(COMPLETIONS))"
 	$(BIN) completions fish >"$(INSTALLED)/share/$(word 2,$(COMPLETIONS))"

@@ -7,7 +7,6 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use millrace_crds::{BrokerCluster, ConsumerGroup, Topic};
 use parking_lot::Mutex;
 use prometheus::core::Collector;
-use prometheus::process_collector::ProcessCollector;
 use prometheus::{
     Encoder, Error, GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry, TextEncoder,
 };
@@ -54,7 +53,8 @@ impl Metrics {
             duration: HistogramVec::new(duration.buckets(BUCKETS.to_vec()), &["kind"])?,
             in_progress: Mutex::default(),
         };
-        metrics.registry.register(Box::new(ProcessCollector::for_self()))?;
+        #[cfg(target_os = "linux")]
+        metrics.registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
         metrics.registry.register(Box::new(metrics.total.clone()))?;
         metrics.registry.register(Box::new(metrics.errors.clone()))?;
         metrics.registry.register(Box::new(metrics.duration.clone()))?;

@@ -8,17 +8,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 /// Escapes control characters, line separators and marks that change the direction of text.
 pub fn printable(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if letter.is_control()
-            || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-        {
-            escaped.extend(letter.escape_default());
-        } else {
-            escaped.push(letter);
-        }
-    }
-    escaped
+    millrace_client::escape::text(text).into_owned()
 }
 
 /// Formats the message and the fields of a log event as one [`printable`] line.

@@ -10,10 +10,9 @@ use std::io::{BufRead, BufReader, BufWriter, Cursor, IsTerminal, Write};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use millrace_client::escape;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-
-use crate::escape;
 
 /// Buffer size of standard input and output.
 const BUFFER_BYTES: usize = 64 * 1024;

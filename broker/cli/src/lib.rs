@@ -2,7 +2,6 @@
 
 mod benchmark;
 mod commands;
-mod escape;
 mod files;
 mod io;
 mod kafka;

@@ -1,6 +1,5 @@
 //! `millrace-operator apply` and `local`: apply manifests to a Kafka cluster without Kubernetes.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -11,8 +10,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use clap::Args;
 use comfy_table::{Cell, Color, ContentArrangement, Table, presets};
-use futures_util::future::join_all;
-use millrace_client::TopicScope;
+use millrace_client::check_one_cluster;
 use millrace_client::config::with_default_ports;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -27,8 +25,6 @@ use crate::topic::status::REASSIGNING;
 
 const SERVERS_VARIABLE: &str = "MILLRACE_BOOTSTRAP_SERVER";
 const DEFAULT_SERVER: &str = "127.0.0.1";
-/// How long to wait for the cluster id of a bootstrap server.
-const CLUSTER_ID_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
 #[command(mut_arg("dry_run", |flag| flag.help(
@@ -132,8 +128,9 @@ pub(super) async fn run(Request { servers, args, is_local }: Request) -> anyhow:
         return Ok(ExitCode::SUCCESS);
     }
     let servers = with_default_ports(&servers);
-    check_one_cluster(&servers).await?;
-    let monitor = ClusterMonitor::start(connect(&servers)?, None, Arc::new(|_| {}));
+    let admin = connect(&servers)?;
+    check_one_cluster(admin.client().config()).await?;
+    let monitor = ClusterMonitor::start(admin, None, Arc::new(|_| {}));
     let needs_confirmation = !(args.yes || args.watch || args.dry_run);
     let mut applier = Applier {
         monitor: &monitor,
@@ -172,29 +169,6 @@ pub(super) async fn run(Request { servers, args, is_local }: Request) -> anyhow:
         return Ok(failure(reports_changes));
     }
     Ok(ExitCode::from(u8::from(reports_changes && rows.iter().any(|row| row.would_change))))
-}
-
-/// With servers of several clusters, the changes would go to any of them. Servers that are down do not count.
-async fn check_one_cluster(servers: &str) -> anyhow::Result<()> {
-    let servers: BTreeSet<&str> = servers.split(',').collect();
-    if servers.len() < 2 {
-        return Ok(());
-    }
-    let requests = servers.into_iter().map(|server| async move {
-        let admin = connect(server).ok()?;
-        let cluster = tokio::time::timeout(CLUSTER_ID_TIMEOUT, admin.client().metadata(TopicScope::None))
-            .await
-            .ok()?
-            .ok()?;
-        Some((server, cluster.cluster_id.clone()?))
-    });
-    let ids = Vec::from_iter(join_all(requests).await.into_iter().flatten());
-    ensure!(
-        ids.windows(2).all(|pair| pair[0].1 == pair[1].1),
-        "the bootstrap servers belong to different clusters: {}; name the brokers of one cluster",
-        Vec::from_iter(ids.iter().map(|(server, id)| format!("{server} in cluster {id}"))).join("; ")
-    );
-    Ok(())
 }
 
 async fn apply(applier: &Applier<'_>, set: &ResourceSet) -> anyhow::Result<Vec<Row>> {

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
-use millrace_client::{Admin, Client, ClientConfig, ClientError, ListGroupsOptions};
+use millrace_client::{Admin, Client, ClientConfig, ClientError, ListGroupsOptions, escape};
 use millrace_metadata::config::{broker_defs, topic_defs};
 
 use super::session::bootstrap_servers;
-use crate::escape;
 
 /// A slow broker must not block the shell.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -6,8 +6,7 @@ use std::path::Path;
 
 use clap::error::ErrorKind;
 use millrace_client::ClientError;
-
-use crate::escape;
+use millrace_client::escape;
 
 /// Exit status of a command that failed.
 const FAILED: u8 = 1;

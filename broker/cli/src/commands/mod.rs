@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `screen`, `table`, `units` | output |
 //! | `failure` | errors |
-//! | `session`, `cluster_ids`, `replication` | requests to the cluster, and the state of partitions |
+//! | `session`, `replication` | requests to the cluster, and the state of partitions |
 //! | `position`, `payload` | arguments and data formats |
 //!
 //! Exit status: 0 success, 1 failure, 2 usage error; `health` has two more.
@@ -16,7 +16,6 @@ macro_rules! examples {
 
 mod apply;
 mod cluster;
-pub(crate) mod cluster_ids;
 mod completion;
 mod config;
 pub(crate) mod consume;

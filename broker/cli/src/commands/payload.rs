@@ -1,10 +1,10 @@
 //! Keys and values as text. UTF-8 stays text; other bytes are printed in hexadecimal, in JSON as a separate
 //! field (`value_hex`), so that no byte is lost.
 
+use millrace_client::escape;
 use serde_json::{Map, Value};
 
 use super::screen::{Screen, Tone};
-use crate::escape;
 
 /// Inserts bytes as `name`, or as `name_hex` if they are not UTF-8. `None` becomes null.
 pub(crate) fn put(fields: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {

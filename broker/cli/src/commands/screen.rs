@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use clap::{Args, ColorChoice, ValueEnum};
 use indicatif::{HumanCount, ProgressBar, ProgressDrawTarget, ProgressState, ProgressStyle};
+use millrace_client::escape;
 use owo_colors::{OwoColorize, Style};
 use serde::Serialize;
 use serde_json::json;
 
 use super::failure::Failure;
 use super::table::Table;
-use crate::escape;
 use crate::io::Io;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]

@@ -11,13 +11,12 @@ use clap::Args;
 use millrace_client::config::{RetryCallback, RetryReport, with_default_ports};
 use millrace_client::{
     Admin, BrokerNode, Client, ClientConfig, ClientError, ClusterView, IsolationLevel, LogDir, OffsetSpec,
-    ProducerConfig, RegisteredBroker, Target, TopicPartition, TopicScope, TopicView,
+    ProducerConfig, RegisteredBroker, Target, TopicPartition, TopicScope, TopicView, check_one_cluster,
 };
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::metadata::MetadataRequest;
 use tokio::time::{sleep, timeout};
 
-use super::cluster_ids;
 use super::failure::Failure;
 use super::screen::Screen;
 use super::units;
@@ -120,7 +119,7 @@ impl Session {
             }
             RetryLimit::Unlimited => None,
         };
-        let one_cluster = cluster_ids::check(client.config());
+        let one_cluster = check_one_cluster(client.config());
         let cluster = connect(&client, screen).await?;
         if retry_limit == RetryLimit::Read {
             session.find_unreachable(&cluster).await;
@@ -176,7 +175,7 @@ impl Session {
     pub(crate) async fn reconnect(&self) -> Result<Self, Failure> {
         let mut config = self.client().config().clone();
         config.bootstrap_servers = ClientConfig::from_properties(self.properties.clone())?.bootstrap_servers;
-        let one_cluster = cluster_ids::check(&config);
+        let one_cluster = check_one_cluster(&config);
         let servers = config.bootstrap_servers.join(",");
         for RegisteredBroker { node: BrokerNode { host, port, .. }, .. } in &self.registered {
             let address =

@@ -1,9 +1,9 @@
 //! Tables with aligned columns. On a terminal, long text is shortened so that the rows fit.
 
+use millrace_client::escape;
 use unicode_width::UnicodeWidthStr;
 
 use super::screen::{Tone, styled};
-use crate::escape;
 
 /// A value in a table.
 #[derive(Debug, Clone, PartialEq, Eq)]

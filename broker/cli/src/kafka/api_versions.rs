@@ -3,14 +3,12 @@
 use std::collections::BTreeMap;
 
 use clap::Parser;
-use millrace_client::{ApiVersionTable, TopicScope};
+use millrace_client::{ApiVersionTable, TopicScope, check_one_cluster, escape};
 use millrace_protocol::VersionRange;
 
 use super::ClientArgs;
-use crate::commands::cluster_ids;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
-use crate::escape;
 use crate::io::Io;
 
 /// Print the API versions that each broker supports
@@ -122,7 +120,7 @@ const KNOWN_APIS: [(i16, &str, i16, i16, bool); 93] = [
 pub(super) async fn run(args: ApiVersionsArgs, io: &mut Io) -> Result<(), Failure> {
     let session = Session::retrying(args.client.properties()?)?;
     // Health checks use this tool, so it fails at once if no broker answers.
-    let one_cluster = cluster_ids::check(session.client().config());
+    let one_cluster = check_one_cluster(session.client().config());
     session.client().metadata(TopicScope::None).await?;
     one_cluster.await?;
     for (node, versions) in session.admin().api_versions_of_all().await? {

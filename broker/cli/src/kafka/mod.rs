@@ -20,10 +20,9 @@ use std::path::PathBuf;
 
 use clap::error::ErrorKind;
 use clap::{Args, Parser};
-use millrace_client::{Client, TopicScope};
+use millrace_client::{Client, TopicScope, check_one_cluster};
 use regex::Regex;
 
-use crate::commands::cluster_ids;
 use crate::commands::failure::{Failure, USAGE_ERROR, usage_failure};
 use crate::commands::session::Session;
 use crate::io::Io;
@@ -194,7 +193,7 @@ impl ClientArgs {
 /// Prints a warning for unknown settings, and if no broker answers, so that a wrong address is noticed before
 /// the retries end. Fails if the bootstrap servers belong to different clusters.
 async fn check_connection(client: &Client, io: &mut Io) -> Result<(), Failure> {
-    let one_cluster = cluster_ids::check(client.config());
+    let one_cluster = check_one_cluster(client.config());
     let unknown = client.config().unknown.join(", ");
     if !unknown.is_empty() {
         io.error_line(format!("warning: unknown properties have no effect: {unknown}"));

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use csv::{Reader, ReaderBuilder, StringRecord};
 use millrace_client::TopicPartition;
+use millrace_client::escape::excerpt;
 
 use crate::commands::failure::Failure;
 use crate::commands::groups::reset::Offsets;
 use crate::commands::position::Selection;
 use crate::commands::session::Session;
-use crate::escape::excerpt;
 use crate::files;
 use crate::io::Io;
 

@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Parser};
 use jiff::ZonedDateTime;
-use millrace_client::{ConsumerConfig, ProducerConfig};
+use millrace_client::{ConsumerConfig, ProducerConfig, check_one_cluster};
 
 use super::{ClientArgs, report};
 use crate::benchmark::{
     BURST_INTERVAL, Benchmark, ConsumerLoad, ProducerLoad, Stats, Values, start_consumers, start_producers,
 };
-use crate::commands::cluster_ids;
 use crate::commands::failure::Failure;
 use crate::commands::produce::delivery::check_delivery;
 use crate::files;
@@ -125,7 +124,7 @@ fn read_values(path: &Path, delimiter: &str, io: &mut Io) -> Result<Values, Fail
 
 pub(super) async fn produce(args: ProducerPerfArgs, io: &mut Io) -> Result<(), Failure> {
     let load = args.load(io)?;
-    cluster_ids::check(&load.config.client).await?;
+    check_one_cluster(&load.config.client).await?;
     let mut benchmark = start_producers(&load)?;
     wait(&mut benchmark, REPORT_INTERVAL, io, |interval, elapsed| {
         format!("{}.", produce_summary(interval, elapsed, 1))
@@ -287,7 +286,7 @@ pub(super) async fn consume(args: ConsumerPerfArgs, io: &mut Io) -> Result<(), F
         idle_timeout: Duration::from_millis(args.timeout),
         timestamps: None,
     };
-    cluster_ids::check(&load.config.client).await?;
+    check_one_cluster(&load.config.client).await?;
     if !output.hide_header {
         let times = if output.show_detailed_stats { "time, threadId" } else { "start.time, end.time" };
         io.line(format!(

@@ -1,12 +1,12 @@
 //! Parses lines into records.
 
 use bytes::Bytes;
+use millrace_client::escape::excerpt;
 use millrace_protocol::records::Header;
 use serde_json::{Map, Value, json};
 
 use crate::commands::failure::closest_name;
 use crate::commands::payload;
-use crate::escape::excerpt;
 use crate::files;
 
 /// Fields of a JSON line. Those from `topic` on are printed by `millrace consume` and ignored here.

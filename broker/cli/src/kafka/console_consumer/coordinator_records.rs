@@ -21,7 +21,7 @@ pub(super) enum RecordKind {
 pub(super) fn write(kind: RecordKind, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<(), String> {
     let Some(key) = &record.key else { return Ok(()) };
     let json = to_json(kind, key.clone(), record.value.clone()).map_err(|error| error.to_string())?;
-    out.extend(crate::escape::json(&json.map_or(String::new(), |json| json.to_string())).bytes());
+    out.extend(millrace_client::escape::json(&json.map_or(String::new(), |json| json.to_string())).bytes());
     Ok(())
 }
 

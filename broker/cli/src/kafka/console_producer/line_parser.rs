@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use millrace_client::Header;
+use millrace_client::escape::excerpt;
 
 use crate::commands::failure::Failure;
-use crate::escape::excerpt;
 use crate::properties::Properties;
 
 /// The parts of a line.

@@ -4,18 +4,21 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 /// Whether a character moves the cursor, starts an escape sequence or changes the direction of text. Tabs are harmless.
-pub(crate) fn is_unsafe(letter: char) -> bool {
+#[must_use]
+pub fn is_unsafe(letter: char) -> bool {
     let is_layout = matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     is_layout || (letter.is_control() && letter != '\t')
 }
 
 /// The text with unsafe characters as Rust writes them: `\n`, `\u{1b}`.
-pub(crate) fn text(text: &str) -> Cow<'_, str> {
+#[must_use]
+pub fn text(text: &str) -> Cow<'_, str> {
     replace(text, is_unsafe, |out, letter| out.extend(letter.escape_default()))
 }
 
 /// JSON of the same value, without unsafe characters. `serde_json` escapes only those below the space.
-pub(crate) fn json(json: &str) -> Cow<'_, str> {
+#[must_use]
+pub fn json(json: &str) -> Cow<'_, str> {
     replace(
         json,
         |letter| letter > ' ' && is_unsafe(letter),
@@ -37,7 +40,8 @@ fn replace(text: &str, matches: fn(char) -> bool, write: fn(&mut String, char)) 
 }
 
 /// The start of a text from a file, for an error message.
-pub(crate) fn excerpt(text: &str) -> String {
+#[must_use]
+pub fn excerpt(text: &str) -> String {
     const LETTERS_MAX: usize = 60;
     match text.char_indices().nth(LETTERS_MAX) {
         Some((end, _)) => format!("{}...", &text[..end]),
@@ -48,6 +52,7 @@ pub(crate) fn excerpt(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -59,7 +64,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(crate::seeded())]
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
         fn json_keeps_its_value(name in "[\\x00-\\xff\u{2020}-\u{2070}]{0,20}") {

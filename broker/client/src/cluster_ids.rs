@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use millrace_client::{Client, ClientConfig, TopicScope};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::failure::Failure;
+use crate::{Client, ClientConfig, ClientError, TopicScope};
 
 /// How long to wait for the first cluster id.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -16,12 +15,12 @@ const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Starts to ask all bootstrap servers, so that the caller can connect meanwhile. The result fails if they have different
 /// cluster ids. Servers that are down do not count.
-pub(crate) fn check(config: &ClientConfig) -> impl Future<Output = Result<(), Failure>> + use<> {
+pub fn check_one_cluster(config: &ClientConfig) -> impl Future<Output = Result<(), ClientError>> + use<> {
     let comparison = tokio::spawn(compare(config.clone()));
     async { comparison.await.unwrap_or(Ok(())) }
 }
 
-async fn compare(config: ClientConfig) -> Result<(), Failure> {
+async fn compare(config: ClientConfig) -> Result<(), ClientError> {
     let servers: BTreeSet<&String> = config.bootstrap_servers.iter().collect();
     if servers.len() < 2 {
         return Ok(());
@@ -48,7 +47,8 @@ async fn compare(config: ClientConfig) -> Result<(), Failure> {
     }
     let clusters = clusters.iter().map(|(id, servers)| format!("{} in cluster {id}", servers.join(", ")));
     let clusters = clusters.collect::<Vec<_>>().join("; ");
-    Err(Failure::new(format!("the bootstrap servers belong to different clusters: {clusters}")).hint(
-        "name the brokers of one cluster; brokers form a cluster only with the same controller.quorum.voters",
-    ))
+    Err(ClientError::Usage(format!(
+        "the bootstrap servers belong to different clusters: {clusters}. Name the brokers of one cluster; brokers form a \
+         cluster only with the same controller.quorum.voters"
+    )))
 }
