@@ -117,8 +117,8 @@ fn partition_counts_and_replication_factors_are_validated() {
         p1r2: INVALID_REPLICATION_FACTOR Unable to replicate the partition 2 time(s): The target replication factor of 2 cannot be reached because only 1 broker(s) are registered.
         p1r4: INVALID_REPLICATION_FACTOR Unable to replicate the partition 4 time(s): The target replication factor of 4 cannot be reached because only 1 broker(s) are registered.
         p-1r-1: NONE
-        p10001r1: POLICY_VIOLATION Excessively large number of partitions per request.
-        p2147483647r1: POLICY_VIOLATION Excessively large number of partitions per request.
+        p10001r1: POLICY_VIOLATION Excessively large number of partitions per request. The limit is 10000.
+        p2147483647r1: POLICY_VIOLATION Excessively large number of partitions per request. The limit is 10000.
         p10000r1: NONE
     "#]]
     .assert_eq(&answers);
@@ -341,7 +341,7 @@ fn partitions_are_added() {
         m1: INVALID_REPLICA_ASSIGNMENT Attempted to add 1 additional partition(s), but only 2 assignment(s) were specified.
         m1: INVALID_REPLICA_ASSIGNMENT The manual partition assignment includes broker 7, but no such broker is registered.
         m1: INVALID_REPLICA_ASSIGNMENT The manual partition assignment includes an empty replica list.
-        m1: POLICY_VIOLATION Excessively large number of partitions per request.
+        m1: POLICY_VIOLATION Excessively large number of partitions per request. The limit is 10000.
         m1: NONE
     "#]]
     .assert_eq(&answers);

@@ -11,7 +11,7 @@ use millrace_protocol::messages::create_partitions::{
 
 use super::assignment::{new_manual_partition, new_placed_partition, validate_manual};
 use super::placement::ReplicaPlacer;
-use super::{ApiError, Decision, PARTITIONS_PER_REQUEST_MAX};
+use super::{ApiError, Decision, PARTITIONS_PER_REQUEST_MAX, too_many_partitions};
 use crate::image::{ClusterImage, PartitionImage, TopicImage, partition_record};
 use crate::record::MetadataRecord;
 
@@ -58,8 +58,7 @@ fn add_partitions(
     let additional = additional_partitions(topic, request)?;
     // Kafka has this limit for CreateTopics only, and fails with an unexpected error here.
     if records.len().saturating_add(additional) > PARTITIONS_PER_REQUEST_MAX {
-        let message = "Excessively large number of partitions per request.";
-        return Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message));
+        return Err(too_many_partitions());
     }
     // As many replicas as the first partition will have after its reassignment.
     let replicas = |first: &Arc<PartitionImage>| first.replicas.len() - first.removing_replicas.len();

@@ -12,7 +12,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 use super::assignment::{new_manual_partition, new_placed_partition, validate_manual};
 use super::placement::ReplicaPlacer;
 use super::topic_name::validate_topic_name;
-use super::{ApiError, ControllerSettings, Decision, PARTITIONS_PER_REQUEST_MAX};
+use super::{ApiError, ControllerSettings, Decision, PARTITIONS_PER_REQUEST_MAX, too_many_partitions};
 use crate::config::{ConfigLayers, ConfigMap, resolve, topic_defs, validate_topic_configs};
 use crate::image::{
     CLUSTER_METADATA_TOPIC, ClusterImage, PartitionImage, ResourceType, metric_name, partition_record,
@@ -38,8 +38,7 @@ pub fn create_topics(
     let mut created = HashMap::new();
     for topic in request.topics.iter().filter(is_unique) {
         let outcome = if too_many {
-            let message = "Excessively large number of partitions per request.";
-            Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message))
+            Err(too_many_partitions())
         } else {
             check_name(image, &topic.name, &created)
                 .and_then(|()| create_topic(image, topic, settings, rng, &mut records))
@@ -99,13 +98,26 @@ fn check_name(image: &ClusterImage, name: &str, created: &HashMap<String, &str>)
     }
     validate_topic_name(name)?;
     let existing = image.topics.colliding(name).map(|existing| &**existing);
-    match existing.or_else(|| created.get(&metric_name(name)).copied()) {
+    let existing = existing.or_else(|| created.get(&metric_name(name)).copied());
+    // The file system of macOS ignores case, so both topics would have the same directories.
+    match existing
+        .or_else(|| cfg!(target_os = "macos").then(|| same_except_for_case(image, name, created))?)
+    {
         Some(existing) => {
             let message = format!("Topic '{name}' collides with existing topic: {existing}");
             Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message))
         }
         None => Ok(()),
     }
+}
+
+fn same_except_for_case<'a>(
+    image: &'a ClusterImage,
+    name: &str,
+    created: &HashMap<String, &'a str>,
+) -> Option<&'a str> {
+    let existing = image.topics.iter().map(|topic| &*topic.name).chain(created.values().copied());
+    existing.chain([CLUSTER_METADATA_TOPIC]).find(|other| other.eq_ignore_ascii_case(name))
 }
 
 /// Creates a topic with a valid name: appends its records and returns its result.
@@ -249,4 +261,21 @@ fn effective_configs(
             }
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_differ_in_case_collide_on_macos() {
+        let (image, created) = (ClusterImage::new("id"), HashMap::from([("orders".to_owned(), "orders")]));
+        assert_eq!(same_except_for_case(&image, "Orders", &created), Some("orders"));
+        assert_eq!(
+            same_except_for_case(&image, "__Cluster_Metadata", &created),
+            Some(CLUSTER_METADATA_TOPIC)
+        );
+        assert_eq!(same_except_for_case(&image, "Order", &created), None);
+        assert_eq!(check_name(&image, "Orders", &created).is_err(), cfg!(target_os = "macos"));
+    }
 }

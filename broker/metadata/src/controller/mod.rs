@@ -81,6 +81,14 @@ pub use self::topic_name::{TOPIC_NAME_LENGTH_MAX, validate_topic_name};
 /// Partitions that one request may create (Kafka's `ReplicationControlManager.MAX_PARTITIONS_PER_BATCH`).
 pub const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
+/// Kafka's message, and the limit.
+fn too_many_partitions() -> ApiError {
+    let message = format!(
+        "Excessively large number of partitions per request. The limit is {PARTITIONS_PER_REQUEST_MAX}."
+    );
+    ApiError::new(ErrorCode::POLICY_VIOLATION, message)
+}
+
 /// The result of a request.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision<T> {
