@@ -1,10 +1,14 @@
-//! Logging to standard error, with levels that can change at run time.
+//! Logging to standard error, with levels that can change at run time. Each event is one line without control characters,
+//! whatever text of clients it contains.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _};
 
 use tracing::level_filters::LevelFilter;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::FormatFields;
+use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
@@ -30,14 +34,58 @@ pub(crate) struct LogLevels(reload::Handle<Targets, Registry>);
 /// `levels` has an unknown level.
 pub(crate) fn start(format: LogFormat, levels: &str) -> Result<LogLevels, String> {
     let (filter, handle) = reload::Layer::new(parse(levels)?);
-    let lines = fmt::layer().with_writer(std::io::stderr);
     let lines = match format {
-        LogFormat::Json => lines.json().flatten_event(true).boxed(),
-        LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        LogFormat::Json => fmt::layer().json().flatten_event(true).with_writer(|| JsonLines).boxed(),
+        LogFormat::Text => fmt::layer()
+            .fmt_fields(EscapedFields)
+            .with_writer(io::stderr)
+            .with_ansi(io::stderr().is_terminal())
+            .boxed(),
     };
     // Tests start it several times in one process; the first one counts.
     let _is_first = tracing_subscriber::registry().with(lines.with_filter(filter)).try_init().is_ok();
     Ok(LogLevels(handle))
+}
+
+/// Replaces characters that end a line, control a terminal or change the direction of text by the escapes of JSON.
+pub(crate) fn escape(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter {
+            '\n' => escaped.push_str("\\n"),
+            '\r' => escaped.push_str("\\r"),
+            '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
+                escaped.push_str(&format!("\\u{:04x}", u32::from(letter)));
+            }
+            _ => escaped.push(letter),
+        }
+    }
+    escaped
+}
+
+/// Formats the message and the fields of events and spans.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        writer.write_str(&escape(&text))
+    }
+}
+
+/// Writes whole lines of JSON to standard error. JSON itself escapes only the first 32 characters.
+struct JsonLines;
+
+impl io::Write for JsonLines {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let escaped = escape(String::from_utf8_lossy(line).trim_end_matches('\n')) + "\n";
+        io::stderr().write_all(escaped.as_bytes()).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 fn parse(text: &str) -> Result<Targets, String> {
