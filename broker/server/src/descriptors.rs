@@ -9,8 +9,8 @@ const RESERVED: usize = 64;
 const LOG_FILES_MIN: usize = 32;
 const CONNECTIONS_MIN: usize = 16;
 
-/// Used if the system has no limit.
-const UNLIMITED: u64 = 1 << 20;
+/// Used if there is no hard limit, as on macOS, which may refuse more than this (`OPEN_MAX`).
+const UNLIMITED: u64 = 10_240;
 
 /// A busy broker may exceed a lower limit.
 const RECOMMENDED_MIN: usize = 4096;
@@ -18,8 +18,9 @@ const RECOMMENDED_MIN: usize = 4096;
 /// Raises the soft limit of open files to the hard limit, and returns it.
 pub(crate) fn raise() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    if current != maximum
-        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum })
+    let wanted = maximum.unwrap_or(UNLIMITED);
+    if current.is_some_and(|current| current < wanted)
+        && let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum })
     {
         debug!("cannot raise the limit of open files: {error}");
     }

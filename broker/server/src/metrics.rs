@@ -11,7 +11,6 @@ use millrace_metadata::image::PartitionImage;
 use millrace_protocol::{ApiKey, ErrorCode};
 use parking_lot::RwLock;
 use prometheus::core::Collector;
-use prometheus::process_collector::ProcessCollector;
 use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
 
 /// Upper bounds of the buckets, in seconds.
@@ -34,6 +33,8 @@ pub(crate) struct Metrics {
     pub(crate) lost_records: IntCounter,
     topics: RwLock<BTreeMap<Arc<str>, Arc<TopicMetrics>>>,
     ready: AtomicBool,
+    /// When the broker started, in milliseconds since 1970.
+    pub(crate) started_ms: i64,
 }
 
 /// Counters of a topic, which its partitions share.
@@ -103,7 +104,8 @@ impl Metrics {
         );
         let durations = HistogramVec::new(options.buckets(REQUEST_SECONDS.to_vec()), &["api"])?;
         registry.register(Box::new(durations.clone()))?;
-        registry.register(Box::new(ProcessCollector::for_self()))?;
+        #[cfg(target_os = "linux")]
+        registry.register(Box::new(prometheus::process_collector::ProcessCollector::for_self()))?;
         let last = ApiKey::ALL.iter().map(|api_key| index(*api_key)).max().unwrap_or_default();
         Ok(Self {
             registry,
@@ -119,6 +121,7 @@ impl Metrics {
             lost_records,
             topics: RwLock::default(),
             ready: AtomicBool::new(false),
+            started_ms: crate::clock::now_ms(),
         })
     }
 

@@ -15,7 +15,6 @@ use millrace_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsR
 use millrace_protocol::wire::{EncodeError, Reader, Writer};
 use millrace_protocol::{ApiKey, ErrorCode, Message, Request, decode_from_bytes};
 use parking_lot::Mutex;
-use rustix::net::sockopt::set_tcp_user_timeout;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
@@ -24,7 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 
 use super::{ApiVersionTable, ByteStream, Connector, NodeAddress};
-use crate::backoff::{after, millis};
+use crate::backoff::after;
 use crate::error::ClientError;
 
 /// Options of a connection.
@@ -402,7 +401,11 @@ async fn connect(address: &NodeAddress, options: &ConnectionOptions) -> Result<T
                 let stream = socket.connect(address).await?;
                 stream.set_nodelay(true)?;
                 // Otherwise, a connection to a machine that is gone stays open for many minutes if callers give up early.
-                set_tcp_user_timeout(&stream, millis(options.request_timeout) as u32)?;
+                #[cfg(target_os = "linux")]
+                rustix::net::sockopt::set_tcp_user_timeout(
+                    &stream,
+                    crate::backoff::millis(options.request_timeout) as u32,
+                )?;
                 std::io::Result::Ok(stream)
             };
             match timeout(timeout_per_address, connecting).await {

@@ -4,6 +4,7 @@ mod budget;
 mod frame;
 mod outbound;
 mod response;
+mod send;
 mod stream;
 
 pub(crate) use budget::{BudgetPart, ByteBudget};

@@ -1,27 +1,21 @@
-//! Sends responses in order. Consecutive chunks in memory are sent in one system call, and ranges of files with `sendfile`.
+//! Sends responses in order. Consecutive chunks in memory are sent in one system call, and ranges of files in calls of their own.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
 use bytes::Buf;
-use rustix::net::{SendAncillaryBuffer, SendFlags, sendmsg};
 #[cfg(test)]
 use tokio::io::AsyncWriteExt as _;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use millrace_log::FileRange;
-
 use super::budget::BudgetPart;
 use super::response::{Chunk, Response};
+use super::send::{Native, SendCalls};
 use super::stream::Stream;
 
 /// Maximum number of chunks in one `sendmsg`.
 const SLICES_MAX: usize = 32;
-/// Maximum size of one `sendfile`, so that other connections are not delayed.
-const SENDFILE_BYTES_MAX: usize = 1024 * 1024;
-/// Buffer size for files without a descriptor.
-const COPY_BYTES: usize = 64 * 1024;
 
 /// The responses that wait to be sent on a connection.
 #[derive(Debug, Default)]
@@ -53,7 +47,7 @@ impl Outbound {
     /// Waits until the stream is writable, and sends once.
     pub(crate) async fn send_next(&mut self, stream: &mut Stream) -> io::Result<()> {
         match stream {
-            Stream::Tcp(stream) => self.send_to_socket(stream).await,
+            Stream::Tcp(stream) => self.send_to_socket::<Native>(stream).await,
             #[cfg(test)]
             Stream::Simulated(stream) => match self.chunks.pop_front() {
                 Some(Chunk::Memory(bytes)) => stream.write_all(&bytes).await,
@@ -63,10 +57,10 @@ impl Outbound {
         }
     }
 
-    async fn send_to_socket(&mut self, stream: &TcpStream) -> io::Result<()> {
+    async fn send_to_socket<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
         loop {
             stream.writable().await?;
-            match stream.try_io(Interest::WRITABLE, || self.send_once(stream)) {
+            match stream.try_io(Interest::WRITABLE, || self.send_once::<C>(stream)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 sent => return sent,
@@ -74,15 +68,15 @@ impl Outbound {
         }
     }
 
-    fn send_once(&mut self, stream: &TcpStream) -> io::Result<()> {
+    fn send_once<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
         if let Some(Chunk::File(range, sent)) = self.chunks.front_mut() {
-            *sent += send_file(stream, range, *sent)?;
+            *sent += C::send_file(stream, range, *sent)?;
             if *sent == range.len {
                 self.chunks.pop_front();
             }
             return Ok(());
         }
-        let mut sent = self.send_memory(stream)?;
+        let mut sent = self.send_memory::<C>(stream)?;
         while sent > 0 {
             let Some(Chunk::Memory(bytes)) = self.chunks.front_mut() else { break };
             let step = sent.min(bytes.len());
@@ -96,10 +90,10 @@ impl Outbound {
     }
 
     /// Sends the chunks in memory before the next file.
-    fn send_memory(&self, stream: &TcpStream) -> io::Result<usize> {
+    fn send_memory<C: SendCalls>(&self, stream: &TcpStream) -> io::Result<usize> {
         let mut slices = [IoSlice::new(&[]); SLICES_MAX];
         let mut count = 0;
-        let mut flags = SendFlags::NOSIGNAL;
+        let mut has_more = false;
         for chunk in &self.chunks {
             match chunk {
                 Chunk::Memory(bytes) if count < SLICES_MAX => {
@@ -107,29 +101,108 @@ impl Outbound {
                     count += 1;
                 }
                 Chunk::Memory(_) | Chunk::File(..) => {
-                    flags |= SendFlags::MORE;
+                    has_more = true;
                     break;
                 }
             }
         }
-        Ok(sendmsg(stream, &slices[..count], &mut SendAncillaryBuffer::default(), flags)?)
+        C::send_slices(stream, &slices[..count], has_more)
     }
 }
 
-fn send_file(stream: &TcpStream, range: &FileRange, skip: usize) -> io::Result<usize> {
-    let max_bytes = (range.len - skip).min(SENDFILE_BYTES_MAX);
-    let Some(file) = range.raw_fd() else { return send_copy(stream, range, skip, max_bytes) };
-    let mut position = range.position + skip as u64;
-    match rustix::fs::sendfile(stream, file, Some(&mut position), max_bytes)? {
-        // The segment was truncated, so the response cannot be completed.
-        0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "a segment ended before the range being sent")),
-        sent => Ok(sent),
-    }
-}
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
 
-/// Fallback for disks without file descriptors (`SimDisk`).
-fn send_copy(stream: &TcpStream, range: &FileRange, skip: usize, max_bytes: usize) -> io::Result<usize> {
-    let mut buffer = vec![0; max_bytes.min(COPY_BYTES)];
-    let read = range.read_at(&mut buffer, skip)?;
-    Ok(rustix::net::send(stream, &buffer[..read], SendFlags::NOSIGNAL)?)
+    use bytes::Bytes;
+    use millrace_log::disk::OsDisk;
+    use millrace_log::{
+        AppendOptions, AppendOrigin, FilePool, FileRange, Log, OpenLog, ReadRequest, TopicPartition,
+    };
+    use millrace_tests::records::batch;
+    use tokio::io::AsyncReadExt as _;
+    use tokio::net::TcpSocket;
+
+    use super::super::send::Portable;
+    use super::*;
+
+    fn random(length: usize) -> Bytes {
+        std::iter::repeat_with(|| fastrand::u8(..)).take(length).collect()
+    }
+
+    /// 3 MB of a segment, which do not start at its first byte.
+    fn range_in(dir: &Path) -> FileRange {
+        let params = OpenLog {
+            partition: TopicPartition::new("t", 0),
+            dir: dir.into(),
+            config: Arc::default(),
+            recovery_point: 0,
+            log_start_offset: -1,
+            high_watermark: -1,
+            first_dirty_offset: 0,
+            clean: false,
+            now_ms: crate::clock::now_ms(),
+        };
+        let options = AppendOptions { origin: AppendOrigin::Client, leader_epoch: 0, now_ms: params.now_ms };
+        let log = Log::open(&FilePool::new(Arc::new(OsDisk), 16), params).unwrap();
+        for _ in 0..7 {
+            log.append(batch(&[&random(500_000)]), &options).unwrap();
+        }
+        let request =
+            ReadRequest { offset: 1, max_bytes: 8 << 20, upper_bound: i64::MAX, min_one_batch: true };
+        log.read(&request).unwrap().unwrap()
+    }
+
+    /// Sends through small socket buffers, so that most calls send only a part. Returns what has arrived.
+    async fn transfer<C: SendCalls>(chunks: Vec<Chunk>) -> io::Result<Vec<u8>> {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let socket = TcpSocket::new_v4()?;
+        socket.set_send_buffer_size(20_000)?;
+        let sender = socket.connect(listener.local_addr()?).await?;
+        sender.set_nodelay(true)?;
+        let (mut receiver, _) = listener.accept().await?;
+        let send = async move {
+            let mut outbound = Outbound { chunks: chunks.into(), budget: None };
+            while !outbound.is_empty() {
+                outbound.send_to_socket::<C>(&sender).await?;
+            }
+            Ok(())
+        };
+        let mut received = Vec::new();
+        tokio::try_join!(send, receiver.read_to_end(&mut received))?;
+        Ok(received)
+    }
+
+    async fn check<C: SendCalls>() {
+        let dir = tempfile::tempdir().unwrap();
+        let range = range_in(&dir.path().join("t-0"));
+        let (mut chunks, mut expected) = (Vec::new(), Vec::new());
+        for _ in 0..2 {
+            for bytes in (1..SLICES_MAX + 10).map(|number| random(number * number * 13)) {
+                expected.extend_from_slice(&bytes);
+                chunks.push(Chunk::Memory(bytes));
+            }
+            expected.extend_from_slice(&range.read_to_bytes().unwrap());
+            chunks.push(Chunk::File(range.clone(), 0));
+        }
+        assert!(expected.len() > 6_000_000);
+        assert!(transfer::<C>(chunks).await.unwrap() == expected);
+
+        let segment =
+            std::fs::File::options().write(true).open(dir.path().join("t-0/00000000000000000000.log"));
+        segment.unwrap().set_len(1_000_000).unwrap();
+        let error = transfer::<C>(vec![Chunk::File(range, 0)]).await.unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
+    }
+
+    #[tokio::test]
+    async fn native_calls_send_all_bytes_or_fail() {
+        check::<Native>().await;
+    }
+
+    #[tokio::test]
+    async fn portable_calls_send_all_bytes_or_fail() {
+        check::<Portable>().await;
+    }
 }

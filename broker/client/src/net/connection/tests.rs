@@ -23,6 +23,7 @@ async fn a_request_that_times_out_before_it_is_sent_does_not_close_the_connectio
     assert!(!task.is_finished());
 }
 
+#[cfg(target_os = "linux")]
 #[tokio::test]
 async fn a_connection_to_a_machine_that_is_gone_ends() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

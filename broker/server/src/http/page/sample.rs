@@ -9,8 +9,6 @@ use std::time::Duration;
 use millrace_coordinator::GroupSummary;
 use millrace_metadata::image::is_internal_topic;
 use millrace_protocol::ApiKey;
-use prometheus::core::Collector as _;
-use prometheus::process_collector::ProcessCollector;
 use tokio::time::Instant;
 
 use crate::partitions::Partitions;
@@ -50,12 +48,11 @@ impl GroupTotals {
     }
 }
 
-/// The process, as in the metrics with the prefix `process_`.
+/// The process, as in the metrics with the prefix `process_`, which only Linux has.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Process {
-    pub(super) cpu_seconds: f64,
-    pub(super) memory_bytes: f64,
-    pub(super) start_seconds: f64,
+    pub(super) cpu_seconds: Option<f64>,
+    pub(super) memory_bytes: Option<f64>,
 }
 
 /// The counters at one point in time.
@@ -188,12 +185,19 @@ impl Sample {
 impl Process {
     fn read() -> Self {
         let mut process = Self::default();
-        for family in ProcessCollector::for_self().collect() {
+        #[cfg(target_os = "linux")]
+        let families = prometheus::core::Collector::collect(
+            &prometheus::process_collector::ProcessCollector::for_self(),
+        );
+        #[cfg(not(target_os = "linux"))]
+        let families: [prometheus::proto::MetricFamily; 0] = [];
+        for family in families {
             let Some(metric) = family.get_metric().first() else { continue };
             match family.name() {
-                "process_cpu_seconds_total" => process.cpu_seconds = metric.get_counter().get_value(),
-                "process_resident_memory_bytes" => process.memory_bytes = metric.get_gauge().get_value(),
-                "process_start_time_seconds" => process.start_seconds = metric.get_gauge().get_value(),
+                "process_cpu_seconds_total" => process.cpu_seconds = Some(metric.get_counter().get_value()),
+                "process_resident_memory_bytes" => {
+                    process.memory_bytes = Some(metric.get_gauge().get_value())
+                }
                 _ => {}
             }
         }

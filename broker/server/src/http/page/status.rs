@@ -232,9 +232,9 @@ pub(super) fn is_offline(
 /// The process of this broker.
 fn process(services: &Services, rates: Option<Rates<'_>>) -> Value {
     let sampled = rates.map(|rates| rates.sample.process).unwrap_or_default();
-    let cpu = rates.map(|Rates { sample, base }| {
+    let cpu = rates.and_then(|Rates { sample, base }| {
         let seconds = (sample.at - base.at).as_secs_f64().max(0.001);
-        (sampled.cpu_seconds - base.process.cpu_seconds) / seconds
+        Some((sampled.cpu_seconds? - base.process.cpu_seconds?) / seconds)
     });
     let disks = services.partitions.data_dirs().iter().map(|data_dir| {
         let space = data_dir.space();
@@ -246,7 +246,7 @@ fn process(services: &Services, rates: Option<Rates<'_>>) -> Value {
     });
     json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "started_ms": sampled.start_seconds * 1000.0,
+        "started_ms": services.metrics.started_ms,
         "memory": sampled.memory_bytes,
         "cpu": cpu,
         "connections": services.connections.open(),
