@@ -99,6 +99,15 @@ def test_new_records_appear_on_the_page_of_their_topic(page, fixture):
     page.get_by_text(f'{{\n  "id": 12345678901234567890,\n  "note": "{note}"\n}}').wait_for()
 
 
+def test_a_record_with_a_timestamp_in_nanoseconds_is_shown(page, fixture):
+    fixture.run("config", "set", "topic", "returns", f"message.timestamp.after.max.ms={2**63 - 1}")
+    record = {"value": "from the future", "timestamp_ms": 1798000000000000000}
+    fixture.run("produce", "returns", "--format", "json", stdin=json.dumps(record) + "\n")
+    page.get_by_role("link", name="returns").click()
+    page.get_by_text("from the future").wait_for()
+    page.get_by_text("timestamp 1798000000000000000").wait_for()
+
+
 def test_it_can_be_used_with_the_keyboard(page):
     page.get_by_role("link", name="returns").wait_for()
     page.keyboard.press("/")

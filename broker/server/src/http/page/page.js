@@ -125,6 +125,8 @@ function duration(seconds) {
 function time(ms) {
   if (ms < 0) return null;
   const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
+  // A date ends in the year 275760. Nanoseconds, which some producers send, are beyond that.
+  if (Number.isNaN(local.getTime())) return `timestamp ${ms}`;
   return local.toISOString().slice(0, -1).replace("T", " ");
 }
 
@@ -227,7 +229,7 @@ function numbers(status, process) {
     number(`Read${here}`, `${bytes(status.bytes_out)}/s`, sparkline([...history.bytes_out, status.bytes_out], `Bytes read in the last ${minutes}`)),
     number(here ? `Produce p99${here}` : "Produce latency, p99", status.produce_p99 === null ? "–" : `${twoDigits.format(status.produce_p99 * 1000)} ms`),
     disks,
-    number(`Memory${here}`, bytes(process.memory), `CPU ${percent(process.cpu)} of a core`, plural(process.connections, "connection")),
+    number(`Memory${here}`, bytes(process.memory), process.cpu === null ? null : `CPU ${percent(process.cpu)} of a core`, plural(process.connections, "connection")),
   );
 }
 
