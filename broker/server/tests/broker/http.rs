@@ -297,3 +297,12 @@ fn log_levels_can_be_changed() {
         broker.process.output().contains("metadata written").then_some(())
     });
 }
+
+#[test]
+fn open_connections_are_counted_under_both_names() {
+    let (broker, http) = start();
+    let _clients = [broker.connect(), broker.connect()];
+    for name in ["millrace_connections", "kafka_server_socket_server_metrics_connection_count"] {
+        until(name, || (sample(&get(http, "/metrics").1, name) == Some(2.0)).then_some(()));
+    }
+}

@@ -124,11 +124,9 @@ fn topics(exposition: &mut Exposition, metrics: &Metrics) {
 }
 
 fn broker(exposition: &mut Exposition, services: &Services) {
-    exposition.write_gauge(
-        "kafka_server_socket_server_metrics_connection_count",
-        "Number of open connections.",
-        services.connections.open(),
-    );
+    for name in ["kafka_server_socket_server_metrics_connection_count", "millrace_connections"] {
+        exposition.write_gauge(name, "Number of open connections.", services.connections.open());
+    }
     exposition.write_gauge(
         "millrace_request_bytes",
         "Memory of requests and large responses, in bytes.",
