@@ -10,6 +10,7 @@ mod tests;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use millrace_protocol::Uuid;
 use parking_lot::{Condvar, Mutex};
@@ -144,7 +145,8 @@ pub struct LogManager {
     /// The directory of the metadata log, if it is not in `directories`. It remains locked.
     _metadata_dir: Option<Directory>,
     metadata_dir_id: Option<Uuid>,
-    threads: usize,
+    threads_per_dir: AtomicUsize,
+    dedupe_bytes_max: AtomicUsize,
     states: Mutex<LogStates>,
     state_changed: Condvar,
     /// Directories of deleted partitions, and when to remove them.
@@ -163,6 +165,16 @@ impl LogManager {
     pub fn check(disk: Arc<dyn Disk>, config: ManagerConfig) -> Result<CheckedDirs, LogError> {
         let (cluster_id, dirs) = directory::check_all(&*disk, &config)?;
         Ok(CheckedDirs { disk, config, cluster_id, dirs })
+    }
+
+    /// Changes [`ManagerConfig::threads_per_dir`] and [`ManagerConfig::dedupe_bytes_max`] for work that starts later.
+    pub fn reconfigure(&self, threads_per_dir: usize, dedupe_bytes_max: usize) {
+        self.threads_per_dir.store(threads_per_dir, Ordering::Relaxed);
+        self.dedupe_bytes_max.store(dedupe_bytes_max, Ordering::Relaxed);
+    }
+
+    fn threads(&self) -> usize {
+        self.threads_per_dir.load(Ordering::Relaxed).max(1) * self.directories.len()
     }
 
     /// Opens the data directories, and formats new ones. Opens no log. `topic_id` returns the id of an existing topic, because a
@@ -192,7 +204,8 @@ impl LogManager {
         let metadata_dir = directories.split_off(config.dirs.len()).pop();
         let manager = Self {
             cluster_id,
-            threads: config.threads_per_dir.max(1) * directories.len(),
+            threads_per_dir: config.threads_per_dir.into(),
+            dedupe_bytes_max: config.dedupe_bytes_max.into(),
             directories,
             _metadata_dir: metadata_dir,
             metadata_dir_id,
@@ -200,7 +213,7 @@ impl LogManager {
             state_changed: Condvar::new(),
             deleted_dirs: Mutex::new(deleted_dirs),
             maintenance: Mutex::new(Maintenance::new(config.intervals, now_ms)),
-            cleaner: Mutex::new(Cleaner::new(config.dedupe_bytes_max)),
+            cleaner: Mutex::default(),
             pool: FilePool::new(disk, config.open_files_max),
         };
         for (dir_index, partition) in outdated {
@@ -335,7 +348,7 @@ impl LogManager {
         if !directory.is_online() {
             return Ok(());
         }
-        let closed = parallel_map(self.threads, &self.logs_in(dir_index), |log| {
+        let closed = parallel_map(self.threads(), &self.logs_in(dir_index), |log| {
             log.close().inspect_err(|error| {
                 tracing::warn!(partition = %log.partition(), %error, "unclean shutdown of a log");
             })

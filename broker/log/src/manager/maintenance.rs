@@ -2,6 +2,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::checkpoints::Checkpoint;
 use super::{Intervals, LogManager};
@@ -112,17 +113,10 @@ fn maintain(log: &Log, now_ms: i64, retention: bool, release_memory: bool) -> Re
 }
 
 /// The state of [`LogManager::compact_dirtiest_log`].
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Cleaner {
-    map: OffsetMap,
     /// Partitions whose compaction failed, with the end of the range and the time.
     failed: HashMap<TopicPartition, (i64, i64)>,
-}
-
-impl Cleaner {
-    pub(super) fn new(dedupe_bytes_max: usize) -> Self {
-        Self { map: OffsetMap::new(dedupe_bytes_max), failed: HashMap::new() }
-    }
 }
 
 impl LogManager {
@@ -132,7 +126,7 @@ impl LogManager {
     pub fn compact_dirtiest_log(&self, now_ms: i64) -> bool {
         let mut cleaner = self.cleaner.lock();
         let Some((log, range)) = self.dirtiest_log(&cleaner, now_ms) else { return false };
-        match self.compact(&log, &range, &mut cleaner.map, now_ms) {
+        match self.compact(&log, &range, now_ms) {
             Ok(progress) => progress,
             Err(LogError::Closed) => false,
             Err(error) => {
@@ -160,13 +154,7 @@ impl LogManager {
         cleanable.max_by_key(|(_, range)| (range.overdue, range.dirty_ratio_ppm))
     }
 
-    fn compact(
-        &self,
-        log: &Log,
-        range: &CleanableRange,
-        map: &mut OffsetMap,
-        now_ms: i64,
-    ) -> Result<bool, LogError> {
+    fn compact(&self, log: &Log, range: &CleanableRange, now_ms: i64) -> Result<bool, LogError> {
         let write_checkpoint = |checkpoint| match self.directory_of(log) {
             Some(at) => self.write_checkpoint_in(at, checkpoint),
             None => Ok(()),
@@ -174,9 +162,8 @@ impl LogManager {
         // Recovery would otherwise mistake the offsets that compaction removes for lost records.
         log.flush_inactive_segments()?;
         write_checkpoint(Checkpoint::RecoveryPoint)?;
-        let compacted = log.compact(range, map, now_ms);
-        map.clear();
-        let compacted = compacted?;
+        let mut map = OffsetMap::new(self.dedupe_bytes_max.load(Ordering::Relaxed));
+        let compacted = log.compact(range, &mut map, now_ms)?;
         tracing::info!(
             partition = %log.partition(),
             from = range.first_dirty_offset,

@@ -118,7 +118,7 @@ impl LogManager {
 
     /// Calls [`LogManager::get_or_create`] for many partitions in parallel. Results are in the order of `specs`.
     pub fn create_all(&self, specs: &[LogSpec], now_ms: i64) -> Vec<Result<Arc<Log>, LogError>> {
-        parallel_map(self.threads, specs, |spec| self.get_or_create(spec, now_ms))
+        parallel_map(self.threads(), specs, |spec| self.get_or_create(spec, now_ms))
     }
 
     /// As [`LogManager::create_all`], for partitions that may have other replicas.
@@ -127,7 +127,9 @@ impl LogManager {
         specs: &[(LogSpec, Replication)],
         now_ms: i64,
     ) -> Vec<Result<Arc<Log>, LogError>> {
-        parallel_map(self.threads, specs, |(spec, replication)| self.open_replica(spec, *replication, now_ms))
+        parallel_map(self.threads(), specs, |(spec, replication)| {
+            self.open_replica(spec, *replication, now_ms)
+        })
     }
 
     /// Deletes the log of a partition, if any. The files of an open log are removed after `file.delete.delay.ms`.

@@ -47,12 +47,18 @@ impl MetadataApplier {
 
     /// Opens all replicas of this broker. Blocks on the disk.
     pub(super) fn start(&self, image: &ClusterImage) {
-        self.config.follow(image);
+        self.follow_configs(image);
         self.partitions.set_active_brokers(active_brokers(image), racks(image));
         self.topics.lock().clone_from(&image.topics);
         let replicas: Vec<_> =
             image.topics.iter().flat_map(|topic| self.replicas(image, topic, None)).collect();
         log_failures(self.partitions.apply(&replicas));
+    }
+
+    fn follow_configs(&self, image: &ClusterImage) {
+        self.config.follow(image);
+        let log = &self.config.load().log;
+        self.partitions.logs().reconfigure(log.recovery_threads_per_dir, log.cleaner.dedupe_bytes_max);
     }
 
     /// Reopens offline partitions, for example after a full disk has space again. Blocks on the disk.
@@ -132,7 +138,7 @@ impl MetadataApplier {
     /// Applies the changes between the previous image and `image`. Blocks on the disk.
     pub(super) fn apply(&self, image: &ClusterImage, delta: &ImageDelta) {
         if delta.broker_configs {
-            self.config.follow(image);
+            self.follow_configs(image);
         }
         self.partitions.set_active_brokers(active_brokers(image), racks(image));
         self.count_changes(image, delta);
