@@ -2,6 +2,7 @@
 //! group coordinator; `ARCHITECTURE.md` has the map.
 
 mod blocking;
+mod cgroup;
 mod clock;
 mod commands;
 mod config;

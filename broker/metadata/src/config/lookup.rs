@@ -26,6 +26,12 @@ pub enum BrokerKey {
     },
 }
 
+/// The longest name of a setting.
+pub const KEY_BYTES_MAX: usize = 512;
+
+/// The settings that `listener.name.NAME.KEY` sets for one listener.
+const LISTENER_KEYS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];
+
 type Index = HashMap<&'static str, &'static ConfigDef>;
 
 static TOPIC_INDEX: LazyLock<Index> = LazyLock::new(|| topic_defs().map(|def| (def.name, def)).collect());
@@ -47,14 +53,32 @@ pub fn topic_def(name: &str) -> Option<&'static ConfigDef> {
     TOPIC_INDEX.get(name).copied()
 }
 
-/// The broker setting of this name.
+/// The broker setting of this name. A limit of one listener has the definition of the broker's limit.
 #[must_use]
 pub fn broker_def(name: &str) -> Option<&'static ConfigDef> {
-    BROKER_INDEX.get(name).copied()
+    BROKER_INDEX.get(listener_key(name).map_or(name, |(_, key)| key)).copied()
+}
+
+/// The listener and the key in `listener.name.LISTENER.KEY`, if that key has an effect on a single listener.
+#[must_use]
+pub fn listener_key(name: &str) -> Option<(&str, &'static str)> {
+    let rest = name.strip_prefix("listener.name.")?;
+    LISTENER_KEYS.into_iter().find_map(|key| Some((rest.strip_suffix(key)?.strip_suffix('.')?, key)))
+}
+
+/// Rejects a name of more than [`KEY_BYTES_MAX`] bytes.
+///
+/// # Errors
+/// [`ConfigError::NameTooLong`].
+pub fn check_key_length(name: &str) -> Result<(), ConfigError> {
+    if name.len() > KEY_BYTES_MAX {
+        return Err(ConfigError::NameTooLong { start: name.chars().take(40).collect(), bytes: name.len() });
+    }
+    Ok(())
 }
 
 /// Names of ignored settings, and prefixes, which end with a dot. With the reason.
-fn ignored_names() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(super) fn ignored_names() -> impl Iterator<Item = (&'static str, &'static str)> {
     table::IGNORED.iter().flat_map(|keys| keys.names.iter().map(|name| (*name, keys.reason)))
 }
 
@@ -72,8 +96,9 @@ pub fn is_disabled(value: &str) -> bool {
 /// Finds a broker setting.
 ///
 /// # Errors
-/// [`ConfigError::Unknown`] if neither Kafka nor Millrace has the setting.
+/// [`ConfigError::Unknown`] if neither Kafka nor Millrace has the setting, or [`ConfigError::NameTooLong`].
 pub fn classify_broker_key(name: &str) -> Result<BrokerKey, ConfigError> {
+    check_key_length(name)?;
     // This setting is ignored. It has a definition because scripts read it with DescribeConfigs.
     if let Some(def) = broker_def(name).filter(|def| def.name != "request.timeout.ms") {
         return Ok(BrokerKey::Known(def));
@@ -117,9 +142,14 @@ fn most_similar(
     names: impl Iterator<Item = &'static str>,
     similarity_min: f64,
 ) -> Option<&'static str> {
+    let length = name.chars().take(KEY_BYTES_MAX).count();
+    let similarity = |distance: usize, known: &str| 1.0 - distance as f64 / length.max(known.len()) as f64;
     names
-        .filter(|known| !known.ends_with('.'))
-        .map(|known| (strsim::normalized_damerau_levenshtein(name, known), known))
+        // The distance is at least the difference of the lengths, and takes time in proportion to their product.
+        .filter(|known| {
+            !known.ends_with('.') && similarity(length.abs_diff(known.len()), known) >= similarity_min
+        })
+        .map(|known| (similarity(strsim::osa_distance(name, known), known), known))
         .filter(|(similarity, _)| *similarity >= similarity_min)
         .max_by(|left, right| left.0.total_cmp(&right.0))
         .map(|(_, known)| known)

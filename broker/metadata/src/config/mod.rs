@@ -6,6 +6,7 @@ mod lookup;
 mod resolve;
 mod table;
 mod topic_config;
+mod unused;
 mod value;
 
 /// The number of in-sync replicas that a partition needs so that producers with `acks=all` can write to it.
@@ -13,12 +14,13 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 pub use def::{ConfigDef, ConfigType, Scope, Synonym, Unit, UpdateMode, Validator};
 pub use lookup::{
-    BrokerKey, broker_def, broker_defs, classify_broker_key, is_disabled, misspelled_broker_key,
-    nearest_name, topic_def, topic_defs,
+    BrokerKey, KEY_BYTES_MAX, broker_def, broker_defs, check_key_length, classify_broker_key, is_disabled,
+    listener_key, misspelled_broker_key, nearest_name, topic_def, topic_defs,
 };
 pub use resolve::{ConfigLayers, ConfigMap, ConfigSource, Resolved, SynonymValue, effective, resolve};
 pub use topic_config::{
     CleanupConfig, CompressionType, FlushConfig, MessageConfig, RetentionConfig, SegmentConfig,
     ThrottledReplicas, TimestampType, TopicConfig, validate_topic_configs,
 };
+pub use unused::{NO_EFFECT, may_be_secret, why_stored_is_unused, why_value_is_unused};
 pub use value::{ConfigError, ConfigValue};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::lookup::{nearest_name, topic_def, topic_defs};
+use super::lookup::{check_key_length, nearest_name, topic_def, topic_defs};
 use super::resolve::{ConfigLayers, ConfigMap, effective};
 use super::value::{ConfigError, ConfigValue};
 use super::{Scope, is_disabled};
@@ -255,6 +255,7 @@ impl Values<'_> {
 pub fn validate_topic_configs(configs: &ConfigMap) -> Result<(), ConfigError> {
     for name in configs.keys() {
         if topic_def(name).is_none() {
+            check_key_length(name)?;
             let nearest = nearest_name(name, Scope::Topic);
             return Err(ConfigError::Unknown { name: name.clone(), scope: Scope::Topic, nearest });
         }

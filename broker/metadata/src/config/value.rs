@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::def::{ConfigType, Scope};
+use super::lookup::KEY_BYTES_MAX;
 
 /// A parsed value.
 #[derive(Debug, Clone, PartialEq)]
@@ -141,6 +142,14 @@ pub enum ConfigError {
     /// Two values contradict each other.
     #[error("{0}")]
     Conflict(String),
+    /// The name has more than [`KEY_BYTES_MAX`] bytes.
+    #[error("The config name {start}... has {bytes} bytes; the limit is {KEY_BYTES_MAX}")]
+    NameTooLong {
+        /// Its first characters.
+        start: String,
+        /// Its length.
+        bytes: usize,
+    },
 }
 
 impl ConfigError {

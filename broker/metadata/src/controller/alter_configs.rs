@@ -11,7 +11,7 @@ use super::topic_name::validate_topic_name;
 use super::{ApiError, ControllerSettings, Decision};
 use crate::config::{
     BrokerKey, ConfigDef, ConfigError, ConfigMap, ConfigType, MIN_INSYNC_REPLICAS, UpdateMode, broker_def,
-    classify_broker_key, topic_def, validate_topic_configs,
+    check_key_length, classify_broker_key, topic_def, validate_topic_configs,
 };
 use crate::image::{ClusterImage, ResourceType};
 use crate::record::MetadataRecord;
@@ -287,6 +287,7 @@ impl<'a> Resource<'a> {
                     UpdateMode::PerBroker if for_all => per_broker.push(change.key),
                     UpdateMode::PerBroker | UpdateMode::ClusterWide => {}
                 },
+                // Kafka's brokers in the cluster may use it. The others log a warning.
                 Ok(BrokerKey::Ignored { .. }) => {}
                 Ok(BrokerKey::Unsupported { name, reason }) => {
                     return Err(invalid_request(ConfigError::Unsupported { name, reason }.to_string()));
@@ -383,6 +384,10 @@ impl Change<'_> {
 }
 
 fn check_keys(changes: &[Change<'_>]) -> Result<(), ApiError> {
+    // Kafka's controller may have stored a longer name, which can still be deleted.
+    for change in changes.iter().filter(|change| change.operation != Operation::Delete) {
+        check_key_length(change.key).map_err(|error| invalid_config(error.to_string()))?;
+    }
     let mut keys = HashSet::new();
     if !changes.iter().all(|change| keys.insert(change.key)) {
         return Err(invalid_request("Error due to duplicate config keys"));

@@ -40,7 +40,7 @@ impl RecoverQuorum {
         let mut overrides = self.overrides;
         overrides.extend(self.data_dir.map(|dir| format!("log.dirs={dir}")));
         let inputs =
-            Inputs { file: self.properties, environment: environment(), overrides, cluster_id: None };
+            Inputs { file: self.properties, environment: environment(), overrides, ..Inputs::default() };
         let config = match LiveConfig::load_from(inputs) {
             Ok((config, _)) => config,
             Err(errors) => return usage_error(&errors),

@@ -6,21 +6,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::process::{Signal, getpid, getppid, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use super::{environment, usage_error};
-use crate::config::{Inputs, LiveConfig};
+use crate::config::{Inputs, LiveConfig, ServerConfig};
 use crate::logging::{self, LogFormat, LogLevels};
-use crate::startup;
+use crate::{cgroup, startup};
 
 /// Maximum number of threads for blocking disk operations.
 const BLOCKING_THREADS_MAX: usize = 64;
 
 /// A second SIGINT within this time is the same Ctrl-C, which a parent process has forwarded.
 const SAME_INTERRUPT_MAX: Duration = Duration::from_secs(1);
+
+const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub(super) struct Serve {
@@ -62,10 +64,8 @@ impl Serve {
             Ok(levels) => levels,
             Err(reason) => return usage_error(&format!("--log-level: {reason}")),
         };
-        if self.stop_with_parent
-            && let Err(error) = set_parent_process_death_signal(Some(Signal::TERM))
-        {
-            warn!("cannot stop with the parent process: {error}");
+        if self.stop_with_parent {
+            stop_with_parent();
         }
         let mut overrides = self.overrides;
         overrides.extend(self.port.map(|port| format!("listeners=PLAINTEXT://127.0.0.1:{port}")));
@@ -74,11 +74,13 @@ impl Serve {
         if self.format_new_log_dirs {
             overrides.push("format.new.log.dirs=true".to_owned());
         }
+        let memory_limit_bytes = cgroup::memory_limit_bytes();
         let inputs = Inputs {
             file: self.properties,
             environment: environment(),
             overrides,
             cluster_id: self.cluster_id,
+            memory_limit_bytes,
         };
         let (config, warnings) = match LiveConfig::load_from(inputs) {
             Ok(loaded) => loaded,
@@ -86,6 +88,9 @@ impl Serve {
         };
         for warning in warnings {
             warn!("{warning}");
+        }
+        if let Some(limit_bytes) = memory_limit_bytes {
+            log_budgets(limit_bytes, &config.load());
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .enable_all()
@@ -106,6 +111,27 @@ impl Serve {
             }
         }
     }
+}
+
+/// Sends SIGTERM to this process when its parent has ended, which gives it another parent.
+fn stop_with_parent() {
+    let parent = getppid();
+    std::thread::spawn(move || {
+        while getppid() == parent {
+            std::thread::sleep(PARENT_CHECK_INTERVAL);
+        }
+        kill_process(getpid(), Signal::TERM)
+    });
+}
+
+fn log_budgets(limit_bytes: u64, config: &ServerConfig) {
+    info!(
+        "the memory limit is {} MiB: queued.max.request.bytes={} socket.request.max.bytes={} log.cleaner.dedupe.buffer.size={}",
+        limit_bytes >> 20,
+        i64::try_from(config.limits.queued_request_bytes_max).unwrap_or(-1),
+        config.limits.request_bytes_max,
+        config.log.cleaner.dedupe_bytes_max
+    );
 }
 
 async fn serve(config: Arc<LiveConfig>, levels: LogLevels) -> anyhow::Result<()> {
@@ -145,6 +171,9 @@ async fn handle_signals(
 fn reload(config: &LiveConfig) {
     match config.reload() {
         Ok(reloaded) => {
+            for warning in &reloaded.warnings {
+                warn!("{warning}");
+            }
             if !reloaded.restart_needed.is_empty() {
                 warn!("restart the broker to apply these settings: {}", reloaded.restart_needed.join(", "));
             }

@@ -7,15 +7,20 @@ use std::mem::discriminant;
 use std::path::PathBuf;
 
 use millrace_cli::parse_properties;
+use millrace_client::text::{self, Fallback};
 use millrace_metadata::config::{
-    BrokerKey, ConfigError, ConfigMap, broker_def, classify_broker_key, is_disabled, misspelled_broker_key,
-    topic_def,
+    BrokerKey, ConfigError, ConfigMap, broker_def, check_key_length, classify_broker_key, is_disabled,
+    misspelled_broker_key, topic_def, why_value_is_unused,
 };
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::create_topics::CreatableTopic;
 
 use super::environment::{self, variable_of};
 use super::listeners::derive_listeners;
+use super::memory::derive_budgets;
+
+/// Maximum number of settings in the property file.
+const FILE_SETTINGS_MAX: usize = 2_000;
 
 /// Kafka's authorizers. With `allow.everyone.if.no.acl.found` they allow everything until ACLs are created.
 const ACL_AUTHORIZERS: [&str; 3] = [
@@ -35,6 +40,8 @@ pub(crate) struct Inputs {
     pub(crate) overrides: Vec<String>,
     /// `--cluster-id`.
     pub(crate) cluster_id: Option<String>,
+    /// The memory that the process may use, which limits the default budgets.
+    pub(crate) memory_limit_bytes: Option<u64>,
 }
 
 /// Where a setting was found. Error messages show it.
@@ -72,8 +79,11 @@ pub(super) struct Settings {
     pub(super) values: ConfigMap,
     sources: BTreeMap<String, Source>,
     pub(super) cluster_id: Option<String>,
+    pub(super) memory_limit_bytes: Option<u64>,
     /// Topics to create at startup.
     pub(super) topics: Vec<CreatableTopic>,
+    /// Whether `zookeeper.connect` is set.
+    pub(super) names_zookeeper: bool,
     /// Settings that have no effect, and why.
     pub(super) warnings: Vec<String>,
 }
@@ -99,7 +109,7 @@ impl Inputs {
                 None => errors.push(format!("--override: {text}: expected KEY=VALUE")),
             }
         }
-        let mut settings = Settings::default();
+        let mut settings = Settings { memory_limit_bytes: self.memory_limit_bytes, ..Settings::default() };
         (settings.topics, settings.warnings) = environment::topics_to_create(&self.environment);
         settings.cluster_id = self.cluster_id.clone().or_else(|| environment::cluster_id(&self.environment));
         if let Some(id) = settings.cluster_id.as_ref().filter(|id| id.parse::<Uuid>().is_err()) {
@@ -110,12 +120,26 @@ impl Inputs {
         let allows_everyone =
             allow_everyone.is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("true"));
         let mut ignored: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        settings.names_zookeeper = found.iter().any(|setting| setting.key == "zookeeper.connect");
         for setting in found {
+            if let Err(error) = check_key_length(&setting.key) {
+                errors.push(format!("{}: {error}", setting.source));
+                continue;
+            }
+            let mut ignore = |reason| {
+                ignored.entry(reason).or_default().push(format!("{} ({})", setting.key, setting.source));
+            };
             match check(&setting, allows_everyone) {
-                Ok(None) => settings.insert(setting),
-                Ok(Some(reason)) => {
-                    ignored.entry(reason).or_default().push(format!("{} ({})", setting.key, setting.source));
+                Ok(None) => {
+                    // Topics still show it as their default.
+                    if let Some(reason) =
+                        broker_def(&setting.key).and_then(|def| why_value_is_unused(def, &setting.value))
+                    {
+                        ignore(reason);
+                    }
+                    settings.insert(setting);
                 }
+                Ok(Some(reason)) => ignore(reason),
                 Err(error) => errors.push(format!("{}: {}: {error}", setting.source, setting.key)),
             }
         }
@@ -123,18 +147,26 @@ impl Inputs {
             ignored.into_iter().map(|(reason, keys)| format!("ignoring {}: {reason}", keys.join(", ")));
         settings.warnings.extend(ignored);
         derive_listeners(&mut settings);
+        derive_budgets(&mut settings);
         if errors.is_empty() { Ok(settings) } else { Err(errors.join("\n")) }
     }
 
     fn read_file(&self) -> Result<Vec<Setting>, String> {
         let Some(path) = &self.file else { return Ok(Vec::new()) };
-        let bytes = std::fs::read(path);
+        let text = text::read(path, Fallback::Latin1);
         let path = path.display();
-        let bytes = bytes.map_err(|error| format!("cannot read {path}: {error}"))?;
-        let properties = parse_properties(&bytes).map_err(|error| format!("{path}:{error}"))?;
+        let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
+        let properties = parse_properties(text.as_bytes()).map_err(|error| format!("{path}:{error}"))?;
+        if properties.len() > FILE_SETTINGS_MAX {
+            return Err(format!(
+                "{path} has {} settings; the limit is {FILE_SETTINGS_MAX}",
+                properties.len()
+            ));
+        }
         let settings = properties.into_iter().map(|(line, key, value)| {
             let source = Source::File(format!("{path}:{line}"));
-            Setting { key, value, source }
+            // Java keeps other white space than ASCII's, such as the wide space of Chinese and Japanese keyboards.
+            Setting { key: key.trim().to_owned(), value, source }
         });
         Ok(settings.collect())
     }
@@ -263,7 +295,7 @@ mod tests {
             file: Some(file.path().to_owned()),
             environment: environment.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect(),
             overrides: overrides.iter().map(|text| (*text).into()).collect(),
-            cluster_id: None,
+            ..Inputs::default()
         };
         inputs.read()
     }
@@ -349,6 +381,16 @@ mod tests {
             ignoring zookeeper.connect (FILE:1), zookeeper.session.timeout.ms (FILE:2), zookeeper.connect (environment variable KAFKA_ZOOKEEPER_CONNECT): Millrace does not use ZooKeeper
             ignoring cruise.control.metrics.reporter.bootstrap.servers (FILE:3), client.quota.callback.static.produce (FILE:4), brokers (environment variable KAFKA_BROKERS), opa.authorizer.url (environment variable KAFKA_CFG_OPA_AUTHORIZER_URL), retention.ms (environment variable KAFKA_RETENTION_MS), strimzi.x (--override): Millrace has no such settings
             ignoring client.users (environment variable KAFKA_CLIENT_USERS), client.passwords (environment variable KAFKA_CLIENT_PASSWORDS): authentication is not supported yet, so every client can connect"#]].assert_eq(&warnings);
+    }
+
+    #[test]
+    fn defaults_of_topics_without_effect_give_warnings() {
+        let overrides =
+            ["log.preallocate=true", "compression.lz4.level=9", "listener.name.a.num.network.threads=2"];
+        expect_test::expect![[r#"
+            ignoring log.preallocate (--override): files grow as they are written
+            ignoring listener.name.a.num.network.threads (--override): only max.connections and max.connection.creation.rate can be set for a listener; TLS and SASL are not supported yet"#]]
+        .assert_eq(&read(&file(""), &[], &overrides).unwrap().warnings.join("\n"));
     }
 
     #[test]

@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 
 use super::inputs::{Inputs, Settings};
 use super::listeners::{Listener, listeners};
+use super::quorum::{OWN_CLUSTER, OWN_CLUSTER_HELP};
 use super::server::{InvalidSetting, ServerConfig, Values};
 
 /// The current configuration. Reading it takes no lock.
@@ -28,6 +29,8 @@ pub(crate) struct LiveConfig {
 struct Layers {
     inputs: Inputs,
     settings: Settings,
+    /// The settings of this broker and of all brokers in the metadata log, including those without effect.
+    stored: [ConfigMap; 2],
     /// Dynamic settings of this broker.
     broker: ConfigMap,
     /// Dynamic settings of all brokers.
@@ -41,6 +44,8 @@ pub(crate) struct Reloaded {
     pub(crate) applied: Vec<String>,
     /// Keys whose new values take effect after a restart.
     pub(crate) restart_needed: Vec<String>,
+    /// New settings that have no effect, and why.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl LiveConfig {
@@ -51,8 +56,14 @@ impl LiveConfig {
     pub(crate) fn load_from(inputs: Inputs) -> Result<(Self, Vec<String>), String> {
         let settings = inputs.read()?;
         let mut warnings = settings.warnings.clone();
-        let layers = Layers { inputs, settings, broker: ConfigMap::new(), default_broker: ConfigMap::new() };
-        let config = layers.resolve(&layers.settings, |values| listeners(values, &mut warnings))?;
+        let (stored, broker, default_broker) = Default::default();
+        let layers = Layers { inputs, settings, stored, broker, default_broker };
+        let config = layers.resolve(&layers.settings, |values| listeners(values, &mut warnings));
+        let config = config.map_err(|(key, reason)| layers.settings.error(key, &reason))?;
+        warnings.extend(config.listener_warnings(config.properties.keys()));
+        if config.cluster.ignores_zookeeper {
+            warnings.push(format!("{OWN_CLUSTER}. {OWN_CLUSTER_HELP}"));
+        }
         let current = ArcSwap::from_pointee(config);
         Ok((Self { current, layers: Mutex::new(layers), reloaded: Notify::new() }, warnings))
     }
@@ -67,20 +78,37 @@ impl LiveConfig {
         self.layers.lock().settings.topics.clone()
     }
 
-    /// Applies the dynamic broker settings in `image`.
+    /// Applies the dynamic broker settings in `image`, and logs a warning for each new one that has no effect.
     pub(crate) fn follow(&self, image: &ClusterImage) {
         let mut layers = self.layers.lock();
         let current = self.load();
         let set = image.configs.broker_layers(&current.node_id.to_string(), &current.properties);
-        let (broker, default_broker) = (dynamic(set.broker), dynamic(set.default_broker));
-        if layers.broker == broker && layers.default_broker == default_broker {
+        let stored = [set.broker.clone(), set.default_broker.clone()];
+        if layers.stored == stored {
             return;
         }
-        (layers.broker, layers.default_broker) = (broker, default_broker);
-        match layers.resolve(&layers.settings, |_| Ok(current.listeners.clone())) {
-            Ok(config) => self.current.store(Arc::new(config)),
-            // The controller checks each value, but not rules between several keys.
-            Err(error) => tracing::error!("ignoring an invalid dynamic configuration: {error}"),
+        for (new, old) in stored.iter().zip(&layers.stored) {
+            for (name, value) in new.iter().filter(|(name, value)| old.get(*name) != Some(*value)) {
+                if let Some(reason) = current.why_stored_is_unused(name, value) {
+                    tracing::warn!("ignoring the dynamic setting {name}: {reason}");
+                }
+            }
+        }
+        (layers.broker, layers.default_broker, layers.stored) =
+            (dynamic(set.broker), dynamic(set.default_broker), stored);
+        // The controller checks each value, but does not resolve host names. The other settings still apply.
+        loop {
+            match layers.resolve(&layers.settings, |_| Ok(current.listeners.clone())) {
+                Ok(config) => return self.current.store(Arc::new(config)),
+                Err((key, reason))
+                    if layers.broker.remove(key).is_some() || layers.default_broker.remove(key).is_some() =>
+                {
+                    tracing::warn!("ignoring the dynamic setting {key}: {reason}");
+                }
+                Err((key, reason)) => {
+                    return tracing::error!("ignoring the dynamic settings: {key}: {reason}");
+                }
+            }
         }
     }
 
@@ -104,11 +132,15 @@ impl LiveConfig {
         for key in &restart_needed {
             settings.values = settings.values.alter(|_| old.get(key).cloned(), key.clone());
         }
-        let config = layers.resolve(&settings, |_| Ok(self.load().listeners.clone()))?;
+        let config = layers.resolve(&settings, |_| Ok(self.load().listeners.clone()));
+        let config = config.map_err(|(key, reason)| settings.error(key, &reason))?;
+        let is_new = |warning: &&String| !layers.settings.warnings.contains(warning);
+        let mut warnings: Vec<_> = settings.warnings.iter().filter(is_new).cloned().collect();
+        warnings.extend(config.listener_warnings(applied.iter().filter(|key| new.contains_key(*key))));
         layers.settings = settings;
         self.current.store(Arc::new(config));
         self.reloaded.notify_one();
-        Ok(Reloaded { applied, restart_needed })
+        Ok(Reloaded { applied, restart_needed, warnings })
     }
 }
 
@@ -118,15 +150,14 @@ impl Layers {
         &self,
         settings: &Settings,
         listeners: impl FnOnce(&Values<'_>) -> Result<Vec<Listener>, InvalidSetting>,
-    ) -> Result<ServerConfig, String> {
+    ) -> Result<ServerConfig, InvalidSetting> {
         let layers = ConfigLayers {
             topic: None,
             broker: &self.broker,
             default_broker: &self.default_broker,
             static_configs: &settings.values,
         };
-        let config = ServerConfig::read(&Values { settings, layers }, listeners);
-        config.map_err(|(key, reason)| settings.error(key, &reason))
+        ServerConfig::read(&Values { settings, layers }, listeners)
     }
 }
 
@@ -227,7 +258,7 @@ mod tests {
             KAFKA_CONTROLLER_QUORUM_VOTERS: controller.quorum.voters: expected ID@HOST:PORT, found localhost:9093
             KAFKA_PROCESS_ROLES: process.roles: controller.quorum.voters lists this node, 1: add the role controller
             KAFKA_PROCESS_ROLES: process.roles: controller.quorum.voters lists 2@a:1, and this is node 1: remove the role controller
-            KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS: controller.quorum.bootstrap.servers: needs process.roles: broker,controller if this node is the controller, and broker if not
+            KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS: controller.quorum.bootstrap.servers: names no controller listener of this node, so it needs process.roles: broker,controller if this node is a controller, and broker if not. For a single broker, remove this setting
             KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS: controller.quorum.bootstrap.servers: expected HOST:PORT, found b
             KAFKA_NODE_ID: node.id: is 1, and broker.id is 2: set one of them, or both to the same
             KAFKA_LOG_DIRS: log.dirs: /a is listed twice
@@ -235,7 +266,7 @@ mod tests {
             KAFKA_SOCKET_REQUEST_MAX_BYTES: socket.request.max.bytes: queued.max.request.bytes, 268435456, must be larger or equal to socket.request.max.bytes, 2000000000
             KAFKA_GROUP_MIN_SESSION_TIMEOUT_MS: group.min.session.timeout.ms: group.min.session.timeout.ms, 2000000, must not be above group.max.session.timeout.ms, 1800000
             KAFKA_GROUP_MAX_SESSION_TIMEOUT_MS: group.max.session.timeout.ms: group.min.session.timeout.ms, 6000, must not be above group.max.session.timeout.ms, 5
-            KAFKA_MAX_CONNECTIONS_PER_IP_OVERRIDES: max.connections.per.ip.overrides: expected ADDRESS:COUNT separated by commas, found 127.0.0.1
+            KAFKA_MAX_CONNECTIONS_PER_IP_OVERRIDES: max.connections.per.ip.overrides: invalid value "127.0.0.1": expected ADDRESS:COUNT separated by commas
             KAFKA_HTTP_LISTEN: http.listen: nonsense: invalid socket address
             KAFKA_LISTENERS: listeners: clients cannot connect to 0.0.0.0; set advertised.listeners to an address that they can reach, such as PLAINTEXT://localhost:9092
             KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: listener.security.protocol.map: listener PLAINTEXT has no security protocol; add PLAINTEXT:PLAINTEXT to listener.security.protocol.map

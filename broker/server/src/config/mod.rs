@@ -6,13 +6,14 @@ mod environment;
 mod inputs;
 mod listeners;
 mod live;
+mod memory;
 mod quorum;
 mod server;
 
 pub(crate) use inputs::Inputs;
 pub(crate) use listeners::Listener;
 pub(crate) use live::LiveConfig;
-pub(crate) use quorum::QuorumConfig;
+pub(crate) use quorum::{OWN_CLUSTER, OWN_CLUSTER_HELP, QuorumConfig};
 pub(crate) use server::{
     GroupsConfig, LimitsConfig, MetadataLogConfig, ReplicationConfig, ServerConfig, SocketConfig,
 };

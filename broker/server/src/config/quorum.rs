@@ -14,12 +14,22 @@ const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 const AUTO_JOIN: &str = "controller.quorum.auto.join.enable";
 const CONTROLLER_LISTENERS: &str = "controller.listener.names";
 
+/// The warning for [`ClusterConfig::ignores_zookeeper`], and what to do.
+pub(crate) const OWN_CLUSTER: &str = "this broker is a cluster of its own";
+pub(crate) const OWN_CLUSTER_HELP: &str = "Brokers with the same ZooKeeper do not find each other, so records would be \
+    scattered over separate clusters. For a single broker, remove the ZooKeeper settings. For several, give each a \
+    different node.id, start all but one with empty data directories, and set process.roles=broker,controller \
+    controller.quorum.bootstrap.servers=HOST1:9091,HOST2:9091,HOST3:9091 controller.listener.names=CONTROLLER \
+    listeners=PLAINTEXT://:9092,CONTROLLER://:9091 advertised.listeners=PLAINTEXT://HOST:9092,CONTROLLER://HOST:9091";
+
 /// The roles of this node, and its connections to the other nodes of the cluster.
 #[derive(Debug, Clone)]
 pub(crate) struct ClusterConfig {
     /// Whether this node has partitions and serves clients. If not, it is only a controller.
     pub(crate) is_broker: bool,
     pub(crate) quorum: QuorumConfig,
+    /// Whether the configuration names ZooKeeper instead of a quorum, and may expect to find other brokers there.
+    pub(crate) ignores_zookeeper: bool,
     /// Name of the listener on which brokers reach each other, in upper case.
     pub(crate) inter_broker_listener: String,
     pub(crate) heartbeat_interval: Duration,
@@ -69,6 +79,14 @@ impl ClusterConfig {
             };
             server.id < Some(0) && listeners.iter().any(is_at)
         };
+        let has_servers = voters.iter().any(|server| server.id < Some(0));
+        if has_servers && values.settings.get(ROLES).is_none() && !voters.iter().any(is_own) {
+            let reason = format!(
+                "names no controller listener of this node, so it needs {ROLES}: broker,controller if this node is a controller, \
+                 and broker if not. For a single broker, remove this setting"
+            );
+            return Err((BOOTSTRAP, reason));
+        }
         // Kafka's example configuration names only the node itself.
         if matches!(&voters[..], [server] if is_voter && is_own(server)) {
             voters = this_node(node_id);
@@ -86,6 +104,9 @@ impl ClusterConfig {
         Ok(Self {
             is_broker: is_broker(values),
             quorum,
+            ignores_zookeeper: values.settings.names_zookeeper
+                && !has_servers
+                && values.list(VOTERS).is_empty(),
             inter_broker_listener: inter_broker_listener(values, listeners),
             heartbeat_interval: values.duration("broker.heartbeat.interval.ms")?,
             session_timeout: values.duration("broker.session.timeout.ms")?,
@@ -148,13 +169,7 @@ pub(super) fn voters(values: &Values<'_>, node_id: i32) -> Result<(Vec<NodeAddre
     let addresses = servers.iter().zip(2..).map(|(server, number)| {
         parse(Some(-number), server).ok_or_else(|| (BOOTSTRAP, format!("expected HOST:PORT, found {server}")))
     });
-    let addresses = addresses.collect::<Result<Vec<_>, _>>()?;
-    if !has_explicit_roles {
-        let reason =
-            format!("needs {ROLES}: broker,controller if this node is the controller, and broker if not");
-        return Err((BOOTSTRAP, reason));
-    }
-    Ok((addresses, has_role("controller")))
+    Ok((addresses.collect::<Result<_, _>>()?, has_role("controller")))
 }
 
 fn this_node(node_id: i32) -> Vec<NodeAddress> {
@@ -187,5 +202,25 @@ mod tests {
         };
         assert!(is_only_voter("localhost:9093") && is_only_voter("kafka:9093"));
         assert!(!is_only_voter("other:9093") && !is_only_voter("kafka:9093,other:9093"));
+    }
+
+    #[test]
+    fn a_node_without_roles_is_a_controller_if_the_bootstrap_servers_name_it() {
+        let read = |servers: &str| {
+            let settings = [
+                "advertised.listeners=PLAINTEXT://kafka:9092,CONTROLLER://kafka:9093",
+                "controller.listener.names=CONTROLLER",
+                &format!("controller.quorum.bootstrap.servers={servers}"),
+            ];
+            let overrides = settings.iter().map(|setting| (*setting).to_owned()).collect();
+            let (config, _) = LiveConfig::load_from(Inputs { overrides, ..Inputs::default() })?;
+            let cluster = &config.load().cluster;
+            Ok::<_, String>((cluster.is_broker, cluster.quorum.is_voter, cluster.quorum.is_only_voter()))
+        };
+        assert_eq!(read("localhost:9093"), Ok((true, true, true)));
+        assert_eq!(read("other:9093,kafka:9093"), Ok((true, true, false)));
+        for others in ["other:9093", "kafka:9092", "localhost:9094"] {
+            assert!(read(others).unwrap_err().contains("needs process.roles"), "{others}");
+        }
     }
 }

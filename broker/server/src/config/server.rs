@@ -5,10 +5,13 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use millrace_metadata::config::{ConfigLayers, ConfigMap, ConfigValue, broker_def, effective};
+use millrace_metadata::config::{
+    ConfigLayers, ConfigMap, ConfigValue, broker_def, effective, listener_key, why_stored_is_unused,
+};
 
 use super::inputs::Settings;
 use super::listeners::Listener;
+use super::memory::decompressed_bytes_max;
 use super::quorum::ClusterConfig;
 
 /// A hundred years, for timeouts without a limit.
@@ -77,6 +80,8 @@ config_struct! {
         request_bytes_max: usize = values.number("socket.request.max.bytes")?,
         /// Of all connections together.
         queued_request_bytes_max: usize = values.limit("queued.max.request.bytes")?,
+        /// Of the records of one request, if the broker has to read them.
+        decompressed_bytes_max: usize = decompressed_bytes_max(values.settings.memory_limit_bytes),
         /// Of one connection.
         queued_requests_max: usize = values.number("queued.max.requests")?,
         connections_max: usize = values.number("max.connections")?,
@@ -84,6 +89,8 @@ config_struct! {
         connections_of_ip_max: HashMap<IpAddr, usize> = connections_of_ip(values)?,
         /// New connections per second.
         connection_rate_max: usize = values.number("max.connection.creation.rate")?,
+        /// `listener.name.NAME.KEY` by [`simplified`] name and key.
+        of_listeners: HashMap<(String, &'static str), usize> = limits_of_listeners(values),
         connection_idle_max: Duration = values.duration("connections.max.idle.ms")?,
         fetch_bytes_max: i32 = values.number("fetch.max.bytes")?,
         fetch_sessions_max: usize = values.number("max.incremental.fetch.session.cache.slots")?,
@@ -91,6 +98,29 @@ config_struct! {
         fetch_session_eviction_min: Duration = Duration::from_secs(120),
         parked_requests_max: usize = values.number("max.parked.requests")?,
     }
+}
+
+impl LimitsConfig {
+    /// The value of `listener.name.LISTENER.KEY`. `usize::MAX` if it is not set.
+    pub(crate) fn of_listener(&self, listener: &str, key: &'static str) -> usize {
+        self.of_listeners.get(&(simplified(listener), key)).copied().unwrap_or(usize::MAX)
+    }
+}
+
+/// A listener's name in lower case and with dots between its words: environment variables cannot tell `_` from `.`.
+fn simplified(listener: &str) -> String {
+    let words: Vec<_> = listener.split(['.', '_', '-']).filter(|word| !word.is_empty()).collect();
+    words.join(".").to_lowercase()
+}
+
+fn limits_of_listeners(values: &Values<'_>) -> HashMap<(String, &'static str), usize> {
+    let ConfigLayers { broker, default_broker, static_configs, .. } = values.layers;
+    // Later values replace earlier ones.
+    let limits = static_configs.iter().chain(default_broker).chain(broker).filter_map(|(name, value)| {
+        let (listener, key) = listener_key(name)?;
+        Some(((simplified(listener), key), value.trim().parse().ok()?))
+    });
+    limits.collect()
 }
 
 config_struct! {
@@ -219,6 +249,26 @@ impl ServerConfig {
             replication: ReplicationConfig::read(values)?,
             properties: values.settings.values.clone(),
         })
+    }
+
+    /// The reason if `name` is a limit of a listener that this broker does not have.
+    fn why_listener_limit_is_unused(&self, name: &str) -> Option<String> {
+        let (listener, _) = listener_key(name)?;
+        let names: Vec<_> = self.listeners.iter().map(|listener| listener.name.as_str()).collect();
+        let exists = names.iter().any(|name| simplified(name) == simplified(listener));
+        (!exists).then(|| format!("the listeners of broker {} are {}", self.node_id, names.join(", ")))
+    }
+
+    /// A warning for each of `names` that is a limit of a listener that this broker does not have.
+    pub(super) fn listener_warnings<'a>(&self, names: impl Iterator<Item = &'a String>) -> Vec<String> {
+        names
+            .filter_map(|name| Some(format!("ignoring {name}: {}", self.why_listener_limit_is_unused(name)?)))
+            .collect()
+    }
+
+    /// The reason if a broker setting in the metadata log has no effect on this broker.
+    pub(crate) fn why_stored_is_unused(&self, name: &str, value: &str) -> Option<String> {
+        why_stored_is_unused(name, value).or_else(|| self.why_listener_limit_is_unused(name))
     }
 }
 

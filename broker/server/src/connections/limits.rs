@@ -9,13 +9,14 @@ use parking_lot::Mutex;
 
 use crate::config::LimitsConfig;
 
-/// Counts open connections, in total and by address.
+/// Counts open connections, in total, by address and by listener.
 #[derive(Debug)]
 pub(crate) struct ConnectionLimits {
     /// Limit that follows from the process's limit on open files.
     descriptors_max: usize,
     open: AtomicUsize,
     by_address: Mutex<HashMap<IpAddr, usize>>,
+    by_listener: Mutex<HashMap<Arc<str>, usize>>,
 }
 
 /// The limit that a new connection exceeds.
@@ -27,6 +28,8 @@ pub(crate) enum TooMany {
     Descriptors(usize),
     #[error("max.connections.per.ip ({0}) is reached")]
     FromAddress(usize),
+    #[error("max.connections of the listener ({0}) is reached")]
+    OnListener(usize),
 }
 
 /// An open connection. Dropping it decreases the counters.
@@ -34,11 +37,17 @@ pub(crate) enum TooMany {
 pub(crate) struct ConnectionSlot {
     limits: Arc<ConnectionLimits>,
     address: IpAddr,
+    listener: Arc<str>,
 }
 
 impl ConnectionLimits {
     pub(crate) fn new(descriptors_max: usize) -> Self {
-        Self { descriptors_max, open: AtomicUsize::new(0), by_address: Mutex::default() }
+        Self {
+            descriptors_max,
+            open: AtomicUsize::new(0),
+            by_address: Mutex::default(),
+            by_listener: Mutex::default(),
+        }
     }
 
     /// Number of open connections.
@@ -50,6 +59,7 @@ impl ConnectionLimits {
     pub(crate) fn admit(
         self: &Arc<Self>,
         address: IpAddr,
+        listener: &Arc<str>,
         limits: &LimitsConfig,
     ) -> Result<ConnectionSlot, TooMany> {
         let mut by_address = self.by_address.lock();
@@ -65,9 +75,16 @@ impl ConnectionLimits {
         if from_address >= max {
             return Err(TooMany::FromAddress(max));
         }
+        let mut by_listener = self.by_listener.lock();
+        let on_listener = by_listener.entry(Arc::clone(listener)).or_default();
+        let max = limits.of_listener(listener, "max.connections");
+        if *on_listener >= max {
+            return Err(TooMany::OnListener(max));
+        }
+        *on_listener += 1;
         by_address.insert(address, from_address + 1);
         self.open.fetch_add(1, Ordering::Relaxed);
-        Ok(ConnectionSlot { limits: Arc::clone(self), address })
+        Ok(ConnectionSlot { limits: Arc::clone(self), address, listener: Arc::clone(listener) })
     }
 }
 
@@ -79,6 +96,9 @@ impl Drop for ConnectionSlot {
             if *count == 0 {
                 by_address.remove(&self.address);
             }
+        }
+        if let Some(count) = self.limits.by_listener.lock().get_mut(&self.listener) {
+            *count -= 1;
         }
         self.limits.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -97,7 +117,7 @@ mod tests {
         let (config, _) = LiveConfig::load_from(inputs).unwrap();
         let config = config.load();
         let limits = Arc::new(ConnectionLimits::new(1_000));
-        let admit = |last| limits.admit(IpAddr::from([127, 0, 0, last]), &config.limits);
+        let admit = |last| limits.admit(IpAddr::from([127, 0, 0, last]), &"PLAINTEXT".into(), &config.limits);
         let first = admit(1).unwrap();
         let _second = admit(1).unwrap();
         assert_eq!(admit(1).unwrap_err(), TooMany::FromAddress(2));

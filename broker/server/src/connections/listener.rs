@@ -104,7 +104,7 @@ pub(crate) struct Acceptor {
 
 impl Acceptor {
     pub(crate) async fn run(self, listener: BoundListener) {
-        let mut rate = AcceptRate::new(self.services.config.load().limits.connection_rate_max);
+        let mut rate = AcceptRate { second_start: Instant::now(), accepted: 0 };
         let _registration = match &listener.socket {
             ListenerSocket::Tcp(socket) if !listener.is_for_controller => {
                 Some(self.services.client_sockets.register(socket.as_raw_fd(), SocketKind::Listener))
@@ -112,7 +112,7 @@ impl Acceptor {
             _ => None,
         };
         loop {
-            rate.wait().await;
+            rate.wait(self.rate_max(&listener)).await;
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 accepted = listener.accept() => match accepted {
@@ -123,8 +123,18 @@ impl Acceptor {
         }
     }
 
+    /// New connections per second.
+    fn rate_max(&self, listener: &BoundListener) -> usize {
+        let limits = &self.services.config.load().limits;
+        limits.connection_rate_max.min(limits.of_listener(&listener.name, "max.connection.creation.rate"))
+    }
+
     fn admit(&self, stream: Stream, address: SocketAddr, listener: &BoundListener) {
-        match self.services.connections.admit(address.ip(), &self.services.config.load().limits) {
+        match self.services.connections.admit(
+            address.ip(),
+            &listener.name,
+            &self.services.config.load().limits,
+        ) {
             Ok(slot) => {
                 let connection = Connection::new(
                     stream,
@@ -135,7 +145,7 @@ impl Acceptor {
             }
             Err(reason) => {
                 if let Some(suppressed) = REJECTED.admit() {
-                    warn!(client = %address, suppressed, "connection refused: {reason}");
+                    warn!(client = %address, listener = %listener.name, suppressed, "connection refused: {reason}");
                 }
             }
         }
@@ -151,18 +161,13 @@ impl Acceptor {
 
 /// Limits new connections per second (`max.connection.creation.rate`). The others wait in the socket's backlog.
 struct AcceptRate {
-    per_second_max: usize,
     second_start: Instant,
     accepted: usize,
 }
 
 impl AcceptRate {
-    fn new(per_second_max: usize) -> Self {
-        Self { per_second_max, second_start: Instant::now(), accepted: 0 }
-    }
-
-    async fn wait(&mut self) {
-        if self.accepted >= self.per_second_max {
+    async fn wait(&mut self, per_second_max: usize) {
+        if self.accepted >= per_second_max {
             tokio::time::sleep_until(self.second_start + Duration::from_secs(1)).await;
         }
         if self.second_start.elapsed() >= Duration::from_secs(1) {

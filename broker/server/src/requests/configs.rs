@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, HashSet};
 
 use millrace_metadata::config::{
-    ConfigDef, ConfigLayers, ConfigSource, Resolved, SynonymValue, UpdateMode, broker_def, broker_defs,
-    resolve, topic_defs,
+    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, NO_EFFECT, Resolved, UpdateMode, broker_def,
+    broker_defs, listener_key, may_be_secret, resolve, topic_defs,
 };
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_metadata::image::{ClusterImage, ResourceType};
@@ -108,11 +108,11 @@ fn describe_resource(
             let layers = image.configs.topic_layers(name, &node, &config.properties);
             Ok(topic_defs().map(|def| entry(def, resolve(def, &layers), include)).collect())
         }
-        Some(ResourceType::Broker) if name.is_empty() => Ok(describe_broker_defaults(image, include)),
+        Some(ResourceType::Broker) if name.is_empty() => Ok(describe_broker_defaults(image, config, include)),
         Some(ResourceType::Broker) => {
             check_broker(name, config.node_id, " or empty string,")?;
             let layers = image.configs.broker_layers(&node, &config.properties);
-            Ok(describe_broker(&layers, include))
+            Ok(describe_broker(&layers, config, include))
         }
         Some(ResourceType::BrokerLogger) => {
             if name.is_empty() {
@@ -142,27 +142,61 @@ fn check_broker(name: &str, node_id: i32, or: &str) -> Result<(), ApiError> {
     }
 }
 
-fn describe_broker(layers: &ConfigLayers<'_>, include: Include) -> Entries {
-    broker_defs().map(|def| entry(def, resolve(def, layers), include)).collect()
+/// All settings with a definition, and all others that are set. Kafka's tool deletes only what is listed.
+fn describe_broker(layers: &ConfigLayers<'_>, config: &ServerConfig, include: Include) -> Entries {
+    let stored = layers.broker.iter().chain(layers.default_broker);
+    let unused = stored.filter(|(name, value)| config.why_stored_is_unused(name, value).is_some());
+    let all_layers = [layers.broker, layers.default_broker, layers.static_configs];
+    let of_listeners =
+        all_layers.into_iter().flat_map(ConfigMap::keys).filter(|name| listener_key(name).is_some());
+    let as_set: BTreeSet<_> = unused.map(|(name, _)| name).chain(of_listeners).map(String::as_str).collect();
+    let defined = broker_defs().filter(|def| !as_set.contains(def.name));
+    let defined = defined.map(|def| entry(def, resolve(def, layers), include));
+    defined.chain(as_set.iter().filter_map(|name| entry_as_set(name, layers, config, include))).collect()
 }
 
 /// The settings that were changed at run time for all brokers.
-fn describe_broker_defaults(image: &ClusterImage, include: Include) -> Entries {
-    let set = image.configs.of(ResourceType::Broker, "");
-    let source = ConfigSource::DynamicDefaultBroker;
-    let entries = set.iter().map(|(name, value)| match broker_def(name) {
-        Some(def) => {
-            let synonyms = vec![SynonymValue { name: def.name, value: value.clone(), source }];
-            entry(def, Resolved { value: Some(value.clone()), source, synonyms }, include)
-        }
-        None => DescribeConfigsResourceResult {
-            name: name.clone(),
-            value: Some(value.clone()),
-            config_source: source.wire_id(),
-            ..DescribeConfigsResourceResult::default()
-        },
+fn describe_broker_defaults(image: &ClusterImage, config: &ServerConfig, include: Include) -> Entries {
+    let (default_broker, none) = (image.configs.of(ResourceType::Broker, ""), &ConfigMap::new());
+    let layers = ConfigLayers { topic: None, broker: none, default_broker, static_configs: none };
+    default_broker.keys().filter_map(|name| entry_as_set(name, &layers, config, include)).collect()
+}
+
+/// A broker setting with the value that is set, whether or not it has an effect. `None` if it is not set.
+fn entry_as_set(
+    name: &str,
+    layers: &ConfigLayers<'_>,
+    config: &ServerConfig,
+    include: Include,
+) -> Option<DescribeConfigsResourceResult> {
+    let sources = [
+        (layers.broker, ConfigSource::DynamicBroker),
+        (layers.default_broker, ConfigSource::DynamicDefaultBroker),
+        (layers.static_configs, ConfigSource::StaticBroker),
+    ];
+    let values = sources.into_iter().filter_map(|(layer, source)| Some((layer.get(name)?, source.wire_id())));
+    let (value, config_source) = values.clone().next()?;
+    let (def, is_sensitive) = (broker_def(name), may_be_secret(name));
+    let shown = |value: &String| (!is_sensitive).then(|| value.clone());
+    let synonyms = values.filter(|_| include.synonyms).map(|(value, source)| DescribeConfigsSynonym {
+        name: name.to_owned(),
+        value: shown(value),
+        source,
     });
-    entries.collect()
+    let documentation = || match config.why_stored_is_unused(name, value) {
+        Some(reason) => Some(format!("{NO_EFFECT}{reason}.")),
+        None => def.map(|def| def.doc.to_owned()),
+    };
+    Some(DescribeConfigsResourceResult {
+        name: name.to_owned(),
+        value: shown(value),
+        read_only: def.is_some_and(|def| def.update == UpdateMode::ReadOnly),
+        config_source,
+        is_sensitive,
+        synonyms: synonyms.collect(),
+        config_type: def.map_or(0, |def| def.kind.wire_id()),
+        documentation: include.documentation.then(documentation).flatten(),
+    })
 }
 
 fn entry(def: &ConfigDef, resolved: Resolved, include: Include) -> DescribeConfigsResourceResult {
@@ -275,4 +309,33 @@ pub(super) fn list_config_resources(
         }
     }
     ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Inputs;
+
+    /// Millrace's controller refuses these, but Kafka's stores them.
+    #[test]
+    fn settings_that_only_kafka_accepts_are_listed_as_they_are_stored() {
+        let stored = [
+            ("listeners", "PLAINTEXT://:1"),
+            ("log.cleaner.dedupe.buffer.size", "1000"),
+            ("plugin.token", "secret"),
+        ];
+        let (broker, none): (ConfigMap, _) = (stored.into_iter().collect(), &ConfigMap::new());
+        let layers =
+            ConfigLayers { topic: None, broker: &broker, default_broker: none, static_configs: none };
+        let config = LiveConfig::load_from(Inputs::default()).unwrap().0.load();
+        let entries = describe_broker(&layers, &config, Include { synonyms: true, documentation: true });
+        for (name, value) in stored {
+            let [entry] = entries.iter().filter(|entry| entry.name == name).collect::<Vec<_>>()[..] else {
+                panic!("{name} is not listed once");
+            };
+            assert_eq!(entry.config_source, ConfigSource::DynamicBroker.wire_id());
+            assert_eq!(entry.value.as_deref(), (value != "secret").then_some(value));
+            assert!(entry.documentation.as_ref().unwrap().starts_with(NO_EFFECT), "{entry:?}");
+        }
+    }
 }

@@ -111,7 +111,7 @@ fn route(services: &Arc<Services>, context: RequestContext, body: Reader) -> Res
         return Ok(Dispatched::Done(Err(turned_away::REASON.to_owned())));
     }
     match context.api_key {
-        ApiKey::Produce => execute(services, context, body, |s, c, r| produce::produce(&s.partitions, &s.cpu_pool, &s.turned_away, &c, r).map(move |r| current_leader::add_to_produce(&s.controller, &c, r))),
+        ApiKey::Produce => execute(services, context, body, |s, c, r| produce::produce(&s.partitions, &s.cpu_pool, &s.turned_away, s.config.load().limits.decompressed_bytes_max, &c, r).map(move |r| current_leader::add_to_produce(&s.controller, &c, r))),
         ApiKey::Fetch if context.peer.is_for_controller => execute(services, context, body, |s, c, r| {
             if controller::reads_metadata(&r) { controller::fetch_metadata(Arc::clone(&s.controller), r) } else { fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &c, r) }
         }),

@@ -28,8 +28,6 @@ const FIRST_WITH_BATCHES: i16 = 3;
 const FIRST_WITH_ZSTD: i16 = 7;
 /// The first version with topic ids (KIP-516).
 const FIRST_WITH_IDS: i16 = 13;
-/// Maximum size of the decompressed records of a request.
-const DECOMPRESSED_BYTES_MAX: usize = 100 << 20;
 /// `acks=all`: the response waits until the records are on all in-sync replicas.
 const ACKS_ALL: i16 = -1;
 /// The magic byte of record batches, and its position.
@@ -76,6 +74,7 @@ pub(super) fn produce(
     partitions: &Partitions,
     cpu_pool: &CpuPool,
     turned_away: &TurnedAway,
+    decompressed_bytes_max: usize,
     context: &RequestContext,
     request: ProduceRequest,
 ) -> Handled<ProduceResponse> {
@@ -99,13 +98,14 @@ pub(super) fn produce(
     if needs_decoding {
         let (cpu_pool, peer) = (cpu_pool.clone(), Arc::clone(&context.peer));
         let result = Box::pin(async move {
-            let (response, uncommitted) = cpu_pool.run(move || append_all(topics, acks, &peer)).await;
+            let (response, uncommitted) =
+                cpu_pool.run(move || append_all(topics, acks, &peer, decompressed_bytes_max)).await;
             wait_until_committed(response, uncommitted, acks, Instant::now() + timeout).await
         });
         // The next request must wait, so that its batches are appended after these.
         return Handled::Pending { result, pipelined: false };
     }
-    let (response, uncommitted) = append_all(topics, acks, &context.peer);
+    let (response, uncommitted) = append_all(topics, acks, &context.peer, decompressed_bytes_max);
     if acks == 0 || uncommitted.is_empty() {
         return Handled::Done(finish(response, acks));
     }
@@ -170,9 +170,13 @@ fn validate_request(
     topics
 }
 
-fn append_all(topics: Vec<TopicAppends>, acks: i16, peer: &Peer) -> (ProduceResponse, Vec<Uncommitted>) {
+fn append_all(
+    topics: Vec<TopicAppends>,
+    acks: i16,
+    peer: &Peer,
+    mut decompression_budget: usize,
+) -> (ProduceResponse, Vec<Uncommitted>) {
     let mut uncommitted = Vec::new();
-    let mut decompression_budget = DECOMPRESSED_BYTES_MAX;
     let responses = topics.into_iter().enumerate().map(|(topic_position, topic)| {
         let responses = topic.partitions.into_iter().enumerate().map(|(partition_position, append_to)| {
             let PartitionAppend { index, sequence, input } = append_to;

@@ -1,5 +1,8 @@
 //! Changes of settings at run time, by the admin API and by SIGHUP, and topics created at the start.
 
+use std::process::Command;
+use std::time::{Duration, Instant};
+
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -8,12 +11,13 @@ use millrace_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use millrace_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_tests::records::{batch, produce};
-use millrace_tests::{Connection, Millrace, until};
+use millrace_tests::{Connection, Millrace, paths, until};
 use rustix::process::Signal;
 
 const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub(crate) const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 
 const SET: i8 = 0;
@@ -41,7 +45,12 @@ fn alter(
     (response.error_code, response.error_message.unwrap_or_default())
 }
 
-fn describe(client: &mut Connection, kind: i8, resource: &str, key: &str) -> DescribeConfigsResourceResult {
+pub(crate) fn describe(
+    client: &mut Connection,
+    kind: i8,
+    resource: &str,
+    key: &str,
+) -> DescribeConfigsResourceResult {
     let request = DescribeConfigsRequest {
         resources: vec![DescribeConfigsResource {
             resource_type: kind,
@@ -117,6 +126,130 @@ fn the_connection_limit_can_be_changed() {
     assert!(!broker.connect().is_ready());
     assert_eq!(alter(&mut client, BROKER, "", DELETE, "max.connections", "").0, ErrorCode::NONE);
     assert!(broker.connect().is_ready());
+}
+
+#[test]
+fn a_listener_has_a_connection_limit_of_its_own() {
+    let (directory, main, limited) =
+        (tempfile::tempdir().unwrap(), crate::free_address(), crate::free_address());
+    let settings = [
+        &format!("listeners=PLAINTEXT://{main},FOR_GUESTS://{limited}"),
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,FOR_GUESTS:PLAINTEXT",
+    ];
+    let launcher = [
+        "env",
+        "KAFKA_LISTENER_NAME_FOR__GUESTS_MAX_CONNECTIONS=1",
+        "KAFKA_LISTENER_NAME_GONE_MAX_CONNECTIONS=1",
+    ];
+    let mut broker = Millrace::spawn_with(&launcher, main, directory.path(), &settings);
+    broker.wait_ready();
+    let (mut client, mut first) = (broker.connect(), Connection::open(limited));
+    assert!(first.is_ready() && !Connection::open(limited).is_ready() && broker.connect().is_ready());
+
+    let key = "listener.name.for_guests.max.connections";
+    assert_eq!(alter(&mut client, BROKER, "1", SET, key, "many").0, ErrorCode::INVALID_REQUEST);
+    assert_eq!(alter(&mut client, BROKER, "1", SET, key, "2").0, ErrorCode::NONE);
+    assert_eq!(describe(&mut client, BROKER, "1", key).value.as_deref(), Some("2"));
+    let mut second = Connection::open(limited);
+    assert!(second.is_ready() && !Connection::open(limited).is_ready());
+    drop(second);
+    until("a closed connection does not count", || Connection::open(limited).is_ready().then_some(()));
+    let output = broker.process.output();
+    let warning =
+        "ignoring listener.name.gone.max.connections: the listeners of broker 1 are PLAINTEXT, FOR_GUESTS";
+    assert!(output.contains(warning) && output.matches("ignoring").count() == 1, "{output}");
+}
+
+#[test]
+fn the_rate_of_new_connections_can_be_changed() {
+    let broker = Millrace::start(&[]);
+    let mut client = broker.connect();
+    for key in ["max.connection.creation.rate", "listener.name.plaintext.max.connection.creation.rate"] {
+        assert_eq!(alter(&mut client, BROKER, "", SET, key, "1").0, ErrorCode::NONE);
+        let start = Instant::now();
+        assert!((0..4).all(|_| broker.connect().is_ready()));
+        assert!(start.elapsed() > Duration::from_secs(1), "{key}");
+        assert_eq!(alter(&mut client, BROKER, "", DELETE, key, "").0, ErrorCode::NONE);
+    }
+}
+
+#[test]
+fn the_memory_for_compaction_can_be_changed() {
+    let broker = Millrace::start(&["log.cleaner.backoff.ms=50"]);
+    broker.create_topic("keys", &[("segment.bytes", "1048576")]);
+    let mut client = broker.connect();
+    for first in (0..100_000_u32).step_by(5_000) {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for key in first..first + 5_000 {
+            builder.append(-1, Some(&key.to_be_bytes()), Some(&[0; 20]), &[]);
+        }
+        assert_eq!(produce(&mut client, "keys", builder.build().unwrap()).error_code, ErrorCode::NONE);
+    }
+    assert_eq!(
+        alter(&mut client, BROKER, "", SET, "log.cleaner.dedupe.buffer.size", "1048576").0,
+        ErrorCode::NONE
+    );
+    assert_eq!(alter(&mut client, TOPIC, "keys", SET, "cleanup.policy", "compact").0, ErrorCode::NONE);
+    let output = until("the log is compacted", || {
+        Some(broker.process.output()).filter(|it| it.contains("log compacted"))
+    });
+    assert!(output.contains("incomplete=true"), "the keys do not fit in one pass: {output}");
+}
+
+#[test]
+fn an_unusable_setting_does_not_block_others() {
+    let broker = Millrace::start(&[]);
+    let (mut client, key) = (broker.connect(), "max.connections.per.ip.overrides");
+    assert_eq!(alter(&mut client, BROKER, "", SET, key, "127.0.0.1").0, ErrorCode::INVALID_REQUEST);
+    // This name fails without a query to a name server.
+    assert_eq!(alter(&mut client, BROKER, "", SET, key, "a\0b:5").0, ErrorCode::NONE);
+    assert_eq!(alter(&mut client, BROKER, "", SET, "max.connections", "1").0, ErrorCode::NONE);
+    assert!(!broker.connect().is_ready());
+    assert!(broker.process.output().contains(&format!("ignoring the dynamic setting {key}: ")));
+}
+
+#[test]
+fn settings_without_effect_have_a_warning_and_are_listed_and_deleted() {
+    let broker = Millrace::start(&[]);
+    let configs = |arguments: &[&str]| {
+        let mut command = Command::new(paths::millrace());
+        command.args(["kafka-configs", "--bootstrap-server", &broker.address.to_string()]).args(arguments);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    let settings = [
+        ("num.replica.fetchers", "4", "4 sensitive=false"),
+        ("log.preallocate", "true", "true sensitive=false"),
+        ("listener.name.other.max.connections", "5", "5 sensitive=false"),
+        ("listener.name.plaintext.ssl.keystore.password", "hunter2", "null sensitive=true"),
+    ];
+    for entity in ["--broker=1", "--broker-defaults"] {
+        let before = configs(&["--describe", entity]);
+        for (key, value, shown) in settings {
+            let added = configs(&["--alter", entity, "--add-config", &format!("{key}={value}")]);
+            let listed = configs(&["--describe", entity]);
+            assert!(listed.contains(&format!("{key}={shown}")) && !listed.contains("hunter2"), "{listed}");
+            assert!(added.contains(&format!("warning: {key} has no effect: ")), "{added}");
+            assert!(broker.process.output().contains(&format!("ignoring the dynamic setting {key}: ")));
+            configs(&["--alter", entity, "--delete-config", key]);
+        }
+        assert_eq!(configs(&["--describe", entity]), before);
+    }
+    assert!(!broker.process.output().contains("hunter2"));
+}
+
+#[test]
+fn a_long_key_is_refused_with_the_limit() {
+    let broker = Millrace::start(&[]);
+    broker.create_topic("orders", &[]);
+    let mut client = broker.connect();
+    for (kind, resource, start) in [(BROKER, "1", "log."), (BROKER, "", "ssl."), (TOPIC, "orders", "max.")] {
+        let (code, text) =
+            alter(&mut client, kind, resource, SET, &(start.to_owned() + &"x".repeat(99_996)), "1");
+        assert_eq!(code, ErrorCode::INVALID_CONFIG);
+        assert!(text.len() < 200 && text.ends_with("has 100000 bytes; the limit is 512"), "{text:.200}");
+    }
 }
 
 /// A metadata request that creates the topic.

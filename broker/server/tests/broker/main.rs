@@ -6,9 +6,12 @@ mod commands;
 mod dynamic_settings;
 mod http;
 mod interrupt;
+mod log_text;
+mod memory_limit;
 mod page;
 mod page_cluster;
 mod printed_commands;
+mod properties_file;
 mod public_settings;
 mod versions;
 

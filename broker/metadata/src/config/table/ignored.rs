@@ -14,7 +14,6 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
             "connections.max.reauth.ms",
             "delegation.token.",
             "early.start.listeners",
-            "listener.name.",
             "password.encoder.",
             "principal.builder.class",
             "sasl.",
@@ -23,6 +22,11 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
             "ssl.",
             "super.users",
         ],
+    },
+    UnusedKeys {
+        reason: "only max.connections and max.connection.creation.rate can be set for a listener; TLS and SASL are not \
+                 supported yet",
+        names: &["listener.name."],
     },
     UnusedKeys {
         reason: "transactions are not supported yet",
@@ -164,6 +168,16 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
         ],
     },
     UnusedKeys { reason: "it belongs to another distribution of Kafka", names: &["confluent."] },
+];
+
+/// Defaults of topic settings. Values other than the default are accepted with a warning.
+pub(in crate::config) static ONLY_DEFAULT: &[UnusedKeys] = &[
+    UnusedKeys { reason: "files grow as they are written", names: &["log.preallocate"] },
+    UnusedKeys {
+        reason: "tiered storage is not supported yet",
+        names: &["log.local.retention.bytes", "log.local.retention.ms"],
+    },
+    UnusedKeys { reason: "Millrace's lz4 codec has one level", names: &["compression.lz4.level"] },
 ];
 
 /// Rejected unless the value is empty or false, because ignoring them would be unsafe.

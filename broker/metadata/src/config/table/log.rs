@@ -121,7 +121,7 @@ pub(super) static LOG: &[ConfigDef] = &[
         Some("134217728"),
         AtLeast(1_048_576),
         "Memory for the keys of a log during compaction, in bytes. A log with more keys is compacted in \
-         several passes.",
+         several passes. The default is at most an eighth of the container's memory limit.",
     )
     .dynamic(ClusterWide),
     broker(

@@ -11,7 +11,7 @@ mod topic;
 
 use super::def::ConfigDef;
 
-pub(super) use self::ignored::{IGNORED, REFUSED};
+pub(super) use self::ignored::{IGNORED, ONLY_DEFAULT, REFUSED};
 pub(super) use self::topic::TOPIC;
 
 /// Kafka settings that this broker does not use.

@@ -10,6 +10,17 @@ const AT_LEAST_1_OR_MINUS_1: Validator = Custom {
     check: |value| value.as_i64().is_some_and(|bytes| bytes == -1 || bytes >= 1),
 };
 
+const HOSTS_WITH_COUNTS: Validator = Custom {
+    rule: "expected ADDRESS:COUNT separated by commas",
+    check: |value| {
+        let pairs = value.as_str().unwrap_or_default().split(',').map(str::trim);
+        let has_count = |pair: &str| {
+            pair.rsplit_once(':').is_some_and(|(_, count)| count.trim().parse::<usize>().is_ok())
+        };
+        pairs.filter(|pair| !pair.is_empty()).all(has_count)
+    },
+};
+
 pub(super) static NETWORK: &[ConfigDef] = &[
     broker(
         "listeners",
@@ -79,7 +90,8 @@ pub(super) static NETWORK: &[ConfigDef] = &[
         Int,
         Some("104857600"),
         AtLeast(1),
-        "Maximum size of a request. The broker closes connections that send larger ones.",
+        "Maximum size of a request. The broker closes connections that send larger ones. Unless \
+         queued.max.request.bytes is set, the default is at most an eighth of the container's memory limit.",
     ),
     broker(
         "socket.send.buffer.bytes",
@@ -116,14 +128,16 @@ pub(super) static NETWORK: &[ConfigDef] = &[
         Some("268435456"),
         AT_LEAST_1_OR_MINUS_1,
         "Maximum size of all requests in progress together. At the limit, the broker stops reading from \
-         connections. -1 means no limit, which is Kafka's default.",
+         connections. -1 means no limit, which is Kafka's default. The default is at most a quarter of the \
+         container's memory limit.",
     ),
     broker(
         "max.connections",
         Int,
         Some("2147483647"),
         AtLeast(0),
-        "Maximum number of open connections. Further connections are closed.",
+        "Maximum number of open connections. Further connections are closed. \
+         listener.name.NAME.max.connections is an additional limit for one listener.",
     )
     .dynamic(ClusterWide),
     broker(
@@ -139,7 +153,7 @@ pub(super) static NETWORK: &[ConfigDef] = &[
         "max.connections.per.ip.overrides",
         String,
         Some(""),
-        Any,
+        HOSTS_WITH_COUNTS,
         "Values of max.connections.per.ip for single addresses, as HOST:COUNT separated by commas.",
     )
     .dynamic(ClusterWide),
@@ -148,7 +162,8 @@ pub(super) static NETWORK: &[ConfigDef] = &[
         Int,
         Some("2147483647"),
         AtLeast(0),
-        "Maximum number of new connections per second. Further connections wait.",
+        "Maximum number of new connections per second on each listener. Further connections wait. \
+         listener.name.NAME.max.connection.creation.rate lowers it for one listener.",
     )
     .dynamic(ClusterWide),
     broker(

@@ -96,7 +96,8 @@ pub(super) static NODE: &[ConfigDef] = &[
         Some(""),
         Any,
         "All controllers as HOST:PORT, instead of controller.quorum.voters, if their number can change. \
-         Requires process.roles. If none of them has a cluster, the one with the lowest node.id creates it.",
+         Requires process.roles, unless it names a controller listener of this node. If none of them has a \
+         cluster, the one with the lowest node.id creates it.",
     ),
     broker(
         "controller.quorum.auto.join.enable",

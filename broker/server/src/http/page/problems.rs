@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use super::brokers::is_almost_full;
 use super::status::TopicRow;
 use super::view::View;
+use crate::config::{OWN_CLUSTER, OWN_CLUSTER_HELP};
 use crate::partitions::DiskError;
 use crate::requests::Services;
 
@@ -113,6 +114,9 @@ impl Problems {
     }
 
     fn of_controller(&mut self, services: &Services, view: &View) {
+        if services.config.load().cluster.ignores_zookeeper && view.image.brokers.len() <= 1 {
+            self.add(WARNING, OWN_CLUSTER, OWN_CLUSTER_HELP);
+        }
         if active_controller(services, view).is_none() {
             let help = format!(
                 "Topics, settings and leaders cannot change until a majority of the controllers ({}) runs. Leaders and \

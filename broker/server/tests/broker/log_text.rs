@@ -1,0 +1,75 @@
+//! Text of clients in the broker's log.
+
+use bytes::Bytes;
+use millrace_protocol::header::RequestHeader;
+use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use millrace_protocol::{ApiKey, encode_to_bytes};
+use millrace_tests::{Connection, until};
+
+const TEXT: &str = "a\nFORGED\rFORGED\x1b[2J\u{9b}2J\u{2028}\u{202e}z";
+
+/// The log after a client with [`TEXT`] as its id has joined a group, and has sent a request that is not valid.
+fn log_in(format: &str) -> String {
+    let directory = tempfile::tempdir().unwrap();
+    let arguments =
+        ["--log-level=debug", "--log-format", format, "--override=offsets.topic.num.partitions=1"];
+    let (process, address) = crate::serve(directory.path(), &arguments);
+    let mut client = Connection::open(address);
+    let header = |api_key: ApiKey, request_api_version| {
+        let client_id = Some(TEXT.to_owned());
+        let header = RequestHeader {
+            request_api_key: api_key.number(),
+            request_api_version,
+            correlation_id: 1,
+            client_id,
+        };
+        encode_to_bytes(&header, 1).unwrap()
+    };
+    let request = JoinGroupRequest {
+        group_id: TEXT.to_owned(),
+        session_timeout_ms: 30_000,
+        protocol_type: TEXT.to_owned(),
+        protocols: vec![JoinGroupRequestProtocol { name: TEXT.to_owned(), metadata: Bytes::new() }],
+        ..Default::default()
+    };
+    let find = millrace_protocol::messages::find_coordinator::FindCoordinatorRequest {
+        key: TEXT.to_owned(),
+        ..Default::default()
+    };
+    until("the group has a coordinator", || client.request(&find, 2).error_code.is_ok().then_some(()));
+    until("the client has joined", || {
+        client.send_frame(&[header(ApiKey::JoinGroup, 3), encode_to_bytes(&request, 3).unwrap()].concat());
+        client.frame().unwrap();
+        process.output().contains("is rebalancing").then_some(())
+    });
+    client.send_frame(&header(ApiKey::JoinGroup, 3));
+    client.wait_until_closed();
+    until("the connection is logged", || {
+        Some(process.output()).filter(|log| log.contains("connection closed"))
+    })
+}
+
+fn assert_is_text(line: &str) {
+    assert!(
+        !line.contains(|letter: char| letter.is_control() || "\u{2028}\u{202e}".contains(letter)),
+        "{line:?}"
+    );
+}
+
+#[test]
+fn each_event_is_one_line_of_text() {
+    let log = log_in("text");
+    assert!(log.contains("FORGED"), "{log}");
+    for line in log.split_terminator('\n') {
+        assert_is_text(line);
+        assert!(line.starts_with("20"), "{line:?}");
+    }
+}
+
+#[test]
+fn json_keeps_the_text_without_control_characters() {
+    let log = log_in("json");
+    let events = log.split_terminator('\n').inspect(|line| assert_is_text(line));
+    let events: Vec<serde_json::Value> = events.map(|line| serde_json::from_str(line).unwrap()).collect();
+    assert!(events.iter().any(|event| event["message"].as_str().unwrap().contains('\u{202e}')), "{log}");
+}
