@@ -8,6 +8,7 @@ use millrace_client::{
     AlterConfigOp, AlterOp, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ListGroupsOptions, ResourceKind, Target,
 };
+use millrace_metadata::config::NO_EFFECT;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_client_quotas as quotas;
 use millrace_protocol::messages::describe_user_scram_credentials as scram;
@@ -226,7 +227,7 @@ async fn settings(
     all: bool,
 ) -> Result<Vec<ConfigEntry>, Failure> {
     let Some((resource, own_source)) = kind.resource(name) else { return Ok(Vec::new()) };
-    let options = DescribeConfigsOptions { synonyms: true, documentation: false };
+    let options = DescribeConfigsOptions { synonyms: true, documentation: kind == EntityType::Brokers };
     let mut settings = Vec::new();
     for (_, entries) in session.admin().describe_configs(vec![resource], options).await? {
         settings.extend(entries?);
@@ -256,6 +257,7 @@ async fn alter(
         }
     }
     let delete = |key: &String| AlterConfigOp { name: key.clone(), op: AlterOp::Delete, value: None };
+    let added_keys: Vec<_> = added.keys().cloned().collect();
     let set = |(name, value)| AlterConfigOp { name, op: AlterOp::Set, value: Some(value) };
     let changes = args.delete_config.iter().map(delete).chain(added.into_iter().map(set)).collect();
     let resource = kind.resource(name).map(|(resource, _)| (resource, changes));
@@ -263,6 +265,16 @@ async fn alter(
         session.admin().incremental_alter_configs(resource.into_iter().collect(), false).await?
     {
         result?;
+    }
+    if kind == EntityType::Brokers && !added_keys.is_empty() {
+        // The change is made, even if the broker cannot describe it.
+        let entries = settings(session, kind, name, false).await.unwrap_or_default();
+        for entry in entries.iter().filter(|entry| added_keys.contains(&entry.name)) {
+            if let Some(reason) = entry.documentation.as_deref().and_then(|text| text.strip_prefix(NO_EFFECT))
+            {
+                io.error_line(format!("warning: {} has no effect: {reason}", entry.name));
+            }
+        }
     }
     io.line(match name {
         "" => format!("Completed updating default config for {} in the cluster.", value_name(&kind)),

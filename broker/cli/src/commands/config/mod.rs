@@ -9,7 +9,7 @@ use millrace_client::{
     AlterConfigOp, AlterOp, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ResourceKind,
 };
-use millrace_metadata::config::{UpdateMode, broker_def, topic_def};
+use millrace_metadata::config::{NO_EFFECT, UpdateMode, broker_def, topic_def};
 use millrace_protocol::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
@@ -383,12 +383,18 @@ async fn alter(
             describe(session, entity, false).await.is_ok_and(|settings| is_applied(&settings, &changes))
         })
         .await;
-        // A broker lists all settings that it uses. Millrace accepts other settings of Kafka and ignores them.
-        if entity.own_source() == ConfigSource::DynamicBroker {
-            let settings = describe(session, entity, false).await?;
-            let is_used = |name: &str| settings.iter().any(|setting| setting.key == name);
-            for change in changes.iter().filter(|change| !is_used(&change.name)) {
-                screen.warn(format!("{} has no effect on {}", change.name, entity.text()));
+        if entity.kind == Kind::Broker {
+            let settings = describe(session, entity, true).await?;
+            for change in changes.iter().filter(|change| change.op != AlterOp::Delete) {
+                let reason = match settings.iter().find(|setting| setting.key == change.name) {
+                    Some(setting) => {
+                        setting.documentation.as_deref().and_then(|text| text.strip_prefix(NO_EFFECT))
+                    }
+                    None => Some("the broker does not list it"),
+                };
+                if let Some(reason) = reason {
+                    screen.warn(format!("{} has no effect on {}: {reason}", change.name, entity.text()));
+                }
             }
         }
     }
