@@ -244,11 +244,12 @@ fn a_long_key_is_refused_with_the_limit() {
     let broker = Millrace::start(&[]);
     broker.create_topic("orders", &[]);
     let mut client = broker.connect();
+    // Strings of the protocol have at most 32,767 bytes.
     for (kind, resource, start) in [(BROKER, "1", "log."), (BROKER, "", "ssl."), (TOPIC, "orders", "max.")] {
         let (code, text) =
-            alter(&mut client, kind, resource, SET, &(start.to_owned() + &"x".repeat(99_996)), "1");
+            alter(&mut client, kind, resource, SET, &(start.to_owned() + &"x".repeat(31_996)), "1");
         assert_eq!(code, ErrorCode::INVALID_CONFIG);
-        assert!(text.len() < 200 && text.ends_with("has 100000 bytes; the limit is 512"), "{text:.200}");
+        assert!(text.len() < 200 && text.ends_with("has 32000 bytes; the limit is 512"), "{text:.200}");
     }
 }
 

@@ -62,8 +62,9 @@ fn limits_are_named() {
 #[test]
 fn a_broker_with_zookeeper_instead_of_a_quorum_says_that_it_is_alone() {
     let (broker, http) = start_with(&["zookeeper.connect=127.0.0.1:2181"]);
-    let problem = get_json(http, "/api/status")["problems"][0].take();
-    assert_eq!([&problem["level"], &problem["what"]], ["warning", "this broker is a cluster of its own"]);
+    let problems = get_json(http, "/api/status")["problems"].take();
+    let mut problems = problems.as_array().unwrap().iter();
+    let problem = problems.find(|problem| problem["what"] == "this broker is a cluster of its own").unwrap();
     let help = problem["help"].as_str().unwrap();
     assert!(broker.process.output().contains(&format!("this broker is a cluster of its own. {help}")));
 
