@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 
+use millrace_client::escape;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::Targets;
@@ -47,22 +48,6 @@ pub(crate) fn start(format: LogFormat, levels: &str) -> Result<LogLevels, String
     Ok(LogLevels(handle))
 }
 
-/// Replaces characters that end a line, control a terminal or change the direction of text by the escapes of JSON.
-pub(crate) fn escape(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '\n' => escaped.push_str("\\n"),
-            '\r' => escaped.push_str("\\r"),
-            '\0'..='\x1f' | '\x7f'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-                escaped.push_str(&format!("\\u{:04x}", u32::from(letter)));
-            }
-            _ => escaped.push(letter),
-        }
-    }
-    escaped
-}
-
 /// Formats the message and the fields of events and spans.
 struct EscapedFields;
 
@@ -70,7 +55,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     fn format_fields<R: RecordFields>(&self, mut writer: Writer<'writer>, fields: R) -> std::fmt::Result {
         let mut text = String::new();
         DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
-        writer.write_str(&escape(&text))
+        writer.write_str(&escape::text(&text))
     }
 }
 
@@ -79,8 +64,7 @@ struct JsonLines;
 
 impl io::Write for JsonLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let escaped = escape(String::from_utf8_lossy(line).trim_end_matches('\n')) + "\n";
-        io::stderr().write_all(escaped.as_bytes()).map(|()| line.len())
+        io::stderr().write_all(escape::json(&String::from_utf8_lossy(line)).as_bytes()).map(|()| line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -203,7 +203,7 @@ async fn check_connection(client: &Client, io: &mut Io) -> Result<(), Failure> {
     {
         io.error_line(format!("warning: {error}; trying again"));
     }
-    one_cluster.await
+    Ok(one_cluster.await?)
 }
 
 #[cfg(test)]

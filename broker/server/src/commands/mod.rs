@@ -112,7 +112,7 @@ fn environment() -> Vec<(String, String)> {
 fn usage_error(errors: &str) -> ExitCode {
     let (bold, plain) = if std::io::stderr().is_terminal() { ("\x1b[1;31m", "\x1b[0m") } else { ("", "") };
     for error in errors.lines() {
-        eprintln!("{bold}error:{plain} {}", crate::logging::escape(error));
+        eprintln!("{bold}error:{plain} {}", millrace_client::escape::text(error));
     }
     ExitCode::from(2)
 }

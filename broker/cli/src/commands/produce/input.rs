@@ -175,7 +175,9 @@ mod tests {
     const BYTES_MAX: usize = 100_000;
 
     /// Location, bytes and warning of each line.
-    fn lines(input: &[u8], framing: Framing) -> Result<Vec<(String, Vec<u8>, Option<&'static str>)>, String> {
+    type Lines = Vec<(String, Vec<u8>, Option<&'static str>)>;
+
+    fn lines(input: &[u8], framing: Framing) -> Result<Lines, String> {
         let mut lines =
             read_lines(Some(Box::new(Cursor::new(input.to_vec()))), Vec::new(), framing, BYTES_MAX);
         let line = |line: InputLine| (line.location.replace("standard input:", ""), line.bytes, line.warning);
