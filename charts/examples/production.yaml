@@ -17,7 +17,7 @@ spec:
     requests:
       cpu: 250m
       memory: 1Gi
-    # The page cache counts as the pod's memory, so leave room for the records that consumers read next.
+    # The page cache counts as the pod's memory, so the memory limit must also cover the records that consumers read next.
     limits:
       memory: 2Gi
   config:
