@@ -5,7 +5,6 @@ use kube::ResourceExt;
 use millrace_crds::{Condition, Listener, ListenerKind, ListenerStatus};
 
 use super::ValidatedCluster;
-use super::build::addresses;
 use super::build::properties::{Address, Advertised};
 use super::names::{for_broker, listener_bootstrap_service, listener_service};
 use super::observe::Children;
@@ -19,15 +18,9 @@ impl Children {
             for broker in 0..cluster.replicas {
                 let address = self.broker_address(cluster, listener, broker);
                 if let Some(address) = address.or_else(|| last_address(listener, broker, before)) {
-                    advertised.brokers.insert((listener.name.clone(), broker), address);
+                    advertised.insert((listener.name.clone(), broker), address);
                 }
             }
-            if let Some(address) = self.bootstrap_address(cluster, listener) {
-                advertised.bootstrap.insert(listener.name.clone(), address);
-            }
-        }
-        if let Some(set) = &self.stateful_set {
-            advertised.changes = addresses::changes(cluster, &advertised, set);
         }
         advertised
     }
@@ -97,14 +90,20 @@ fn last_address(listener: &Listener, broker: i32, before: &[ListenerStatus]) -> 
 }
 
 /// The bootstrap of a listener is empty until the addresses of all brokers are known.
-pub(super) fn statuses(cluster: &ValidatedCluster, advertised: &Advertised) -> Vec<ListenerStatus> {
+pub(super) fn statuses(
+    cluster: &ValidatedCluster,
+    children: &Children,
+    advertised: &Advertised,
+) -> Vec<ListenerStatus> {
     let status = |listener: &Listener| {
         let address = |broker| advertised.get(&(listener.name.clone(), broker)).map(ToString::to_string);
         let addresses: Option<Vec<String>> = (0..cluster.replicas).map(address).collect();
         ListenerStatus {
             name: listener.name.clone(),
             bootstrap: addresses.unwrap_or_default().join(","),
-            bootstrap_service: advertised.bootstrap.get(&listener.name).map(ToString::to_string),
+            bootstrap_service: children
+                .bootstrap_address(cluster, listener)
+                .map(|address| address.to_string()),
         }
     };
     cluster.listeners.iter().map(status).collect()

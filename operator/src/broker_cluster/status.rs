@@ -59,7 +59,7 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
     let cluster = input.cluster;
     let brokers: Vec<BrokerStatus> =
         (0..cluster.replicas).map(|broker| broker_status(before, input, broker)).collect();
-    let listeners = listeners::statuses(cluster, input.advertised);
+    let listeners = listeners::statuses(cluster, input.children, input.advertised);
     let ready_replicas = brokers.iter().filter(|broker| broker.ready).count();
     let ready =
         quorum_lost(before, input, &brokers).unwrap_or_else(|| ready(input, &brokers, &listeners, now));

@@ -8,12 +8,13 @@ use crc_fast::CrcAlgorithm;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 use millrace_crds::{Listener, ListenerKind};
+use serde_json::{Value, json};
 
 use super::properties::Advertised;
 use crate::broker_cluster::ValidatedCluster;
 
 /// The annotation of the pods with the number of changes. It is absent before the first one.
-pub(super) const CHANGES_ANNOTATION: &str = "millrace.dev/address-changes";
+const CHANGES_ANNOTATION: &str = "millrace.dev/address-changes";
 
 /// Whether Kubernetes or the cloud provider chooses a part of the listener's addresses.
 pub(super) fn is_assigned(listener: &Listener) -> bool {
@@ -43,12 +44,20 @@ pub(super) fn labels(
     if assigned.is_empty() { BTreeMap::new() } else { (1..pods).map(label).collect() }
 }
 
-/// The number of changes, including one from the addresses in `set` to `advertised`.
-pub(crate) fn changes(cluster: &ValidatedCluster, advertised: &Advertised, set: &StatefulSet) -> u64 {
+/// Writes the number of changes to the pod template of `new`, including one from the addresses in `set` to `advertised`.
+pub(crate) fn count_changes(
+    cluster: &ValidatedCluster,
+    advertised: &Advertised,
+    set: &StatefulSet,
+    new: &mut Value,
+) {
     let annotations = || set.spec.as_ref()?.template.metadata.as_ref()?.annotations.as_ref();
     let before = annotations().and_then(|all| all.get(CHANGES_ANNOTATION)?.parse::<u64>().ok());
     let has_changed = labels(cluster, advertised, cluster.replicas)
         .iter()
         .any(|(label, hash)| set.labels().get(label).is_some_and(|applied| applied != hash));
-    before.unwrap_or(0).wrapping_add(has_changed.into())
+    let changes = before.unwrap_or(0).wrapping_add(has_changed.into());
+    if changes > 0 {
+        new["spec"]["template"]["metadata"]["annotations"][CHANGES_ANNOTATION] = json!(changes.to_string());
+    }
 }

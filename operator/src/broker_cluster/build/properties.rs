@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Deref;
 
 use super::super::ValidatedCluster;
 use super::super::names::{BROKERS_LISTENER, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, broker_host};
@@ -13,42 +12,9 @@ pub const DATA_MOUNT: &str = "/var/lib/millrace";
 const OFFSETS_REPLICATION: &str = "offsets.topic.replication.factor";
 const OFFSETS_REPLICATION_MAX: usize = 3;
 
-/// The addresses for clients outside Kubernetes. Addresses that are not known yet are missing.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Advertised {
-    /// By listener and broker.
-    pub brokers: BTreeMap<(String, i32), Address>,
-    /// The bootstrap Services, by listener.
-    pub bootstrap: BTreeMap<String, Address>,
-    /// How often a broker that had a pod has got another address. Each time, the brokers restart.
-    pub changes: u64,
-}
-
-impl Advertised {
-    pub fn new() -> Self {
-        Self::default()
-    }
-}
-
-impl Deref for Advertised {
-    type Target = BTreeMap<(String, i32), Address>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.brokers
-    }
-}
-
-impl FromIterator<((String, i32), Address)> for Advertised {
-    fn from_iter<I: IntoIterator<Item = ((String, i32), Address)>>(brokers: I) -> Self {
-        Self { brokers: brokers.into_iter().collect(), ..Self::default() }
-    }
-}
-
-impl<const N: usize> From<[((String, i32), Address); N]> for Advertised {
-    fn from(brokers: [((String, i32), Address); N]) -> Self {
-        brokers.into_iter().collect()
-    }
-}
+/// The addresses for clients outside Kubernetes, by listener and broker. Addresses that are not known yet are
+/// missing.
+pub type Advertised = BTreeMap<(String, i32), Address>;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {

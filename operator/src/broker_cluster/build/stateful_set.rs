@@ -95,9 +95,6 @@ fn template(cluster: &ValidatedCluster, advertised: &Advertised) -> Value {
     let mut annotations = pod.annotations.clone().unwrap_or_default();
     // A changed file restarts the brokers.
     annotations.insert("millrace.dev/config-hash".to_owned(), config_hash(cluster, advertised));
-    if advertised.changes > 0 {
-        annotations.insert(addresses::CHANGES_ANNOTATION.to_owned(), advertised.changes.to_string());
-    }
     if cluster.scrape_annotations {
         let port = HTTP_PORT.to_string();
         for (name, value) in [("scrape", "true"), ("port", port.as_str()), ("path", "/metrics")] {

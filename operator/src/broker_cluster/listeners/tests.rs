@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
+use crate::broker_cluster::build::addresses::count_changes;
 use crate::broker_cluster::build::listener_services;
 use crate::broker_cluster::build::stateful_set::stateful_set;
 use crate::broker_cluster::observe::tests::cluster;
@@ -64,7 +65,7 @@ fn the_status_has_the_addresses_of_brokers_and_bootstrap_services() {
     let children = Children { listener_services, ..Children::default() };
     let namespace = &cluster.key.namespace;
     assert_eq!(
-        json!(statuses(&cluster, &children.advertised(&cluster, &[]))),
+        json!(statuses(&cluster, &children, &children.advertised(&cluster, &[]))),
         json!([
             { "name": "nodes", "bootstrap": "n0:30000", "bootstrapService": "n0:30004" },
             { "name": "cloud", "bootstrap": "b:9095", "bootstrapService": "192.0.2.1:9095" },
@@ -93,7 +94,11 @@ fn only_another_node_port_of_an_existing_broker_restarts_the_brokers() {
         };
         children.listener_services =
             listener_services(&cluster).into_iter().zip(node_ports).map(assign).collect();
-        let set = stateful_set(&cluster, &children.advertised(&cluster, &[]), cluster.replicas, None);
+        let advertised = children.advertised(&cluster, &[]);
+        let mut set = stateful_set(&cluster, &advertised, cluster.replicas, None);
+        if let Some(existing) = &children.stateful_set {
+            count_changes(&cluster, &advertised, existing, &mut set);
+        }
         let before = children.stateful_set.replace(serde_json::from_value(set).unwrap());
         let after = children.stateful_set.clone();
         before.and_then(|set| set.spec).map(|spec| spec.template)

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::quorum::voter_count;
 use super::roll::pod_count;
 use crate::broker_cluster::build::properties::Advertised;
-use crate::broker_cluster::build::{self, stateful_set};
+use crate::broker_cluster::build::{self, addresses, stateful_set};
 use crate::broker_cluster::observe::Children;
 use crate::broker_cluster::upgrades::Upgrade;
 use crate::broker_cluster::{ValidatedCluster, names};
@@ -110,6 +110,9 @@ pub fn brokers(
         Some(existing) => pod_count(cluster.replicas, existing, &children.pod_states()),
     };
     let mut set = stateful_set::stateful_set(cluster, advertised, pods, children.claim());
+    if let Some(existing) = &children.stateful_set {
+        addresses::count_changes(cluster, advertised, existing, &mut set);
+    }
     set["metadata"]["annotations"] = json!({ stateful_set::REVISION_ANNOTATION: revision });
     let mut changes = vec![
         Change::Apply(Kind::ConfigMap, build::config_map(cluster, advertised)),
