@@ -263,7 +263,7 @@ pub struct BrokerClusterStatus {
     /// Rebalancing: partitions move, because brokers were added or removed, or on request.
     /// StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack.
     /// StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs
-    /// no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync.
+    /// no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or sidecars fail.
     /// Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is
     /// ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can
     /// reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the

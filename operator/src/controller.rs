@@ -77,6 +77,11 @@ pub trait Controller: Sized + Send + Sync + 'static {
         reconciler: &mut Reconciler<'_, Self>,
     ) -> impl Future<Output = Result<Action, ReconcileError>> + Send;
 
+    /// Takes back what must not last while the resource is paused.
+    fn pause(_: &mut Reconciler<'_, Self>) -> impl Future<Output = Result<(), ReconcileError>> + Send {
+        std::future::ready(Ok(()))
+    }
+
     /// Handles a resource that is being deleted.
     fn cleanup(
         reconciler: &mut Reconciler<'_, Self>,
@@ -259,6 +264,7 @@ impl<'a, C: Controller> Reconciler<'a, C> {
         let ready = ready.map(|status| condition(READY, status, "Paused", &message));
         let paused = is_true(PAUSED, "Annotated", &message);
         self.update_conditions(ready.into_iter().chain([paused]).collect()).await?;
+        C::pause(self).await?;
         Ok(Action::requeue(RESYNC_PERIOD))
     }
 

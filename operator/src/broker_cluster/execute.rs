@@ -4,10 +4,9 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
-use kube::{Api, Client, ResourceExt};
+use kube::{Api, Resource, ResourceExt};
 use millrace_crds::{BrokerClusterSpec, Condition};
 use serde_json::json;
 
@@ -17,29 +16,32 @@ use super::reconcile::BrokerClusterController;
 use super::status::storage_resized;
 use super::validate::validate;
 use super::{ValidatedCluster, build, names, volumes};
-use crate::api::apply::{AppliedObjects, Child, apply, delete_own};
+use crate::api::apply::{Child, apply, delete_own};
 use crate::api::error::{ReconcileError, has_code};
+use crate::conditions::EVICTABLE;
 use crate::controller::Reconciler;
 use crate::resource::{FIELD_MANAGER, ObjectKey};
 
-/// Allows evictions again in a cluster that the operator no longer reconciles. Otherwise they would be refused for good.
-pub(super) async fn allow_evictions(
-    client: &Client,
-    key: &ObjectKey,
-    owner: OwnerReference,
-) -> Result<(), ReconcileError> {
-    let api: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), &key.namespace);
-    let budget = api.get_opt(&names::broker(&key.name)).await?;
-    if budget.and_then(|budget| budget.spec?.max_unavailable) == Some(IntOrString::Int(0)) {
-        // The budget does not depend on the spec, which may be invalid.
-        let cluster = validate(key.clone(), owner, &BrokerClusterSpec::default(), "")?;
-        let budget = build::pod_disruption_budget(&cluster);
-        apply::<PodDisruptionBudget>(client, &AppliedObjects::default(), &budget).await?;
-    }
-    Ok(())
-}
-
 impl Reconciler<'_, BrokerClusterController> {
+    /// Allows evictions again in a cluster that the operator no longer reconciles. Otherwise they would be refused for good. A
+    /// reconcile that failed may have refused them without a condition, so only the budget shows it.
+    pub(super) async fn allow_evictions(&mut self) -> Result<(), ReconcileError> {
+        let api: Api<PodDisruptionBudget> = Api::namespaced(self.context.client.clone(), &self.key.namespace);
+        let current = api.get_opt(&names::broker(&self.key.name)).await?.and_then(|budget| budget.spec);
+        if let Some(current) = current.filter(|current| current.max_unavailable == Some(IntOrString::Int(0)))
+        {
+            // The spec may be invalid.
+            let owner = self.object.controller_owner_ref(&()).unwrap_or_default();
+            let cluster = validate(self.key.clone(), owner, &BrokerClusterSpec::default(), "")?;
+            let mut budget = build::pod_disruption_budget(&cluster);
+            budget["spec"]["unhealthyPodEvictionPolicy"] = json!(current.unhealthy_pod_eviction_policy);
+            self.execute(vec![Change::Apply(Kind::PodDisruptionBudget, budget)]).await?;
+        }
+        let mut status = self.status.clone();
+        status.conditions.retain(|condition| condition.type_ != EVICTABLE);
+        self.update_status(status).await
+    }
+
     /// Returns whether any object changed.
     pub(super) async fn execute(&self, changes: Vec<Change>) -> Result<bool, ReconcileError> {
         let mut changed = false;

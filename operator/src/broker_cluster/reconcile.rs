@@ -16,7 +16,6 @@ use millrace_client::ClientError;
 use millrace_crds::{BrokerCluster, BrokerClusterStatus, Condition, ConditionStatus};
 
 use super::config::{self, MIN_INSYNC_REPLICAS};
-use super::execute::allow_evictions;
 use super::names::{self, bootstrap};
 use super::observe::{Children, observe, pod_rejection};
 use super::plan::evictions::{self, Evictions};
@@ -41,7 +40,7 @@ use crate::kafka::cluster::{self, ReplicaSet, replica_sets};
 use crate::kafka::connect::error_text;
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::problem::Problem;
-use crate::resource::{ObjectKey, is_deleted, is_paused};
+use crate::resource::{ObjectKey, is_deleted};
 
 /// How often a ready cluster is reconciled. No event reports a config that was changed by other clients.
 const READY_PERIOD: Duration = Duration::from_secs(60);
@@ -84,18 +83,6 @@ impl Controller for BrokerClusterController {
             self.upgrades.resume(key);
         }
         self.context.index.set_cluster(key, cluster.map(|cluster| entry(key, cluster)));
-        let has_refused = |cluster: &&BrokerCluster| {
-            cluster.status.as_ref().is_some_and(|status| find(&status.conditions, EVICTABLE).is_some())
-        };
-        if let Some(paused) = cluster.filter(|cluster| is_paused(*cluster)).filter(has_refused) {
-            let (client, key) = (self.context.client.clone(), key.clone());
-            let owner = paused.controller_owner_ref(&()).unwrap_or_default();
-            tokio::spawn(async move {
-                if let Err(error) = allow_evictions(&client, &key, owner).await {
-                    tracing::warn!(cluster = %key, %error, "cannot allow evictions in the paused cluster");
-                }
-            });
-        }
     }
 
     fn deleted(&self, key: &ObjectKey, _: Option<&BrokerCluster>) {
@@ -117,9 +104,9 @@ impl Controller for BrokerClusterController {
         let entry = entry(&key, object);
         let monitor = reconciler.context.monitors.get(&key, &entry)?;
         monitor.set_reassignment_limit(entry.reassignment_limit);
-        let cluster = validate(key.clone(), owner.clone(), &object.spec, &reconciler.controller.image);
+        let cluster = validate(key.clone(), owner, &object.spec, &reconciler.controller.image);
         if cluster.is_err() {
-            allow_evictions(&reconciler.context.client, &key, owner).await?;
+            reconciler.allow_evictions().await?;
         }
         let cluster = cluster?;
         // Topics wait for the first response anyway.
@@ -129,6 +116,10 @@ impl Controller for BrokerClusterController {
             reconciler.context.index.enqueue_dependents(&key);
         }
         monitor.while_open(reconciler.apply(cluster, &monitor)).await
+    }
+
+    async fn pause(reconciler: &mut Reconciler<'_, Self>) -> Result<(), ReconcileError> {
+        reconciler.allow_evictions().await
     }
 
     /// Kubernetes deletes the objects of the cluster.
@@ -184,6 +175,7 @@ impl Reconciler<'_, BrokerClusterController> {
     ) -> Result<Action, ReconcileError> {
         cluster.is_created = self.status.cluster_id.is_some();
         let mut children = self.observe(&cluster).await?;
+        cluster.has_sidecars |= children.pods.iter().any(|pod| pod.state.waits_for_sidecar);
         volumes::delete_unused(&self.context.client, &cluster, &children).await?;
         objects::check_volumes(&cluster, &children)?;
         // Before all steps that can fail, so that the budget follows the replicas in any case.

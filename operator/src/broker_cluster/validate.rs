@@ -52,6 +52,8 @@ pub struct ValidatedCluster {
     /// The peers that may connect to [`KAFKA_PORT`]; `None` without a NetworkPolicy.
     pub clients: Option<Vec<NetworkPolicyPeer>>,
     pub pod: PodTemplateSpec,
+    /// Whether a pod can be unready while its broker serves clients. Only the pods show sidecars that a webhook adds.
+    pub has_sidecars: bool,
 }
 
 /// `image` is the default image.
@@ -117,6 +119,8 @@ pub fn validate(
         needs_rack: spec.rack.is_some(),
         scrape_annotations: spec.metrics.as_ref().and_then(|metrics| metrics.scrape_annotations)
             == Some(true),
+        has_sidecars: pod.sidecars.iter().flatten().next().is_some()
+            || pod.init_containers.iter().flatten().any(|container| container.restart_policy.is_some()),
         pod,
     })
 }

@@ -97,7 +97,7 @@ def assert_serves(kafka, name):
 
 
 @contextlib.contextmanager
-def without_room_for(kafka, *brokers):
+def quota_refuses(kafka, *brokers):
     """Deletes the pods of these brokers, and a quota refuses new ones."""
     kafka.kubectl(f"create quota pods --hard=pods={3 - len(brokers)}")
     kafka.kubectl("wait quota/pods --for=jsonpath={.status.used.pods}=3 --timeout=60s")
@@ -164,7 +164,7 @@ def test_the_revert_heals_a_single_broker(own):
 
 def test_a_live_setting_is_applied_while_a_quota_refuses_one_pod(kafka):
     described = lambda: kafka.tool("kafka-configs --describe --entity-type brokers --entity-default")
-    with without_room_for(kafka, 2):
+    with quota_refuses(kafka, 2):
         wait_cause(kafka, "Ready", "BrokerFailing", "broker 2", "exceeded quota: pods")
         kafka.apply(three(**{"log.retention.ms": 7200000, "min.insync.replicas": 3}))
         until(described, lambda: "log.retention.ms=7200000" in described(), DEADLINE_S)
@@ -178,7 +178,7 @@ def test_a_live_setting_is_applied_while_a_quota_refuses_one_pod(kafka):
 
 
 def test_a_lost_quorum_is_named_and_settings_wait_for_it(kafka):
-    with without_room_for(kafka, 1, 2):
+    with quota_refuses(kafka, 1, 2):
         wait_cause(kafka, "Ready", "QuorumLost", "2 of the 3 controllers", "broker 1", "broker 2", "exceeded quota")
         kafka.apply(three(**{"log.retention.ms": 3600000}))
         assert "log.retention.ms" in kafka.wait_condition(CLUSTER, "ConfigApplied", "False", "NoController", DEADLINE_S)["message"]
@@ -196,9 +196,19 @@ def test_an_eviction_is_refused_while_another_broker_is_out_of_sync(kafka, opera
     kafka.tool(f"kafka-topics --create --topic cut --replica-assignment {leader}:{follower}:{controller}")
     address = lambda broker: kafka.get(f"pod main-broker-{broker}")["status"]["podIP"]
     rule = f"FORWARD -s {address(follower)} -d {address(leader)} -p tcp --dport 9091 -j REJECT --reject-with tcp-reset"
+    # Kubernetes refuses this node port, so reconciles fail before they report that evictions are refused.
+    refused = {"name": "outside", "type": "NodePort", "port": 9094, "advertisedHost": "h", "nodePort": 1, "insecure": True}
+    kafka.apply(manifest(replicas=3, storage=STORAGE, listeners=[refused]))
+    wait_cause(kafka, "Ready", "ApplyFailed", "nodePort")
     kafka.shell.run(f"iptables --wait -I {rule}")
     try:
         kafka.tool("kafka-console-producer --topic cut --request-required-acks 1 --producer-property enable.idempotence=false", stdin="a\nb\n")
+        until("evictions are refused", lambda: not can_evict(kafka, leader), DEADLINE_S, 1)
+        kafka.kubectl("annotate brokercluster main millrace.dev/pause=true")
+        wait_evictable(0, 1, 2)
+        kafka.apply(three())
+        kafka.kubectl("annotate brokercluster main millrace.dev/pause-")
+
         condition = kafka.wait_condition(CLUSTER, "Evictable", "False", "ReplicasOutOfSync", DEADLINE_S)
         assert f"broker {follower} is out of sync" in condition["message"], condition
         wait_evictable(follower)
@@ -215,6 +225,7 @@ def test_an_eviction_is_refused_while_another_broker_is_out_of_sync(kafka, opera
         # The refusal does not outlast the operator's attention.
         kafka.kubectl("annotate brokercluster main millrace.dev/pause=true")
         wait_evictable(0, 1, 2)
+        until("the status agrees", lambda: kafka.condition(CLUSTER, "Evictable") == {})
         kafka.kubectl("annotate brokercluster main millrace.dev/pause-")
         wait_evictable(follower)
         kafka.apply(three(**{"log.dirs": "/tmp"}))
@@ -225,6 +236,24 @@ def test_an_eviction_is_refused_while_another_broker_is_out_of_sync(kafka, opera
         kafka.shell.run(f"iptables --wait -D {rule}")
     wait_settled(kafka)
     wait_evictable(0, 1, 2)
+
+
+def test_a_drain_does_not_stop_all_brokers_whose_sidecars_fail(own):
+    probe = {"exec": {"command": ["test", "-e", "/tmp/healthy"]}, "periodSeconds": 1}
+    sidecar = {
+        "name": "helper", "image": "millrace:0.1.0", "command": ["sleep", "3600"], "readinessProbe": probe,
+        "volumeMounts": [{"name": "scratch", "mountPath": "/tmp"}],
+    }  # fmt: skip
+    template = {"sidecars": [sidecar], "volumes": [{"name": "scratch", "emptyDir": {}}], "terminationGracePeriodSeconds": 5}
+    own.apply(manifest(replicas=3, storage=STORAGE, podTemplate=template))
+    are_ready = lambda pods: [one["name"] for pod in pods["items"] for one in pod["status"].get("containerStatuses", []) if one["ready"]]
+    own.wait_for("pods", "have ready brokers", lambda pods: are_ready(pods) == ["broker"] * 3, DEADLINE_S)
+    evictable = lambda: [broker for broker in range(3) if can_evict(own, broker)]
+    assert evictable() == []
+    assert "0, 1, 2" in own.wait_condition(CLUSTER, "Evictable", "False", "SidecarNotReady")["message"]
+    for broker in [0, 1]:
+        own.kubectl(f"exec main-broker-{broker} -c helper -- touch /tmp/healthy")
+    until(lambda: f"the last failing pod can be evicted: {evictable()}", lambda: evictable() == [2], 60)
 
 
 def test_a_topic_that_needs_all_its_replicas_has_a_warning_and_blocks_a_roll(kafka):

@@ -23,10 +23,12 @@ fn budget(cluster: &ValidatedCluster, unavailable_max: i32, except: Option<i32>)
         let pod = names::pod(name, broker);
         json!([{ "key": "statefulset.kubernetes.io/pod-name", "operator": "NotIn", "values": [pod] }])
     });
+    // Kubernetes does not count the evictions of pods that are not ready, although only their sidecars may fail.
+    let are_unready_needed = cluster.has_sidecars && cluster.replicas > 1;
     let spec = json!({
         "maxUnavailable": unavailable_max,
         "selector": { "matchLabels": selector(name), "matchExpressions": others },
-        "unhealthyPodEvictionPolicy": "AlwaysAllow",
+        "unhealthyPodEvictionPolicy": if are_unready_needed { "IfHealthyBudget" } else { "AlwaysAllow" },
     });
     object(cluster, "policy/v1", "PodDisruptionBudget", names::broker(name), json!({ "spec": spec }))
 }

@@ -17,6 +17,8 @@ pub enum Evictions {
     /// The partitions need all other brokers while these are `behind`. If the broker `except` is the only one, it may be evicted:
     /// otherwise a node that slows it down could never be drained.
     Refused { behind: Vec<i32>, except: Option<i32> },
+    /// Kubernetes refuses them, because several pods are not ready. In these pods, only a sidecar fails.
+    SidecarsFail(Vec<i32>),
     /// An earlier operator has refused them, and this one has not seen the replicas yet.
     Unchanged(Condition),
 }
@@ -28,7 +30,12 @@ pub fn plan(pod_count: i32, pods: &[PodState], lagging: &BTreeSet<i32>) -> Evict
         ready().filter(|pod| lagging.contains(&pod.broker) || pod.fault == Some(Fault::RejectsRequests));
     let behind: Vec<i32> = behind.map(|pod| pod.broker).collect();
     if pod_count <= 1 || behind.is_empty() {
-        return Evictions::OneAtATime;
+        let failing: Vec<i32> = pods
+            .iter()
+            .filter(|pod| pod.waits_for_sidecar && !pod.is_deleted)
+            .map(|pod| pod.broker)
+            .collect();
+        return if failing.len() > 1 { Evictions::SidecarsFail(failing) } else { Evictions::OneAtATime };
     }
     let are_all_ready = usize::try_from(pod_count) == Ok(ready().count());
     let except = behind.first().copied().filter(|_| behind.len() == 1 && are_all_ready);
@@ -39,7 +46,7 @@ impl Evictions {
     /// The change to the PodDisruptionBudget.
     pub fn change(&self, cluster: &ValidatedCluster) -> Option<Change> {
         let budget = match self {
-            Self::OneAtATime => build::pod_disruption_budget(cluster),
+            Self::OneAtATime | Self::SidecarsFail(_) => build::pod_disruption_budget(cluster),
             Self::Refused { except, .. } => build::exhausted_disruption_budget(cluster, *except),
             Self::Unchanged(_) => return None,
         };
@@ -48,20 +55,24 @@ impl Evictions {
 
     /// The condition Evictable, while evictions are refused.
     pub fn condition(&self) -> Option<Condition> {
+        let list = |brokers: &[i32]| Vec::from_iter(brokers.iter().map(ToString::to_string)).join(", ");
         let message = match self {
             Self::OneAtATime => return None,
             Self::Unchanged(condition) => return Some(condition.clone()),
+            Self::SidecarsFail(brokers) => {
+                let message = format!(
+                    "no pod can be evicted while the sidecars of these brokers are not ready: {}",
+                    list(brokers)
+                );
+                return Some(is_false(EVICTABLE, "SidecarNotReady", message));
+            }
             Self::Refused { except: Some(broker), .. } => {
                 format!(
                     "broker {broker} is out of sync; until it has caught up, only its own pod can be evicted"
                 )
             }
             Self::Refused { behind, except: None } => {
-                let behind: Vec<String> = behind.iter().map(ToString::to_string).collect();
-                format!(
-                    "no ready pod can be evicted while these brokers are out of sync: {}",
-                    behind.join(", ")
-                )
+                format!("no ready pod can be evicted while these brokers are out of sync: {}", list(behind))
             }
         };
         Some(is_false(EVICTABLE, "ReplicasOutOfSync", message))
@@ -107,6 +118,32 @@ mod tests {
         let mut pods = ready(3);
         pods[1].is_ready = false;
         assert_eq!(plan(3, &pods, &[1].into()), Evictions::OneAtATime);
+    }
+
+    #[test]
+    fn a_broker_with_a_failing_sidecar_is_protected_although_its_pod_is_not_ready() {
+        let policy = |spec: &str, pods: &[PodState]| {
+            let cluster = cluster(&format!("{{storage: {{size: 1Gi}}, {spec}}}"));
+            let change = plan(cluster.replicas, pods, &[].into()).change(&cluster);
+            let Some(Change::Apply(_, budget)) = change else { panic!("no budget") };
+            budget["spec"]["unhealthyPodEvictionPolicy"].clone()
+        };
+        let sidecar = "podTemplate: {sidecars: [{name: s, image: i}]}";
+        assert_eq!(
+            policy(&format!("replicas: 3, {sidecar}"), &ready(3)),
+            "IfHealthyBudget",
+            "before it fails"
+        );
+        let native = "podTemplate: {initContainers: [{name: s, image: i, restartPolicy: Always}]}";
+        assert_eq!(policy(&format!("replicas: 3, {native}"), &ready(3)), "IfHealthyBudget");
+        let once = "podTemplate: {initContainers: [{name: s, image: i}]}";
+        assert_eq!(policy(&format!("replicas: 3, {once}"), &ready(3)), "AlwaysAllow");
+        let failing = |broker| PodState { broker, waits_for_sidecar: true, ..PodState::default() };
+        assert_eq!(policy(sidecar, &[failing(0)]), "AlwaysAllow", "its node could never be drained");
+
+        let condition = |pods: &[PodState]| plan(3, pods, &[].into()).condition().map(|one| one.reason);
+        assert_eq!(condition(&[failing(0), failing(1), failing(2)]).unwrap(), "SidecarNotReady");
+        assert_eq!(condition(&[ready(2), vec![failing(2)]].concat()), None, "that pod can be evicted");
     }
 
     #[test]
