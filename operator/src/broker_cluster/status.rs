@@ -3,8 +3,9 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use millrace_crds::{BrokerClusterStatus, BrokerStatus, Condition, ConditionStatus, ListenerStatus};
 
+use super::build::addresses;
 use super::build::properties::Advertised;
-use super::names::{bootstrap, pod, selector};
+use super::names::{bootstrap, listener_service, pod, selector};
 use super::observe::{BrokerPod, Children};
 use super::plan::roll::{Fault, Step};
 use super::upgrades::Upgrade;
@@ -268,6 +269,12 @@ fn ready(
     };
     if let Some(pod) = with_fault(Fault::RejectsRequests) {
         return not_serving(pod, Fault::RejectsRequests);
+    }
+    let pods = input.children.pod_count().unwrap_or(0);
+    if let Some((listener, broker)) = addresses::awaited(input.cluster, input.advertised, pods) {
+        let service = listener_service(&input.cluster.key.name, &listener.name, broker);
+        let message = format!("new brokers start when Service {service} has an address; see its Events");
+        return is_false(READY, "ListenerPending", message);
     }
     if let Some(broker) = brokers.iter().find(|one| !one.ready) {
         return starting(format!("broker {} ({}) is not ready yet", broker.id, broker.pod));

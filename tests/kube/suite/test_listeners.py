@@ -15,7 +15,7 @@ RECORDS = 100
 # Unused addresses, which a cloud provider would assign.
 BOOTSTRAP_IP, BROKER_IP = "10.250.1.100", "10.250.1.1{broker}"
 # Kubernetes assigns ports this low only when all others are taken.
-BOOTSTRAP_NODE_PORT, OTHER_NODE_PORT = 30010, 30011
+BOOTSTRAP_NODE_PORT, OTHER_NODE_PORT, SHIFTED_NODE_PORT = 30010, 30011, 30020
 CLOUD = {
     "name": "cloud", "type": "LoadBalancer", "port": 9095, "insecure": True, "advertisedHost": BROKER_IP,
     "loadBalancerSourceRanges": ["10.0.0.0/8"],
@@ -128,4 +128,15 @@ def test_listeners_work_and_scale_without_restarts(kafka, nodes, python):
     until("the brokers restart", lambda: not first_pods & uids(kafka), DEADLINE_S, 0.5)
     wait_settled(kafka)
     assert f":{OTHER_NODE_PORT}," in status(kafka, "nodes")["bootstrap"]
+    assert_usable(kafka, python, "nodes")
+
+
+def test_node_ports_can_shift_to_those_of_other_services(operator, shell, namespace, nodes, python):
+    kafka = KafkaNamespace(shell, namespace.name)
+    from_port = lambda port: [{**nodes, "nodePort": port + 1, "bootstrap": {"nodePort": port}}]
+    spec = {"replicas": 1, "listeners": from_port(SHIFTED_NODE_PORT + 1), "podTemplate": {"terminationGracePeriodSeconds": 5}}
+    kafka.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}))
+    wait_settled(kafka)
+    change(kafka, listeners=from_port(SHIFTED_NODE_PORT))
+    assert status(kafka, "nodes")["bootstrap"] == f"{nodes['advertisedHost']}:{SHIFTED_NODE_PORT + 1}"
     assert_usable(kafka, python, "nodes")

@@ -25,6 +25,20 @@ pub(super) fn is_assigned(listener: &Listener) -> bool {
     }
 }
 
+/// The listener and the broker whose address is missing before brokers are added to the existing `pods`: if it came later, all
+/// brokers would restart. A listener without an address for broker 0 delays nothing, because there may be no cloud provider.
+pub(crate) fn awaited<'a>(
+    cluster: &'a ValidatedCluster,
+    advertised: &Advertised,
+    pods: i32,
+) -> Option<(&'a Listener, i32)> {
+    let has_address = |listener: &Listener, broker| advertised.contains_key(&(listener.name.clone(), broker));
+    let mut working = cluster.listeners.iter().filter(|listener| pods > 0 && has_address(listener, 0));
+    working.find_map(|listener| {
+        Some((listener, (pods..cluster.replicas).find(|broker| !has_address(listener, *broker))?))
+    })
+}
+
 /// The labels of a StatefulSet with this number of pods. Broker 0 needs none: the pod template has a hash of
 /// its whole file.
 pub(super) fn labels(

@@ -1,5 +1,7 @@
 //! Lists the changes to the Kubernetes objects of a cluster, in the order in which they are made. Has no side effects.
 
+use std::collections::BTreeMap;
+
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
@@ -71,16 +73,32 @@ pub fn prerequisites(
     operator_namespace: &str,
 ) -> Vec<Change> {
     let services = build::listener_services(cluster);
-    let existing = children.listener_services.iter().map(ResourceExt::name_any);
-    let unused = existing.filter(|name| !services.iter().any(|service| service["metadata"]["name"] == *name));
-    let deletions: Vec<Change> = unused.map(|name| Change::Delete(Kind::Service, name)).collect();
+    let node_port = |service: &Value| service["spec"]["ports"][0]["nodePort"].as_i64();
+    let wanted: BTreeMap<&str, Option<i64>> =
+        services.iter().filter_map(|one| Some((one["metadata"]["name"].as_str()?, node_port(one)))).collect();
+    let (mut in_the_way, mut unused) = (Vec::new(), Vec::new());
+    for existing in &children.listener_services {
+        let name = existing.name_any();
+        let held =
+            existing.spec.as_ref().and_then(|spec| spec.ports.as_ref()?.first()?.node_port).map(i64::from);
+        let own = wanted.get(name.as_str());
+        // A Service without a node port in the spec keeps the assigned one, which its clients use.
+        let gives_up_port = own.is_none_or(|port| port.is_some() && *port != held);
+        if gives_up_port && held.is_some() && wanted.values().any(|port| *port == held) {
+            in_the_way.push(Change::Delete(Kind::Service, name));
+        } else if own.is_none() {
+            unused.push(Change::Delete(Kind::Service, name));
+        }
+    }
     let mut changes = vec![
         Change::Apply(Kind::ServiceAccount, build::service_account(cluster)),
         Change::Apply(Kind::Service, build::headless(cluster)),
         Change::Apply(Kind::Service, build::bootstrap(cluster)),
     ];
+    // Kubernetes refuses a node port while another Service has it.
+    changes.extend(in_the_way);
     changes.extend(services.into_iter().map(|service| Change::Apply(Kind::Service, service)));
-    changes.extend(deletions);
+    changes.extend(unused);
     changes.push(match build::network_policy(cluster, operator_namespace) {
         Some(policy) => Change::Apply(Kind::NetworkPolicy, policy),
         None => Change::Delete(Kind::NetworkPolicy, names::broker(&cluster.key.name)),
@@ -107,6 +125,7 @@ pub fn brokers(
     let pods = match children.pod_count() {
         None => cluster.replicas,
         Some(existing) if !children.has_template(&revision) => existing.min(cluster.replicas),
+        Some(existing) if addresses::awaited(cluster, advertised, existing).is_some() => existing,
         Some(existing) => pod_count(cluster.replicas, existing, &children.pod_states()),
     };
     let mut set = stateful_set::stateful_set(cluster, advertised, pods, children.claim());
@@ -182,6 +201,70 @@ mod tests {
         changes.retain(|change| !matches!(change, Change::Apply(..)));
         let deleted = [(Kind::Service, "main-outside-0"), (Kind::NetworkPolicy, "main-broker")];
         assert_eq!(changes, deleted.map(|(kind, name)| Change::Delete(kind, name.to_owned())));
+    }
+
+    #[test]
+    fn a_service_whose_node_port_another_one_needs_is_deleted_first() {
+        let with = |listeners: &[(&str, &str)]| {
+            let listeners = listeners.iter().zip(9094..).map(|((name, fields), port)| {
+                format!("{{name: {name}, type: NodePort, port: {port}, advertisedHost: h, insecure: true, {fields}}}")
+            });
+            let listeners = Vec::from_iter(listeners).join(", ");
+            cluster(&format!("{{replicas: 3, storage: {{size: 1Gi}}, listeners: [{listeners}]}}"))
+        };
+        let services =
+            build::listener_services(&with(&[("a", "nodePort: 30001, bootstrap: {nodePort: 30000}")]));
+        let listener_services = serde_json::from_value(services.into()).unwrap();
+        let children = Children { listener_services, ..Children::default() };
+        let deleted_first = |listeners: &[(&str, &str)]| -> Vec<String> {
+            let changes = prerequisites(&with(listeners), &children, "millrace").into_iter();
+            let before = changes.take_while(
+                |change| !matches!(change, Change::Apply(_, object) if object["spec"]["type"] == "NodePort"),
+            );
+            before
+                .filter_map(|change| if let Change::Delete(_, name) = change { Some(name) } else { None })
+                .collect()
+        };
+        assert_eq!(deleted_first(&[("a", "nodePort: 30002")]), ["main-a-1", "main-a-2"]);
+        assert_eq!(deleted_first(&[("a", "nodePort: 30000")]), ["main-a-0", "main-a-1", "main-a-bootstrap"]);
+        assert_eq!(deleted_first(&[("renamed", "nodePort: 30001")]), ["main-a-0", "main-a-1", "main-a-2"]);
+        assert_eq!(deleted_first(&[("a", "nodePort: 30001")]), [""; 0]);
+        assert_eq!(deleted_first(&[("a", "nodePort: 30004")]), [""; 0]);
+        assert_eq!(
+            deleted_first(&[("a", ""), ("b", "nodePort: 30001")]),
+            [""; 0],
+            "the clients of a use these ports"
+        );
+    }
+
+    #[test]
+    fn brokers_are_added_when_their_load_balancers_have_addresses() {
+        // The StatefulSet after a reconcile, if the first `assigned` load balancers have addresses.
+        let reconcile = |before: &Children, replicas: i32, assigned: i32| {
+            let listener = "{name: cloud, type: LoadBalancer, port: 9094, insecure: true}";
+            let cluster = cluster(&format!(
+                "{{replicas: {replicas}, storage: {{size: 1Gi}}, listeners: [{listener}]}}"
+            ));
+            let services = (0..assigned).map(|broker| {
+                let status =
+                    json!({ "loadBalancer": { "ingress": [{ "ip": format!("192.0.2.{broker}") }] } });
+                json!({ "metadata": { "name": format!("main-cloud-{broker}") }, "status": status })
+            });
+            let children = Children {
+                stateful_set: before.stateful_set.clone(),
+                listener_services: serde_json::from_value(services.collect()).unwrap(),
+                ..Children::default()
+            };
+            after(&brokers(&cluster, &children, &children.advertised(&cluster, &[]), replicas.into(), None))
+        };
+        let template = |children: &Children| children.stateful_set.clone().unwrap().spec.unwrap().template;
+        let three = reconcile(&Children::default(), 3, 3);
+        let waiting = reconcile(&reconcile(&three, 5, 3), 5, 4);
+        let five = reconcile(&waiting, 5, 5);
+        assert_eq!([&waiting, &five].map(Children::pod_count), [Some(3), Some(5)]);
+        assert_eq!(template(&five), template(&three), "the brokers restart");
+        let without_provider = reconcile(&reconcile(&Children::default(), 3, 0), 5, 0);
+        assert_eq!(without_provider.pod_count(), Some(5));
     }
 
     #[test]

@@ -116,6 +116,17 @@ fn others(status: &BrokerClusterStatus) -> String {
 }
 
 #[test]
+fn new_brokers_wait_for_their_load_balancer() {
+    let listener = "{name: cloud, type: LoadBalancer, port: 9094, insecure: true}";
+    let mut fixture =
+        Fixture::ready(&format!("{{replicas: 3, storage: {{size: 1Gi}}, listeners: [{listener}]}}"));
+    fixture.children.stateful_set = serde_yaml::from_str("spec: {replicas: 1}").unwrap();
+    fixture.advertised = [(("cloud".to_owned(), 0), Address { host: "h".into(), port: 9094 })].into();
+    let message = "new brokers start when Service main-cloud-1 has an address; see its Events";
+    assert_eq!(ready_reason(&fixture.status()), ("ListenerPending", message));
+}
+
+#[test]
 fn a_ready_cluster() {
     let mut fixture = Fixture::ready(
         "storage: {size: 1Gi}\nlisteners: [{name: out, type: NodePort, port: 9094, advertisedHost: h, insecure: true}]",
