@@ -64,6 +64,9 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
     .message("storage cannot be added or removed; create a new BrokerCluster instead").field_path(".storage"))]
 #[x_kube(validation = Rule::new("!has(self.replicas) || self.replicas == 1 || has(self.storage)")
     .message("several brokers need storage: without it, a broker that restarts has lost its records").field_path(".storage"))]
+// The rule of the listener's port does not apply to a listener that is older than that rule, and unchanged.
+#[x_kube(validation = Rule::new("!has(self.replicas) || self.replicas == 1 || !has(self.listeners) || self.listeners.all(one, one.port != 9091)")
+    .message("several brokers need port 9091 themselves; give the listener another port").field_path(".listeners"))]
 pub struct BrokerClusterSpec {
     /// Number of brokers (default: 1). Several brokers need storage. Brokers can be added, and removed down to
     /// three: their replicas first move to the others. Brokers that have never joined the cluster can always be

@@ -112,11 +112,14 @@ pub(super) fn statuses(
 /// The warning about listeners without authentication.
 pub(super) fn insecure(cluster: &ValidatedCluster) -> Option<Condition> {
     let names: Vec<&str> = cluster.listeners.iter().map(|listener| listener.name.as_str()).collect();
-    let message = format!(
+    let mut message = format!(
         "anyone who can reach {} can read, write and delete all topics, because connections are neither encrypted nor \
          authenticated",
         names.join(", ")
     );
+    for listener in cluster.listeners.iter().filter(|listener| listener.insecure.is_none()) {
+        message += &format!("; set insecure: true in listener {} to accept that", listener.name);
+    }
     (!names.is_empty()).then(|| is_true(INSECURE_LISTENERS, "NoAuthentication", message))
 }
 

@@ -24,7 +24,7 @@ use super::plan::{configs, objects};
 use super::probe::probe;
 use super::status::{StatusInput, data_losses, runs_current_spec, status, upgrade_in_progress};
 use super::upgrades::{Upgrade, Upgrades};
-use super::validate::validate;
+use super::validate::validate_existing;
 use super::{ValidatedCluster, volumes};
 use crate::api::apply::{AppliedObjects, Child, MANAGED_BY};
 use crate::api::error::ReconcileError;
@@ -104,7 +104,8 @@ impl Controller for BrokerClusterController {
         let entry = entry(&key, object);
         let monitor = reconciler.context.monitors.get(&key, &entry)?;
         monitor.set_reassignment_limit(entry.reassignment_limit);
-        let cluster = validate(key.clone(), owner, &object.spec, &reconciler.controller.image);
+        let (image, listeners) = (&reconciler.controller.image, &reconciler.status.listeners);
+        let cluster = validate_existing(key.clone(), owner, &object.spec, image, listeners);
         if cluster.is_err() {
             reconciler.allow_evictions().await?;
         }

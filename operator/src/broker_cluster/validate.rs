@@ -7,7 +7,9 @@ use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
     LabelSelector, LabelSelectorRequirement, OwnerReference,
 };
-use millrace_crds::{BrokerClusterSpec, Listener, ListenerKind, PodTemplateSpec, ResourcesSpec, StorageSpec};
+use millrace_crds::{
+    BrokerClusterSpec, Listener, ListenerKind, ListenerStatus, PodTemplateSpec, ResourcesSpec, StorageSpec,
+};
 
 use super::build::pod_additions;
 use super::config::{MIN_INSYNC_REPLICAS, RESERVED, is_dynamic};
@@ -63,6 +65,18 @@ pub fn validate(
     spec: &BrokerClusterSpec,
     image: &str,
 ) -> Result<ValidatedCluster, Problem> {
+    validate_existing(key, owner, spec, image, &[])
+}
+
+/// Like [`validate`], but the listeners in the status, `existing`, keep working if they are older than two rules: they need no
+/// `insecure`, and that of a single broker may have [`BROKERS_PORT`].
+pub fn validate_existing(
+    key: ObjectKey,
+    owner: OwnerReference,
+    spec: &BrokerClusterSpec,
+    image: &str,
+    existing: &[ListenerStatus],
+) -> Result<ValidatedCluster, Problem> {
     if !is_service_name(&key.name) {
         let message =
             "the name must have at most 40 lower-case letters, digits and hyphens, and start with a letter";
@@ -83,7 +97,8 @@ pub fn validate(
         return Err(Problem::new("InvalidStorage", message));
     }
     let listeners = spec.listeners.clone().unwrap_or_default();
-    validate_listeners(&listeners).map_err(|message| Problem::new("InvalidListener", message))?;
+    validate_listeners(&listeners, replicas, existing)
+        .map_err(|message| Problem::new("InvalidListener", message))?;
     validate_node_ports(&listeners, replicas).map_err(|message| Problem::new("InvalidListener", message))?;
     let pod = spec.pod_template.clone().unwrap_or_default();
     validate_container_ports(&pod, &listeners)
@@ -191,10 +206,16 @@ fn configs(spec: &BrokerClusterSpec) -> Result<BTreeMap<String, String>, String>
     Ok(configs)
 }
 
-fn validate_listeners(listeners: &[Listener]) -> Result<(), String> {
+fn validate_listeners(
+    listeners: &[Listener],
+    replicas: i32,
+    existing: &[ListenerStatus],
+) -> Result<(), String> {
     for (index, listener) in listeners.iter().enumerate() {
         let others = &listeners[..index];
-        let reason = if [BROKERS_PORT, KAFKA_PORT, HTTP_PORT].contains(&listener.port)
+        let exists = existing.iter().any(|status| status.name == listener.name);
+        let reason = if [KAFKA_PORT, HTTP_PORT].contains(&listener.port)
+            || listener.port == BROKERS_PORT && (replicas > 1 || !exists)
             || others.iter().any(|other| other.port == listener.port)
         {
             "the port is already in use"
@@ -204,7 +225,7 @@ fn validate_listeners(listeners: &[Listener]) -> Result<(), String> {
             "the name is already in use"
         } else if listener.kind == ListenerKind::NodePort && listener.advertised_host.is_none() {
             "type NodePort needs advertisedHost"
-        } else if listener.insecure != Some(true) {
+        } else if !listener.insecure.unwrap_or(exists) {
             "connections are neither encrypted nor authenticated, so anyone who can reach the listener can read, write \
              and delete all topics; set insecure: true to accept that"
         } else {
@@ -302,6 +323,23 @@ mod tests {
         }
         assert!(check(&listener("port: 9094, advertisedHost: h, insecure: true")).is_ok());
         assert!(check(&env("{name: A}, {name: B}")).is_ok());
+    }
+
+    #[test]
+    fn existing_listeners_need_no_insecure_and_may_have_the_port_of_several_brokers() {
+        let is_valid = |replicas: i32, fields: &str| {
+            let listener = format!("{{type: LoadBalancer, {fields}}}");
+            let spec = format!("{{replicas: {replicas}, storage: {{size: 1Gi}}, listeners: [{listener}]}}");
+            let (key, spec) = (ObjectKey::new("shop", "main"), serde_yaml::from_str(&spec).unwrap());
+            let existing = [ListenerStatus { name: "old".into(), ..ListenerStatus::default() }];
+            validate_existing(key, OwnerReference::default(), &spec, "", &existing).is_ok()
+        };
+        assert!(is_valid(1, "name: old, port: 9091") && is_valid(3, "name: old, port: 9094"));
+        assert!(!is_valid(3, "name: old, port: 9091, insecure: true"));
+        assert!(!is_valid(1, "name: old, port: 9094, insecure: false"));
+        assert!(
+            !is_valid(1, "name: new, port: 9094") && !is_valid(1, "name: new, port: 9091, insecure: true")
+        );
     }
 
     #[test]

@@ -145,6 +145,45 @@ def test_other_clusters_are_upgraded_while_a_topic_blocks_one(kafka, local_node)
     kafka.kubectl("delete topic/pairs brokercluster/tight --cascade=foreground --timeout=60s", deadline_s=90)
 
 
+def test_listeners_from_before_the_field_insecure_keep_working(kafka, shell):
+    listener = {"name": "outside", "type": "LoadBalancer", "port": 9091, "advertisedHost": "brokers.example.com"}
+    spec = {"listeners": [listener], "storage": {"size": "1Gi"}, "podTemplate": {"terminationGracePeriodSeconds": 5}}
+    manifest = lambda name, **fields: json.dumps(
+        {"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": name}, "spec": {**spec, **fields}}
+    )
+    apply = lambda manifest: shell.try_run(f"kubectl -n {kafka.name} apply -f -", stdin=manifest)
+
+    # What the first release has left: a definition without these rules, and a status that lists the listener.
+    kafka.kubectl("scale deployment millrace-operator --replicas=0")
+    kafka.wait_for("pods --selector app.kubernetes.io/name=millrace-operator", "are deleted", lambda pods: not pods["items"])
+    item = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/listeners/items"
+    patch = [{"op": "remove", "path": f"{path}/x-kubernetes-validations"} for path in [item, f"{item}/properties/port"]]
+    shell.run(f"kubectl patch crd brokerclusters.millrace.dev --type json -p '{json.dumps(patch)}'")
+    for name in ["old", "unseen"]:
+        until(f"{name} is accepted", lambda name=name: apply(manifest(name)).code == 0)
+    status = {"status": {"listeners": [{"name": "outside", "bootstrap": "brokers.example.com:9091"}]}}
+    kafka.kubectl(f"patch brokercluster old --subresource=status --type merge -p '{json.dumps(status)}'")
+    kafka.kubectl("scale deployment millrace-operator --replicas=1")
+
+    kafka.wait_condition("brokercluster old", "Ready", "True", "Ready", 120)
+    assert "set insecure: true" in kafka.condition("brokercluster old", "InsecureListeners")["message"]
+    assert "OUTSIDE://:9091" in kafka.get("configmap old-broker")["data"]["broker-0.properties"]
+    kafka.wait_condition("brokercluster unseen", "Ready", "False", "InvalidListener")
+    changed = apply(manifest("old", config={"log.retention.ms": 7200000}))
+    assert changed.code == 0, str(changed)
+    until("the change is applied", lambda: "7200000" in dict(kafka.events("old")).get("ConfigChanged", ""), 60)
+    for refused, reason in [
+        (manifest("new", listeners=[{**listener, "port": 9094}]), "set insecure: true"),
+        (manifest("old", listeners=[listener, {**listener, "name": "added", "port": 9094}]), "set insecure: true"),
+        (manifest("old", replicas=3), "port 9091"),
+    ]:
+        done = apply(refused)
+        assert done.code != 0 and reason in done.err, str(done)
+    confirmed = apply(manifest("old", listeners=[{**listener, "insecure": True}]))
+    assert confirmed.code == 0, str(confirmed)
+    kafka.kubectl("delete brokercluster old unseen --cascade=foreground --timeout=60s", deadline_s=90)
+
+
 def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, local_node, record_property):
     # Compiles that version if this machine has not done so yet. The other tests continue meanwhile.
     output = call(REPOSITORY / "tests" / "kube" / "previous-image")
