@@ -33,10 +33,10 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')")
         .message("the name must consist of lower-case letters, digits and hyphens and start with a letter, as names of Services do"),
     // While an increase has not happened yet, the size can be reduced to status.volumeSize.
-    validation = Rule::new("!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)")
+    validation = Rule::new("!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(oldSelf.status.volumeSize)) >= 0)")
         .message("volumes can grow, not shrink").field_path(".spec.storage.size"),
     // Brokers that have never joined have no data, so an increase can be taken back.
-    validation = Rule::new("(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(self.status) && has(self.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= self.status.joinedReplicas)")
+    validation = Rule::new("(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(oldSelf.status) && has(oldSelf.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= oldSelf.status.joinedReplicas)")
         .message("brokers can be removed only down to three, which the replicas of topics need").field_path(".spec.replicas"),
     printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.replicas"),
     printcolumn(name = "Up", type_ = "integer", json_path = ".status.readyReplicas"),
@@ -67,6 +67,14 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
 // The rule of the listener's port does not apply to a listener that is older than that rule, and unchanged.
 #[x_kube(validation = Rule::new("!has(self.replicas) || self.replicas == 1 || !has(self.listeners) || self.listeners.all(one, one.port != 9091)")
     .message("several brokers need port 9091 themselves; give the listener another port").field_path(".listeners"))]
+#[x_kube(validation = Rule::new("!has(self.listeners) || !has(self.podTemplate) || !has(self.podTemplate.sidecars) || self.podTemplate.sidecars.all(one, !has(one.ports) || one.ports.all(own, self.listeners.all(listener, listener.port != own.containerPort)))")
+    .message("a container cannot have the port of a listener").field_path(".podTemplate.sidecars"))]
+#[x_kube(validation = Rule::new("!has(self.listeners) || !has(self.podTemplate) || !has(self.podTemplate.initContainers) || self.podTemplate.initContainers.all(one, !has(one.ports) || one.ports.all(own, self.listeners.all(listener, listener.port != own.containerPort)))")
+    .message("a container cannot have the port of a listener").field_path(".podTemplate.initContainers"))]
+#[x_kube(validation = Rule::new("!has(self.listeners) || self.listeners.all(one, !has(one.nodePort) || self.listeners.all(other, other.name == one.name || !has(other.nodePort) || one.nodePort < other.nodePort || one.nodePort >= other.nodePort + (has(self.replicas) ? self.replicas : 1)))")
+    .message("the node ports of two listeners overlap: each one needs a port for each broker, from nodePort upwards").field_path(".listeners"))]
+#[x_kube(validation = Rule::new("!has(self.listeners) || self.listeners.all(one, !has(one.bootstrap) || !has(one.bootstrap.nodePort) || self.listeners.all(other, other.name == one.name || ((!has(other.nodePort) || one.bootstrap.nodePort < other.nodePort || one.bootstrap.nodePort >= other.nodePort + (has(self.replicas) ? self.replicas : 1)) && (!has(other.bootstrap) || !has(other.bootstrap.nodePort) || other.bootstrap.nodePort != one.bootstrap.nodePort))))")
+    .message("bootstrap.nodePort is also a node port of another listener").field_path(".listeners"))]
 pub struct BrokerClusterSpec {
     /// Number of brokers (default: 1). Several brokers need storage. Brokers can be added, and removed down to
     /// three: their replicas first move to the others. Brokers that have never joined the cluster can always be
@@ -76,7 +84,8 @@ pub struct BrokerClusterSpec {
     /// replicas: see replicationFactor of the Topic. The first brokers are also the controllers: one, three
     /// in a cluster of three or four brokers, and five in a larger one.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(range(min = 1, max = 1000))]
+    // Without a default, reading the scale subresource fails.
+    #[schemars(range(min = 1, max = 1000), extend("default" = 1))]
     pub replicas: Option<i32>,
     /// Image of the brokers (default: the image of the operator's release, so that an upgrade of the
     /// operator upgrades the brokers).

@@ -74,12 +74,14 @@ fn only_topic_configs_are_nullable() {
 }
 
 #[test]
-fn there_are_no_defaults_for_specs_and_no_empty_fields() {
+fn only_the_status_and_replicas_have_defaults_and_no_field_is_empty() {
     for crd in all().unwrap() {
         let yaml = to_yaml(&crd).unwrap();
         let defaults: Vec<&str> =
             yaml.split(" default:\n").skip(1).filter_map(|rest| rest.lines().next()).collect();
         assert_eq!(defaults, ["              observedGeneration: -1"], "{}", crd.spec.names.kind);
+        let scalars = yaml.lines().filter(|line| line.trim_start().starts_with("default: ")).count();
+        assert_eq!(scalars, usize::from(crd.spec.names.kind == "BrokerCluster"), "{}", crd.spec.names.kind);
         for useless in [": []", ": null", ": ''", "title:"] {
             assert!(!yaml.contains(useless), "{} has {useless:?}", crd.spec.names.kind);
         }

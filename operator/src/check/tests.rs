@@ -180,6 +180,13 @@ fn rules_for_changes() {
     check(&grown.concat(), &before.concat(), expect![""]);
 }
 
+#[test]
+fn the_status_of_the_current_resource_allows_to_take_a_change_back() {
+    let grown =
+        cluster("replicas: 3, storage: {size: 20Gi}") + "status: {joinedReplicas: 1, volumeSize: 10Gi}\n";
+    check(&cluster("storage: {size: 10Gi}"), &grown, expect![""]);
+}
+
 /// The API server accepts them, and ignores the unknown field: this policy would allow all pods.
 #[test]
 fn unknown_fields_in_types_of_kubernetes() {

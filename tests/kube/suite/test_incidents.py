@@ -310,6 +310,8 @@ def test_brokers_that_never_joined_can_be_removed_with_kubectl_scale(own, local_
 
 def test_kubectl_scale_refuses_several_brokers_without_storage(own):
     own.apply(manifest())
+    scale = json.loads(own.kubectl("get brokercluster main --subresource=scale -o json"))
+    assert scale["spec"]["replicas"] == 1, "the manifest has no replicas"
     done = own.shell.try_run(f"kubectl -n {own.name} scale brokercluster main --replicas=3")
     assert done.code != 0 and "several brokers need storage" in done.err, str(done)
 

@@ -158,6 +158,11 @@ def listener(base, **fields):
     return {"listeners": [{**base, **fields}]}
 
 
+def beside_three_node_ports(**fields):
+    first = {**NODE_PORT, "nodePort": 30092, "bootstrap": {"nodePort": 30091}}
+    return {"replicas": 3, "storage": {"size": "1Gi"}, "listeners": [first, {**NODE_PORT, "name": "other", "port": 9095, **fields}]}
+
+
 SOURCE = {"secretKeyRef": {"name": "settings", "key": "password"}}
 # Specs, and the field that the API server must name.
 REFUSED = [
@@ -187,12 +192,19 @@ REFUSED = [
     (listener(LOAD_BALANCER, loadBalancerSourceRanges=["10.0.0.1"]), "listeners[0].loadBalancerSourceRanges"),
     (listener(LOAD_BALANCER, brokers=[{"broker": 0, "annotations": {"a b": "c"}}]), "listeners[0].brokers[0].annotations"),
     (listener(LOAD_BALANCER, type="ClusterIP", advertisedPort=443), "listeners[0].advertisedPort"),
+    ({**sidecar(ports=[{"containerPort": 9094}]), **listener(LOAD_BALANCER)}, "podTemplate.sidecars"),
+    ({"podTemplate": {"initContainers": [{"name": "a", "image": IMAGE, "ports": [{"containerPort": 9094}]}]}, **listener(LOAD_BALANCER)}, "podTemplate.initContainers"),
+    (beside_three_node_ports(bootstrap={"nodePort": 30091}), "spec.listeners"),
+    (beside_three_node_ports(bootstrap={"nodePort": 30094}), "spec.listeners"),
+    (beside_three_node_ports(nodePort=30094), "spec.listeners"),
 ]
 ACCEPTED = [
     sidecar(readinessProbe={"httpGet": {"port": 8080}}, livenessProbe={"tcpSocket": {"port": "http"}}, resources={"limits": {"cpu": 1}}),
     volume("/etc/millrace-extra", emptyDir={"sizeLimit": "1Gi"}),
     {"podTemplate": {"env": [{"name": "A", "valueFrom": SOURCE}]}},
     listener(NODE_PORT, nodePort=30092, bootstrap={"nodePort": 30091}),
+    beside_three_node_ports(nodePort=30096, bootstrap={"nodePort": 30095}),
+    {**sidecar(ports=[{"containerPort": 9095}]), **listener(LOAD_BALANCER)},
     listener(LOAD_BALANCER, loadBalancerSourceRanges=["10.0.0.0/8", "2001:db8::/32"], perBrokerAnnotationsTemplate={"a.b/c": "{broker}"}),
 ]
 
