@@ -1,6 +1,7 @@
 """Upgrades of the operator's image, which restart the brokers one cluster at a time."""
 
 import json
+import re
 import time
 
 import pytest
@@ -15,7 +16,7 @@ from support.operator import crash
 
 NAMESPACE = "upgrade"
 IMAGE, NEXT_IMAGE = "millrace:0.1.0", "millrace:next"
-# An earlier version, which supports fewer requests and features. See tests/kube/previous-image.
+# The previous release. See tests/kube/previous-image.
 PREVIOUS_IMAGE, PREVIOUS_ARCHIVE = "millrace:previous", REPOSITORY / "target" / "image" / "previous.tar"
 
 
@@ -201,8 +202,10 @@ def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, loc
     created = run("kafka-topics --create --topic orders --partitions 6")
     assert created.code == 0, str(created)
     brokers = "pods --selector app.kubernetes.io/instance=replicated,app.kubernetes.io/component=broker"
-    # A feature can be used when all brokers support it, and then the previous version cannot return.
-    enable = lambda: run("kafka-features upgrade --feature eligible.leader.replicas.version=1")
+    # The previous release can return only while no feature has another level.
+    levels = lambda: dict(re.findall(r"Feature: (\S+).*FinalizedVersionLevel: (\S+)", run("kafka-features describe").out))
+    first_levels = levels()
+    assert first_levels["eligible.leader.replicas.version"] == "1"
     client = ContinuousClient(shell, "upgraded", "orders", bootstrap)
     try:
         client.wait_continues()
@@ -210,17 +213,10 @@ def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, loc
             started = time.monotonic()
             kafka.apply(replicated(image))
             kafka.wait_for(brokers, "have two versions", lambda pods: len(images(pods)) == 2)
-            if image == IMAGE:
-                refused = enable()
-                assert refused.code == 1 and "Could not upgrade eligible.leader.replicas.version to 1" in refused.out, str(refused)
             kafka.wait_for("brokercluster replicated", f"has {image}", lambda cluster, image=image: is_upgraded(cluster, image), 180)
             client.wait_continues()
             record_property(f"three brokers change to {image}", f"a producer waited at most {client.longest_waits(started)[0]:.1f} s")
-        started = time.monotonic()
-        enabled = enable()
-        assert enabled.code == 0, str(enabled)
-        client.wait_continues()
-        record_property("a feature is enabled", f"a producer waited at most {client.longest_waits(started)[0]:.1f} s")
+        assert first_levels.items() <= levels().items()
         client.finish_producing()
         has_read_all = lambda: dict(client.written()).keys() <= dict(client.read()).keys()
         until("the group has read all records", has_read_all, 60, 0.5)
