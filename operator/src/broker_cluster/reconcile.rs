@@ -19,7 +19,7 @@ use super::config::{self, MIN_INSYNC_REPLICAS};
 use super::names::{self, bootstrap};
 use super::observe::{Children, observe, pod_rejection};
 use super::plan::evictions::{self, Evictions};
-use super::plan::roll::{ClusterState, Step, needs_cluster_state, next, unavailable_without};
+use super::plan::roll::{ClusterState, Step, needs_cluster_state, next, remove_copies, unavailable_without};
 use super::plan::{configs, objects};
 use super::probe::probe;
 use super::status::{StatusInput, data_losses, runs_current_spec, status, upgrade_in_progress};
@@ -368,6 +368,11 @@ impl Reconciler<'_, BrokerClusterController> {
             self.update_conditions(vec![upgrade_in_progress()]).await?;
         }
         if let Step::Restart(broker) = step {
+            // The probes may have taken seconds, in which a drain can evict another broker.
+            let stopping = observe(&self.context.client, cluster).await?.pods;
+            if let Some(other) = stopping.iter().find(|pod| pod.state.is_deleted) {
+                return Ok(Step::Wait(format!("broker {} is stopping", other.state.broker)));
+            }
             let partitions: &[ReplicaSet] = state.as_ref().map_or(&[], |state| &state.partitions);
             if !self.restart(children, broker, unavailable_without(broker, partitions)).await? {
                 return Ok(Step::Wait(format!("the pod of broker {broker} was replaced in the meantime")));
@@ -459,7 +464,12 @@ async fn cluster_state(
     monitor: &ClusterMonitor,
 ) -> Result<ClusterState, ClientError> {
     let observation = cluster::observe(monitor.admin()).await?;
-    let (partitions, default) = (replica_sets(monitor.admin()).await?, min_insync_replicas(cluster));
+    let (mut partitions, default) = (replica_sets(monitor.admin()).await?, min_insync_replicas(cluster));
+    // Only the active controller lists them, and no broker restarts without one.
+    if observation.quorum.leader.is_some() && partitions.iter().any(|one| one.isr.len() < one.replicas.len())
+    {
+        remove_copies(&mut partitions, &monitor.admin().list_partition_reassignments(None).await?);
+    }
     Ok(ClusterState {
         registered: observation.brokers.iter().map(|broker| broker.id).collect(),
         quorum: observation.quorum,
@@ -469,7 +479,7 @@ async fn cluster_state(
 }
 
 /// The default for all topics in the spec.
-fn min_insync_replicas(cluster: &ValidatedCluster) -> usize {
+pub(super) fn min_insync_replicas(cluster: &ValidatedCluster) -> usize {
     cluster.dynamic_configs.get(MIN_INSYNC_REPLICAS).and_then(|value| value.parse().ok()).unwrap_or(1)
 }
 

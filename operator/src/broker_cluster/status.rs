@@ -8,6 +8,7 @@ use super::build::properties::Advertised;
 use super::names::{bootstrap, listener_service, pod, selector};
 use super::observe::{BrokerPod, Children};
 use super::plan::roll::{Fault, Step};
+use super::reconcile::min_insync_replicas;
 use super::upgrades::Upgrade;
 use super::volumes::smallest_size;
 use super::{ValidatedCluster, listeners};
@@ -327,10 +328,10 @@ fn ready(
     if let Some(listener) = listeners.iter().find(|listener| listener.bootstrap.is_empty()) {
         return is_false(READY, "ListenerPending", format!("listener {} has no address yet", listener.name));
     }
-    // Otherwise other brokers lead the partitions.
-    let have_all_failed =
-        count(input.faults.disks.range(..input.cluster.replicas).count()) == input.cluster.replicas;
-    if let Some(storage) = storage_writable(input).filter(|_| have_all_failed) {
+    // Otherwise other brokers lead the partitions, and enough replicas are left for writes.
+    let writable = input.cluster.replicas - count(input.faults.disks.range(..input.cluster.replicas).count());
+    let are_too_few = writable < count(min_insync_replicas(input.cluster).max(1));
+    if let Some(storage) = storage_writable(input).filter(|_| are_too_few) {
         return is_false(READY, &storage.reason, storage.message);
     }
     is_true(READY, "Ready", "all brokers run with the current spec")

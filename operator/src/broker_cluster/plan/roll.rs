@@ -1,11 +1,12 @@
 //! Chooses the next broker of a rolling restart. Brokers restart one at a time, the controller last, and only
-//! while all replicas are in sync and every partition keeps `min.insync.replicas` without the broker. The restart
+//! while the replicas of the others are in sync and every partition keeps `min.insync.replicas` without the broker. The restart
 //! stops at the first broker that does not serve clients with the new spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::kafka::cluster::{Quorum, ReplicaSet};
+use crate::kafka::topics::Reassignments;
 
 /// A broker has to accept requests of this size, which is the default `batch.size` of Kafka's producer.
 pub const PROBE_BYTES: usize = 16 << 10;
@@ -172,15 +173,18 @@ fn next_ready(pods: &[PodState], outdated: &[&PodState], cluster: &ClusterState)
     if cluster.quorum.replaced().next().is_some() || voters > 0 && voters.is_multiple_of(2) {
         return Step::Wait("waiting until the change of the controllers is complete".to_owned());
     }
-    let mut behind = cluster
-        .partitions
-        .iter()
-        .filter(|one| one.replicas.iter().any(|broker| !one.isr.contains(broker) && Some(*broker) != silent));
+    // The spec may be the reason why a single broker is behind, so it restarts first.
+    let lagging: BTreeSet<i32> = cluster.partitions.iter().flat_map(out_of_sync).collect();
+    let is_only_lagging = |broker: &i32| lagging.len() == 1 && lagging.contains(broker);
+    let exempt = silent.or_else(|| outdated.iter().map(|pod| pod.broker).find(is_only_lagging));
+    let mut behind =
+        cluster.partitions.iter().filter(|one| out_of_sync(one).any(|broker| Some(broker) != exempt));
     if let Some(first) = behind.next() {
         let (first, others) = (&first.partition, behind.count());
         return Step::Wait(format!("replicas of {first} and {others} other partitions are not in sync yet"));
     }
     let mut candidates: Vec<i32> = outdated.iter().map(|pod| pod.broker).collect();
+    candidates.retain(|broker| exempt.is_none_or(|exempt| exempt == *broker));
     let leader = cluster.quorum.leader;
     candidates.sort_by_key(|broker| (leader == Some(*broker), *broker));
     let mut reasons = Vec::new();
@@ -192,6 +196,20 @@ fn next_ready(pods: &[PodState], outdated: &[&PodState], cluster: &ClusterState)
         }
     }
     Step::Blocked(reasons.join("; "))
+}
+
+fn out_of_sync(partition: &ReplicaSet) -> impl Iterator<Item = i32> {
+    partition.replicas.iter().copied().filter(|broker| !partition.isr.contains(broker))
+}
+
+/// Removes the replicas that reassignments are still copying. Their partitions have all earlier replicas meanwhile, and a copy may
+/// never end, so a restart does not wait for them.
+pub fn remove_copies(partitions: &mut [ReplicaSet], reassignments: &Reassignments) {
+    for ReplicaSet { partition, replicas, isr } in partitions {
+        if let Some(moving) = reassignments.get(partition) {
+            replicas.retain(|broker| isr.contains(broker) || !moving.adding.contains(broker));
+        }
+    }
 }
 
 /// Why a broker cannot restart now. Partitions with a single replica do not prevent it: they are unavailable in any case.
@@ -210,7 +228,7 @@ fn blocking_reason(broker: i32, cluster: &ClusterState) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use millrace_client::TopicPartition;
+    use millrace_client::{Reassignment, TopicPartition};
     use millrace_protocol::Uuid;
 
     use super::*;
@@ -328,6 +346,31 @@ mod tests {
         let unregistered = ClusterState { registered: [0, 2].into(), ..safe };
         let pods = [pod(0, false, true), pod(1, true, true), pod(2, false, true)];
         assert!(matches!(next(&pods, Some(&unregistered)), Step::Wait(why) if why.contains("registered")));
+    }
+
+    #[test]
+    fn the_only_broker_that_is_behind_restarts_first() {
+        let outdated = [0, 1, 2].map(|broker| pod(broker, false, true));
+        let behind = cluster(2, &[(ALL, ALL), (ALL, &[0, 1])], 2);
+        assert_eq!(next(&outdated, Some(&behind)), Step::Restart(2));
+        let reverted = [pod(0, true, true), pod(1, true, true), pod(2, false, true)];
+        assert_eq!(next(&reverted, Some(&behind)), Step::Restart(2));
+        let two_behind = cluster(0, &[(ALL, &[0, 2]), (ALL, &[0, 1])], 2);
+        assert!(matches!(next(&outdated, Some(&two_behind)), Step::Wait(_)));
+        let needed = cluster(0, &[(&[0, 2], &[0, 2]), (ALL, &[0, 1])], 2);
+        assert!(matches!(next(&outdated, Some(&needed)), Step::Blocked(_)));
+    }
+
+    #[test]
+    fn a_restart_does_not_wait_for_replicas_that_are_being_copied() {
+        let mut moving = cluster(0, &[(&[3, 0, 1, 2], ALL), (&[4, 1], &[1])], 2);
+        let reassignments = moving.partitions.iter().map(|one| {
+            let (replicas, adding) = (one.replicas.clone(), vec![one.replicas[0]]);
+            (one.partition.clone(), Reassignment { replicas, adding, removing: vec![1] })
+        });
+        let reassignments = reassignments.collect();
+        remove_copies(&mut moving.partitions, &reassignments);
+        assert_eq!(order(0, &moving), [1, 2, 0]);
     }
 
     #[test]

@@ -354,10 +354,12 @@ fn a_broker_that_does_not_serve_and_a_blocked_restart_are_named() {
 }
 
 #[test]
-fn a_cluster_is_not_ready_if_all_disks_reject_writes() {
+fn a_cluster_is_not_ready_if_too_few_disks_accept_writes() {
     let mut fixture = Fixture::three();
-    fixture.faults.disks = [(0, DiskFault::Full), (2, DiskFault::Full), (3, DiskFault::Failed)].into();
+    fixture.faults.disks = [(0, DiskFault::Full), (3, DiskFault::Failed)].into();
     assert_eq!(ready_reason(&fixture.status()).0, "Ready");
+    fixture.faults.disks.insert(2, DiskFault::Full);
+    assert_eq!(ready_reason(&fixture.status()).0, "DiskFull", "min.insync.replicas is 2");
     assert!(
         others(&fixture.status())
             .contains("StorageWritable False DiskFull: the disks of these brokers are full: 0, 2.")
