@@ -3,10 +3,11 @@
 
 mod state;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use kube::ResourceExt;
-use millrace_client::{Admin, BrokerNode, ClientError, ElectionType, Move};
+use millrace_client::{Admin, BrokerNode, ClientError, ElectionType, Move, Reassignment, TopicPartition};
 use millrace_crds::{Condition, ConditionStatus, REBALANCE_ANNOTATION, REBALANCE_STOP};
 
 use super::ValidatedCluster;
@@ -24,7 +25,7 @@ use state::State;
 /// The reason of the condition Rebalancing while a plan is executed. With any other, the brokers may have changed.
 const PARTITIONS_MOVING: &str = "PartitionsMoving";
 /// For the sizes of all partitions, and for elections.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) async fn all_replicas(admin: &Admin) -> Result<Replicas, ClientError> {
     let reassignments = admin.list_partition_reassignments(None).await?;
@@ -53,12 +54,36 @@ impl Reconciler<'_, BrokerClusterController> {
         if has_grown || before.is_none_or(|condition| condition.reason != PARTITIONS_MOVING) {
             state.plan.clear();
         }
+        // Such a copy cannot end, and it takes the space that the broker's other replicas need.
+        let disks = monitor.faults().disks;
+        let is_stuck = |_: &TopicPartition, one: &Reassignment| {
+            !one.removing.is_empty() && one.adding.iter().any(|broker| disks.contains_key(broker))
+        };
+        let stuck = if disks.is_empty() { 0 } else { cancel(monitor, is_stuck).await };
+        if stuck > 0 {
+            let note = format!("canceled the moves of {stuck} partitions to disks that reject writes");
+            self.warn("MovesCanceled", note).await;
+            // The next plan considers the free space.
+            state.plan.clear();
+        }
+        if request.is_none() {
+            // The same value can then be set again.
+            state.request = None;
+        }
+        if stuck > 0 || state.request != stored.request {
+            state.write_if_changed(&stored, client, cluster).await?;
+        }
         if let Some(request) = request.filter(|request| state.request.as_ref() != Some(*request)) {
-            let is_requested = request != REBALANCE_STOP;
+            let is_requested = !request.starts_with(REBALANCE_STOP);
+            let planned: BTreeSet<TopicPartition> =
+                state.plan.iter().map(|one| one.partition.clone()).collect();
             state = State { request: Some(request.clone()), is_requested, ..State::default() };
             if !is_requested {
                 state.write(client, cluster).await?;
-                self.event("RebalanceStopped", "no more partitions start to move".to_owned()).await;
+                let canceled = cancel(monitor, |partition, _| planned.contains(partition)).await;
+                let note =
+                    format!("no more partitions start to move; canceled the moves of {canceled} partitions");
+                self.event("RebalanceStopped", note).await;
                 return Ok(None);
             }
         }
@@ -131,6 +156,30 @@ impl Reconciler<'_, BrokerClusterController> {
         };
         self.event("Rebalanced", note).await;
         Ok(None)
+    }
+}
+
+/// Cancels some of the reassignments in progress, and returns how many. After an error, the status is written nevertheless.
+async fn cancel(
+    monitor: &ClusterMonitor,
+    is_canceled: impl Fn(&TopicPartition, &Reassignment) -> bool,
+) -> usize {
+    let admin = monitor.admin().within(REQUEST_TIMEOUT);
+    let results = match admin.list_partition_reassignments(None).await {
+        Ok(mut moving) => {
+            moving.retain(|partition, one| is_canceled(partition, one));
+            let changes = moving.into_keys().map(|partition| (partition, None)).collect();
+            admin.alter_partition_reassignments(changes, true).await
+        }
+        Err(error) => Err(error),
+    };
+    match results {
+        // The others have ended, or their earlier replicas are not in sync.
+        Ok(results) => results.iter().filter(|(_, result)| result.is_ok()).count(),
+        Err(error) => {
+            tracing::warn!(%error, "cannot cancel reassignments");
+            0
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use super::names;
 use super::observe::Children;
 use super::plan::quorum::{VOTERS_MAX, VoterChange, next_change, voter_count};
 use super::plan::roll::Step;
-use super::rebalance::all_replicas;
+use super::rebalance::{REQUEST_TIMEOUT, all_replicas};
 use super::reconcile::BrokerClusterController;
 use crate::api::error::{ReconcileError, ignore_not_found};
 use crate::controller::Reconciler;
@@ -73,6 +73,24 @@ impl Reconciler<'_, BrokerClusterController> {
         if moves.left > 0 {
             // A broker that has stopped may have got a partition shortly before.
             cluster.replicas = cluster.replicas.max(replicas.last_broker + 1);
+            if !moves.next.is_empty() {
+                // A removed broker may be gone for good.
+                let active =
+                    registered.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.node.clone());
+                let active: Vec<BrokerNode> = active.collect();
+                let sizes = match admin.within(REQUEST_TIMEOUT).sizes(&active).await {
+                    Ok(sizes) => sizes,
+                    Err(error) => {
+                        return Ok(Step::Wait(format!(
+                            "cannot read the free space of the brokers: {}",
+                            error_text(&error)
+                        )));
+                    }
+                };
+                if let Err(error) = replicas.check_drain(&brokers, &removed, &sizes) {
+                    return Ok(Step::Blocked(error.to_string()));
+                }
+            }
             monitor.reassign(moves.next, false).await?;
             return Ok(Step::Wait(format!("moving {} partitions to the remaining brokers", moves.left)));
         }

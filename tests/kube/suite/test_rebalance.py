@@ -70,6 +70,12 @@ def test_brokers_are_balanced_after_they_were_added_and_on_request(operator, she
         kafka.apply(manifest(4, enabled=False, bytesPerSecond=1000))
         request("first")
         kafka.wait_condition("brokercluster main", "Rebalancing", "True", "PartitionsMoving")
+        moving = lambda: kafka.tool("kafka-reassign-partitions --list")
+        assert "adding" in moving(), moving()
+        request("stop-1")
+        until(moving, lambda: "adding" not in moving(), 60, 1)
+        request("again")
+        kafka.wait_for("configmap main-rebalance", "has a plan", lambda one: len(one["data"]["plan"].splitlines()) > 1)
         plan = kafka.get("configmap main-rebalance")["data"]["plan"]
         assert len(plan.splitlines()) == 1 + 4, plan
         crash(operator)

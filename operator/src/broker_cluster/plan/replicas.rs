@@ -56,6 +56,19 @@ impl Replicas {
         Ok(moves)
     }
 
+    /// Checks that the other brokers have space for all replicas that [`Self::drain`] has not started to move.
+    ///
+    /// # Errors
+    /// As [`Sizes::check_space`] and [`Self::drain`].
+    pub fn check_drain(
+        &self,
+        brokers: &[BrokerNode],
+        removed: &BTreeSet<i32>,
+        sizes: &Sizes,
+    ) -> Result<(), ClientError> {
+        sizes.check_space(&self.assignments, &plan_drain(&self.assignments, brokers, removed)?)
+    }
+
     /// Gives [`OFFSETS_TOPIC`] this many replicas, if there are enough brokers.
     pub fn replicate_offsets(&self, brokers: &[BrokerNode], replicas: usize) -> Moves {
         let offsets = || self.assignments.iter().filter(|(partition, _)| &*partition.topic == OFFSETS_TOPIC);
@@ -139,6 +152,18 @@ mod tests {
         let growing = reassignment("t", &[0, 4], &[4], &[]);
         let redirected = vec![(TopicPartition::new("t", 0), vec![0, 1])];
         assert_eq!(drain(&[&[0, 4]], &growing), Moves { next: redirected, left: 1 });
+    }
+
+    #[test]
+    fn a_drain_needs_space_for_all_its_batches() {
+        let sets = partitions("t", &[&[1][..]; 2 * MOVES_MAX]);
+        let bytes = sets.iter().map(|one| (one.partition.clone(), 10)).collect();
+        let mut sizes = Sizes { partitions: bytes, free: [(0, 2000), (1, 0)].into() };
+        let replicas = Replicas::new(sets, &Reassignments::new());
+        replicas.check_drain(&brokers(2), &[1].into(), &sizes).unwrap();
+        sizes.free.insert(0, 900);
+        let error = replicas.check_drain(&brokers(2), &[1].into(), &sizes).unwrap_err().to_string();
+        assert!(error.starts_with("broker 0 has 900 bytes free"), "{error}");
     }
 
     #[test]
