@@ -1662,10 +1662,11 @@ spec:
                     minimum: 1
                     type: integer
                   enabled:
-                    description: 'Whether existing partitions move to new brokers, until all brokers have about the same number of replicas, bytes and preferred leaders (default: true). At most 50 partitions move at the same time. If false, new brokers have only partitions of new topics, until the annotation millrace.dev/rebalance gets a new value, such as the time. The value stop ends a rebalance.'
+                    description: 'Whether existing partitions move to new brokers, until all brokers have about the same number of replicas, bytes and preferred leaders (default: true). At most 50 partitions move at the same time. If false, new brokers have only partitions of new topics, until the annotation millrace.dev/rebalance gets a new value, such as the time. A new value that starts with stop ends a rebalance.'
                     type: boolean
                 type: object
               replicas:
+                default: 1
                 description: 'Number of brokers (default: 1). Several brokers need storage. Brokers can be added, and removed down to three: their replicas first move to the others. Brokers that have never joined the cluster can always be removed (see status.joinedReplicas). In a cluster of three or more brokers, new topics have three replicas, and records are acknowledged when two replicas have them (default.replication.factor and min.insync.replicas), unless config has other values. Existing topics keep their number of replicas: see replicationFactor of the Topic. The first brokers are also the controllers: one, three in a cluster of three or four brokers, and five in a larger one.'
                 format: int32
                 maximum: 1000
@@ -1721,6 +1722,21 @@ spec:
             - fieldPath: .storage
               message: 'several brokers need storage: without it, a broker that restarts has lost its records'
               rule: '!has(self.replicas) || self.replicas == 1 || has(self.storage)'
+            - fieldPath: .listeners
+              message: several brokers need port 9091 themselves; give the listener another port
+              rule: '!has(self.replicas) || self.replicas == 1 || !has(self.listeners) || self.listeners.all(one, one.port != 9091)'
+            - fieldPath: .podTemplate.sidecars
+              message: a container cannot have the port of a listener
+              rule: '!has(self.listeners) || !has(self.podTemplate) || !has(self.podTemplate.sidecars) || self.podTemplate.sidecars.all(one, !has(one.ports) || one.ports.all(own, self.listeners.all(listener, listener.port != own.containerPort)))'
+            - fieldPath: .podTemplate.initContainers
+              message: a container cannot have the port of a listener
+              rule: '!has(self.listeners) || !has(self.podTemplate) || !has(self.podTemplate.initContainers) || self.podTemplate.initContainers.all(one, !has(one.ports) || one.ports.all(own, self.listeners.all(listener, listener.port != own.containerPort)))'
+            - fieldPath: .listeners
+              message: 'the node ports of two listeners overlap: each one needs a port for each broker, from nodePort upwards'
+              rule: '!has(self.listeners) || self.listeners.all(one, !has(one.nodePort) || self.listeners.all(other, other.name == one.name || !has(other.nodePort) || one.nodePort < other.nodePort || one.nodePort >= other.nodePort + (has(self.replicas) ? self.replicas : 1)))'
+            - fieldPath: .listeners
+              message: bootstrap.nodePort is also a node port of another listener
+              rule: '!has(self.listeners) || self.listeners.all(one, !has(one.bootstrap) || !has(one.bootstrap.nodePort) || self.listeners.all(other, other.name == one.name || ((!has(other.nodePort) || one.bootstrap.nodePort < other.nodePort || one.bootstrap.nodePort >= other.nodePort + (has(self.replicas) ? self.replicas : 1)) && (!has(other.bootstrap) || !has(other.bootstrap.nodePort) || other.bootstrap.nodePort != one.bootstrap.nodePort))))'
           status:
             default:
               observedGeneration: -1
@@ -1770,7 +1786,7 @@ spec:
                 description: Id of the Kafka cluster. It changes only if the data is lost or replaced.
                 type: string
               conditions:
-                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or sidecars fail. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -1879,10 +1895,10 @@ spec:
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
         - fieldPath: .spec.storage.size
           message: volumes can grow, not shrink
-          rule: '!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)'
+          rule: '!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(oldSelf.status.volumeSize)) >= 0)'
         - fieldPath: .spec.replicas
           message: brokers can be removed only down to three, which the replicas of topics need
-          rule: '(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(self.status) && has(self.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= self.status.joinedReplicas)'
+          rule: '(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(oldSelf.status) && has(oldSelf.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= oldSelf.status.joinedReplicas)'
     served: true
     storage: true
     subresources:
