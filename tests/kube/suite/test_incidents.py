@@ -250,7 +250,8 @@ def test_a_drain_does_not_stop_all_brokers_whose_sidecars_fail(own):
     own.wait_for("pods", "have ready brokers", lambda pods: are_ready(pods) == ["broker"] * 3, DEADLINE_S)
     evictable = lambda: [broker for broker in range(3) if can_evict(own, broker)]
     assert evictable() == []
-    assert "0, 1, 2" in own.wait_condition(CLUSTER, "Evictable", "False", "SidecarNotReady")["message"]
+    own.wait_condition(CLUSTER, "Evictable", "False", "SidecarNotReady")
+    until("the status names all brokers", lambda: "0, 1, 2" in own.condition(CLUSTER, "Evictable")["message"], 60)
     for broker in [0, 1]:
         own.kubectl(f"exec main-broker-{broker} -c helper -- touch /tmp/healthy")
     until(lambda: f"the last failing pod can be evicted: {evictable()}", lambda: evictable() == [2], 60)
