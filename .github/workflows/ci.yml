@@ -60,5 +60,6 @@ jobs:
           target/release/millrace topics create numbers --partitions 1
           target/release/millrace produce numbers <sent
           target/release/millrace consume numbers --group readers --from-beginning --until-end | cmp - sent
+      - run: cargo test --locked --package millrace-metadata --package millrace-log --lib
       - if: failure()
         run: cat broker.log
