@@ -79,7 +79,9 @@ pub fn load(
     cluster: Option<&ClusterName>,
 ) -> anyhow::Result<Result<ResourceSet, Vec<Finding>>> {
     let manifests = manifests::read(paths)?;
-    let findings = checker.check(&manifests, &[]);
+    // BrokerClusters are not applied, and those of earlier versions may break newer rules.
+    let applied = Vec::from_iter(manifests.iter().filter(|it| it.kind() != "BrokerCluster").cloned());
+    let findings = checker.check(&applied, &[]);
     if !findings.is_empty() {
         return Ok(Err(findings));
     }

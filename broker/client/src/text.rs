@@ -78,7 +78,11 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
     for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
         text.push(letter.map_err(|_| invalid(&text, "is not valid UTF-16"))?);
     }
-    if rest.is_empty() { Ok(text) } else { Err(invalid(&text, "is not valid UTF-16")) }
+    // A line of single bytes after UTF-16 would be read as Chinese letters.
+    let is_ascii = |byte: &u8| matches!(byte, b' '..=b'~' | b'\r' | b'\n');
+    let is_mixed =
+        bytes.ends_with(b"\n") && bytes.last_chunk::<8>().is_some_and(|end| end.iter().all(is_ascii));
+    if rest.is_empty() && !is_mixed { Ok(text) } else { Err(invalid(&text, "is not valid UTF-16")) }
 }
 
 fn with_line_feeds(text: &str) -> String {
@@ -104,6 +108,7 @@ mod tests {
             (&b"a\rb\r\n\xe4"[..], "line 3 is not UTF-8"),
             (b"a=1\nb\0=\0", "line 2 contains a zero byte"),
             (b"\xff\xfea\0\n\0b", "line 2 is not valid UTF-16"),
+            (b"\xff\xfea\0\n\0security.protocol=SSL\n", "line 2 is not valid UTF-16"),
             (b"\xff\xfe\x3d\xd8a\0", "line 1 is not valid UTF-16"),
             (b"\xff\xfe\0\0a\0\0\0", "line 1 is UTF-32"),
             (b"PK\x03\x04\x14\0", "it is a ZIP archive"),

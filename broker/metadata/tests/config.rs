@@ -336,5 +336,5 @@ fn long_names_are_refused_without_a_search() {
     let long = "log.retention.ms".repeat(1 << 20);
     assert_eq!((nearest_name(&long, Scope::Broker), misspelled_broker_key(&long)), (None, None));
     let error = classify_broker_key(&long).expect_err("too long").to_string();
-    assert!(error.len() < 200 && error.ends_with("has 16777216 bytes; the limit is 512"), "{error:.200}");
+    assert!(error.len() < 200 && error.ends_with("has 16777216 bytes; the limit is 1024"), "{error:.200}");
 }

@@ -86,7 +86,10 @@ fn yaml(text: &str, limits: &Limits) -> anyhow::Result<Vec<Value>> {
     let documents = serde_yaml::Deserializer::from_str(text);
     let values = documents.map(|document| ValueSeed::new(text, limits).deserialize(document));
     let values = values.collect::<Result<_, _>>().map_err(|error| with_hint(text, &error))?;
-    check_anchors(text)?;
+    // Other documents are skipped.
+    if text.contains("millrace.dev/") {
+        check_anchors(text)?;
+    }
     Ok(values)
 }
 

@@ -87,7 +87,7 @@ fn errors_name_the_cause_and_the_line_in_the_file() {
         ("a: {{ .Values.a }}".into(), "template", 3),
         ("a: .inf".into(), "not finite", 3),
         ("a: {<<: 5}".into(), "<< needs a mapping", 3),
-        ("- &a 1\n- &a 2\n- &b 3\n- *a".into(), "the anchor &a is defined again", 4),
+        ("- &a 1\n- &a 2\n- &b millrace.dev/v1alpha1\n- *a".into(), "the anchor &a is defined again", 4),
     ] {
         let error = error(&format!("first: 1\n---\n{text}"));
         assert!(error.starts_with("f.yaml: ") && error.contains(cause), "{error}");

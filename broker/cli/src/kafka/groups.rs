@@ -389,7 +389,7 @@ async fn reset_offsets(
     // Nothing is committed until the offsets of all groups are known.
     let mut plan = BTreeMap::new();
     if let Some(path) = &args.target.from_file {
-        plan = offsets_csv::read(session, path, groups, io).await?;
+        plan = offsets_csv::read(session, path, groups, args.groups.all_groups, io).await?;
     } else {
         for group in groups {
             plan.insert(group.clone(), new_offsets(session, args, group).await?);
@@ -399,15 +399,22 @@ async fn reset_offsets(
         reset::check_members(session, group).await?;
     }
     let mut rows = Vec::new();
-    for (group, offsets) in &plan {
+    for (done, (group, offsets)) in plan.iter().enumerate() {
         rows.extend(offsets.iter().map(|(partition, offset)| (group, partition.clone(), *offset)));
         if args.execute {
-            reset::commit(session, group, offsets.clone()).await?;
+            reset::commit(session, group, offsets.clone()).await.map_err(|mut failure| {
+                if done > 0 {
+                    let reset = Vec::from_iter(plan.keys().take(done).map(String::as_str)).join(", ");
+                    failure.message = format!("group '{group}': {}; already reset: {reset}", failure.message);
+                }
+                failure
+            })?;
         }
     }
     if args.export {
         for (group, partition, offset) in rows {
-            let row = offsets_csv::format_row((groups.len() > 1).then_some(group), &partition, offset);
+            let row =
+                offsets_csv::format_row((args.groups.group.len() != 1).then_some(group), &partition, offset);
             // A file needs the exact names.
             if io.is_terminal { io.line(row) } else { io.raw_line(row) }
         }

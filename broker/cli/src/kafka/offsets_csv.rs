@@ -37,6 +37,7 @@ pub(super) async fn read(
     session: &Session,
     path: &Path,
     groups: &[String],
+    are_all_groups: bool,
     io: &mut Io,
 ) -> Result<BTreeMap<String, Offsets>, Failure> {
     let file = path.display();
@@ -48,6 +49,12 @@ pub(super) async fn read(
     let mut selected = BTreeMap::<(&String, &TopicPartition), &Row>::new();
     let mut other_groups = BTreeMap::new();
     for row in &rows {
+        if are_all_groups && row.group.is_none() {
+            return Err(at(
+                row.line,
+                Failure::new("the row has no group; name it with --group, not --all-groups"),
+            ));
+        }
         let owners = row.group.as_ref().map_or(groups, |name| {
             let found = [name.as_str(), name.trim()]
                 .into_iter()

@@ -1,5 +1,6 @@
 //! `kafka-producer-perf-test` and `kafka-consumer-perf-test`.
 
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,6 @@ use crate::benchmark::{
 };
 use crate::commands::failure::Failure;
 use crate::commands::produce::delivery::check_delivery;
-use crate::files;
 use crate::io::Io;
 use crate::properties::{Properties, key_value};
 
@@ -109,8 +109,15 @@ impl ProducerPerfArgs {
 }
 
 fn read_values(path: &Path, delimiter: &str, io: &mut Io) -> Result<Values, Failure> {
-    let text = files::text(path)?;
-    let delimiter = delimiter.replace("\\n", "\n").replace("\r\n", "\n").replace('\r', "\n");
+    const FILE_BYTES_MAX: u64 = 1 << 30;
+    // Payloads stay as they are, also their line ends.
+    let read =
+        std::fs::File::open(path).and_then(|file| std::io::read_to_string(file.take(FILE_BYTES_MAX + 1)));
+    let text = read.map_err(|error| Failure::file(path, &error))?;
+    if text.len() as u64 > FILE_BYTES_MAX {
+        return Err(Failure::new(format!("{} is larger than the limit of 1 GiB", path.display())));
+    }
+    let delimiter = delimiter.replace("\\n", "\n");
     let values = text.trim_end_matches('\n').split(&delimiter);
     let values: Vec<Vec<u8>> = values.map(|value| value.as_bytes().to_vec()).collect();
     if text.is_empty() {

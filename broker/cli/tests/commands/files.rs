@@ -116,3 +116,18 @@ fn offsets_are_reset_completely_or_not_at_all() {
         assert_eq!(all(), [3, 7, 3, 7]);
     });
 }
+
+#[test]
+fn offsets_of_one_group_are_not_applied_to_all() {
+    each_broker(|broker| {
+        fill(broker, "single");
+        let reset = |options: &str| {
+            broker.tool("kafka-consumer-groups", &format!("--reset-offsets {options} --execute"))
+        };
+        reset("--group single --topic single --to-offset 9").ok();
+        let file = file("single,0,2\n");
+        let refused = reset(&format!("--all-groups --from-file {}", file.path().display()));
+        assert!(format!("{}{}", refused.out, refused.err).contains(":1: the row has no group"));
+        assert_eq!(committed(broker, "single"), [9, 9]);
+    });
+}

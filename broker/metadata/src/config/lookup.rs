@@ -27,7 +27,7 @@ pub enum BrokerKey {
 }
 
 /// The longest name of a setting.
-pub const KEY_BYTES_MAX: usize = 512;
+pub const KEY_BYTES_MAX: usize = 1024;
 
 /// The settings that `listener.name.NAME.KEY` sets for one listener.
 const LISTENER_KEYS: [&str; 2] = ["max.connections", "max.connection.creation.rate"];

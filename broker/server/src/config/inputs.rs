@@ -19,9 +19,6 @@ use super::environment::{self, variable_of};
 use super::listeners::derive_listeners;
 use super::memory::derive_budgets;
 
-/// Maximum number of settings in the property file.
-const FILE_SETTINGS_MAX: usize = 2_000;
-
 /// Kafka's authorizers. With `allow.everyone.if.no.acl.found` they allow everything until ACLs are created.
 const ACL_AUTHORIZERS: [&str; 3] = [
     "kafka.security.auth.SimpleAclAuthorizer",
@@ -157,12 +154,6 @@ impl Inputs {
         let path = path.display();
         let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
         let properties = parse_properties(text.as_bytes()).map_err(|error| format!("{path}:{error}"))?;
-        if properties.len() > FILE_SETTINGS_MAX {
-            return Err(format!(
-                "{path} has {} settings; the limit is {FILE_SETTINGS_MAX}",
-                properties.len()
-            ));
-        }
         let settings = properties.into_iter().map(|(line, key, value)| {
             let source = Source::File(format!("{path}:{line}"));
             // Java keeps other white space than ASCII's, such as the wide space of Chinese and Japanese keyboards.

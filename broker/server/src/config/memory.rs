@@ -13,10 +13,10 @@ const LIMIT_BYTES_MIN: u64 = 16 << 20;
 
 const DECOMPRESSED_BYTES_MAX: usize = 100 << 20;
 
-/// Maximum size of the decompressed records of a request.
-pub(super) fn decompressed_bytes_max(limit_bytes: Option<u64>) -> usize {
+/// Maximum size of the decompressed records of a request. It is at least that of the request itself, up to its default.
+pub(super) fn decompressed_bytes_max(limit_bytes: Option<u64>, request_bytes: usize) -> usize {
     let eighth = limit_bytes.and_then(|bytes| usize::try_from(bytes.max(LIMIT_BYTES_MIN) / 8).ok());
-    eighth.unwrap_or(usize::MAX).min(DECOMPRESSED_BYTES_MAX)
+    eighth.unwrap_or(usize::MAX).max(request_bytes).min(DECOMPRESSED_BYTES_MAX)
 }
 
 /// Lowers the budgets that are not set, so that they fit in the limit.
@@ -25,7 +25,8 @@ pub(super) fn derive_budgets(settings: &mut Settings) {
     let eighth = limit_bytes.max(LIMIT_BYTES_MIN) / 8;
     lower(settings, DEDUPE, eighth);
     if settings.get(QUEUED).is_none() {
-        lower(settings, REQUEST, eighth);
+        let batch_bytes = settings.get("message.max.bytes").and_then(|bytes| bytes.parse::<u64>().ok());
+        lower(settings, REQUEST, eighth.max(batch_bytes.unwrap_or(0).saturating_add(1 << 20)));
         // A request needs memory for its frame, and again when it is decoded.
         let request_bytes = settings.get(REQUEST).and_then(|bytes| bytes.parse().ok()).unwrap_or(eighth);
         lower(settings, QUEUED, 2 * request_bytes.max(eighth));
@@ -62,6 +63,7 @@ mod tests {
         assert_eq!(budgets_mib(1, &[]), [4, 2, 2]);
         assert_eq!(budgets_mib(128, &["socket.request.max.bytes=104857600"]), [200, 100, 16]);
         assert_eq!(budgets_mib(128, &["socket.request.max.bytes=1048576"]), [32, 1, 16]);
+        assert_eq!(budgets_mib(256, &["message.max.bytes=52428800"]), [102, 51, 32]);
         let set = ["queued.max.request.bytes=536870912", "log.cleaner.dedupe.buffer.size=67108864"];
         assert_eq!(budgets_mib(128, &set), [512, 100, 64]);
     }

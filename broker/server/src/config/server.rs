@@ -81,7 +81,8 @@ config_struct! {
         /// Of all connections together.
         queued_request_bytes_max: usize = values.limit("queued.max.request.bytes")?,
         /// Of the records of one request, if the broker has to read them.
-        decompressed_bytes_max: usize = decompressed_bytes_max(values.settings.memory_limit_bytes),
+        decompressed_bytes_max: usize =
+            decompressed_bytes_max(values.settings.memory_limit_bytes, values.number("socket.request.max.bytes")?),
         /// Of one connection.
         queued_requests_max: usize = values.number("queued.max.requests")?,
         connections_max: usize = values.number("max.connections")?,

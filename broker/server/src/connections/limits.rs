@@ -55,15 +55,16 @@ impl ConnectionLimits {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Counts a new connection, unless it exceeds a limit.
+    /// Counts a new connection, unless it exceeds a limit. `max.connections` does not keep out those of a protected listener.
     pub(crate) fn admit(
         self: &Arc<Self>,
         address: IpAddr,
         listener: &Arc<str>,
+        is_protected: bool,
         limits: &LimitsConfig,
     ) -> Result<ConnectionSlot, TooMany> {
         let mut by_address = self.by_address.lock();
-        if self.open.load(Ordering::Relaxed) >= limits.connections_max {
+        if !is_protected && self.open.load(Ordering::Relaxed) >= limits.connections_max {
             return Err(TooMany::Connections(limits.connections_max));
         }
         if self.open.load(Ordering::Relaxed) >= self.descriptors_max {
@@ -117,7 +118,8 @@ mod tests {
         let (config, _) = LiveConfig::load_from(inputs).unwrap();
         let config = config.load();
         let limits = Arc::new(ConnectionLimits::new(1_000));
-        let admit = |last| limits.admit(IpAddr::from([127, 0, 0, last]), &"PLAINTEXT".into(), &config.limits);
+        let admit =
+            |last| limits.admit(IpAddr::from([127, 0, 0, last]), &"PLAINTEXT".into(), false, &config.limits);
         let first = admit(1).unwrap();
         let _second = admit(1).unwrap();
         assert_eq!(admit(1).unwrap_err(), TooMany::FromAddress(2));
@@ -125,6 +127,9 @@ mod tests {
         assert_eq!(admit(3).unwrap_err(), TooMany::FromAddress(1));
         let _fourth = admit(2).unwrap();
         assert_eq!(admit(2).unwrap_err(), TooMany::Connections(4));
+        assert!(
+            limits.admit(IpAddr::from([127, 0, 0, 2]), &"CONTROLLER".into(), true, &config.limits).is_ok()
+        );
         drop(first);
         assert!(admit(2).is_ok());
     }

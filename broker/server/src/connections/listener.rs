@@ -126,13 +126,23 @@ impl Acceptor {
     /// New connections per second.
     fn rate_max(&self, listener: &BoundListener) -> usize {
         let limits = &self.services.config.load().limits;
-        limits.connection_rate_max.min(limits.of_listener(&listener.name, "max.connection.creation.rate"))
+        let own = limits.of_listener(&listener.name, "max.connection.creation.rate");
+        if self.is_protected(listener) { own } else { own.min(limits.connection_rate_max) }
+    }
+
+    /// Whether the limits for all listeners do not apply, so that clients cannot stop replication or the quorum (Kafka's
+    /// `ConnectionQuotas.protectedListener`).
+    fn is_protected(&self, listener: &BoundListener) -> bool {
+        let config = self.services.config.load();
+        let has_several = config.listeners.iter().filter(|it| !it.is_for_controller).count() > 1;
+        listener.is_for_controller || has_several && *listener.name == *config.cluster.inter_broker_listener
     }
 
     fn admit(&self, stream: Stream, address: SocketAddr, listener: &BoundListener) {
         match self.services.connections.admit(
             address.ip(),
             &listener.name,
+            self.is_protected(listener),
             &self.services.config.load().limits,
         ) {
             Ok(slot) => {

@@ -249,7 +249,7 @@ fn a_long_key_is_refused_with_the_limit() {
         let (code, text) =
             alter(&mut client, kind, resource, SET, &(start.to_owned() + &"x".repeat(31_996)), "1");
         assert_eq!(code, ErrorCode::INVALID_CONFIG);
-        assert!(text.len() < 200 && text.ends_with("has 32000 bytes; the limit is 512"), "{text:.200}");
+        assert!(text.len() < 200 && text.ends_with("has 32000 bytes; the limit is 1024"), "{text:.200}");
     }
 }
 

@@ -42,8 +42,8 @@ fn limits_are_named() {
     };
     let cases = [
         ("/dev/zero".into(), "larger than the limit of 32 MiB"),
-        (file("key", "x".repeat(100_000) + "=1"), "has 100000 bytes; the limit is 512"),
-        (file("lines", "a line of some log\n".repeat(100_000)), "has 100000 settings; the limit is 2000"),
+        (file("key", "x".repeat(100_000) + "=1"), "longer than the limit of 1024 bytes"),
+        (file("lines", "a line of some log\n".repeat(100_000)), "more than the limit of 2000 properties"),
         (file("escape", "num.partition\x1b=1".to_owned()), "num.partition\\u{1b}: no such key"),
     ];
     for (path, expected) in cases {
