@@ -70,6 +70,8 @@ struct Loader<'a> {
     list: SegmentList,
     /// The epoch in the last batch after a clean shutdown, or -1.
     last_epoch: i32,
+    /// Whether one of the last batches after a clean shutdown has a producer id.
+    has_producers: bool,
 }
 
 impl Log {
@@ -128,6 +130,7 @@ impl Log {
             leader_epoch,
             list,
             last_epoch: -1,
+            has_producers: false,
         };
         let restored = loader.load()?;
         let last_epoch = loader.last_epoch;
@@ -187,9 +190,11 @@ impl Loader<'_> {
         let restored = match self.end_after_clean_shutdown()?.filter(|_| has_indexes) {
             Some(end_offset) => {
                 self.end_offset = end_offset;
-                // Without snapshots the log has no idempotent producers, because a clean shutdown writes one.
+                // Without snapshots the log has no idempotent producers, because a clean shutdown writes one. A replica
+                // does not rely on that if its last batches show otherwise.
+                let may_be_missing = is_rebuilt || self.has_producers && self.leader_epoch.is_some();
                 match snapshots[..] {
-                    [] if !is_rebuilt => self.no_producers(),
+                    [] if !may_be_missing => self.no_producers(),
                     _ => self.restore_producers(&snapshots, &self.segments, end_offset)?,
                 }
             }
@@ -391,6 +396,7 @@ impl Loader<'_> {
             match scan.try_next_header() {
                 Ok(Some((_, header))) if expected.take().is_none_or(|last| last == header.last_offset()) => {
                     (end_offset, self.last_epoch) = (header.next_offset(), header.leader_epoch);
+                    self.has_producers |= header.has_producer_id();
                 }
                 Ok(None) if self.leader_epoch.is_some() && end_offset != self.params.recovery_point => {
                     break "the log does not end at its checkpoint".to_owned();

@@ -110,6 +110,18 @@ fn records_that_replace_flushed_ones_are_recovered_despite_an_old_checkpoint() {
 }
 
 #[test]
+fn producers_are_read_from_the_log_if_all_snapshots_are_missing() {
+    let (mut fixture, log) = replica();
+    log.close().unwrap();
+    for name in fixture.files().iter().filter(|name| name.ends_with(".snapshot")) {
+        fixture.disk.remove_file(&fixture.params.dir.join(name)).unwrap();
+    }
+    let log = restart(&mut fixture, true);
+    let last = producer_batch(1, 2 * (BATCHES as i32 - 1), &["a", "b"]);
+    assert!(log.append(last, &AppendOptions { leader_epoch: LEADER_EPOCH, ..CLIENT }).unwrap().duplicate);
+}
+
+#[test]
 fn a_flipped_bit_anywhere_is_found_and_repaired() {
     let (intact, source) = replica();
     let sizes: Vec<_> =
