@@ -1,5 +1,6 @@
 //! Groups with members of this client and of Kafka's Java client. Each of them is the leader in turn.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use millrace_client::config::AssignorKind;
@@ -61,18 +62,21 @@ pub(crate) async fn java_members_share_partitions_with_ours(broker: TestBroker) 
         wait_until("all records are consumed", || count() == 400).await;
         let mut consumed = ours.stop().await.numbers;
         send_numbers(&broker, &topic, 4, 400..800, |_| {}).await;
-        let count = || consumed.len() + printed(&java).len();
-        wait_until("the Java member consumes the rest", || count() == 800).await;
+        // The Java member may consume its last uncommitted records again after a rebalance, but not ours.
+        let of_java = || BTreeSet::from_iter(printed(&java));
+        wait_until("the Java member consumes the rest", || consumed.len() + of_java().len() >= 800).await;
+        assert_eq!(Vec::from_iter(of_java().intersection(&consumed.iter().copied().collect())), [&0; 0]);
 
         let ours = BackgroundConsumer::start(&broker, &topic, &[&topic], assignors(&[kind])).await;
         wait_until("our member has half", || ours.state.lock().assignment.len() == 2).await;
         send_numbers(&broker, &topic, 4, 800..1_200, |_| {}).await;
-        let count = || ours.state.lock().numbers.len() + printed(&java).len() + consumed.len();
+        let count = || {
+            ours.state.lock().numbers.iter().chain(&consumed).chain(&of_java()).collect::<BTreeSet<_>>().len()
+        };
         wait_until("all records are consumed", || count() >= 1_200).await;
         consumed.extend(printed(&java));
         consumed.extend(ours.stop().await.numbers);
         consumed.sort_unstable();
-        // The Java member may consume its last uncommitted records again after a rebalance.
         consumed.dedup();
         assert_eq!(consumed, (0..1_200).collect::<Vec<i64>>(), "{kind:?}");
     }
