@@ -49,6 +49,6 @@ async fn compare(config: ClientConfig) -> Result<(), ClientError> {
     let clusters = clusters.collect::<Vec<_>>().join("; ");
     Err(ClientError::Usage(format!(
         "the bootstrap servers belong to different clusters: {clusters}. Name the brokers of one cluster; brokers form a \
-         cluster only with the same controller.quorum.voters"
+         cluster only with the same controller.quorum.bootstrap.servers or controller.quorum.voters"
     )))
 }

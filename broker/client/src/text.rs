@@ -78,11 +78,27 @@ fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> io::Result<String> {
     for letter in char::decode_utf16(pairs.iter().copied().map(unit)) {
         text.push(letter.map_err(|_| invalid(&text, "is not valid UTF-16"))?);
     }
-    // A line of single bytes after UTF-16 would be read as Chinese letters.
-    let is_ascii = |byte: &u8| matches!(byte, b' '..=b'~' | b'\r' | b'\n');
-    let is_mixed =
-        bytes.ends_with(b"\n") && bytes.last_chunk::<8>().is_some_and(|end| end.iter().all(is_ascii));
-    if rest.is_empty() && !is_mixed { Ok(text) } else { Err(invalid(&text, "is not valid UTF-16")) }
+    if let Some(at) = single_byte_text(bytes) {
+        let before = String::from_utf16_lossy(&Vec::from_iter(pairs[..at / 2].iter().copied().map(unit)));
+        return Err(invalid(&before, "is not valid UTF-16, as when other text is appended to it"));
+    }
+    if rest.is_empty() { Ok(text) } else { Err(invalid(&text, "is not valid UTF-16")) }
+}
+
+/// The position of ASCII text among UTF-16, which would be read as Chinese letters. These can consist of such bytes too, but
+/// do not form a word and a separator.
+fn single_byte_text(bytes: &[u8]) -> Option<usize> {
+    let mut at = 0;
+    for run in bytes.split(|byte| !matches!(byte, b' '..=b'~' | b'\r' | b'\n')) {
+        let has_word =
+            || run.windows(6).any(|word| word.iter().all(|byte| matches!(byte, b'a'..=b'z' | b'.')));
+        let is_last_line = run.len() >= 8 && run.ends_with(b"\n") && at + run.len() == bytes.len();
+        if is_last_line || run.len() >= 12 && run.iter().any(|byte| b"=:,".contains(byte)) && has_word() {
+            return Some(at);
+        }
+        at += run.len() + 1;
+    }
+    None
 }
 
 fn with_line_feeds(text: &str) -> String {
@@ -109,6 +125,7 @@ mod tests {
             (b"a=1\nb\0=\0", "line 2 contains a zero byte"),
             (b"\xff\xfea\0\n\0b", "line 2 is not valid UTF-16"),
             (b"\xff\xfea\0\n\0security.protocol=SSL\n", "line 2 is not valid UTF-16"),
+            (b"\xff\xfea\0\n\0log.retention.hours=-1\r\nb\0\n\0", "line 2 is not valid UTF-16"),
             (b"\xff\xfe\x3d\xd8a\0", "line 1 is not valid UTF-16"),
             (b"\xff\xfe\0\0a\0\0\0", "line 1 is UTF-32"),
             (b"PK\x03\x04\x14\0", "it is a ZIP archive"),

@@ -227,7 +227,7 @@ async fn settings(
     all: bool,
 ) -> Result<Vec<ConfigEntry>, Failure> {
     let Some((resource, own_source)) = kind.resource(name) else { return Ok(Vec::new()) };
-    let options = DescribeConfigsOptions { synonyms: true, documentation: kind == EntityType::Brokers };
+    let options = DescribeConfigsOptions { synonyms: true, documentation: true };
     let mut settings = Vec::new();
     for (_, entries) in session.admin().describe_configs(vec![resource], options).await? {
         settings.extend(entries?);
@@ -266,7 +266,7 @@ async fn alter(
     {
         result?;
     }
-    if kind == EntityType::Brokers && !added_keys.is_empty() {
+    if matches!(kind, EntityType::Brokers | EntityType::Topics) && !added_keys.is_empty() {
         // The change is made, even if the broker cannot describe it.
         let entries = settings(session, kind, name, false).await.unwrap_or_default();
         for entry in entries.iter().filter(|entry| added_keys.contains(&entry.name)) {

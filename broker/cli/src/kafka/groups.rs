@@ -389,6 +389,9 @@ async fn reset_offsets(
     // Nothing is committed until the offsets of all groups are known.
     let mut plan = BTreeMap::new();
     if let Some(path) = &args.target.from_file {
+        if !args.topics.is_empty() {
+            io.error_line("warning: --topic has no effect with --from-file");
+        }
         plan = offsets_csv::read(session, path, groups, args.groups.all_groups, io).await?;
     } else {
         for group in groups {

@@ -74,10 +74,12 @@ pub(super) async fn read(
     }
     // As in Kafka, one file can have the offsets of more groups than are reset.
     for (name, line) in other_groups {
-        io.error_line(format!(
-            "warning: {file}:{line}: skipping group '{}': --group does not name it",
-            excerpt(name)
-        ));
+        let reason = if are_all_groups {
+            "it does not exist; name it with --group"
+        } else {
+            "--group does not name it"
+        };
+        io.error_line(format!("warning: {file}:{line}: skipping group '{}': {reason}", excerpt(name)));
     }
     if selected.is_empty() {
         return Err(Failure::new(format!("{file} has no offsets for the selected groups")));

@@ -18,7 +18,8 @@ const CONTROLLER_LISTENERS: &str = "controller.listener.names";
 pub(crate) const OWN_CLUSTER: &str = "this broker is a cluster of its own";
 pub(crate) const OWN_CLUSTER_HELP: &str = "Brokers with the same ZooKeeper do not find each other, so records would be \
     scattered over separate clusters. For a single broker, remove the ZooKeeper settings. For several, give each a \
-    different node.id, start all but one with empty data directories, and set process.roles=broker,controller \
+    different node.id or broker.id, start all but one with empty data directories, without their records, \
+    and set process.roles=broker,controller \
     controller.quorum.bootstrap.servers=HOST1:9091,HOST2:9091,HOST3:9091 controller.listener.names=CONTROLLER \
     listeners=PLAINTEXT://:9092,CONTROLLER://:9091 advertised.listeners=PLAINTEXT://HOST:9092,CONTROLLER://HOST:9091";
 

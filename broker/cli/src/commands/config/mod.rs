@@ -383,7 +383,7 @@ async fn alter(
             describe(session, entity, false).await.is_ok_and(|settings| is_applied(&settings, &changes))
         })
         .await;
-        if entity.kind == Kind::Broker {
+        if matches!(entity.kind, Kind::Broker | Kind::Topic) {
             let settings = describe(session, entity, true).await?;
             for change in changes.iter().filter(|change| change.op != AlterOp::Delete) {
                 let reason = match settings.iter().find(|setting| setting.key == change.name) {

@@ -1,8 +1,11 @@
 //! Parses lines into records.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use millrace_client::escape::excerpt;
 use millrace_protocol::records::Header;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use crate::commands::failure::closest_name;
@@ -89,6 +92,13 @@ impl RecordParser {
                 .map_or(String::new(), |near| format!("; did you mean '{near}'?"));
             return Err(format!("unknown field '{}'{near}", excerpt(unknown)));
         }
+        // Such numbers would be rounded, so the text of their payload is sent as it is.
+        for name in ["key", "value"] {
+            if let Some(payload) = fields.get_mut(name).filter(|payload| has_float(payload)) {
+                let text = String::from_utf8_lossy(line);
+                *payload = files::parse_json::<BTreeMap<String, Box<RawValue>>>(&text)?[name].get().into();
+            }
+        }
         let number = |fields: &mut Map<String, Value>, name: &str| match fields.remove(name) {
             None | Some(Value::Null) => Ok(None),
             Some(value) => value.as_i64().map(Some).ok_or_else(|| format!("'{name}' must be an integer")),
@@ -105,6 +115,14 @@ impl RecordParser {
             partition,
             timestamp_ms: number(&mut fields, "timestamp_ms")?,
         })
+    }
+}
+
+fn has_float(value: &Value) -> bool {
+    match value {
+        Value::Array(items) => items.iter().any(has_float),
+        Value::Object(fields) => fields.values().any(has_float),
+        other => other.is_f64(),
     }
 }
 
@@ -178,6 +196,9 @@ mod tests {
         assert_eq!(record.headers, [header("a=1").unwrap(), header("b=2").unwrap()]);
         assert_eq!((record.partition, record.timestamp_ms), (Some(3), Some(9)));
         assert_eq!(text(record), ["k", "{\"n\":1}"].map(|text| Some(text.into())));
+        let exact = r#"{"z":19.90,"id":[12345678901234567890123]}"#;
+        let record = parser.record(format!(r#"{{"value":{exact}}}"#).into_bytes()).unwrap();
+        assert_eq!(text(record), [None, Some(exact.into())]);
         let list = r#"{"value":null,"headers":[{"key":"b","value":null},{"key":"b","value_hex":"ff"}]}"#;
         let record = parser.record(list.as_bytes().to_vec()).unwrap();
         assert_eq!(record.headers[1], Header { key: Bytes::from_static(b"b"), value: None });

@@ -76,8 +76,7 @@ pub(in crate::config) const TOPIC: &[ConfigDef] = &[
         "9",
         Between(1, 17),
         &[same("compression.lz4.level")],
-        "Level used when the broker compresses with lz4. It has no effect yet: Millrace's lz4 codec has \
-         one level.",
+        "Has no effect: Millrace's lz4 codec has one level. Kafka uses this level when it compresses with lz4.",
     ),
     topic(
         "compression.type",
@@ -162,8 +161,8 @@ pub(in crate::config) const TOPIC: &[ConfigDef] = &[
         "-2",
         AtLeast(-2),
         &[same("log.local.retention.bytes")],
-        "Bytes kept on local disk after segments were copied to remote storage; -2 means retention.bytes. \
-         Tiered storage is not supported yet, so it has no effect.",
+        "Has no effect: tiered storage is not supported yet. Kafka keeps these bytes on local disk after \
+         segments were copied to remote storage; -2 means retention.bytes.",
     ),
     topic(
         "local.retention.ms",
@@ -171,8 +170,8 @@ pub(in crate::config) const TOPIC: &[ConfigDef] = &[
         "-2",
         AtLeast(-2),
         &[same("log.local.retention.ms")],
-        "How long segments stay on local disk after they were copied to remote storage; -2 means \
-         retention.ms. Tiered storage is not supported yet, so it has no effect.",
+        "Has no effect: tiered storage is not supported yet. Kafka keeps segments on local disk for this time \
+         after they were copied to remote storage; -2 means retention.ms.",
     ),
     topic(
         "max.compaction.lag.ms",
