@@ -458,7 +458,11 @@ impl Partition {
             return Ok(None);
         }
         let end = self.log.end_offset_for_epoch(last_epoch).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
-        Ok((end.epoch != last_epoch || end.end_offset < fetch_offset).then_some(end))
+        let diverges = end.epoch != last_epoch || end.end_offset < fetch_offset;
+        if diverges && self.log.is_replicated() {
+            self.check_epoch_at(fetch_offset.saturating_sub(1), last_epoch);
+        }
+        Ok(diverges.then_some(end))
     }
 
     /// The end of the largest epoch up to `epoch`; `None` if `epoch` is later than every epoch of this log.

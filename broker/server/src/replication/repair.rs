@@ -34,6 +34,7 @@ const HELD_MAX: Duration = Duration::from_secs(5);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 static NOT_REPAIRED: RateLimited = RateLimited::new(Duration::from_secs(30));
+static WRONG_EPOCHS: RateLimited = RateLimited::new(Duration::from_secs(30));
 
 #[derive(Debug, thiserror::Error)]
 enum RepairError {
@@ -101,7 +102,8 @@ pub(super) async fn run(services: Arc<Services>) {
                 held_since = still_held.collect();
                 if waiting.is_empty() {
                     waiting = all;
-                    waiting.retain(|it| it.log().needs_repair() && !it.data_dir().is_offline() && !in_progress.contains(&key(it)));
+                    let is_wrong = |it: &Partition| it.log().needs_repair() || it.health().has_wrong_epochs.load(Ordering::Acquire);
+                    waiting.retain(|it| is_wrong(it) && !it.data_dir().is_offline() && !in_progress.contains(&key(it)));
                 }
             }
         }
@@ -151,6 +153,12 @@ impl<'a> Repairer<'a> {
 
     async fn repair(&self) -> Result<(), RepairError> {
         let log = self.partition.log();
+        if self.partition.health().has_wrong_epochs.swap(false, Ordering::AcqRel) {
+            if WRONG_EPOCHS.admit().is_some() {
+                error!(partition = %log.partition(), "leader-epoch-checkpoint contradicts the log; delete it while the broker is stopped");
+            }
+            self.resign(false).await;
+        }
         let mut result = Ok(());
         let damaged = log.damaged_offsets();
         for offsets in &damaged {

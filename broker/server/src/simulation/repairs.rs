@@ -87,6 +87,32 @@ fn follower_meets_damage(padding_bytes: usize, damage: impl Fn(&Cluster, &Stored
     });
 }
 
+#[test]
+fn a_leader_with_a_wrong_checkpoint_of_epochs_hands_over() {
+    scenario(Nodes::Four, &[], async move |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[SMALL_SEGMENTS]).await;
+        cluster.stop_broker(4).await;
+        for leader in [3, 2, 3] {
+            topic.write(&mut cluster, seconds(2)).await;
+            topic.move_leader(leader).await;
+        }
+        cluster.stop_broker(2).await;
+        let path = cluster.partition_dir(2, PARTITION).unwrap().join("leader-epoch-checkpoint");
+        let text = String::from_utf8(cluster.read(2, &path).to_vec()).unwrap();
+        let entries = Vec::from_iter(text.lines().filter_map(|line| line.split_once(' ')));
+        // The second epoch seems to start just before the third.
+        let (epoch, start) = entries[1];
+        let late = entries[2].1.parse::<i64>().unwrap() - 1;
+        let wrong = text.replace(&format!("\n{epoch} {start}\n"), &format!("\n{epoch} {late}\n"));
+        cluster.disk(2).damage(&path, |contents| *contents = wrong.into_bytes()).unwrap();
+        cluster.start_broker(2);
+        topic.move_leader(2).await;
+        cluster.start_broker(4);
+        topic.repaired(&cluster, seconds(10)).await;
+        topic.check(&mut cluster).await;
+    });
+}
+
 fn follower_meets_flipped(field: Field) {
     follower_meets_damage(0, move |cluster, stored| cluster.flip_field(2, stored, field));
     follower_meets_damage(0, move |cluster, stored| {

@@ -15,6 +15,8 @@ pub(crate) struct Health {
     pub(crate) cleaned_offset: AtomicI64,
     /// Compaction keeps tombstones because a replica does not answer.
     pub(crate) is_compaction_delayed: AtomicBool,
+    /// The checkpoint of the leader epochs contradicts a batch, so a follower cannot get past it.
+    pub(crate) has_wrong_epochs: AtomicBool,
     /// The last Fetch whose response was refused because it began with a gap.
     pub(super) refused_gap: Mutex<Option<FetchPosition>>,
 }
@@ -26,6 +28,7 @@ impl Health {
             unchecked_end_offset: AtomicI64::new(-1),
             cleaned_offset: AtomicI64::new(log.first_dirty_offset()),
             is_compaction_delayed: AtomicBool::new(false),
+            has_wrong_epochs: AtomicBool::new(false),
             refused_gap: Mutex::default(),
         };
         health.await_check(log);
@@ -61,6 +64,20 @@ impl Partition {
         if log.is_replicated() && (log.start_offset()..log.end_offset()).contains(&offset) && !is_known() {
             // The read that follows reports errors of the disk.
             let _ = blocking::in_place(|| log.verify(offset, max_bytes as u64));
+        }
+    }
+
+    /// Notes if the batch at `offset` has the `epoch` that a reader expects, but the checkpoint has another. No checksum covers
+    /// either, so the response still follows the checkpoint.
+    pub(super) fn check_epoch_at(&self, offset: i64, epoch: i32) {
+        let log = &self.log;
+        if !(log.start_offset()..log.end_offset()).contains(&offset) || log.epoch_at(offset) == epoch {
+            return;
+        }
+        let read = || self.read(offset, 1, true, FetchIsolation::LogEnd).ok()??.read_to_bytes().ok();
+        let header = blocking::in_place(read).and_then(|bytes| BatchHeader::parse(&bytes).ok());
+        if header.is_some_and(|header| header.base_offset <= offset && header.leader_epoch == epoch) {
+            self.health.has_wrong_epochs.store(true, Ordering::Release);
         }
     }
 
