@@ -1,5 +1,5 @@
-//! Logging to standard error, with levels that can change at run time. Each event is one line without control characters,
-//! whatever text of clients it contains.
+//! Logging to standard error, with levels that can change at run time. Each event is one line, in which control
+//! characters other than tabs are escaped.
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
@@ -59,7 +59,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// Writes whole lines of JSON to standard error. JSON itself escapes only the first 32 characters.
+/// Writes whole lines of JSON to standard error. `serde_json` escapes only the control characters below the space.
 struct JsonLines;
 
 impl io::Write for JsonLines {

@@ -130,8 +130,8 @@ impl Acceptor {
         if self.is_protected(listener) { own } else { own.min(limits.connection_rate_max) }
     }
 
-    /// Whether the limits for all listeners do not apply, so that clients cannot stop replication or the quorum (Kafka's
-    /// `ConnectionQuotas.protectedListener`).
+    /// Whether the broker's limits on the number and rate of connections do not apply, so that clients cannot stop replication
+    /// or the quorum (Kafka's `ConnectionQuotas.protectedListener`).
     fn is_protected(&self, listener: &BoundListener) -> bool {
         let config = self.services.config.load();
         let has_several = config.listeners.iter().filter(|it| !it.is_for_controller).count() > 1;
