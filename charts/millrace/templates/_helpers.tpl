@@ -112,10 +112,10 @@ cluster, as in helm template, Helm lists no kinds, not even Deployment. A parent
   verbs: [get, list, watch]
 # To change finalizers.
 - apiGroups: [millrace.dev]
-  resources: [topics, consumergroups]
+  resources: [topics, consumergroups, users]
   verbs: [list, watch, patch]
 - apiGroups: [millrace.dev]
-  resources: [brokerclusters/status, topics/status, consumergroups/status]
+  resources: [brokerclusters/status, topics/status, consumergroups/status, users/status]
   verbs: [patch]
 # To set blockOwnerDeletion in owner references, for example on OpenShift.
 - apiGroups: [millrace.dev]
@@ -137,6 +137,18 @@ cluster, as in helm template, Helm lists no kinds, not even Deployment. A parent
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch, create, patch, delete]
+# The certificates of clusters and the credentials of Users. Their names are known, so the operator never lists or watches Secrets.
+- apiGroups: [""]
+  resources: [secrets]
+  verbs: [get, create, patch, delete]
+# For clusters with an issuer of cert-manager.
+- apiGroups: [cert-manager.io]
+  resources: [certificates]
+  verbs: [get, list, create, patch, delete]
+# For listeners behind a Gateway.
+- apiGroups: [gateway.networking.k8s.io]
+  resources: [tlsroutes]
+  verbs: [get, list, create, patch, delete]
 # To restart brokers.
 - apiGroups: [""]
   resources: [pods]

@@ -2,7 +2,7 @@
 {{- $name := printf "%s-clean-up" (include "millrace.name" .) }}
 {{- $wide := include "millrace.wideName" (list . "clean-up") }}
 {{- $own := eq (join "," .Values.operator.watchNamespaces) .Release.Namespace }}
-# Removes the finalizers of the deleted operator from topics and groups that do not belong to the release.
+# Removes the finalizers of the deleted operator from topics, groups and users that do not belong to the release.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -28,7 +28,7 @@ metadata:
     {{- include "millrace.hook" (list "post-delete" 0) | nindent 4 }}
 rules:
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, patch]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

@@ -1,6 +1,6 @@
-{{- if and .Values.rbac.create (or .Values.cluster.enabled .Values.topics .Values.groups) }}
+{{- if and .Values.rbac.create (or .Values.cluster.enabled .Values.topics .Values.groups .Values.users) }}
 {{- $name := printf "%s-uninstall" (include "millrace.name" .) }}
-# Deletes the release's topics and groups while the operator can still finalize them.
+# Deletes the release's topics, groups and users while the operator can still finalize them.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -25,7 +25,7 @@ rules:
     resources: [brokerclusters]
     verbs: [deletecollection]
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, patch, deletecollection]
 ---
 apiVersion: rbac.authorization.k8s.io/v1

@@ -29,10 +29,10 @@ rules:
     verbs: [get, list, watch]
   # To change finalizers.
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, watch, patch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, topics/status, consumergroups/status]
+    resources: [brokerclusters/status, topics/status, consumergroups/status, users/status]
     verbs: [patch]
   # To set blockOwnerDeletion in owner references, for example on OpenShift.
   - apiGroups: [millrace.dev]
@@ -54,6 +54,18 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
+  # The certificates of clusters and the credentials of Users. Their names are known, so the operator never lists or watches Secrets.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, create, patch, delete]
+  # For clusters with an issuer of cert-manager.
+  - apiGroups: [cert-manager.io]
+    resources: [certificates]
+    verbs: [get, list, create, patch, delete]
+  # For listeners behind a Gateway.
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [tlsroutes]
+    verbs: [get, list, create, patch, delete]
   # To restart brokers.
   - apiGroups: [""]
     resources: [pods]
@@ -97,7 +109,7 @@ metadata:
 rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
-    resourceNames: [brokerclusters.millrace.dev, topics.millrace.dev, consumergroups.millrace.dev]
+    resourceNames: [brokerclusters.millrace.dev, topics.millrace.dev, consumergroups.millrace.dev, users.millrace.dev]
     verbs: [list, watch, patch]
   # Permissions to create objects cannot be restricted to names.
   - apiGroups: [apiextensions.k8s.io]
@@ -121,7 +133,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters, topics, consumergroups]
+    resources: [brokerclusters, topics, consumergroups, users]
     verbs: [get, list, watch]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/scale]
@@ -142,7 +154,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters, topics, consumergroups]
+    resources: [brokerclusters, topics, consumergroups, users]
     verbs: [create, update, patch, delete, deletecollection]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/scale]
@@ -320,7 +332,7 @@ spec:
               memory: 32Mi
 ---
 # Source: millrace/templates/clean-up.yaml
-# Removes the finalizers of the deleted operator from topics and groups that do not belong to the release.
+# Removes the finalizers of the deleted operator from topics, groups and users that do not belong to the release.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -354,7 +366,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 rules:
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, patch]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]

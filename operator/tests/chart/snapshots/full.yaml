@@ -64,10 +64,10 @@ rules:
     verbs: [get, list, watch]
   # To change finalizers.
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, watch, patch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, topics/status, consumergroups/status]
+    resources: [brokerclusters/status, topics/status, consumergroups/status, users/status]
     verbs: [patch]
   # To set blockOwnerDeletion in owner references, for example on OpenShift.
   - apiGroups: [millrace.dev]
@@ -89,6 +89,18 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
+  # The certificates of clusters and the credentials of Users. Their names are known, so the operator never lists or watches Secrets.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, create, patch, delete]
+  # For clusters with an issuer of cert-manager.
+  - apiGroups: [cert-manager.io]
+    resources: [certificates]
+    verbs: [get, list, create, patch, delete]
+  # For listeners behind a Gateway.
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [tlsroutes]
+    verbs: [get, list, create, patch, delete]
   # To restart brokers.
   - apiGroups: [""]
     resources: [pods]
@@ -132,7 +144,7 @@ metadata:
 rules:
   - apiGroups: [apiextensions.k8s.io]
     resources: [customresourcedefinitions]
-    resourceNames: [brokerclusters.millrace.dev, topics.millrace.dev, consumergroups.millrace.dev]
+    resourceNames: [brokerclusters.millrace.dev, topics.millrace.dev, consumergroups.millrace.dev, users.millrace.dev]
     verbs: [list, watch, patch]
   # Permissions to create objects cannot be restricted to names.
   - apiGroups: [apiextensions.k8s.io]
@@ -156,7 +168,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters, topics, consumergroups]
+    resources: [brokerclusters, topics, consumergroups, users]
     verbs: [get, list, watch]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/scale]
@@ -177,7 +189,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters, topics, consumergroups]
+    resources: [brokerclusters, topics, consumergroups, users]
     verbs: [create, update, patch, delete, deletecollection]
   - apiGroups: [millrace.dev]
     resources: [brokerclusters/scale]
@@ -720,7 +732,7 @@ spec:
     name: "main"
 ---
 # Source: millrace/templates/clean-up.yaml
-# Removes the finalizers of the deleted operator from topics and groups that do not belong to the release.
+# Removes the finalizers of the deleted operator from topics, groups and users that do not belong to the release.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -738,7 +750,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 ---
 # Source: millrace/templates/uninstall.yaml
-# Deletes the release's topics and groups while the operator can still finalize them.
+# Deletes the release's topics, groups and users while the operator can still finalize them.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -793,7 +805,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 rules:
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, patch]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -867,7 +879,7 @@ rules:
     resources: [brokerclusters]
     verbs: [deletecollection]
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, patch, deletecollection]
 ---
 # Source: millrace/templates/clean-up.yaml

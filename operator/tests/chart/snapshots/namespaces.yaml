@@ -30,10 +30,10 @@ rules:
     verbs: [get, list, watch]
   # To change finalizers.
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, watch, patch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, topics/status, consumergroups/status]
+    resources: [brokerclusters/status, topics/status, consumergroups/status, users/status]
     verbs: [patch]
   # To set blockOwnerDeletion in owner references, for example on OpenShift.
   - apiGroups: [millrace.dev]
@@ -55,6 +55,18 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
+  # The certificates of clusters and the credentials of Users. Their names are known, so the operator never lists or watches Secrets.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, create, patch, delete]
+  # For clusters with an issuer of cert-manager.
+  - apiGroups: [cert-manager.io]
+    resources: [certificates]
+    verbs: [get, list, create, patch, delete]
+  # For listeners behind a Gateway.
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [tlsroutes]
+    verbs: [get, list, create, patch, delete]
   # To restart brokers.
   - apiGroups: [""]
     resources: [pods]
@@ -101,10 +113,10 @@ rules:
     verbs: [get, list, watch]
   # To change finalizers.
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, watch, patch]
   - apiGroups: [millrace.dev]
-    resources: [brokerclusters/status, topics/status, consumergroups/status]
+    resources: [brokerclusters/status, topics/status, consumergroups/status, users/status]
     verbs: [patch]
   # To set blockOwnerDeletion in owner references, for example on OpenShift.
   - apiGroups: [millrace.dev]
@@ -126,6 +138,18 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
+  # The certificates of clusters and the credentials of Users. Their names are known, so the operator never lists or watches Secrets.
+  - apiGroups: [""]
+    resources: [secrets]
+    verbs: [get, create, patch, delete]
+  # For clusters with an issuer of cert-manager.
+  - apiGroups: [cert-manager.io]
+    resources: [certificates]
+    verbs: [get, list, create, patch, delete]
+  # For listeners behind a Gateway.
+  - apiGroups: [gateway.networking.k8s.io]
+    resources: [tlsroutes]
+    verbs: [get, list, create, patch, delete]
   # To restart brokers.
   - apiGroups: [""]
     resources: [pods]
@@ -386,7 +410,7 @@ spec:
           targetLabel: kubernetes_pod_name
 ---
 # Source: millrace/templates/clean-up.yaml
-# Removes the finalizers of the deleted operator from topics and groups that do not belong to the release.
+# Removes the finalizers of the deleted operator from topics, groups and users that do not belong to the release.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -420,7 +444,7 @@ metadata:
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 rules:
   - apiGroups: [millrace.dev]
-    resources: [topics, consumergroups]
+    resources: [topics, consumergroups, users]
     verbs: [list, patch]
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
