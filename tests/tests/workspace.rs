@@ -77,7 +77,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("millrace-crds", &[]),
     (
         "millrace-operator",
-        &["millrace-client", "millrace-crds", "millrace-http", "millrace-metadata", "millrace-protocol"],
+        &["millrace-client", "millrace-crds", "millrace-http", "millrace-metadata", "millrace-protocol", "millrace-security"],
     ),
 ];
 

@@ -20,7 +20,7 @@ _numbers = itertools.count(1)
 ARCHIVE = REPOSITORY / "target" / "image" / "millrace.tar"
 BUILDER = REPOSITORY / ".ci" / "image"
 NAME = "docker.io/library/millrace:0.1.0"
-BYTES_MAX = 60 * 1000 * 1000
+BYTES_MAX = 70 * 1000 * 1000
 
 
 class Image:

@@ -1,5 +1,6 @@
 //! TLS: Kafka's `ssl.*` settings, keystores, the verification of certificates, and their principals.
 
+mod authority;
 mod certificate;
 mod credentials;
 mod der;
@@ -10,6 +11,7 @@ mod settings;
 mod store;
 mod verifier;
 
+pub use authority::{Authority, AuthorityError, KeyAndCertificate, Subject};
 pub use certificate::Certificate;
 pub use credentials::{Credentials, Usage};
 pub use encryption::StoreError;
