@@ -17,8 +17,8 @@ pub mod text;
 mod topic_partition;
 
 pub use admin::{
-    Admin, Assignment, Feature, FeatureChange, Move, Placement, Sizes, plan_drain, plan_moves,
-    plan_rebalance, types::*,
+    Admin, Assignment, Feature, FeatureChange, Move, Placement, QuotaEntity, QuotaMatch, Sizes, plan_drain,
+    plan_moves, plan_rebalance, types::*,
 };
 pub use backoff::Backoff;
 pub use client::{Client, Target};

@@ -7,6 +7,7 @@ mod features;
 mod groups;
 mod offsets;
 mod placement;
+mod quotas;
 mod rebalance;
 mod replicas;
 mod topics;
@@ -29,6 +30,7 @@ use crate::error::ClientError;
 pub use balance::{Move, plan_moves};
 pub use features::{Feature, FeatureChange};
 pub use placement::{Assignment, Placement, plan_drain, plan_rebalance};
+pub use quotas::{QuotaEntity, QuotaMatch};
 pub use rebalance::Sizes;
 use types::ResultsByKey;
 
