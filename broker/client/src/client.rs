@@ -182,6 +182,7 @@ impl Client {
         build_request: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
         let connection = self.connection(&call.target, call.kind).await?;
+        connection.wait_while_throttled().await;
         let response = connection.send_with(call.options, build_request).await;
         if response.as_ref().is_err_and(ClientError::is_retriable) {
             self.invalidate(&call.target);

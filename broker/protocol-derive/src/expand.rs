@@ -304,6 +304,13 @@ fn message_impl(declaration: &Declaration, message: &MessageAttributes) -> Token
             }
         }
     });
+    let throttle = declaration.fields.iter().any(|field| field.name == "throttle_time_ms").then(|| {
+        quote! {
+            fn throttle_time_ms(&mut self) -> Option<&mut i32> {
+                Some(&mut self.throttle_time_ms)
+            }
+        }
+    });
     let record = message.record_type.as_ref().map(|record_type| {
         quote! {
             #[automatically_derived]
@@ -318,6 +325,7 @@ fn message_impl(declaration: &Declaration, message: &MessageAttributes) -> Token
             const NAME: &'static str = #text;
             const VERSIONS: crate::message::VersionRange = crate::message::VersionRange { first: #first, last: #last };
             const FLEXIBLE_FROM: Option<i16> = #flexible;
+            #throttle
         }
         #request
         #record

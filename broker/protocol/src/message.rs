@@ -47,6 +47,11 @@ pub trait Message: Value + Default {
         Ok(Version { number, flexible: Self::FLEXIBLE_FROM.is_some_and(|first| number >= first) })
     }
 
+    /// The field of a response that says how long the client must pause because of a quota (KIP-219).
+    fn throttle_time_ms(&mut self) -> Option<&mut i32> {
+        None
+    }
+
     /// Encodes the message.
     ///
     /// # Errors

@@ -63,6 +63,15 @@ impl Admin {
         topics: Vec<NewTopic>,
         validate_only: bool,
     ) -> Result<ResultsByKey<String, CreatedTopic>, ClientError> {
+        let admin = self.with_deadline();
+        admin.retry_throttled(topics, |topics| admin.create_topics_once(topics, validate_only)).await
+    }
+
+    async fn create_topics_once(
+        &self,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+    ) -> Result<ResultsByKey<String, CreatedTopic>, ClientError> {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
         let request = CreateTopicsRequest {
             topics: topics.into_iter().map(creatable).collect(),
@@ -94,6 +103,11 @@ impl Admin {
     /// # Errors
     /// If the controller is unreachable. Errors of a topic are in its result.
     pub async fn delete_topics(&self, names: Vec<String>) -> Result<ResultsByKey<String, ()>, ClientError> {
+        let admin = self.with_deadline();
+        admin.retry_throttled(names, |names| admin.delete_topics_once(names)).await
+    }
+
+    async fn delete_topics_once(&self, names: Vec<String>) -> Result<ResultsByKey<String, ()>, ClientError> {
         let state = |name: &String| DeleteTopicState { name: Some(name.clone()), ..Default::default() };
         let build_request = |version: i16| DeleteTopicsRequest {
             topics: if version >= 6 { names.iter().map(state).collect() } else { Vec::new() },
@@ -117,6 +131,15 @@ impl Admin {
     /// # Errors
     /// If the controller is unreachable. Errors of a topic are in its result.
     pub async fn create_partitions(
+        &self,
+        changes: Vec<NewPartitions>,
+        validate_only: bool,
+    ) -> Result<ResultsByKey<String, ()>, ClientError> {
+        let admin = self.with_deadline();
+        admin.retry_throttled(changes, |changes| admin.create_partitions_once(changes, validate_only)).await
+    }
+
+    async fn create_partitions_once(
         &self,
         changes: Vec<NewPartitions>,
         validate_only: bool,
@@ -145,6 +168,39 @@ impl Admin {
             },
         )
         .await
+    }
+
+    /// Sends the items again that `controller_mutation_rate` has refused (KIP-599). `send` returns a result for each item,
+    /// in order. When the time is up, these items keep their error.
+    async fn retry_throttled<
+        I: Clone,
+        T,
+        F: Future<Output = Result<ResultsByKey<String, T>, ClientError>>,
+    >(
+        &self,
+        items: Vec<I>,
+        send: impl Fn(Vec<I>) -> F,
+    ) -> Result<ResultsByKey<String, T>, ClientError> {
+        let throttled = ErrorCode::THROTTLING_QUOTA_EXCEEDED;
+        let mut results = send(items.clone()).await?;
+        let mut retry = self.retry("a throttled request");
+        loop {
+            let is_throttled =
+                |at: &usize| results[*at].1.as_ref().is_err_and(|error| error.code() == Some(throttled));
+            let positions: Vec<usize> = (0..results.len()).filter(is_throttled).collect();
+            let Some(error) = positions.first().and_then(|at| results[*at].1.as_ref().err().cloned()) else {
+                return Ok(results);
+            };
+            if retry.after(error).await.is_err() {
+                return Ok(results);
+            }
+            let Ok(again) = send(positions.iter().map(|at| items[*at].clone()).collect()).await else {
+                return Ok(results);
+            };
+            for (at, result) in positions.into_iter().zip(again) {
+                results[at] = result;
+            }
+        }
     }
 }
 

@@ -132,6 +132,8 @@ pub struct Connection {
     correlation_id: AtomicI32,
     versions: ApiVersionTable,
     last_used: Mutex<Instant>,
+    /// The broker reads no request until then (KIP-219).
+    throttled_until: Mutex<Option<Instant>>,
     task: AbortHandle,
 }
 
@@ -176,6 +178,7 @@ impl Connection {
             correlation_id: AtomicI32::new(0),
             versions: ApiVersionTable::default(),
             last_used: Mutex::new(Instant::now()),
+            throttled_until: Mutex::default(),
             task: task.abort_handle(),
         };
         connection.versions = match connection.negotiate().await {
@@ -235,6 +238,18 @@ impl Connection {
         self.last_used.lock().elapsed()
     }
 
+    /// Waits for the throttle time of the last response, so that it does not count against the timeout of a request.
+    pub(crate) async fn wait_while_throttled(&self) {
+        let until = *self.throttled_until.lock();
+        if let Some(until) = until.filter(|until| *until > Instant::now()) {
+            tokio::select! {
+                biased;
+                () = self.outgoing.closed() => {}
+                () = sleep_until(until) => {}
+            }
+        }
+    }
+
     /// Whether a request can be sent without waiting.
     pub(crate) fn is_ready(&self) -> bool {
         self.in_flight_permits.available_permits() > 0
@@ -260,7 +275,12 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         let version = self.version_for(R::API_KEY, options)?;
         let response = self.exchange(R::API_KEY, version, options, &build_request(version)).await?;
-        self.decode(R::API_KEY, version, response)
+        let mut response: R::Response = self.decode(R::API_KEY, version, response)?;
+        if let Some(throttle_ms @ 1..) = response.throttle_time_ms().copied() {
+            let throttle = Duration::from_millis(throttle_ms.unsigned_abs().into());
+            *self.throttled_until.lock() = Some(after(Instant::now(), throttle));
+        }
+        Ok(response)
     }
 
     /// Sends a request inside `envelope`, whose `request_data` it fills (KIP-590). The request has the newest version
