@@ -77,7 +77,14 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("millrace-crds", &[]),
     (
         "millrace-operator",
-        &["millrace-client", "millrace-crds", "millrace-http", "millrace-metadata", "millrace-protocol", "millrace-security"],
+        &[
+            "millrace-client",
+            "millrace-crds",
+            "millrace-http",
+            "millrace-metadata",
+            "millrace-protocol",
+            "millrace-security",
+        ],
     ),
 ];
 

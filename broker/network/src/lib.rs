@@ -28,4 +28,4 @@ pub use refusals::Refusals;
 pub use response::{Chunk, Response};
 pub use session::{Identity, Principal, Session};
 pub use stream::{SimulatedStream, Stream};
-pub use tls::{ListenerTls, TlsConfig, TlsStream};
+pub use tls::{ListenerTls, NodeAccess, NodePrincipal, TlsConfig, TlsMigration, TlsStream};

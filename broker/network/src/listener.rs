@@ -22,6 +22,7 @@ use crate::connection::{Connection, ConnectionError, Sasl};
 use crate::frame::FrameError;
 use crate::limits::ConnectionSlot;
 use crate::refusals::Refusal;
+use crate::tls::Accepted;
 use crate::{Connections, Handler, Limits, ListenerTls, SaslListener, Session, Stream};
 
 /// How long to wait after an error, for example when the process has no file descriptors left.
@@ -258,19 +259,24 @@ impl<H: Handler> Admitted<H> {
             return Err(Refusal::new("handshake", "the listener has no certificate"));
         };
         let accepted = self.shutdown.run_until_cancelled(tls.accept(socket)).await;
-        let Some((stream, certificate)) = accepted.transpose()?.flatten() else { return Ok(()) };
-        let Some(certificate) = certificate else {
-            return self.serve_requests(Stream::Tls(stream), session).await;
+        let (stream, certificate) = match accepted.transpose()?.flatten() {
+            None => return Ok(()),
+            Some(Accepted::Tls(stream, certificate)) => (Stream::Tls(stream), certificate),
+            Some(Accepted::Plaintext(socket, principal)) => {
+                session.client.principal = principal;
+                (Stream::Tcp(socket), None)
+            }
         };
+        let Some(certificate) = certificate else { return self.serve_requests(stream, session).await };
         // With SASL, the login decides.
         if !self.protocol.has_sasl() {
-            session.client.principal.name.clone_from(&certificate.name);
+            session.client.principal.clone_from(&certificate.principal);
         }
-        debug!(client = %self.address, user = certificate.name, "client certificate accepted");
+        debug!(client = %self.address, user = certificate.principal.name, "client certificate accepted");
         tokio::select! {
             biased;
             refusal = tls.until_invalid(certificate) => Err(refusal),
-            served = self.serve_requests(Stream::Tls(stream), session) => served,
+            served = self.serve_requests(stream, session) => served,
         }
     }
 

@@ -76,11 +76,33 @@ impl fmt::Display for Rule<'_> {
     }
 }
 
+/// The type of principals that a listener has recognised as nodes, such as `Node:2`. All logins have the type `User`.
+pub const NODE_TYPE: &str = "Node";
+/// The name of a node that has connected without a certificate, during `inter.broker.tls.migration`.
+pub const ANY_NODE: &str = "ANONYMOUS";
+
+/// Which principals are nodes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Nodes {
+    /// Those with CLUSTER_ACTION, as in Kafka.
+    #[default]
+    ByPermission,
+    /// Also those of [`NODE_TYPE`], which are super users.
+    AlsoByType,
+    /// Only those of [`NODE_TYPE`], each with its own id.
+    OnlyByType,
+}
+
 /// The settings that decide together with the ACLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Authorizer {
     super_users: BTreeSet<String>,
     allows_without_acls: bool,
+    nodes: Nodes,
+}
+
+fn node_name(principal: &str) -> Option<&str> {
+    principal.strip_prefix(NODE_TYPE)?.strip_prefix(':')
 }
 
 impl Authorizer {
@@ -95,7 +117,24 @@ impl Authorizer {
                 "expected principals such as User:admin separated by semicolons, found {invalid}"
             ));
         }
-        Ok(Self { super_users: users.map(str::to_owned).collect(), allows_without_acls })
+        Ok(Self {
+            super_users: users.map(str::to_owned).collect(),
+            allows_without_acls,
+            nodes: Nodes::default(),
+        })
+    }
+
+    /// Sets which principals are nodes.
+    #[must_use]
+    pub fn with_nodes(self, nodes: Nodes) -> Self {
+        Self { nodes, ..self }
+    }
+
+    /// Whether a principal with CLUSTER_ACTION may send a request in the name of the node `id`. A negative one means any node.
+    #[must_use]
+    pub fn may_act_as(&self, principal: &str, id: i32) -> bool {
+        self.nodes != Nodes::OnlyByType
+            || node_name(principal).is_some_and(|name| id < 0 || name == ANY_NODE || name.parse() == Ok(id))
     }
 
     /// Whether `super.users` is not empty.
@@ -108,6 +147,7 @@ impl Authorizer {
     #[must_use]
     pub fn is_super_user(&self, principal: &str) -> bool {
         self.super_users.contains(principal)
+            || (self.nodes != Nodes::ByPermission && node_name(principal).is_some())
     }
 
     /// Finds the rule that decides about an operation.

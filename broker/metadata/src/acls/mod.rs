@@ -7,7 +7,7 @@ mod wire;
 
 use std::fmt;
 
-pub use self::authorizer::{Authorizer, Requester, Rule};
+pub use self::authorizer::{ANY_NODE, Authorizer, NODE_TYPE, Nodes, Requester, Rule};
 pub use self::image::AclsImage;
 
 /// The name of the only resource of type [`ResourceKind::CLUSTER`].

@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use super::{ListenerTls, TlsStream};
+use crate::Principal;
 use crate::refusals::Refusal;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -63,17 +64,20 @@ impl Drop for Started<'_> {
 
 /// The verified certificates that a client has sent.
 pub(crate) struct ClientCertificate {
-    /// The name of its user.
-    pub(crate) name: String,
+    pub(crate) principal: Principal,
     chain: Vec<CertificateDer<'static>>,
+}
+
+/// A connection after its first bytes.
+pub(crate) enum Accepted {
+    Tls(Box<TlsStream>, Option<ClientCertificate>),
+    /// From a node that has not changed to TLS yet.
+    Plaintext(TcpStream, Principal),
 }
 
 impl ListenerTls {
     /// Runs the handshake. `None` if the client has left without a word, as probes do.
-    pub(crate) async fn accept(
-        &self,
-        socket: TcpStream,
-    ) -> Result<Option<(Box<TlsStream>, Option<ClientCertificate>)>, Refusal> {
+    pub(crate) async fn accept(&self, socket: TcpStream) -> Result<Option<Accepted>, Refusal> {
         let accept = async {
             // A silent connection has no buffers.
             let mut first = [0];
@@ -81,6 +85,9 @@ impl ListenerTls {
                 return Ok(None);
             }
             if first != [HANDSHAKE_RECORD] {
+                if let Some(principal) = self.config.nodes.of_plaintext() {
+                    return Ok(Some(Accepted::Plaintext(socket, principal)));
+                }
                 let hint = "the client does not use TLS; set its security.protocol to SSL or SASL_SSL";
                 return Err(Refusal::new("wrong_protocol", hint));
             }
@@ -97,10 +104,7 @@ impl ListenerTls {
         timeout(HANDSHAKE_MAX, accept).await.map_err(late)?
     }
 
-    async fn handshake(
-        &self,
-        socket: TcpStream,
-    ) -> Result<(Box<TlsStream>, Option<ClientCertificate>), Refusal> {
+    async fn handshake(&self, socket: TcpStream) -> Result<Accepted, Refusal> {
         let config = self.current.borrow().server.clone();
         let config = config.ok_or_else(|| Refusal::new("handshake", "the listener has no certificate"))?;
         let (socket, session) = match TlsAcceptor::from(config).accept(socket).into_fallible().await {
@@ -111,7 +115,7 @@ impl ListenerTls {
             }
         };
         let certificate = session.peer_certificates().map(|chain| self.identify(chain)).transpose()?;
-        Ok((Box::new(TlsStream::new(socket, session)), certificate))
+        Ok(Accepted::Tls(Box::new(TlsStream::new(socket, session)), certificate))
     }
 
     fn identify(&self, chain: &[CertificateDer<'static>]) -> Result<ClientCertificate, Refusal> {
@@ -120,13 +124,13 @@ impl ListenerTls {
         let name = self.config.settings.principals.name(&subject).ok_or_else(|| {
             Refusal::new("certificate", format!("no rule in ssl.principal.mapping.rules matches {subject:?}"))
         })?;
-        Ok(ClientCertificate { name, chain: chain.to_vec() })
+        Ok(ClientCertificate { principal: self.config.nodes.of_certificate(&name), chain: chain.to_vec() })
     }
 
     /// Waits until the certificate of a client has expired or is no longer trusted.
     pub(crate) async fn until_invalid(
         &self,
-        ClientCertificate { name, chain }: ClientCertificate,
+        ClientCertificate { principal: Principal { name, .. }, chain }: ClientCertificate,
     ) -> Refusal {
         let mut reloads = self.current.subscribe();
         // The first check finds a truststore that has changed during the handshake.

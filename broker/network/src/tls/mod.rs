@@ -1,6 +1,7 @@
 //! The certificates of a listener: their checks, and their reload when the files change.
 
 mod handshake;
+mod nodes;
 mod stream;
 
 use std::sync::Arc;
@@ -12,12 +13,16 @@ use rustls::pki_types::UnixTime;
 use tokio::sync::watch;
 use tracing::{error, info};
 
+pub(crate) use self::handshake::Accepted;
 use self::handshake::Handshakes;
+pub use self::nodes::{NodeAccess, NodePrincipal, TlsMigration};
 pub use self::stream::TlsStream;
 
 /// TLS on a listener of this node, or for its connections to that listener of other nodes.
 #[derive(Debug, Clone)]
 pub struct TlsConfig {
+    /// The id of this node.
+    pub node_id: i32,
     /// The name of the listener.
     pub listener: String,
     /// Its `ssl.*` settings.
@@ -28,6 +33,8 @@ pub struct TlsConfig {
     pub host: Option<String>,
     /// Whether this node connects to the listener of other nodes.
     pub is_for_nodes: bool,
+    /// How it recognises other nodes.
+    pub nodes: NodeAccess,
 }
 
 /// A valid set of files.
@@ -56,8 +63,21 @@ impl TlsConfig {
                 credentials.check_own_trust(Usage::Client, now)?;
             }
         }
+        self.check_own_name(&credentials)?;
         let client = Arc::new(credentials.client()?);
         Ok(Arc::new(Loaded { contents, credentials: Arc::new(credentials), server, client }))
+    }
+
+    /// The other nodes would refuse a certificate of another node.
+    fn check_own_name(&self, credentials: &Credentials) -> Result<(), TlsError> {
+        let Some(principal) = &self.nodes.principal else { return Ok(()) };
+        let own = credentials.chain().first().and_then(|own| self.settings.principals.name(&own.subject));
+        let own = own.unwrap_or_else(|| "ANONYMOUS".to_owned());
+        if principal.node_of(&own) == Some(self.node_id) {
+            return Ok(());
+        }
+        let reason = format!("the certificate is that of User:{own}, and not that of node {}", self.node_id);
+        Err(TlsError::new("node.principal", reason))
     }
 }
 
@@ -98,9 +118,9 @@ impl ListenerTls {
         &self.config.listener
     }
 
-    /// For connections to this listener of other nodes. It follows the reloads.
-    pub fn client(&self) -> Arc<Tls> {
-        Arc::clone(&self.client)
+    /// For connections to this listener of other nodes. It follows the reloads. `None` while they are plaintext.
+    pub fn client(&self) -> Option<Arc<Tls>> {
+        (self.config.nodes.migration != Some(TlsMigration::Accept)).then(|| Arc::clone(&self.client))
     }
 
     /// The certificates that are in use.

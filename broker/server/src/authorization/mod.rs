@@ -106,6 +106,19 @@ impl Access {
         })
     }
 
+    /// Checks that the client may send a request in the name of the node `id`. A negative one means any node.
+    pub(crate) fn check_node(&self, id: i32) -> Result<(), ErrorCode> {
+        self.check(Operation::CLUSTER_ACTION, Resource::CLUSTER)?;
+        let Some(Checker { authorization, source, .. }) = self.0.as_deref() else { return Ok(()) };
+        if authorization.authorizer.may_act_as(&source.requester.principal, id) {
+            return Ok(());
+        }
+        let node = if id < 0 { "a node".to_owned() } else { format!("node {id}") };
+        let rule = format_args!("by node.principal, the certificate is not that of {node}");
+        authorization.audit.denied(source, Operation::CLUSTER_ACTION, Resource::CLUSTER, &rule);
+        Err(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+    }
+
     /// As [`Access::check`], for a topic by name or id. With an authorizer, an unknown id is an error.
     pub(crate) fn check_topic<'a>(
         &self,

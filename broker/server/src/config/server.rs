@@ -5,13 +5,13 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use millrace_metadata::acls::Authorizer;
+use millrace_metadata::acls::{Authorizer, Nodes};
 use millrace_metadata::config::{
     ConfigLayers, ConfigMap, ConfigValue, broker_def, effective, is_disabled, listener_key,
     why_stored_is_unused,
 };
 use millrace_metadata::controller::ControllerSettings;
-use millrace_network::{Limits, Listener, SocketConfig, TlsConfig};
+use millrace_network::{Limits, Listener, NodeAccess, SocketConfig, TlsConfig};
 use millrace_partitions::ReplicationConfig;
 use millrace_quorum::MetadataLogConfig;
 use millrace_security::SecurityProtocol;
@@ -214,15 +214,25 @@ fn replication(values: &Values<'_>) -> Result<ReplicationConfig, InvalidSetting>
 }
 
 fn authorizer(values: &Values<'_>, cluster: &ClusterConfig) -> Result<Option<Authorizer>, InvalidSetting> {
+    let access = super::tls::node_access(values, cluster)?;
     if values.text("authorizer.class.name").is_none_or(|class| is_disabled(&class)) {
-        return Ok(None);
+        return match access.principal {
+            Some(_) => Err(("node.principal", "it needs authorizer.class.name".to_owned())),
+            None => Ok(None),
+        };
     }
+    let nodes = match access {
+        NodeAccess { principal: Some(_), .. } => Nodes::OnlyByType,
+        NodeAccess { migration: Some(_), .. } => Nodes::AlsoByType,
+        _ => Nodes::ByPermission,
+    };
     let super_users = values.text("super.users").unwrap_or_default();
     let authorizer = Authorizer::new(&super_users, values.bool("allow.everyone.if.no.acl.found")?)
-        .map_err(|reason| ("super.users", reason))?;
+        .map_err(|reason| ("super.users", reason))?
+        .with_nodes(nodes);
     let is_listed = match cluster.controller_protocol {
         SecurityProtocol::Plaintext => authorizer.is_super_user("User:ANONYMOUS"),
-        _ => authorizer.has_super_users(),
+        _ => authorizer.has_super_users() || nodes == Nodes::OnlyByType,
     };
     if cluster.quorum.is_voter && !cluster.quorum.is_only_voter() && !is_listed {
         let reason = "the controllers elect the active one before they have the ACLs, so super.users must list their \

@@ -1,14 +1,16 @@
 //! The TLS settings of each listener, and the protocols with which this node connects to others.
 
 use millrace_metadata::config::{listener_key, misspelled_broker_key};
-use millrace_network::{Listener, TlsConfig};
+use millrace_network::{Listener, NodeAccess, TlsConfig, TlsMigration};
 use millrace_security::SecurityProtocol;
-use millrace_security::tls::TlsSettings;
+use millrace_security::tls::{ClientAuth, TlsSettings};
 
 use super::quorum::ClusterConfig;
 use super::server::{InvalidSetting, ServerConfig, Values, simplified};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
+const NODE_PRINCIPAL: &str = "node.principal";
+const MIGRATION: &str = "inter.broker.tls.migration";
 
 /// One entry for each listener with TLS that this node has or connects to.
 pub(super) fn read(
@@ -22,6 +24,7 @@ pub(super) fn read(
         (&cluster.controller_listener, cluster.controller_protocol),
     ];
     let has_other_nodes = !cluster.quorum.is_only_voter();
+    let nodes = node_access(values, cluster)?;
     let mut configs: Vec<TlsConfig> = Vec::new();
     for (name, protocol) in listeners.iter().map(|it| (&it.name, it.protocol)).chain(outgoing) {
         if !protocol.has_tls() || configs.iter().any(|config| config.listener == *name) {
@@ -36,18 +39,59 @@ pub(super) fn read(
                 Some(voter.map_or(&*listener.advertised_host, |voter| &*voter.host).to_owned())
             }
         });
+        let settings = settings(values, name, protocol)?;
+        // A client must not become a node on another listener for controllers, which may trust other CAs.
+        let is_of_nodes = outgoing.iter().any(|(other, _)| *other == name);
+        if is_of_nodes
+            && listener.is_some()
+            && nodes.principal.is_some()
+            && settings.client_auth == ClientAuth::None
+        {
+            return Err((NODE_PRINCIPAL, format!("listener {name} needs {CLIENT_AUTH}=required")));
+        }
         configs.push(TlsConfig {
+            node_id,
             listener: name.clone(),
-            settings: settings(values, name, protocol)?,
+            settings,
             is_served: listener.is_some(),
             host,
-            is_for_nodes: has_other_nodes && outgoing.iter().any(|(other, _)| *other == name),
+            is_for_nodes: has_other_nodes && is_of_nodes,
+            nodes: if is_of_nodes { nodes.clone() } else { NodeAccess::default() },
         });
     }
     if !configs.is_empty() {
         check_ignored(values)?;
     }
     Ok(configs)
+}
+
+/// The settings with which listeners recognise nodes.
+pub(super) fn node_access(
+    values: &Values<'_>,
+    cluster: &ClusterConfig,
+) -> Result<NodeAccess, InvalidSetting> {
+    let get = |key: &'static str| {
+        let listeners = [
+            (&cluster.inter_broker_listener, cluster.inter_broker_protocol, cluster.is_broker),
+            (&cluster.controller_listener, cluster.controller_protocol, !cluster.quorum.is_only_voter()),
+        ];
+        let other = listeners
+            .into_iter()
+            .find(|(_, protocol, is_used)| *is_used && *protocol != SecurityProtocol::Ssl);
+        match (values.text(key).filter(|text| key != MIGRATION || text != "none"), other) {
+            (Some(_), Some((name, protocol, _))) => Err((
+                key,
+                format!("nodes use the listener {name}, whose protocol must be SSL and not {protocol}"),
+            )),
+            (text, _) => Ok(text),
+        }
+    };
+    let principal = get(NODE_PRINCIPAL)?.map(|text| text.parse()).transpose();
+    let migration = get(MIGRATION)?.map(|step| match step == "accept" {
+        true => TlsMigration::Accept,
+        false => TlsMigration::Connect,
+    });
+    Ok(NodeAccess { principal: principal.map_err(|reason| (NODE_PRINCIPAL, reason))?, migration })
 }
 
 fn settings(
@@ -68,8 +112,13 @@ fn settings(
     TlsSettings::new(get).map_err(|error| (error.key, format!("listener {listener}: {}", error.reason)))
 }
 
-/// Names `ssl.*` settings that do not apply.
+/// Names `ssl.*` settings that do not apply, or a migration that leaves a listener open.
 pub(super) fn warning(config: &ServerConfig) -> Option<String> {
+    if config.tls.iter().any(|tls| tls.nodes.migration.is_some()) {
+        return Some(format!(
+            "anyone who reaches a listener for nodes has all permissions until {MIGRATION} is removed"
+        ));
+    }
     let has_own = |listener: &str| {
         let mut keys = config.properties.keys().filter_map(|name| listener_key(name));
         keys.any(|(of, key)| key == CLIENT_AUTH && simplified(of) == simplified(listener))

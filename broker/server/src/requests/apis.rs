@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use millrace_metadata::acls::{Operation, Resource};
+use millrace_metadata::acls::Operation;
 use millrace_metadata::controller::{describe_user_scram_credentials, list_partition_reassignments};
 use millrace_network::Dispatched;
 use millrace_protocol::ApiKey;
@@ -85,7 +85,7 @@ apis! {
 
     AddRaftVoter:                All,        Allowed,  Cluster(ALTER),            |s, c, r| H::pending(async move { voters::add_raft_voter(&s.quorum, &s.controller, &c, r).await });
     RemoveRaftVoter:             All,        Allowed,  Cluster(ALTER),            |s, c, r| H::pending(async move { voters::remove_raft_voter(&s.quorum, &s.controller, &c, r).await });
-    UpdateRaftVoter:             Controller, Never,    Cluster(CLUSTER_ACTION),   |s, c, r| H::pending(async move { voters::update_raft_voter(&s.quorum, &s.controller, &c, r).await });
+    UpdateRaftVoter:             Controller, Never,    Node,                      |s, c, r| H::pending(async move { voters::update_raft_voter(&s.quorum, &s.controller, &c, r).await });
 
     CreateTopics:                All,        Required, PerResource,               |s, c, r| H::pending(async move { topics::create_topics(&s.controller, &c, r).await });
     DeleteTopics:                All,        Required, PerResource,               |s, c, r| H::pending(async move { topics::delete_topics(&s.controller, &s.metadata, &s.config, &c, r).await });
@@ -130,24 +130,24 @@ apis! {
     GetTelemetrySubscriptions:   All,        Never,    Anyone,                    |_, _, r| H::done(disabled::get_telemetry_subscriptions(&r));
     PushTelemetry:               All,        Never,    Anyone,                    |_, _, r| H::done(disabled::push_telemetry(&r));
 
-    AllocateProducerIds:         Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { controller::allocate_producer_ids(&s.quorum, &s.controller, &r).await });
-    AlterPartition:              Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { controller::alter_partition(&s.quorum, &s.controller, &r).await });
-    AssignReplicasToDirs:        Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { controller::assign_replicas_to_dirs(&s.quorum, &s.controller, &r).await });
-    BeginQuorumEpoch:            Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { s.quorum.begin_quorum_epoch(r).await });
-    BrokerHeartbeat:             Controller, Never,    Cluster(CLUSTER_ACTION),   |s, c, r| H::pending(async move { s.controller.local.heartbeat(Some(&c.session.closed), &r).await });
-    BrokerRegistration:          Controller, Never,    Cluster(CLUSTER_ACTION),   |s, c, r| H::pending(async move { s.controller.local.register_broker(&c.session.closed, &r).await });
-    ControllerRegistration:      Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { controller::controller_registration(&s.quorum, &s.controller, &r).await });
-    EndQuorumEpoch:              Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { s.quorum.end_quorum_epoch(r).await });
-    Envelope:                    Controller, Never,    Cluster(CLUSTER_ACTION),   |s, c, r| H::pending(async move { envelope::envelope(&s, &c.session, r).await });
-    FetchSnapshot:               Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { s.quorum.fetch_snapshot(r).await });
-    ResignReplicas:              Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { s.controller.local.handle_resignation(&r).await });
-    Vote:                        Controller, Never,    Cluster(CLUSTER_ACTION),   |s, _, r| H::pending(async move { s.quorum.vote(r).await });
+    AllocateProducerIds:         Controller, Never,    Node,                      |s, _, r| H::pending(async move { controller::allocate_producer_ids(&s.quorum, &s.controller, &r).await });
+    AlterPartition:              Controller, Never,    Node,                      |s, _, r| H::pending(async move { controller::alter_partition(&s.quorum, &s.controller, &r).await });
+    AssignReplicasToDirs:        Controller, Never,    Node,                      |s, _, r| H::pending(async move { controller::assign_replicas_to_dirs(&s.quorum, &s.controller, &r).await });
+    BeginQuorumEpoch:            Controller, Never,    Node,                      |s, _, r| H::pending(async move { s.quorum.begin_quorum_epoch(r).await });
+    BrokerHeartbeat:             Controller, Never,    Node,                      |s, c, r| H::pending(async move { s.controller.local.heartbeat(Some(&c.session.closed), &r).await });
+    BrokerRegistration:          Controller, Never,    Node,                      |s, c, r| H::pending(async move { s.controller.local.register_broker(&c.session.closed, &r).await });
+    ControllerRegistration:      Controller, Never,    Node,                      |s, _, r| H::pending(async move { controller::controller_registration(&s.quorum, &s.controller, &r).await });
+    EndQuorumEpoch:              Controller, Never,    Node,                      |s, _, r| H::pending(async move { s.quorum.end_quorum_epoch(r).await });
+    Envelope:                    Controller, Never,    Node,                      |s, c, r| H::pending(async move { envelope::envelope(&s, &c.session, r).await });
+    FetchSnapshot:               Controller, Never,    Node,                      |s, _, r| H::pending(async move { s.quorum.fetch_snapshot(r).await });
+    ResignReplicas:              Controller, Never,    Node,                      |s, _, r| H::pending(async move { s.controller.local.handle_resignation(&r).await });
+    Vote:                        Controller, Never,    Node,                      |s, _, r| H::pending(async move { s.quorum.vote(r).await });
 }
 
 fn route_fetch(s: Arc<Services>, context: RequestContext, request: FetchRequest) -> H<FetchResponse> {
     let is_for_controller = context.session.is_for_controller;
     if is_for_controller && millrace_quorum::reads_metadata(&request) {
-        return match context.access.check(Operation::CLUSTER_ACTION, Resource::CLUSTER) {
+        return match context.access.check_node(request.replica_state.replica_id.max(request.replica_id)) {
             Ok(()) => fetch::fetch_metadata(Arc::clone(&s.quorum), request),
             Err(error_code) => H::done(FetchResponse { error_code, ..FetchResponse::default() }),
         };

@@ -45,7 +45,7 @@ pub(super) fn fetch(
             };
         }
         // Other brokers read all topics, and records that are not committed.
-        let allowed = access.check(Operation::CLUSTER_ACTION, Resource::CLUSTER);
+        let allowed = access.check_node(follower.map_or(-1, |follower| follower.node_id));
         follower = follower.filter(|_| allowed.is_ok());
         let check = move || allowed.is_ok() && access.allows(Operation::CLUSTER_ACTION, Resource::CLUSTER);
         Reader {

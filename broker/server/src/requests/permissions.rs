@@ -43,6 +43,9 @@ pub(super) struct Cluster(pub(super) Operation);
 /// Needs an operation on the cluster, or CLUSTER_ACTION.
 pub(super) struct NodeOr(pub(super) Operation);
 
+/// Needs CLUSTER_ACTION, and the right to act as the node that the request names as its sender.
+pub(super) struct Node;
+
 /// Needs an operation on the group of the request.
 pub(super) struct Group(pub(super) Operation);
 
@@ -160,6 +163,35 @@ refusable! {
     m::update_features::UpdateFeaturesRequest: error_message,
     m::update_raft_voter::UpdateRaftVoterRequest,
     m::vote::VoteRequest,
+}
+
+macro_rules! of_nodes {
+    ($($request:ty: |$it:pat_param| $senders:expr,)*) => {$(
+        impl Permission<$request> for Node {
+            fn refusal(&self, context: &RequestContext, request: &$request) -> Option<<$request as Request>::Response> {
+                let $it = request;
+                // A request without partitions names no sender.
+                let code = $senders.into_iter().chain([-1]).try_for_each(|id| context.access.check_node(id)).err()?;
+                Some(request.refuse(code, context.api_version))
+            }
+        }
+    )*};
+}
+
+of_nodes! {
+    m::allocate_producer_ids::AllocateProducerIdsRequest: |it| [it.broker_id],
+    m::alter_partition::AlterPartitionRequest: |it| [it.broker_id],
+    m::assign_replicas_to_dirs::AssignReplicasToDirsRequest: |it| [it.broker_id],
+    m::begin_quorum_epoch::BeginQuorumEpochRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.leader_id),
+    m::broker_heartbeat::BrokerHeartbeatRequest: |it| [it.broker_id],
+    m::broker_registration::BrokerRegistrationRequest: |it| [it.broker_id],
+    m::controller_registration::ControllerRegistrationRequest: |it| [it.controller_id],
+    m::end_quorum_epoch::EndQuorumEpochRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.leader_id),
+    m::envelope::EnvelopeRequest: |_| [],
+    m::fetch_snapshot::FetchSnapshotRequest: |it| [it.replica_id],
+    m::resign_replicas::ResignReplicasRequest: |it| [it.broker_id],
+    m::update_raft_voter::UpdateRaftVoterRequest: |it| [it.voter_id],
+    m::vote::VoteRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.replica_id),
 }
 
 macro_rules! of_groups {

@@ -110,7 +110,7 @@ pub(crate) async fn run_in(
     let http_task = http.map(|listener| tokio::spawn(http::serve(listener, http_state)));
 
     let secured =
-        |listener: &str, sasl| Security { tls: certificates.of(listener).map(|tls| tls.client()), sasl };
+        |listener: &str, sasl| Security { tls: certificates.of(listener).and_then(|tls| tls.client()), sasl };
     let inter_broker_listener = settings.cluster.inter_broker_listener.clone();
     let security = PeerSecurity {
         brokers: secured(&inter_broker_listener, config.sasl.at_brokers.clone()),

@@ -4,6 +4,7 @@ mod clients;
 mod cluster;
 mod keystores;
 mod limits;
+mod nodes;
 mod reload;
 
 use std::io::{self, Read as _, Write as _};
