@@ -148,7 +148,7 @@ fn route_fetch(s: Arc<Services>, context: RequestContext, request: FetchRequest)
     let is_for_controller = context.session.is_for_controller;
     if is_for_controller && millrace_quorum::reads_metadata(&request) {
         return match context.access.check_node(request.replica_state.replica_id.max(request.replica_id)) {
-            Ok(()) => fetch::fetch_metadata(Arc::clone(&s.quorum), request),
+            Ok(()) => fetch::fetch_metadata(Arc::clone(&s.quorum), context.api_version, request),
             Err(error_code) => H::done(FetchResponse { error_code, ..FetchResponse::default() }),
         };
     }

@@ -17,6 +17,7 @@ use crate::config::LiveConfig;
 
 /// The first version with `replica_state` instead of `replica_id` (KIP-903).
 const FIRST_WITH_REPLICA_STATE: i16 = 15;
+const FIRST_WITH_NODE_ENDPOINTS: i16 = 16;
 
 pub(super) fn fetch(
     partitions: &Arc<Partitions>,
@@ -91,10 +92,17 @@ fn into_result(reply: FetchReply, waited: Duration) -> HandlerResult<FetchRespon
 }
 
 /// Fetch of the metadata log.
-pub(super) fn fetch_metadata(quorum: Arc<Quorum>, request: FetchRequest) -> Handled<FetchResponse> {
+pub(super) fn fetch_metadata(
+    quorum: Arc<Quorum>,
+    version: i16,
+    request: FetchRequest,
+) -> Handled<FetchResponse> {
     let result = Box::pin(async move {
         let started = Instant::now();
-        let response = quorum.fetch(&request).await;
+        let mut response = quorum.fetch(&request).await;
+        if version < FIRST_WITH_NODE_ENDPOINTS {
+            response.node_endpoints.clear();
+        }
         HandlerResult::WithFiles { response, files: Vec::new(), waited: started.elapsed() }
     });
     Handled::Pending { result, pipelined: true }
