@@ -5,7 +5,13 @@ use std::collections::BTreeMap;
 use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
-use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec, Scalar};
+use crate::{
+    Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec, Scalar, SecuritySpec, SecurityStatus,
+};
+
+const NEEDS_SECURITY: &str = "without spec.security, connections are neither encrypted nor authenticated, so anyone who can \
+                              reach a listener can read, write and delete all topics; add security: {}, or set insecure: true \
+                              to accept that";
 
 /// The desired cluster.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -38,6 +44,11 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
     // Brokers that have never joined have no data, so an increase can be taken back.
     validation = Rule::new("(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(oldSelf.status) && has(oldSelf.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= oldSelf.status.joinedReplicas)")
         .message("brokers can be removed only down to three, which the replicas of topics need").field_path(".spec.replicas"),
+    // For a new resource, which has no status. A rule of the spec applies to changes.
+    validation = Rule::new("has(self.spec.security) || !has(self.spec.listeners) || self.spec.listeners.all(one, has(one.insecure) && one.insecure) || (has(self.status) && (has(self.status.conditions) || has(self.status.listeners)))")
+        .message(NEEDS_SECURITY).field_path(".spec.listeners"),
+    validation = Rule::new("has(self.spec.security) || !has(oldSelf.spec.security) || !has(oldSelf.status) || !has(oldSelf.status.security) || oldSelf.status.security.phase in ['Preparing', 'AcceptingTls']")
+        .message("security cannot be removed, because that would open all topics; for clients without a login, use plaintext and anonymous").field_path(".spec.security"),
     printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.replicas"),
     printcolumn(name = "Up", type_ = "integer", json_path = ".status.readyReplicas"),
     printcolumn(name = "Quorum", type_ = "string", json_path = ".status.quorum"),
@@ -75,6 +86,11 @@ use crate::{Condition, Listener, ListenerStatus, PodTemplateSpec, RebalanceSpec,
     .message("the node ports of two listeners overlap: each one needs a port for each broker, from nodePort upwards").field_path(".listeners"))]
 #[x_kube(validation = Rule::new("!has(self.listeners) || self.listeners.all(one, !has(one.bootstrap) || !has(one.bootstrap.nodePort) || self.listeners.all(other, other.name == one.name || ((!has(other.nodePort) || one.bootstrap.nodePort < other.nodePort || one.bootstrap.nodePort >= other.nodePort + (has(self.replicas) ? self.replicas : 1)) && (!has(other.bootstrap) || !has(other.bootstrap.nodePort) || other.bootstrap.nodePort != one.bootstrap.nodePort))))")
     .message("bootstrap.nodePort is also a node port of another listener").field_path(".listeners"))]
+// A listener that is older than the field insecure keeps working, and does not get TLS unnoticed.
+#[x_kube(validation = Rule::new("has(self.security) || !has(self.listeners) || self.listeners.all(one, has(one.insecure) ? one.insecure : !has(oldSelf.security) && has(oldSelf.listeners) && oldSelf.listeners.exists(old, old.name == one.name && old.port == one.port && !has(old.insecure)))")
+    .message(NEEDS_SECURITY).field_path(".listeners"))]
+#[x_kube(validation = Rule::new("!has(self.security) || has(oldSelf.security) || !has(self.listeners) || !has(oldSelf.listeners) || self.listeners.all(one, has(one.insecure) || !oldSelf.listeners.exists(old, old.name == one.name && !has(old.insecure)))")
+    .message("an existing listener would require TLS and a login; set insecure: true to keep it as it is, or insecure: false").field_path(".listeners"))]
 pub struct BrokerClusterSpec {
     /// Number of brokers (default: 1). Several brokers need storage. Brokers can be added, and removed down to
     /// three: their replicas first move to the others. Brokers that have never joined the cluster can always be
@@ -97,21 +113,27 @@ pub struct BrokerClusterSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageSpec>,
     /// Listeners for clients outside Kubernetes. Clients inside connect to
-    /// NAME-bootstrap.NAMESPACE.svc:9092. Connections are neither encrypted nor authenticated, so each
-    /// listener needs insecure: true.
+    /// NAME-bootstrap.NAMESPACE.svc. With security, a listener requires TLS and a login; without, it needs
+    /// insecure: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 8))]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     #[x_kube(validation = Rule::new("self.all(one, self.exists_one(other, other.port == one.port))")
         .message("the ports of listeners must be different"))]
     pub listeners: Option<Vec<Listener>>,
+    /// Encryption, logins and permissions; `security: {}` is enough (default: none). Clients then log in over
+    /// TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User.
+    /// Port 9092 stays open. Adding it to a running cluster restarts the brokers three times, and deletes the
+    /// existing users and ACLs. Cannot be removed afterwards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecuritySpec>,
     /// Broker configs by Kafka's names, such as log.retention.hours. Configs that Kafka can change at run
     /// time are changed without a restart; the operator sets them back when another client changes them for
     /// all brokers, and configs that are not listed return to their default. All other changes restart the
     /// brokers. If a value prevents a broker from starting, the status contains the error; correct it in the
     /// spec. Only the operator sets node.id, broker.id, cluster.id, process.roles, the listeners, the log
     /// directories, http.listen, broker.rack, the controllers and the rates of throttled replication (see
-    /// rebalance).
+    /// rebalance); with security, also the configs of TLS, logins and the authorizer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "crate::schema::configs")]
     pub config: Option<BTreeMap<String, Scalar>>,
@@ -206,13 +228,13 @@ pub struct MetricsSpec {
 pub struct NetworkPolicySpec {
     /// Whether to create a NetworkPolicy that allows only connections to the brokers' ports (default:
     /// true). Only the brokers of the cluster can then connect to port 9091, where they copy records and
-    /// change metadata without authentication. Some networks ignore NetworkPolicies: there, every pod can
+    /// change metadata; without security, that needs no certificate. Some networks ignore NetworkPolicies: there, every pod can
     /// connect.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub enabled: Option<bool>,
     /// Peers that may connect to port 9092 and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the
     /// cluster's namespace and of allowedNamespaces). The brokers and the operator can always connect. The
-    /// ports of other listeners and of metrics are open to all.
+    /// ports of other listeners and of metrics are open to all, and ports 9093 and 9193 to all pods.
     #[serde(
         default,
         skip_serializing_if = "Option::is_none",
@@ -252,7 +274,7 @@ pub struct BrokerClusterStatus {
     /// Id of the Kafka cluster. It changes only if the data is lost or replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// Bootstrap server for clients in Kubernetes (bootstrap.servers).
+    /// Bootstrap server for clients in Kubernetes (bootstrap.servers): port 9092, or 9093 if that is closed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<String>,
     /// Image of the brokers.
@@ -266,6 +288,9 @@ pub struct BrokerClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub listeners: Vec<ListenerStatus>,
+    /// Addresses with TLS, and certificates; absent without spec.security.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityStatus>,
     /// Brokers by id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["id".into()]))]
@@ -278,7 +303,9 @@ pub struct BrokerClusterStatus {
     /// no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or sidecars fail.
     /// Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is
     /// ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can
-    /// reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the
+    /// reach these listeners needs no login. Secured: spec.security is in effect. CertificatesReady: False if a
+    /// Secret with a certificate cannot be used. ReplacingCA: a CA is being replaced. RoutesAccepted: the
+    /// Gateways have accepted all TLSRoutes. Paused: the annotation millrace.dev/pause: "true" stops the
     /// operator for this resource.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]

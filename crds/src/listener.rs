@@ -11,8 +11,12 @@ use serde::{Deserialize, Serialize};
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.type != 'NodePort' || has(self.advertisedHost)")
     .message("type NodePort requires advertisedHost, a name or address of the nodes that clients can reach"))]
-#[x_kube(validation = Rule::new("has(self.insecure) && self.insecure")
-    .message("connections are neither encrypted nor authenticated, so anyone who can reach the listener can read, write and delete all topics; set insecure: true to accept that").field_path(".insecure"))]
+#[x_kube(validation = Rule::new("!has(self.insecure) || !self.insecure || (!has(self.login) && !has(self.certificateSecret) && self.type != 'TLSRoute')")
+    .message("login, certificateSecret and type TLSRoute need TLS; remove insecure").field_path(".insecure"))]
+#[x_kube(validation = Rule::new("has(self.gateway) == (self.type == 'TLSRoute')")
+    .message("type TLSRoute and gateway require each other").field_path(".gateway"))]
+#[x_kube(validation = Rule::new("self.type != 'TLSRoute' || (has(self.advertisedHost) && self.advertisedHost.contains('{broker}'))")
+    .message("type TLSRoute requires an advertisedHost with {broker}, because the Gateway finds the broker by that name").field_path(".advertisedHost"))]
 #[x_kube(validation = Rule::new("!has(self.nodePort) || self.type == 'NodePort'")
     .message("nodePort requires type NodePort").field_path(".nodePort"))]
 #[x_kube(validation = Rule::new("!has(self.advertisedPort) || self.type != 'NodePort' || has(self.nodePort)")
@@ -36,23 +40,37 @@ pub struct Listener {
     #[x_kube(validation = Rule::new("!(self in [9091, 9092, 9093, 9644])")
         .message("ports 9091, 9092, 9093 and 9644 are already in use"))]
     pub port: i32,
-    /// Type of the Services: NodePort, LoadBalancer or ClusterIP. Each broker has its own Service,
-    /// NAME-LISTENER-ID, because Kafka clients connect to each broker. ClusterIP is for a proxy or gateway
-    /// that forwards connections to these Services.
+    /// Type of the Services: NodePort, LoadBalancer, ClusterIP or TLSRoute. Each broker has its own Service,
+    /// NAME-LISTENER-ID, because Kafka clients connect to each broker. ClusterIP is for a proxy that forwards
+    /// connections to these Services. TLSRoute adds a route of the Gateway API to each such Service.
     #[serde(rename = "type")]
     pub kind: ListenerKind,
-    /// Confirmation that connections are neither encrypted nor authenticated; must be true. Anyone who can
-    /// reach the listener can read, write and delete all topics. Restrict the access, for example with a
-    /// firewall or an internal load balancer.
+    /// Whether connections are neither encrypted nor authenticated; must be true without spec.security. Anyone
+    /// who can reach the listener can then read, write and delete all topics, unless security.anonymous is
+    /// None. Restrict the access, for example with a firewall or an internal load balancer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub insecure: Option<bool>,
+    /// How clients log in: Password, which includes tokens (security.protocol=SASL_SSL; the default), or
+    /// Certificate (security.protocol=SSL).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub login: Option<ListenerLogin>,
+    /// Name of a Secret with tls.crt and tls.key for this listener (default: the certificate that clients in
+    /// Kubernetes see). It must be valid for the hosts of all brokers and of the bootstrap address. Changes of
+    /// the Secret need no restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = crate::schema::OBJECT_NAME))]
+    pub certificate_secret: Option<String>,
+    /// For type TLSRoute, the Gateway. It needs a listener with the protocol TLS and the mode Passthrough.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<GatewayRef>,
     /// Host name or address for clients. `{broker}` is replaced by the broker's id. Required for NodePort
-    /// (default for LoadBalancer: the address of the load balancer; for ClusterIP: the Service's DNS name).
+    /// (default for LoadBalancer: the address of the load balancer; for ClusterIP: the Service's DNS name). For
+    /// TLSRoute it is required, and `{broker}` is replaced by bootstrap for the bootstrap address.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub advertised_host: Option<String>,
     /// Port for clients of broker 0; each further broker has the next port (default: the node port, or the
-    /// port of the Service).
+    /// port of the Service). For TLSRoute, the port of the Gateway for all brokers (default: 443).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_535))]
     pub advertised_port: Option<i32>,
@@ -77,7 +95,7 @@ pub struct Listener {
     pub brokers: Option<Vec<ListenerBroker>>,
     /// Adds the Service NAME-LISTENER-bootstrap, which leads to any ready broker, so that clients need only
     /// one address: see status.listeners.bootstrapService. `bootstrap: {}` is enough (default: no such
-    /// Service).
+    /// Service, except for TLSRoute).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap: Option<ListenerBootstrap>,
     /// Address ranges of the clients that the load balancers admit, such as 192.0.2.0/24 (default: all). They
@@ -127,6 +145,35 @@ pub enum ListenerKind {
     LoadBalancer,
     /// An address inside Kubernetes.
     ClusterIP,
+    /// An address inside Kubernetes, to which a Gateway passes TLS connections.
+    TLSRoute,
+}
+
+/// How the clients of a listener log in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = crate::schema::without_description)]
+pub enum ListenerLogin {
+    /// With SASL: a password or a token.
+    Password,
+    /// With a certificate of the users' CA.
+    Certificate,
+}
+
+/// A Gateway of the Gateway API.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct GatewayRef {
+    /// Name of the Gateway.
+    #[schemars(length(min = 1, max = 253))]
+    pub name: String,
+    /// Namespace of the Gateway (default: that of the BrokerCluster).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 63))]
+    pub namespace: Option<String>,
+    /// Name of one of the Gateway's listeners (default: all that allow the routes).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253))]
+    pub section_name: Option<String>,
 }
 
 /// A listener for clients outside Kubernetes.
@@ -141,4 +188,7 @@ pub struct ListenerStatus {
     /// Address of the listener's bootstrap Service; absent without one, and until the address is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub bootstrap_service: Option<String>,
+    /// The security.protocol of clients, SASL_SSL or SSL; absent for plaintext.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security_protocol: Option<String>,
 }

@@ -24,6 +24,10 @@ pub const INSECURE_LISTENERS: &str = "InsecureListeners";
 pub const STORAGE_WRITABLE: &str = "StorageWritable";
 pub const CONFIG_APPLIED: &str = "ConfigApplied";
 pub const EVICTABLE: &str = "Evictable";
+pub const SECURED: &str = "Secured";
+pub const CERTIFICATES_READY: &str = "CertificatesReady";
+pub const REPLACING_CA: &str = "ReplacingCA";
+pub const ROUTES_ACCEPTED: &str = "RoutesAccepted";
 pub const FAULT_TOLERANT: &str = "FaultTolerant";
 
 // Reasons that several modules use.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use kube::Client;
 
 use crate::api::events::EventPublisher;
+use crate::certificates::ClusterCertificates;
 use crate::index::ResourceIndex;
 use crate::metrics::Metrics;
 use crate::monitors::ClusterMonitors;
@@ -15,6 +16,7 @@ pub struct Context {
     pub client: Client,
     pub index: Arc<ResourceIndex>,
     pub monitors: ClusterMonitors,
+    pub certificates: ClusterCertificates,
     pub objects: ObjectStates,
     pub events: EventPublisher,
     pub metrics: Metrics,

@@ -48,6 +48,9 @@ fn gauges(context: &Context) -> Result<Gauges, prometheus::Error> {
     for (kind, key, state) in context.objects.all() {
         gauges.set_object(kind, &key, &state)?;
     }
+    for (cluster, expiries) in context.certificates.expiries() {
+        expiries.iter().try_for_each(|(name, seconds)| gauges.set_expiry(&cluster, name, *seconds))?;
+    }
     for (cluster, monitor) in context.monitors.all() {
         if !gauges.set_cluster(&cluster, &monitor.health())? {
             continue;

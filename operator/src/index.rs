@@ -173,6 +173,10 @@ pub struct ClusterEntry {
     pub is_deleted: bool,
     pub bootstrap: String,
     pub allowed_namespaces: Vec<String>,
+    /// `spec.security`.
+    pub security: Option<millrace_crds::SecuritySpec>,
+    /// Whether the operator needs its certificate to manage the cluster.
+    pub needs_certificate: bool,
 }
 
 impl ClusterEntry {

@@ -6,6 +6,7 @@
 pub mod api;
 pub mod apply;
 pub mod broker_cluster;
+pub mod certificates;
 pub mod check;
 pub mod commands;
 pub mod conditions;

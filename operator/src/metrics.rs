@@ -137,6 +137,11 @@ const REACHABLE: Gauge = (
     "1 if the brokers respond to the operator. If 0, the metrics of their topics and groups are absent.",
     &["namespace", "name"],
 );
+const CERTIFICATE_EXPIRY: Gauge = (
+    "millrace_broker_cluster_certificate_expiry_timestamp_seconds",
+    "When a CA or certificate of the cluster expires, in seconds since 1970; as in status.security.certificates.",
+    &["namespace", "name", "certificate"],
+);
 const TOPIC_RECORDS_IN: Gauge =
     ("millrace_topic_records_in_per_second", "Records written to the topic per second.", TOPIC);
 const TOPIC_BYTES_IN: Gauge =
@@ -200,6 +205,10 @@ impl Gauges {
             self.set(REACHABLE, &[&key.namespace, &key.name], f64::from(is_reachable))?;
         }
         Ok(is_reachable)
+    }
+
+    pub fn set_expiry(&mut self, key: &ObjectKey, certificate: &str, seconds: u64) -> Result<(), Error> {
+        self.set(CERTIFICATE_EXPIRY, &[&key.namespace, &key.name, certificate], seconds as f64)
     }
 
     /// The Topic `key` for `topic` of `cluster`.

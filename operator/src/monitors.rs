@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use millrace_client::ClientError;
+use millrace_client::{Admin, ClientError};
 use parking_lot::Mutex;
 
 use crate::index::{ClusterEntry, KafkaEntity, ResourceIndex};
@@ -26,7 +26,8 @@ impl ClusterMonitors {
         Self { index, metrics: MetricsClient::default(), monitors: Mutex::default() }
     }
 
-    /// Starts a monitor if there is none. Returns [`ClientError::Closed`] if the cluster was deleted.
+    /// Starts a monitor if there is none. Returns [`ClientError::Closed`] if the cluster was deleted, or if it needs the
+    /// operator's certificate and was not reconciled yet.
     pub fn get(&self, key: &ObjectKey, cluster: &ClusterEntry) -> Result<Arc<ClusterMonitor>, ClientError> {
         // Locked before the index is read: a cluster that is deleted afterwards is removed here as well.
         let mut monitors = self.monitors.lock();
@@ -38,12 +39,32 @@ impl ClusterMonitors {
         {
             return Ok(Arc::clone(monitor));
         }
+        if cluster.needs_certificate {
+            return Err(ClientError::Closed);
+        }
         let listener = self.listener(key.clone());
         let admin = connect(&cluster.bootstrap)?;
         let monitor = Arc::new(ClusterMonitor::start(admin, Some(self.metrics.clone()), listener));
         monitor.set_reassignment_limit(cluster.reassignment_limit);
         monitors.insert(key.clone(), (cluster.uid.clone(), Arc::clone(&monitor)));
         Ok(monitor)
+    }
+
+    /// Closes the monitor of the cluster with this uid, and starts one with another client.
+    pub fn replace(&self, key: &ObjectKey, uid: &str, admin: Admin) -> Result<(), ClientError> {
+        let mut monitors = self.monitors.lock();
+        let cluster = self.index.cluster(key).ok_or(ClientError::Closed)?;
+        let monitor = ClusterMonitor::start(admin, Some(self.metrics.clone()), self.listener(key.clone()));
+        monitor.set_reassignment_limit(cluster.reassignment_limit);
+        if let Some((_, previous)) = monitors.insert(key.clone(), (uid.to_owned(), Arc::new(monitor))) {
+            previous.close();
+        }
+        Ok(())
+    }
+
+    /// The monitor of the cluster with this uid.
+    pub fn of(&self, key: &ObjectKey, uid: &str) -> Option<Arc<ClusterMonitor>> {
+        self.monitors.lock().get(key).filter(|(of, _)| of == uid).map(|(_, monitor)| Arc::clone(monitor))
     }
 
     pub fn existing(&self, key: &ObjectKey) -> Option<Arc<ClusterMonitor>> {

@@ -63,7 +63,7 @@ spec:
               config:
                 additionalProperties:
                   x-kubernetes-preserve-unknown-fields: true
-                description: Broker configs by Kafka's names, such as log.retention.hours. Configs that Kafka can change at run time are changed without a restart; the operator sets them back when another client changes them for all brokers, and configs that are not listed return to their default. All other changes restart the brokers. If a value prevents a broker from starting, the status contains the error; correct it in the spec. Only the operator sets node.id, broker.id, cluster.id, process.roles, the listeners, the log directories, http.listen, broker.rack, the controllers and the rates of throttled replication (see rebalance).
+                description: Broker configs by Kafka's names, such as log.retention.hours. Configs that Kafka can change at run time are changed without a restart; the operator sets them back when another client changes them for all brokers, and configs that are not listed return to their default. All other changes restart the brokers. If a value prevents a broker from starting, the status contains the error; correct it in the spec. Only the operator sets node.id, broker.id, cluster.id, process.roles, the listeners, the log directories, http.listen, broker.rack, the controllers and the rates of throttled replication (see rebalance); with security, also the configs of TLS, logins and the authorizer.
                 maxProperties: 256
                 type: object
               image:
@@ -72,17 +72,17 @@ spec:
                 minLength: 1
                 type: string
               listeners:
-                description: 'Listeners for clients outside Kubernetes. Clients inside connect to NAME-bootstrap.NAMESPACE.svc:9092. Connections are neither encrypted nor authenticated, so each listener needs insecure: true.'
+                description: 'Listeners for clients outside Kubernetes. Clients inside connect to NAME-bootstrap.NAMESPACE.svc. With security, a listener requires TLS and a login; without, it needs insecure: true.'
                 items:
                   description: A listener for clients outside Kubernetes.
                   properties:
                     advertisedHost:
-                      description: 'Host name or address for clients. `{broker}` is replaced by the broker''s id. Required for NodePort (default for LoadBalancer: the address of the load balancer; for ClusterIP: the Service''s DNS name).'
+                      description: 'Host name or address for clients. `{broker}` is replaced by the broker''s id. Required for NodePort (default for LoadBalancer: the address of the load balancer; for ClusterIP: the Service''s DNS name). For TLSRoute it is required, and `{broker}` is replaced by bootstrap for the bootstrap address.'
                       maxLength: 253
                       minLength: 1
                       type: string
                     advertisedPort:
-                      description: 'Port for clients of broker 0; each further broker has the next port (default: the node port, or the port of the Service).'
+                      description: 'Port for clients of broker 0; each further broker has the next port (default: the node port, or the port of the Service). For TLSRoute, the port of the Gateway for all brokers (default: 443).'
                       format: int32
                       maximum: 65535
                       minimum: 1
@@ -94,7 +94,7 @@ spec:
                       maxProperties: 64
                       type: object
                     bootstrap:
-                      description: 'Adds the Service NAME-LISTENER-bootstrap, which leads to any ready broker, so that clients need only one address: see status.listeners.bootstrapService. `bootstrap: {}` is enough (default: no such Service).'
+                      description: 'Adds the Service NAME-LISTENER-bootstrap, which leads to any ready broker, so that clients need only one address: see status.listeners.bootstrapService. `bootstrap: {}` is enough (default: no such Service, except for TLSRoute).'
                       properties:
                         annotations:
                           additionalProperties:
@@ -140,8 +140,35 @@ spec:
                       x-kubernetes-list-map-keys:
                       - broker
                       x-kubernetes-list-type: map
+                    certificateSecret:
+                      description: 'Name of a Secret with tls.crt and tls.key for this listener (default: the certificate that clients in Kubernetes see). It must be valid for the hosts of all brokers and of the bootstrap address. Changes of the Secret need no restart.'
+                      maxLength: 253
+                      minLength: 1
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                      type: string
+                    gateway:
+                      description: For type TLSRoute, the Gateway. It needs a listener with the protocol TLS and the mode Passthrough.
+                      properties:
+                        name:
+                          description: Name of the Gateway.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        namespace:
+                          description: 'Namespace of the Gateway (default: that of the BrokerCluster).'
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        sectionName:
+                          description: 'Name of one of the Gateway''s listeners (default: all that allow the routes).'
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      type: object
                     insecure:
-                      description: Confirmation that connections are neither encrypted nor authenticated; must be true. Anyone who can reach the listener can read, write and delete all topics. Restrict the access, for example with a firewall or an internal load balancer.
+                      description: Whether connections are neither encrypted nor authenticated; must be true without spec.security. Anyone who can reach the listener can then read, write and delete all topics, unless security.anonymous is None. Restrict the access, for example with a firewall or an internal load balancer.
                       type: boolean
                     loadBalancerSourceRanges:
                       description: 'Address ranges of the clients that the load balancers admit, such as 192.0.2.0/24 (default: all). They do not restrict pods, nor the node ports behind the load balancers, and some cloud providers ignore them.'
@@ -154,6 +181,12 @@ spec:
                       x-kubernetes-validations:
                       - message: each range must be an address with a prefix length, such as 192.0.2.0/24
                         rule: self.all(range, isCIDR(range))
+                    login:
+                      description: 'How clients log in: Password, which includes tokens (security.protocol=SASL_SSL; the default), or Certificate (security.protocol=SSL).'
+                      enum:
+                      - Password
+                      - Certificate
+                      type: string
                     name:
                       description: 'Name of the listener: lower-case letters, digits and single hyphens.'
                       maxLength: 15
@@ -188,11 +221,12 @@ spec:
                       - message: ports 9091, 9092, 9093 and 9644 are already in use
                         rule: '!(self in [9091, 9092, 9093, 9644])'
                     type:
-                      description: 'Type of the Services: NodePort, LoadBalancer or ClusterIP. Each broker has its own Service, NAME-LISTENER-ID, because Kafka clients connect to each broker. ClusterIP is for a proxy or gateway that forwards connections to these Services.'
+                      description: 'Type of the Services: NodePort, LoadBalancer, ClusterIP or TLSRoute. Each broker has its own Service, NAME-LISTENER-ID, because Kafka clients connect to each broker. ClusterIP is for a proxy that forwards connections to these Services. TLSRoute adds a route of the Gateway API to each such Service.'
                       enum:
                       - NodePort
                       - LoadBalancer
                       - ClusterIP
+                      - TLSRoute
                       type: string
                   required:
                   - name
@@ -203,8 +237,14 @@ spec:
                   - message: type NodePort requires advertisedHost, a name or address of the nodes that clients can reach
                     rule: self.type != 'NodePort' || has(self.advertisedHost)
                   - fieldPath: .insecure
-                    message: 'connections are neither encrypted nor authenticated, so anyone who can reach the listener can read, write and delete all topics; set insecure: true to accept that'
-                    rule: has(self.insecure) && self.insecure
+                    message: login, certificateSecret and type TLSRoute need TLS; remove insecure
+                    rule: '!has(self.insecure) || !self.insecure || (!has(self.login) && !has(self.certificateSecret) && self.type != ''TLSRoute'')'
+                  - fieldPath: .gateway
+                    message: type TLSRoute and gateway require each other
+                    rule: has(self.gateway) == (self.type == 'TLSRoute')
+                  - fieldPath: .advertisedHost
+                    message: type TLSRoute requires an advertisedHost with {broker}, because the Gateway finds the broker by that name
+                    rule: self.type != 'TLSRoute' || (has(self.advertisedHost) && self.advertisedHost.contains('{broker}'))
                   - fieldPath: .nodePort
                     message: nodePort requires type NodePort
                     rule: '!has(self.nodePort) || self.type == ''NodePort'''
@@ -242,14 +282,14 @@ spec:
                 description: NetworkPolicy of the brokers.
                 properties:
                   clients:
-                    description: 'Peers that may connect to port 9092 and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the cluster''s namespace and of allowedNamespaces). The brokers and the operator can always connect. The ports of other listeners and of metrics are open to all.'
+                    description: 'Peers that may connect to port 9092 and to listeners of type ClusterIP, as in NetworkPolicy.spec.ingress.from (default: all pods of the cluster''s namespace and of allowedNamespaces). The brokers and the operator can always connect. The ports of other listeners and of metrics are open to all, and ports 9093 and 9193 to all pods.'
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     maxItems: 64
                     type: array
                   enabled:
-                    description: 'Whether to create a NetworkPolicy that allows only connections to the brokers'' ports (default: true). Only the brokers of the cluster can then connect to port 9091, where they copy records and change metadata without authentication. Some networks ignore NetworkPolicies: there, every pod can connect.'
+                    description: 'Whether to create a NetworkPolicy that allows only connections to the brokers'' ports (default: true). Only the brokers of the cluster can then connect to port 9091, where they copy records and change metadata; without security, that needs no certificate. Some networks ignore NetworkPolicies: there, every pod can connect.'
                     type: boolean
                 type: object
               podTemplate:
@@ -1688,6 +1728,75 @@ spec:
                     maxProperties: 32
                     type: object
                 type: object
+              security:
+                description: 'Encryption, logins and permissions; `security: {}` is enough (default: none). Clients then log in over TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User. Port 9092 stays open. Adding it to a running cluster restarts the brokers three times, and deletes the existing users and ACLs. Cannot be removed afterwards.'
+                properties:
+                  anonymous:
+                    description: 'What clients may do without a login, on port 9092 and on listeners with insecure: true. Topics (the default): everything with topics, groups and transactions, but not change users, ACLs or brokers. None: nothing.'
+                    enum:
+                    - Topics
+                    - None
+                    type: string
+                  caGracePeriodSeconds:
+                    description: 'While a CA is replaced, how long clients have to load the new CA, and then their new certificates (default: 2592000, which is 30 days).'
+                    maximum: 7776000
+                    minimum: 0
+                    type: integer
+                  issuerRef:
+                    description: 'An issuer of cert-manager for the certificate that clients see (default: the cluster''s own CA). The brokers always use the cluster''s own CA with each other.'
+                    properties:
+                      group:
+                        description: 'API group of the issuer (default: cert-manager.io).'
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      kind:
+                        description: 'Kind of the issuer, such as ClusterIssuer (default: Issuer).'
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      name:
+                        description: Name of the issuer.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                  plaintext:
+                    description: 'Whether port 9092 is open, which has neither encryption nor logins (default: true). A change restarts the brokers.'
+                    type: boolean
+                  serviceAccountTokens:
+                    description: 'Whether clients can log in with the token of a ServiceAccount for the audience millrace (default: true). The brokers then get a token of their own, to read the keys of the API server.'
+                    type: boolean
+                  users:
+                    description: Prefixes of names that Users of other namespaces may use. These namespaces must also be in allowedNamespaces.
+                    items:
+                      description: The names that belong to a namespace.
+                      properties:
+                        namespace:
+                          description: Name of the namespace.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        prefixes:
+                          description: Prefixes of the topics, groups and transactional ids that its Users may name.
+                          items:
+                            maxLength: 249
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          type: array
+                      required:
+                      - namespace
+                      - prefixes
+                      type: object
+                    maxItems: 256
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - namespace
+                    x-kubernetes-list-type: map
+                type: object
               storage:
                 description: 'Volumes of the brokers. Without them, all records are lost when a broker''s pod is replaced: after an upgrade, a config change, or when its node is drained. Cannot be added later.'
                 properties:
@@ -1737,13 +1846,19 @@ spec:
             - fieldPath: .listeners
               message: bootstrap.nodePort is also a node port of another listener
               rule: '!has(self.listeners) || self.listeners.all(one, !has(one.bootstrap) || !has(one.bootstrap.nodePort) || self.listeners.all(other, other.name == one.name || ((!has(other.nodePort) || one.bootstrap.nodePort < other.nodePort || one.bootstrap.nodePort >= other.nodePort + (has(self.replicas) ? self.replicas : 1)) && (!has(other.bootstrap) || !has(other.bootstrap.nodePort) || other.bootstrap.nodePort != one.bootstrap.nodePort))))'
+            - fieldPath: .listeners
+              message: 'without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {}, or set insecure: true to accept that'
+              rule: 'has(self.security) || !has(self.listeners) || self.listeners.all(one, has(one.insecure) ? one.insecure : !has(oldSelf.security) && has(oldSelf.listeners) && oldSelf.listeners.exists(old, old.name == one.name && old.port == one.port && !has(old.insecure)))'
+            - fieldPath: .listeners
+              message: 'an existing listener would require TLS and a login; set insecure: true to keep it as it is, or insecure: false'
+              rule: '!has(self.security) || has(oldSelf.security) || !has(self.listeners) || !has(oldSelf.listeners) || self.listeners.all(one, has(one.insecure) || !oldSelf.listeners.exists(old, old.name == one.name && !has(old.insecure)))'
           status:
             default:
               observedGeneration: -1
             description: The observed cluster.
             properties:
               bootstrap:
-                description: Bootstrap server for clients in Kubernetes (bootstrap.servers).
+                description: 'Bootstrap server for clients in Kubernetes (bootstrap.servers): port 9092, or 9093 if that is closed.'
                 type: string
               brokers:
                 description: Brokers by id.
@@ -1786,7 +1901,7 @@ spec:
                 description: Id of the Kafka cluster. It changes only if the data is lost or replaced.
                 type: string
               conditions:
-                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or sidecars fail. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners has full access. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync or sidecars fail. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod. InsecureListeners: anyone who can reach these listeners needs no login. Secured: spec.security is in effect. CertificatesReady: False if a Secret with a certificate cannot be used. ReplacingCA: a CA is being replaced. RoutesAccepted: the Gateways have accepted all TLSRoutes. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -1851,6 +1966,9 @@ spec:
                     name:
                       description: Name of the listener.
                       type: string
+                    securityProtocol:
+                      description: The security.protocol of clients, SASL_SSL or SSL; absent for plaintext.
+                      type: string
                   required:
                   - name
                   type: object
@@ -1873,6 +1991,50 @@ spec:
                 description: Desired number of brokers.
                 format: int32
                 type: integer
+              security:
+                description: Addresses with TLS, and certificates; absent without spec.security.
+                properties:
+                  bootstrap:
+                    description: Bootstrap server for clients in Kubernetes with a password or token (security.protocol=SASL_SSL).
+                    type: string
+                  caConfigMap:
+                    description: Name of the ConfigMap whose ca.crt has the CAs that clients must trust.
+                    type: string
+                  certificateBootstrap:
+                    description: Bootstrap server for clients in Kubernetes with a certificate (security.protocol=SSL).
+                    type: string
+                  certificates:
+                    description: CAs and certificates.
+                    items:
+                      description: A CA or certificate.
+                      properties:
+                        name:
+                          description: One of cluster-ca, users-ca, brokers (the certificate that expires first), issued (by cert-manager) and listener-NAME.
+                          type: string
+                        notAfter:
+                          description: End of its validity.
+                          type: string
+                      required:
+                      - name
+                      - notAfter
+                      type: object
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  phase:
+                    description: How far securing has come; see the condition Secured. Until it is past AcceptingTls, spec.security can be removed again.
+                    enum:
+                    - Preparing
+                    - AcceptingTls
+                    - ConnectingTls
+                    - RemovingUsers
+                    - RequiringTls
+                    - Secured
+                    type: string
+                required:
+                - phase
+                type: object
               selector:
                 description: Label selector of the brokers' pods, for the scale subresource.
                 type: string
@@ -1899,6 +2061,12 @@ spec:
         - fieldPath: .spec.replicas
           message: brokers can be removed only down to three, which the replicas of topics need
           rule: '(has(self.spec.replicas) ? self.spec.replicas : 1) >= (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) || (has(self.spec.replicas) && self.spec.replicas >= 3) || (has(oldSelf.status) && has(oldSelf.status.joinedReplicas) && (has(self.spec.replicas) ? self.spec.replicas : 1) >= oldSelf.status.joinedReplicas)'
+        - fieldPath: .spec.listeners
+          message: 'without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {}, or set insecure: true to accept that'
+          rule: has(self.spec.security) || !has(self.spec.listeners) || self.spec.listeners.all(one, has(one.insecure) && one.insecure) || (has(self.status) && (has(self.status.conditions) || has(self.status.listeners)))
+        - fieldPath: .spec.security
+          message: security cannot be removed, because that would open all topics; for clients without a login, use plaintext and anonymous
+          rule: has(self.spec.security) || !has(oldSelf.spec.security) || !has(oldSelf.status) || !has(oldSelf.status.security) || oldSelf.status.security.phase in ['Preparing', 'AcceptingTls']
     served: true
     storage: true
     subresources:

@@ -92,7 +92,7 @@ pub async fn delete_own<K: Child>(
 }
 
 /// Why an object does not belong to the owner with this uid.
-fn ownership_conflict(current: &ObjectMeta, owner: &str) -> Option<String> {
+pub fn ownership_conflict(current: &ObjectMeta, owner: &str) -> Option<String> {
     let controller = current.owner_references.iter().flatten().find(|owner| owner.controller == Some(true));
     let is_managed =
         current.labels.iter().flatten().any(|(name, value)| (name.as_str(), value.as_str()) == MANAGED_BY);

@@ -6,9 +6,13 @@ use millrace_crds::{Condition, Listener, ListenerKind, ListenerStatus};
 
 use super::ValidatedCluster;
 use super::build::properties::{Address, Advertised};
-use super::names::{for_broker, listener_bootstrap_service, listener_service};
+use super::names::{for_bootstrap, for_broker, listener_bootstrap_service, listener_service};
 use super::observe::Children;
+use super::security::protocol;
 use crate::conditions::{INSECURE_LISTENERS, is_true};
+
+/// The default port of a Gateway's listener for TLS.
+const GATEWAY_PORT: i32 = 443;
 
 impl Children {
     /// The addresses for clients outside Kubernetes. `before` are the addresses of the last status.
@@ -25,6 +29,18 @@ impl Children {
         advertised
     }
 
+    /// The known hosts under which the clients of a listener reach a broker.
+    pub(super) fn hosts(
+        &self,
+        cluster: &ValidatedCluster,
+        listener: &Listener,
+        advertised: &Advertised,
+        broker: i32,
+    ) -> Vec<String> {
+        let own = advertised.get(&(listener.name.clone(), broker)).cloned();
+        own.into_iter().chain(self.bootstrap_address(cluster, listener)).map(|address| address.host).collect()
+    }
+
     /// `None` until Kubernetes has assigned the port or address.
     fn broker_address(
         &self,
@@ -34,7 +50,11 @@ impl Children {
     ) -> Option<Address> {
         let service = listener_service(&cluster.key.name, &listener.name, broker);
         let host = listener.advertised_host.as_ref().map(|host| for_broker(host, broker));
-        let port = listener.advertised_port.or(listener.node_port).map(|first| first + broker);
+        let first = listener
+            .advertised_port
+            .or(listener.node_port)
+            .filter(|_| listener.kind != ListenerKind::TLSRoute);
+        let port = first.map(|first| first + broker);
         Some(Address {
             host: host.or_else(|| self.host(cluster, listener, &service))?,
             port: port.or_else(|| self.port(listener, &service))?,
@@ -58,6 +78,7 @@ impl Children {
                 ingress.hostname.clone().or_else(|| ingress.ip.clone())
             }
             ListenerKind::ClusterIP => Some(format!("{service}.{}.svc", cluster.key.namespace)),
+            ListenerKind::TLSRoute => listener.advertised_host.as_deref().map(for_bootstrap),
         }
     }
 
@@ -68,6 +89,7 @@ impl Children {
                 self.listener_service(service)?.spec.as_ref()?.ports.as_ref()?.first()?.node_port
             }
             ListenerKind::LoadBalancer | ListenerKind::ClusterIP => Some(listener.port),
+            ListenerKind::TLSRoute => Some(listener.advertised_port.unwrap_or(GATEWAY_PORT)),
         }
     }
 
@@ -104,6 +126,7 @@ pub(super) fn statuses(
             bootstrap_service: children
                 .bootstrap_address(cluster, listener)
                 .map(|address| address.to_string()),
+            security_protocol: cluster.login_of(listener).map(|login| protocol(login).to_owned()),
         }
     };
     cluster.listeners.iter().map(status).collect()
@@ -111,13 +134,19 @@ pub(super) fn statuses(
 
 /// The warning about listeners without authentication.
 pub(super) fn insecure(cluster: &ValidatedCluster) -> Option<Condition> {
-    let names: Vec<&str> = cluster.listeners.iter().map(|listener| listener.name.as_str()).collect();
+    let open = || {
+        cluster
+            .listeners
+            .iter()
+            .filter(|listener| cluster.allows_anonymous() && cluster.login_of(listener).is_none())
+    };
+    let names: Vec<&str> = open().map(|listener| listener.name.as_str()).collect();
     let mut message = format!(
         "anyone who can reach {} can read, write and delete all topics, because connections are neither encrypted nor \
          authenticated",
         names.join(", ")
     );
-    for listener in cluster.listeners.iter().filter(|listener| listener.insecure.is_none()) {
+    for listener in open().filter(|listener| listener.insecure.is_none()) {
         message += &format!("; set insecure: true in listener {} to accept that", listener.name);
     }
     (!names.is_empty()).then(|| is_true(INSECURE_LISTENERS, "NoAuthentication", message))

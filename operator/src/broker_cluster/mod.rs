@@ -11,6 +11,7 @@ mod probe;
 mod rebalance;
 pub mod reconcile;
 mod scale;
+mod security;
 pub mod status;
 pub mod upgrades;
 pub mod validate;

@@ -11,6 +11,12 @@ pub const BROKERS_PORT: i32 = 9091;
 pub const BROKERS_LISTENER: &str = "BROKERS";
 /// For clients in Kubernetes.
 pub const KAFKA_PORT: i32 = 9092;
+/// For clients in Kubernetes with a password or token.
+pub const PASSWORDS_PORT: i32 = 9093;
+/// For the operator in a secured cluster. [`BROKERS_PORT`] is also the listener of controllers, which forward no requests.
+pub const OPERATOR_PORT: i32 = 9191;
+/// For clients in Kubernetes with a certificate. Listeners of the spec often have the ports after 9093.
+pub const CERTIFICATES_PORT: i32 = 9193;
 /// For metrics and probes.
 pub const HTTP_PORT: i32 = 9644;
 /// The label of a listener's Services; its value is the listener's name.
@@ -56,7 +62,44 @@ pub fn for_broker(template: &str, broker: i32) -> String {
 
 /// The bootstrap server for clients in Kubernetes.
 pub fn bootstrap(cluster: &ObjectKey) -> String {
-    format!("{}.{}.svc:{KAFKA_PORT}", bootstrap_service(&cluster.name), cluster.namespace)
+    address(cluster, KAFKA_PORT)
+}
+
+/// A port of the bootstrap Service.
+pub fn address(cluster: &ObjectKey, port: i32) -> String {
+    format!("{}.{}.svc:{port}", bootstrap_service(&cluster.name), cluster.namespace)
+}
+
+/// The names under which clients in Kubernetes reach a broker.
+pub fn hosts(cluster: &ObjectKey, broker: i32) -> Vec<String> {
+    let (service, namespace) = (bootstrap_service(&cluster.name), &cluster.namespace);
+    let longer = ["", ".svc", ".svc.cluster.local"].map(|domain| format!("{service}.{namespace}{domain}"));
+    longer.into_iter().chain([service, broker_host(cluster, broker)]).collect()
+}
+
+/// The Secret with the key of a CA, which no broker mounts. `of` is `cluster` or `users`.
+pub fn ca_secret(cluster: &str, of: &str) -> String {
+    format!("{cluster}-{of}-ca")
+}
+
+/// The Secret that the brokers mount.
+pub fn tls_secret(cluster: &str) -> String {
+    format!("{cluster}-broker-tls")
+}
+
+/// The Certificate for cert-manager, and its Secret.
+pub fn issued(cluster: &str) -> String {
+    format!("{cluster}-issued-tls")
+}
+
+/// The ConfigMap with the CAs that clients trust.
+pub fn ca_config_map(cluster: &str) -> String {
+    format!("{cluster}-ca")
+}
+
+/// The host of the bootstrap route, from the host name in the spec.
+pub fn for_bootstrap(template: &str) -> String {
+    template.replace("{broker}", "bootstrap")
 }
 
 pub fn broker_host(cluster: &ObjectKey, broker: i32) -> String {

@@ -14,6 +14,7 @@ use super::ValidatedCluster;
 use super::build::stateful_set::{REVISION_ANNOTATION, has_same_template};
 use super::names::{self, LISTENER_LABEL, label_query};
 use super::plan::roll::PodState;
+use super::security::phase;
 use super::volumes::{Volume, is_unbound};
 use crate::api::apply::list;
 use crate::api::error::ReconcileError;
@@ -29,6 +30,8 @@ pub struct Children {
     pub brokers_with_data: i32,
     /// Claims of removed brokers that were never bound.
     pub unused_claims: Vec<String>,
+    /// Claims whose cluster was secured.
+    pub secured_volumes: Vec<String>,
     pub listener_services: Vec<Service>,
 }
 
@@ -81,6 +84,8 @@ pub async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Chil
     let unused = claims.iter().filter(|claim| !is_used(claim) && is_unbound(claim));
     let unused = unused.filter(|claim| claim.metadata.deletion_timestamp.is_none());
     children.unused_claims = unused.map(ResourceExt::name_any).collect();
+    let secured = claims.iter().filter(|claim| claim.annotations().contains_key(phase::ANNOTATION));
+    children.secured_volumes = secured.map(ResourceExt::name_any).collect();
     Ok(children)
 }
 

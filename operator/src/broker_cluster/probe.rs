@@ -2,15 +2,18 @@
 //! requests, so the operator sends one to each broker, as Strimzi's KafkaRoller does.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use millrace_client::net::Tls;
 use millrace_client::{Backoff, Client, ClientConfig, ClientError, Target};
 use millrace_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 
-use super::names::KAFKA_PORT;
+use super::names::{KAFKA_PORT, OPERATOR_PORT, broker_host};
 use super::observe::BrokerPod;
 use super::plan::roll::{Fault, PROBE_BYTES};
+use crate::resource::ObjectKey;
 
 /// `ConfigResource.Type.BROKER`.
 const BROKER_RESOURCE: i8 = 4;
@@ -19,10 +22,12 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENCY: usize = 64;
 
 /// Sets the fault of each ready pod. Uses the pod's address, because DNS may still return that of its predecessor.
-pub(super) async fn probe(pods: &mut [BrokerPod]) {
+pub(super) async fn probe(cluster: &ObjectKey, pods: &mut [BrokerPod], tls: Option<&Tls>) {
     for pods in pods.chunks_mut(CONCURRENCY) {
-        let probes =
-            pods.iter().map(|pod| fault(pod.ip.filter(|_| pod.state.is_ready && !pod.state.is_deleted)));
+        let probes = pods.iter().map(|pod| {
+            let tls = tls.map(|tls| Arc::new(tls.for_host(broker_host(cluster, pod.state.broker).into())));
+            fault(pod.ip.filter(|_| pod.state.is_ready && !pod.state.is_deleted), tls)
+        });
         let faults = join_all(probes.collect::<Vec<_>>()).await;
         for (pod, fault) in pods.iter_mut().zip(faults) {
             pod.state.fault = fault;
@@ -30,11 +35,12 @@ pub(super) async fn probe(pods: &mut [BrokerPod]) {
     }
 }
 
-async fn fault(ip: Option<IpAddr>) -> Option<Fault> {
-    let address = SocketAddr::new(ip?, u16::try_from(KAFKA_PORT).ok()?);
+async fn fault(ip: Option<IpAddr>, tls: Option<Arc<Tls>>) -> Option<Fault> {
+    let port = if tls.is_some() { OPERATOR_PORT } else { KAFKA_PORT };
+    let address = SocketAddr::new(ip?, u16::try_from(port).ok()?);
     // A broker that crashes also closes the connection, but it does not accept the next one.
     for _ in 0..2 {
-        match request(address).await.err()? {
+        match request(address, tls.clone()).await.err()? {
             ClientError::TimedOut { last: Some(last), .. }
                 if matches!(*last, ClientError::Disconnected { .. }) => {}
             _ => return Some(Fault::NoResponse),
@@ -44,9 +50,10 @@ async fn fault(ip: Option<IpAddr>) -> Option<Fault> {
 }
 
 /// Sends one request on a new connection. It changes nothing, and the response contains no error.
-async fn request(address: SocketAddr) -> Result<(), ClientError> {
+async fn request(address: SocketAddr, tls: Option<Arc<Tls>>) -> Result<(), ClientError> {
     let mut config = ClientConfig::new(&address.to_string());
     config.client_id = "millrace-operator".to_owned();
+    config.security.tls = tls;
     (config.timeouts.request, config.timeouts.api) = (TIMEOUT, TIMEOUT);
     // No time is left for a retry.
     config.retry = Backoff { first: 2 * TIMEOUT, longest: 2 * TIMEOUT };

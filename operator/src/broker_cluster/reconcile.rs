@@ -13,7 +13,7 @@ use kube::runtime::controller::{Action, Controller as Runner};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Resource, ResourceExt};
 use millrace_client::ClientError;
-use millrace_crds::{BrokerCluster, BrokerClusterStatus, Condition, ConditionStatus};
+use millrace_crds::{BrokerCluster, BrokerClusterStatus, Condition, ConditionStatus, SecurityPhase};
 
 use super::config::{self, MIN_INSYNC_REPLICAS};
 use super::names::{self, bootstrap};
@@ -22,6 +22,9 @@ use super::plan::evictions::{self, Evictions};
 use super::plan::roll::{ClusterState, Step, needs_cluster_state, next, remove_copies, unavailable_without};
 use super::plan::{configs, objects};
 use super::probe::probe;
+use super::security::phase;
+use super::security::secrets::Certificates;
+use super::security::status::SecurityReport;
 use super::status::{StatusInput, data_losses, runs_current_spec, status, upgrade_in_progress};
 use super::upgrades::{Upgrade, Upgrades};
 use super::validate::validate_existing;
@@ -30,8 +33,9 @@ use crate::api::apply::{AppliedObjects, Child, MANAGED_BY};
 use crate::api::error::ReconcileError;
 use crate::api::{namespaced, watches};
 use crate::conditions::{
-    BROKER_ERROR, CONFIG_APPLIED, EVICTABLE, INSECURE_LISTENERS, PERSISTENT_STORAGE, PROGRESSING, READY,
-    STORAGE_WRITABLE, UPGRADING, age, find, has, has_new_reason, is_false, is_unknown,
+    BROKER_ERROR, CERTIFICATES_READY, CONFIG_APPLIED, EVICTABLE, INSECURE_LISTENERS, PERSISTENT_STORAGE,
+    PROGRESSING, READY, ROUTES_ACCEPTED, STORAGE_WRITABLE, UPGRADING, age, find, has, has_new_reason,
+    is_false, is_unknown,
 };
 use crate::context::Context;
 use crate::controller::{Controller, Reconciler};
@@ -39,6 +43,7 @@ use crate::index::{ClusterEntry, ReconcileQueue};
 use crate::kafka::cluster::{self, ReplicaSet, replica_sets};
 use crate::kafka::connect::error_text;
 use crate::kafka::monitor::{ClusterMonitor, Health};
+use crate::kafka::throughput::MetricsClient;
 use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_deleted};
 
@@ -55,13 +60,14 @@ pub struct BrokerClusterController {
     /// The namespace of the operator, which may always connect to brokers.
     operator_namespace: String,
     pub(super) applied: AppliedObjects,
+    pub(super) metrics: MetricsClient,
     pub upgrades: Upgrades,
 }
 
 impl BrokerClusterController {
     pub fn new(context: Arc<Context>, image: String, operator_namespace: String) -> Self {
         let (applied, upgrades) = (AppliedObjects::default(), Upgrades::default());
-        Self { context, image, operator_namespace, applied, upgrades }
+        Self { context, image, operator_namespace, applied, metrics: MetricsClient::default(), upgrades }
     }
 }
 
@@ -88,6 +94,7 @@ impl Controller for BrokerClusterController {
     fn deleted(&self, key: &ObjectKey, _: Option<&BrokerCluster>) {
         self.context.index.remove_cluster(key);
         self.context.monitors.remove(key);
+        self.context.certificates.remove(key);
         self.applied.forget(key);
         self.queue().add(self.upgrades.finish(key));
         let (client, key) = (self.context.client.clone(), key.clone());
@@ -100,27 +107,34 @@ impl Controller for BrokerClusterController {
 
     async fn reconcile(reconciler: &mut Reconciler<'_, Self>) -> Result<Action, ReconcileError> {
         let (object, key) = (reconciler.object, reconciler.key.clone());
-        let owner = object.controller_owner_ref(&()).unwrap_or_default();
-        let entry = entry(&key, object);
-        let monitor = reconciler.context.monitors.get(&key, &entry)?;
-        monitor.set_reassignment_limit(entry.reassignment_limit);
-        let (image, listeners) = (&reconciler.controller.image, &reconciler.status.listeners);
-        let cluster = validate_existing(key.clone(), owner, &object.spec, image, listeners);
-        if cluster.is_err() {
+        let observed = reconciler.validate_and_observe().await;
+        let phase = match &observed {
+            Ok((cluster, _)) => cluster.phase,
+            Err(_) => reconciler.last_phase().unwrap_or_default(),
+        };
+        let certificates = reconciler.keep_certificates(phase).await;
+        if certificates.is_err() || matches!(observed, Err(ReconcileError::Rejected(_))) {
             reconciler.allow_evictions().await?;
         }
-        let cluster = cluster?;
+        let certificates = certificates?;
+        // The status in the watch may be older than the phase.
+        let entry =
+            ClusterEntry { needs_certificate: phase > SecurityPhase::AcceptingTls, ..entry(&key, object) };
+        let monitor = reconciler.context.monitors.get(&key, &entry)?;
+        monitor.set_reassignment_limit(entry.reassignment_limit);
+        let (cluster, children) = observed?;
         // Topics wait for the first response anyway.
         if monitor.set_min_insync_replicas(min_insync_replicas(&cluster))
             && monitor.health() != Health::Unknown
         {
             reconciler.context.index.enqueue_dependents(&key);
         }
-        monitor.while_open(reconciler.apply(cluster, &monitor)).await
+        monitor.while_open(reconciler.apply(cluster, children, certificates, &monitor)).await
     }
 
     async fn pause(reconciler: &mut Reconciler<'_, Self>) -> Result<(), ReconcileError> {
-        reconciler.allow_evictions().await
+        reconciler.allow_evictions().await?;
+        reconciler.use_certificates(reconciler.last_phase().unwrap_or_default()).await
     }
 
     /// Kubernetes deletes the objects of the cluster.
@@ -159,23 +173,41 @@ impl BrokerClusterController {
 }
 
 fn entry(key: &ObjectKey, cluster: &BrokerCluster) -> ClusterEntry {
+    let security = cluster.status.as_ref().and_then(|status| status.security.as_ref());
     ClusterEntry {
         uid: cluster.uid().unwrap_or_default(),
         is_deleted: is_deleted(cluster),
         bootstrap: bootstrap(key),
         reassignment_limit: cluster.spec.rebalance.as_ref().and_then(|rebalance| rebalance.bytes_per_second),
         allowed_namespaces: cluster.spec.allowed_namespaces.clone().unwrap_or_default(),
+        security: cluster.spec.security.clone(),
+        needs_certificate: security.is_some_and(|security| security.phase > SecurityPhase::AcceptingTls),
     }
 }
 
 impl Reconciler<'_, BrokerClusterController> {
+    fn last_phase(&self) -> Option<SecurityPhase> {
+        self.status.security.as_ref().map(|security| security.phase)
+    }
+
+    async fn validate_and_observe(&self) -> Result<(ValidatedCluster, Children), ReconcileError> {
+        let (owner, spec) = (self.object.controller_owner_ref(&()).unwrap_or_default(), &self.object.spec);
+        let mut cluster =
+            validate_existing(self.key.clone(), owner, spec, &self.controller.image, &self.status.listeners)?;
+        let children = observe(&self.context.client, &cluster).await?;
+        cluster.phase = phase::current(&cluster, &children, self.last_phase())?;
+        Ok((cluster, children))
+    }
+
     async fn apply(
         &mut self,
         mut cluster: ValidatedCluster,
+        mut children: Children,
+        mut certificates: Option<Certificates>,
         monitor: &ClusterMonitor,
     ) -> Result<Action, ReconcileError> {
         cluster.is_created = self.status.cluster_id.is_some();
-        let mut children = self.observe(&cluster).await?;
+        self.probe(&mut children, monitor).await;
         cluster.has_sidecars |= children.pods.iter().any(|pod| pod.state.waits_for_sidecar);
         volumes::delete_unused(&self.context.client, &cluster, &children).await?;
         objects::check_volumes(&cluster, &children)?;
@@ -193,20 +225,28 @@ impl Reconciler<'_, BrokerClusterController> {
         {
             return Err(problem.into());
         }
-        if self.apply_objects(&cluster, &children, upgrade.as_ref()).await? {
-            children = self.observe(&cluster).await?;
+        self.mark_volumes(&children, cluster.phase == SecurityPhase::Secured).await?;
+        // After `upgrade`, for which a new phase would look like a new release.
+        if !matches!(upgrade, Some(Upgrade::WaitingFor(_))) {
+            self.advance_phase(&mut cluster, &children, monitor).await?;
+        }
+        if self.apply_objects(&cluster, &children, upgrade.as_ref(), certificates.as_mut()).await? {
+            children = observe(&self.context.client, &cluster).await?;
+            self.probe(&mut children, monitor).await;
         }
 
         let pod_rejection = match &children.stateful_set {
             Some(set) if children.missing_pod().is_some() => pod_rejection(&self.context.client, set).await?,
             _ => None,
         };
-        let roll = self.roll(&cluster, &children, monitor, pod_rejection.is_some(), &mut upgrade).await?;
+        let mut roll = self.roll(&cluster, &children, monitor, pod_rejection.is_some(), &mut upgrade).await?;
+        let security = self.secure(&cluster, &children, certificates, monitor, &mut roll).await?;
         let is_ready = health == Health::Reachable && roll == Step::Done && children.are_ready(&cluster);
         let (problem, config) = self.apply_dynamic_configs(&cluster, &children, monitor, is_ready).await?;
         let rebalancing = self.rebalance(&cluster, monitor, is_ready && removal == Step::Done).await?;
         let is_limited = cluster.replicas > 1 && health == Health::Reachable && self.throttle(monitor).await;
         let are_moving = rebalancing.is_some() || is_limited || matches!(removal, Step::Wait(_));
+        let is_waiting = security.is_waiting();
 
         let (observation, faults) = (monitor.cluster(), monitor.faults());
         let input = StatusInput {
@@ -226,6 +266,7 @@ impl Reconciler<'_, BrokerClusterController> {
             config,
             evictions: evictions.condition(),
             storage: self.resize_volumes(&cluster, &children).await?,
+            security,
             children: &children,
         };
         let status = status(&self.status, &input, Timestamp::now());
@@ -235,19 +276,39 @@ impl Reconciler<'_, BrokerClusterController> {
             self.controller.queue().add(self.controller.upgrades.finish(&self.key));
         }
         Ok(Action::requeue(match has(&self.status.conditions, READY, ConditionStatus::True) {
-            _ if are_moving => PROGRESSING_PERIOD,
+            _ if are_moving || is_waiting => PROGRESSING_PERIOD,
             true => READY_PERIOD,
             false => requeue_after(&self.status.conditions, Timestamp::now()),
         }))
     }
 
-    /// Until the cluster is settled, also checks whether each broker serves clients.
-    async fn observe(&self, cluster: &ValidatedCluster) -> Result<Children, ReconcileError> {
-        let mut children = observe(&self.context.client, cluster).await?;
+    /// Until the cluster is settled, checks whether each broker serves clients.
+    async fn probe(&self, children: &mut Children, monitor: &ClusterMonitor) {
         if !self.is_settled() || children.pods.iter().any(|pod| !pod.state.is_current) {
-            probe(&mut children.pods).await;
+            probe(&self.key, &mut children.pods, monitor.tls()).await;
         }
-        Ok(children)
+    }
+
+    /// Keeps ACLs, routes and CAs. The rolling restart is not done until the cluster is secured.
+    async fn secure(
+        &self,
+        cluster: &ValidatedCluster,
+        children: &Children,
+        certificates: Option<Certificates>,
+        monitor: &ClusterMonitor,
+        roll: &mut Step,
+    ) -> Result<SecurityReport, ReconcileError> {
+        let routes = self.apply_routes(cluster).await?;
+        let Some(mut certificates) = certificates else { return Ok(SecurityReport::default()) };
+        let has_acls = self.apply_anonymous_acls(cluster, children, monitor).await?;
+        let replacing = self.replace_cas(cluster, children, &mut certificates).await?;
+        let mut report = SecurityReport::new(cluster, &certificates);
+        report.conditions.extend(replacing.into_iter().chain(routes));
+        let acls = || (!has_acls && !self.is_settled()).then(|| "the brokers have no ACLs yet".to_owned());
+        if let (Step::Done, Some(reason)) = (&*roll, report.pending().cloned().or_else(acls)) {
+            *roll = Step::Wait(reason);
+        }
+        Ok(report)
     }
 
     fn evictions(&self, children: &Children, monitor: &ClusterMonitor) -> Evictions {
@@ -318,18 +379,21 @@ impl Reconciler<'_, BrokerClusterController> {
 
     /// Returns whether any object changed.
     async fn apply_objects(
-        &self,
+        &mut self,
         cluster: &ValidatedCluster,
         children: &Children,
         upgrade: Option<&Upgrade>,
+        certificates: Option<&mut Certificates>,
     ) -> Result<bool, ReconcileError> {
         let (namespace, before) = (&self.controller.operator_namespace, &self.status.listeners);
         let changed = self.execute(objects::prerequisites(cluster, children, namespace)).await?;
-        let advertised = match changed {
-            // Kubernetes may have assigned addresses.
-            true => observe(&self.context.client, cluster).await?.advertised(cluster, before),
-            false => children.advertised(cluster, before),
-        };
+        // Kubernetes may have assigned addresses.
+        let newer = if changed { Some(observe(&self.context.client, cluster).await?) } else { None };
+        let advertised = newer.as_ref().unwrap_or(children).advertised(cluster, before);
+        if let Some(certificates) = certificates {
+            self.provide_certificates(cluster, newer.as_ref().unwrap_or(children), &advertised, certificates)
+                .await?;
+        }
         let generation = self.generation().unwrap_or_default();
         Ok(self.execute(objects::brokers(cluster, children, &advertised, generation, upgrade)).await?
             || changed)
@@ -454,6 +518,12 @@ impl Reconciler<'_, BrokerClusterController> {
         let storage = find(&status.conditions, STORAGE_WRITABLE);
         let is_repeated = |ready: &&Condition| storage.is_some_and(|storage| storage.reason == ready.reason);
         self.warn_if_new(storage).await;
+        for type_ in [CERTIFICATES_READY, ROUTES_ACCEPTED] {
+            self.warn_if_new(
+                find(&status.conditions, type_).filter(|one| one.status == ConditionStatus::False),
+            )
+            .await;
+        }
         self.warn_if_new(ready.filter(|ready| !is_usual(ready) && !is_repeated(ready))).await;
     }
 }

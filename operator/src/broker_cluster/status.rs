@@ -5,10 +5,11 @@ use millrace_crds::{BrokerClusterStatus, BrokerStatus, Condition, ConditionStatu
 
 use super::build::addresses;
 use super::build::properties::Advertised;
-use super::names::{bootstrap, listener_service, pod, selector};
+use super::names::{KAFKA_PORT, PASSWORDS_PORT, address, listener_service, pod, selector};
 use super::observe::{BrokerPod, Children};
 use super::plan::roll::{Fault, Step};
 use super::reconcile::min_insync_replicas;
+use super::security::status::SecurityReport;
 use super::upgrades::Upgrade;
 use super::volumes::smallest_size;
 use super::{ValidatedCluster, listeners};
@@ -55,6 +56,7 @@ pub struct StatusInput<'a> {
     pub evictions: Option<Condition>,
     /// `None` without volumes.
     pub storage: Option<Condition>,
+    pub security: SecurityReport,
 }
 
 pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timestamp) -> BrokerClusterStatus {
@@ -83,6 +85,7 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
         conditions.push(is_false(PERSISTENT_STORAGE, "NoVolume", message));
     }
     conditions.extend(listeners::insecure(cluster));
+    conditions.extend(input.security.conditions.iter().cloned());
     let needed_rack = cluster.rack_key.as_ref().filter(|_| cluster.needs_rack);
     conditions.extend(needed_rack.map(|key| rack_known(input, key)));
     let labels = selector(&cluster.key.name);
@@ -98,10 +101,14 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
         quorum: current.and_then(quorum).or_else(|| unknown_quorum(before)),
         under_replicated_partitions: input.observation.map(|seen| seen.replication.under_replicated),
         cluster_id: input.observation.map(|seen| seen.id.clone()).or_else(|| before.cluster_id.clone()),
-        bootstrap: Some(bootstrap(&cluster.key)),
+        bootstrap: Some(address(
+            &cluster.key,
+            if cluster.has_plaintext() { KAFKA_PORT } else { PASSWORDS_PORT },
+        )),
         image: Some(cluster.image.clone()),
         volume_size: smallest_size(&input.children.volumes),
         listeners,
+        security: input.security.status.clone(),
         brokers,
         conditions: set_conditions(&before.conditions, conditions, input.generation, now),
     }

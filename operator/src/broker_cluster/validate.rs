@@ -8,12 +8,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
     LabelSelector, LabelSelectorRequirement, OwnerReference,
 };
 use millrace_crds::{
-    BrokerClusterSpec, Listener, ListenerKind, ListenerStatus, PodTemplateSpec, ResourcesSpec, StorageSpec,
+    BrokerClusterSpec, Listener, ListenerKind, ListenerStatus, PodTemplateSpec, ResourcesSpec, SecurityPhase,
+    SecuritySpec, StorageSpec,
 };
 
 use super::build::pod_additions;
 use super::config::{MIN_INSYNC_REPLICAS, RESERVED, is_dynamic};
 use super::names::{BROKERS_PORT, HTTP_PORT, KAFKA_PORT};
+use super::security;
 use super::volumes::bytes;
 use crate::problem::Problem;
 use crate::resource::ObjectKey;
@@ -42,6 +44,9 @@ pub struct ValidatedCluster {
     /// `None` if the data is deleted together with the pod.
     pub storage: Option<StorageSpec>,
     pub listeners: Vec<Listener>,
+    pub security: Option<SecuritySpec>,
+    /// The last phase if there is security. Only the StatefulSet shows an earlier one.
+    pub phase: SecurityPhase,
     /// In the brokers' properties files.
     pub static_configs: BTreeMap<String, String>,
     pub dynamic_configs: BTreeMap<String, String>,
@@ -96,8 +101,12 @@ pub fn validate_existing(
         let message = "several brokers need storage: without it, a broker that restarts has lost its records";
         return Err(Problem::new("InvalidStorage", message));
     }
-    let listeners = spec.listeners.clone().unwrap_or_default();
-    validate_listeners(&listeners, replicas, existing)
+    security::validate::validate(spec)?;
+    let mut listeners = spec.listeners.clone().unwrap_or_default();
+    for route in listeners.iter_mut().filter(|listener| listener.kind == ListenerKind::TLSRoute) {
+        route.bootstrap.get_or_insert_default();
+    }
+    validate_listeners(&listeners, replicas, existing, spec.security.is_some())
         .map_err(|message| Problem::new("InvalidListener", message))?;
     validate_node_ports(&listeners, replicas).map_err(|message| Problem::new("InvalidListener", message))?;
     let pod = spec.pod_template.clone().unwrap_or_default();
@@ -124,6 +133,8 @@ pub fn validate_existing(
         image: spec.image.clone().unwrap_or_else(|| image.to_owned()),
         storage: spec.storage.clone(),
         listeners,
+        security: spec.security.clone(),
+        phase: if spec.security.is_some() { SecurityPhase::Secured } else { SecurityPhase::Preparing },
         static_configs,
         dynamic_configs,
         resources: spec.resources.clone().unwrap_or_default(),
@@ -210,10 +221,12 @@ fn validate_listeners(
     listeners: &[Listener],
     replicas: i32,
     existing: &[ListenerStatus],
+    has_security: bool,
 ) -> Result<(), String> {
     for (index, listener) in listeners.iter().enumerate() {
         let others = &listeners[..index];
-        let exists = existing.iter().any(|status| status.name == listener.name);
+        let exists =
+            existing.iter().any(|status| status.name == listener.name && status.security_protocol.is_none());
         let reason = if [KAFKA_PORT, HTTP_PORT].contains(&listener.port)
             || listener.port == BROKERS_PORT && (replicas > 1 || !exists)
             || others.iter().any(|other| other.port == listener.port)
@@ -225,9 +238,9 @@ fn validate_listeners(
             "the name is already in use"
         } else if listener.kind == ListenerKind::NodePort && listener.advertised_host.is_none() {
             "type NodePort needs advertisedHost"
-        } else if !listener.insecure.unwrap_or(exists) {
+        } else if !has_security && !listener.insecure.unwrap_or(exists) {
             "connections are neither encrypted nor authenticated, so anyone who can reach the listener can read, write \
-             and delete all topics; set insecure: true to accept that"
+             and delete all topics; add security: {}, or set insecure: true to accept that"
         } else {
             continue;
         };

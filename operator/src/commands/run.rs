@@ -72,6 +72,7 @@ pub(super) async fn run(args: RunArgs) -> anyhow::Result<ExitCode> {
         client: client.clone(),
         monitors: ClusterMonitors::new(Arc::clone(&index)),
         index,
+        certificates: Default::default(),
         objects: Default::default(),
         events: EventPublisher::new(retrying.clone(), identity.clone()),
         metrics: Metrics::new()?,

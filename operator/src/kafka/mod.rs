@@ -1,5 +1,6 @@
 //! Requests to brokers: observes topics, groups and clusters in batches, and changes them.
 
+pub mod acls;
 pub mod batch;
 pub mod cluster;
 pub mod configs;

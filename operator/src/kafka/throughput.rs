@@ -48,7 +48,7 @@ impl MetricsClient {
     ) -> anyhow::Result<BTreeMap<String, TopicBytes>> {
         let mut sums = Sums { topics, bytes: BTreeMap::new() };
         for host in hosts {
-            tokio::time::timeout(TIMEOUT, self.read(host, &mut sums))
+            tokio::time::timeout(TIMEOUT, self.read(host, |buffer| sums.take_lines(buffer)))
                 .await
                 .with_context(|| format!("{host}: no response in time"))?
                 .with_context(|| host.clone())?;
@@ -56,14 +56,18 @@ impl MetricsClient {
         Ok(sums.bytes)
     }
 
-    /// Parses the page while it arrives: it can be many megabytes long.
-    async fn read(&self, host: &str, sums: &mut Sums<'_>) -> anyhow::Result<()> {
+    /// Parses the page while it arrives: it can be many megabytes long. `take_lines` removes the complete lines from a buffer.
+    pub async fn read(
+        &self,
+        host: &str,
+        mut take_lines: impl FnMut(&mut Vec<u8>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
         let url = format!("http://{host}:{METRICS_PORT}/metrics").parse()?;
         let (mut body, mut buffer) = (self.http.get(url).await?.into_body(), Vec::new());
         while let Some(frame) = body.frame().await {
             buffer.extend_from_slice(frame?.data_ref().map_or(&[][..], |data| data));
-            sums.take_lines(&mut buffer)?;
+            take_lines(&mut buffer)?;
         }
         Ok(())
     }

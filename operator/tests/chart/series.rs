@@ -104,6 +104,7 @@ fn metrics_of_the_operator() -> String {
     let mut gauges = Gauges::default();
     gauges.set_object("Topic", &key, &state).unwrap();
     gauges.set_cluster(&key, &Health::Reachable).unwrap();
+    gauges.set_expiry(&key, "brokers", 1).unwrap();
     gauges.set_topic(&key, "main", "orders", &topic).unwrap();
     gauges.set_group(&key, "main", "readers", &group, Some(1.0), Some(true)).unwrap();
     String::from_utf8(metrics.page(gauges).unwrap()).unwrap()

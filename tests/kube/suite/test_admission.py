@@ -11,6 +11,7 @@ from support.kafka import resource
 CHECK = REPOSITORY / "target" / "release" / "millrace-operator"
 NODE_PORT = {"name": "outside", "type": "NodePort", "port": 9094, "advertisedHost": "h", "insecure": True}
 LOAD_BALANCER = {"name": "outside", "type": "LoadBalancer", "port": 9094, "insecure": True}
+ROUTE = {"name": "outside", "type": "TLSRoute", "port": 9094, "advertisedHost": "{broker}.example.com", "gateway": {"name": "g"}}
 
 
 def topic(**spec):
@@ -44,6 +45,7 @@ VALID = [
     cluster(listeners=[{**NODE_PORT, "nodePort": 30000, "advertisedPort": 1}]), cluster(config={"log.retention.hours": 1}),
     cluster(podTemplate={"env": [{"name": "MILLRACE_LOG_LEVEL", "value": "debug"}]}), cluster(allowedNamespaces=["*"]),
     cluster(resources={"requests": {"cpu": 1, "memory": "1Gi"}}),
+    cluster(security={}, listeners=[ROUTE]), cluster(security={"anonymous": "None"}, listeners=[NODE_PORT]),
 ]  # fmt: skip
 INVALID = [
     topic(partitions=0), topic(partitions="four"), topic(partitons=1), topic(topicName="__consumer_offsets"), topic(topicName=".."),
@@ -62,6 +64,8 @@ INVALID = [
     cluster(listeners=[NODE_PORT, {**LOAD_BALANCER, "name": "other"}]), cluster(podTemplate={"env": [{"name": "KAFKA_LISTENERS"}]}),
     cluster(podTemplate={"env": [{"name": "POD_INDEX"}]}), cluster(podTemplate={"imagePullPolicy": "Sometimes"}),
     cluster(called="n" * 41), cluster(called="a.b"), cluster(called="1st"),
+    cluster(listeners=[ROUTE]), cluster(security={}, listeners=[{**ROUTE, "insecure": True}]),
+    cluster(security={}, listeners=[{**ROUTE, "gateway": None}]), cluster(security={}, listeners=[{**ROUTE, "advertisedHost": "h"}]),
 ]  # fmt: skip
 # CEL cannot validate values of several types, so only `check`, the operator and the brokers reject these.
 INVALID_FOR_CHECK = [
@@ -77,6 +81,7 @@ CHANGES = [
         cluster(storage={"size": "2Gi"}),
     ]),
     (cluster(), [cluster(storage={"size": "1Gi"})]),
+    (cluster(security={}, listeners=[{**NODE_PORT, "insecure": None}]), [cluster(listeners=[{**NODE_PORT, "insecure": None}])]),
 ]  # fmt: skip
 
 

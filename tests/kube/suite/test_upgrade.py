@@ -157,8 +157,9 @@ def test_listeners_from_before_the_field_insecure_keep_working(kafka, shell):
     # What the first release has left: a definition without these rules, and a status that lists the listener.
     kafka.kubectl("scale deployment millrace-operator --replicas=0")
     kafka.wait_for("pods --selector app.kubernetes.io/name=millrace-operator", "are deleted", lambda pods: not pods["items"])
-    item = "/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/listeners/items"
-    patch = [{"op": "remove", "path": f"{path}/x-kubernetes-validations"} for path in [item, f"{item}/properties/port"]]
+    root = "/spec/versions/0/schema/openAPIV3Schema"
+    item = f"{root}/properties/spec/properties/listeners/items"
+    patch = [{"op": "remove", "path": f"{path}/x-kubernetes-validations"} for path in [root, f"{item}/properties/port"]]
     shell.run(f"kubectl patch crd brokerclusters.millrace.dev --type json -p '{json.dumps(patch)}'")
     for name in ["old", "unseen"]:
         until(f"{name} is accepted", lambda name=name: apply(manifest(name)).code == 0)

@@ -21,7 +21,7 @@ pub(super) fn is_assigned(listener: &Listener) -> bool {
     match listener.kind {
         ListenerKind::NodePort => listener.advertised_port.or(listener.node_port).is_none(),
         ListenerKind::LoadBalancer => listener.advertised_host.is_none(),
-        ListenerKind::ClusterIP => false,
+        ListenerKind::ClusterIP | ListenerKind::TLSRoute => false,
     }
 }
 

@@ -1,8 +1,8 @@
-//! The Services of the listeners in the spec.
+//! The Services and routes of the listeners in the spec.
 
 use std::collections::BTreeMap;
 
-use millrace_crds::{Listener, ListenerBootstrap};
+use millrace_crds::{Listener, ListenerBootstrap, ListenerKind};
 use serde_json::{Value, json};
 
 use super::{object, publishes_unready, service_port};
@@ -18,6 +18,22 @@ pub fn listener_services(cluster: &ValidatedCluster) -> Vec<Value> {
     let for_bootstrap =
         listeners().filter_map(|listener| Some(bootstrap(cluster, listener, listener.bootstrap.as_ref()?)));
     of_brokers.chain(for_bootstrap).collect()
+}
+
+/// One route to each Service of the listeners of type TLSRoute. The Gateway chooses it by the name in the TLS handshake.
+pub fn tls_routes(cluster: &ValidatedCluster) -> Vec<Value> {
+    let (name, mut routes) = (&cluster.key.name, Vec::new());
+    for listener in cluster.listeners.iter().filter(|listener| listener.kind == ListenerKind::TLSRoute) {
+        let host = listener.advertised_host.as_deref().unwrap_or_default();
+        let of_broker = |id| (names::listener_service(name, &listener.name, id), names::for_broker(host, id));
+        let bootstrap = (names::listener_bootstrap_service(name, &listener.name), names::for_bootstrap(host));
+        routes.extend((0..cluster.replicas).map(of_broker).chain([bootstrap]).map(|(service, host)| {
+            let rule = json!({ "backendRefs": [{ "name": service, "port": listener.port }] });
+            let spec = json!({ "parentRefs": [listener.gateway], "hostnames": [host], "rules": [rule] });
+            object(cluster, "gateway.networking.k8s.io/v1", "TLSRoute", service, json!({ "spec": spec }))
+        }));
+    }
+    routes
 }
 
 fn of_broker(cluster: &ValidatedCluster, listener: &Listener, broker: i32) -> Value {
@@ -54,7 +70,7 @@ fn service(
     let mut port = service_port("kafka", listener.port);
     port["nodePort"] = json!(node_port);
     let spec = json!({
-        "type": listener.kind,
+        "type": if listener.kind == ListenerKind::TLSRoute { ListenerKind::ClusterIP } else { listener.kind },
         "selector": selector(&cluster.key.name),
         "ports": [port],
         "loadBalancerSourceRanges": listener.load_balancer_source_ranges,

@@ -6,26 +6,42 @@ mod disruption;
 mod listener_services;
 pub(super) mod pod_additions;
 pub mod properties;
+pub mod security;
 pub mod stateful_set;
 
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use millrace_crds::ListenerKind;
 use serde_json::{Map, Value, json};
 
 use super::ValidatedCluster;
 use super::names::{
-    self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, bootstrap_service, headless_service, labels, selector,
+    self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, OPERATOR_PORT, bootstrap_service, headless_service, labels,
+    selector,
 };
+use crate::resource::ObjectKey;
 pub use disruption::*;
-pub use listener_services::listener_services;
+pub use listener_services::{listener_services, tls_routes};
 use properties::{Advertised, properties};
 
 /// An object of the cluster with these fields. Fields with the value null are removed.
 fn object(cluster: &ValidatedCluster, api_version: &str, kind: &str, name: String, fields: Value) -> Value {
+    owned(&cluster.key, &cluster.owner, api_version, kind, name, fields)
+}
+
+/// Like [`object`], for a cluster whose spec may be invalid.
+fn owned(
+    cluster: &ObjectKey,
+    owner: &OwnerReference,
+    api_version: &str,
+    kind: &str,
+    name: String,
+    fields: Value,
+) -> Value {
     let metadata = json!({
         "name": name,
-        "namespace": cluster.key.namespace,
-        "labels": labels(&cluster.key.name),
-        "ownerReferences": [cluster.owner],
+        "namespace": cluster.namespace,
+        "labels": labels(&cluster.name),
+        "ownerReferences": [owner],
     });
     let mut object = Map::new();
     object.insert("apiVersion".to_owned(), json!(api_version));
@@ -48,7 +64,7 @@ fn without_nulls(value: Value) -> Value {
     }
 }
 
-/// Brokers do not use the Kubernetes API, and get no token for it.
+/// It has no permissions. Brokers get a token only to read the keys with which the API server signs tokens.
 pub fn service_account(cluster: &ValidatedCluster) -> Value {
     let fields = json!({ "automountServiceAccountToken": false });
     object(cluster, "v1", "ServiceAccount", names::broker(&cluster.key.name), fields)
@@ -68,7 +84,8 @@ fn file_name(broker: &str) -> String {
 
 /// Gives each pod a DNS name.
 pub fn headless(cluster: &ValidatedCluster) -> Value {
-    let mut ports = vec![service_port("kafka", KAFKA_PORT), service_port("metrics", HTTP_PORT)];
+    let mut ports = client_ports(cluster);
+    ports.push(service_port("metrics", HTTP_PORT));
     ports.extend((cluster.replicas > 1).then(|| service_port("brokers", BROKERS_PORT)));
     let spec = json!({
         "clusterIP": "None",
@@ -83,9 +100,18 @@ pub fn bootstrap(cluster: &ValidatedCluster) -> Value {
     let spec = json!({
         "type": "ClusterIP",
         "selector": selector(&cluster.key.name),
-        "ports": [service_port("kafka", KAFKA_PORT)],
+        "ports": client_ports(cluster),
     });
     object(cluster, "v1", "Service", bootstrap_service(&cluster.key.name), json!({ "spec": spec }))
+}
+
+fn client_ports(cluster: &ValidatedCluster) -> Vec<Value> {
+    let plaintext = cluster.has_plaintext().then_some(("kafka", KAFKA_PORT));
+    plaintext
+        .into_iter()
+        .chain(security::ports(cluster))
+        .map(|(name, port)| service_port(name, port))
+        .collect()
 }
 
 /// Several brokers have to find each other before they are ready. A single broker does not: its address is
@@ -105,12 +131,19 @@ pub fn network_policy(cluster: &ValidatedCluster, operator_namespace: &str) -> O
     let brokers = json!({ "matchLabels": selector(name) });
     let mut clients: Vec<Value> = cluster.clients.as_ref()?.iter().map(|peer| json!(peer)).collect();
     clients.push(json!({ "podSelector": brokers }));
-    clients.push(json!({
+    let operator = json!({
         "namespaceSelector": { "matchLabels": { "kubernetes.io/metadata.name": operator_namespace } },
         "podSelector": { "matchLabels": { "app.kubernetes.io/name": "millrace-operator" } },
-    }));
+    });
+    clients.push(operator.clone());
     let port = |port: i32| json!([{ "port": port, "protocol": "TCP" }]);
-    let mut ingress = vec![json!({ "from": clients, "ports": port(KAFKA_PORT) })];
+    let mut ingress = Vec::from_iter(
+        cluster.has_plaintext().then(|| json!({ "from": clients, "ports": port(KAFKA_PORT) })),
+    );
+    let all_pods = [&clients[..], &[json!({ "namespaceSelector": {} })]].concat();
+    let logins = security::login_ports(cluster).into_iter();
+    ingress.extend(logins.map(|(_, number)| json!({ "from": all_pods, "ports": port(number) })));
+    ingress.extend(cluster.has_tls().then(|| json!({ "from": [operator], "ports": port(OPERATOR_PORT) })));
     for (_, own) in pod_additions::ports(&cluster.pod) {
         let ports =
             json!([{ "port": own.container_port, "protocol": own.protocol.as_deref().unwrap_or("TCP") }]);
@@ -122,7 +155,9 @@ pub fn network_policy(cluster: &ValidatedCluster, operator_namespace: &str) -> O
     // No selector matches clients outside Kubernetes, nor the kubelet's probes.
     ingress.extend(cluster.listeners.iter().map(|listener| match listener.kind {
         ListenerKind::ClusterIP => json!({ "from": clients, "ports": port(listener.port) }),
-        ListenerKind::NodePort | ListenerKind::LoadBalancer => json!({ "ports": port(listener.port) }),
+        ListenerKind::NodePort | ListenerKind::LoadBalancer | ListenerKind::TLSRoute => {
+            json!({ "ports": port(listener.port) })
+        }
     }));
     ingress.push(json!({ "ports": port(HTTP_PORT) }));
     let spec = json!({ "podSelector": brokers, "ingress": ingress, "policyTypes": ["Ingress"] });

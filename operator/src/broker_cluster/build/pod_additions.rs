@@ -13,7 +13,7 @@ pub(super) fn add(spec: &mut Value, pod: &PodTemplateSpec) {
     append(spec, "volumes", pod.volumes.iter().flatten().map(|volume| json!(volume)));
 }
 
-fn append(object: &mut Value, field: &str, items: impl Iterator<Item = Value>) {
+pub(super) fn append(object: &mut Value, field: &str, items: impl Iterator<Item = Value>) {
     for item in items {
         match &mut object[field] {
             Value::Array(list) => list.push(item),

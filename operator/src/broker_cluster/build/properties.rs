@@ -3,12 +3,22 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use millrace_crds::ListenerLogin;
+
 use super::super::ValidatedCluster;
-use super::super::names::{BROKERS_LISTENER, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, broker_host};
+use super::super::names::{
+    BROKERS_LISTENER, BROKERS_PORT, CERTIFICATES_PORT, HTTP_PORT, KAFKA_PORT, OPERATOR_PORT, PASSWORDS_PORT,
+    broker_host,
+};
 use super::super::plan::quorum::VOTERS_MAX;
+use super::super::security::protocol;
+use super::security::{self, Peer};
+use crate::certificates::files::of_listener;
 
 /// Where the data volume is mounted.
 pub const DATA_MOUNT: &str = "/var/lib/millrace";
+/// Like the names of the other listeners of security, it is longer than a name in the spec can be.
+const OPERATOR_LISTENER: &str = "INTERNAL_OPERATOR";
 const OFFSETS_REPLICATION: &str = "offsets.topic.replication.factor";
 const OFFSETS_REPLICATION_MAX: usize = 3;
 
@@ -38,30 +48,63 @@ impl Address {
     }
 }
 
-pub fn properties(cluster: &ValidatedCluster, broker: i32, advertised: &Advertised) -> String {
-    let mut listeners = vec![format!("INTERNAL://:{KAFKA_PORT}")];
-    let mut addresses = vec![format!("INTERNAL://{}:{KAFKA_PORT}", broker_host(&cluster.key, broker))];
-    let mut protocols = vec!["INTERNAL:PLAINTEXT".to_owned()];
-    let has_others = cluster.replicas > 1;
-    if has_others {
-        listeners.push(format!("{BROKERS_LISTENER}://:{BROKERS_PORT}"));
-        addresses.push(format!("{BROKERS_LISTENER}://{}", server(cluster, broker)));
-        protocols.push(format!("{BROKERS_LISTENER}:PLAINTEXT"));
-    }
-    for listener in &cluster.listeners {
+/// A listener of a broker.
+struct Endpoint {
+    name: String,
+    port: i32,
+    address: String,
+    /// `None` for plaintext.
+    tls: Option<Peer>,
+}
+
+fn endpoints(cluster: &ValidatedCluster, broker: i32, advertised: &Advertised) -> Vec<Endpoint> {
+    let client = |login| Some(Peer::Client(login, None));
+    let inside = [
+        (cluster.has_plaintext(), "INTERNAL", KAFKA_PORT, None),
+        (cluster.replicas > 1, BROKERS_LISTENER, BROKERS_PORT, cluster.has_tls().then_some(Peer::Cluster)),
+        (cluster.has_tls(), OPERATOR_LISTENER, OPERATOR_PORT, Some(Peer::Cluster)),
+        (cluster.has_logins(), "INTERNAL_PASSWORDS", PASSWORDS_PORT, client(ListenerLogin::Password)),
+        (
+            cluster.has_logins(),
+            "INTERNAL_CERTIFICATES",
+            CERTIFICATES_PORT,
+            client(ListenerLogin::Certificate),
+        ),
+    ];
+    let inside = inside.into_iter().filter(|(is_open, ..)| *is_open).map(|(_, name, port, tls)| {
+        let address = format!("{}:{port}", broker_host(&cluster.key, broker));
+        Endpoint { name: name.to_owned(), port, address, tls }
+    });
+    let outside = cluster.listeners.iter().filter_map(|listener| {
         // Without an address, clients could not connect after the first response.
-        let Some(address) = advertised.get(&(listener.name.clone(), broker)) else { continue };
-        let name = listener.name.to_uppercase();
-        listeners.push(format!("{name}://:{}", listener.port));
-        addresses.push(format!("{name}://{address}"));
-        protocols.push(format!("{name}:PLAINTEXT"));
-    }
+        let address = advertised.get(&(listener.name.clone(), broker))?.to_string();
+        let keystore = listener.certificate_secret.as_ref().map(|_| of_listener(&listener.name));
+        let tls = cluster.login_of(listener).map(|login| Peer::Client(login, keystore));
+        let is_open = tls.is_none() || cluster.has_logins();
+        is_open.then(|| Endpoint { name: listener.name.to_uppercase(), port: listener.port, address, tls })
+    });
+    inside.chain(outside).collect()
+}
+
+pub fn properties(cluster: &ValidatedCluster, broker: i32, advertised: &Advertised) -> String {
+    let (endpoints, has_others) = (endpoints(cluster, broker, advertised), cluster.replicas > 1);
+    let list = |entry: fn(&Endpoint) -> String| Vec::from_iter(endpoints.iter().map(entry)).join(",");
+    let protocols = list(|Endpoint { name, tls, .. }| match tls {
+        None => format!("{name}:PLAINTEXT"),
+        Some(Peer::Cluster) => format!("{name}:SSL"),
+        Some(Peer::Client(login, _)) => format!("{name}:{}", protocol(*login)),
+    });
+    let inter_broker = match (has_others, cluster.has_tls()) {
+        (true, _) => BROKERS_LISTENER,
+        (false, true) => OPERATOR_LISTENER,
+        (false, false) => "INTERNAL",
+    };
     let mut properties = vec![
         ("node.id", broker.to_string()),
-        ("listeners", listeners.join(",")),
-        ("advertised.listeners", addresses.join(",")),
-        ("listener.security.protocol.map", protocols.join(",")),
-        ("inter.broker.listener.name", if has_others { BROKERS_LISTENER } else { "INTERNAL" }.to_owned()),
+        ("listeners", list(|Endpoint { name, port, .. }| format!("{name}://:{port}"))),
+        ("advertised.listeners", list(|Endpoint { name, address, .. }| format!("{name}://{address}"))),
+        ("listener.security.protocol.map", protocols),
+        ("inter.broker.listener.name", inter_broker.to_owned()),
         ("log.dirs", format!("{DATA_MOUNT}/data")),
         ("http.listen", format!(":{HTTP_PORT}")),
     ];
@@ -82,6 +125,9 @@ pub fn properties(cluster: &ValidatedCluster, broker: i32, advertised: &Advertis
     if !cluster.static_configs.contains_key(OFFSETS_REPLICATION) {
         properties.push((OFFSETS_REPLICATION, offsets_replicas(cluster).to_string()));
     }
+    let with_tls: Vec<_> = endpoints.iter().filter_map(|one| Some((&*one.name, one.tls.as_ref()?))).collect();
+    let security = security::properties(cluster, broker, &with_tls);
+    properties.extend(security.iter().map(|(name, value)| (name.as_str(), value.clone())));
     let own = cluster.static_configs.iter().map(|(name, value)| (name.as_str(), escaped(value)));
     let lines = properties.into_iter().chain(own).map(|(name, value)| format!("{name}={value}\n"));
     std::iter::once("# Written by millrace-operator from the BrokerCluster's spec.\n".to_owned())

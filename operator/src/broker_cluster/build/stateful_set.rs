@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::super::ValidatedCluster;
 use super::super::names::{self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, headless_service, labels, selector};
 use super::properties::{Advertised, DATA_MOUNT, properties};
-use super::{addresses, file_name, object, pod_additions};
+use super::{addresses, file_name, object, pod_additions, security};
 
 /// The annotation with the [`revision`].
 pub const REVISION_ANNOTATION: &str = "millrace.dev/revision";
@@ -141,6 +141,7 @@ fn template(cluster: &ValidatedCluster, advertised: &Advertised) -> Value {
             "imagePullSecrets": pod.image_pull_secrets,
         },
     });
+    security::add_volumes(&mut template["spec"], cluster);
     pod_additions::add(&mut template["spec"], pod);
     template
 }
@@ -169,7 +170,12 @@ fn pod_security_context(cluster: &ValidatedCluster) -> Value {
 
 fn container(cluster: &ValidatedCluster) -> Value {
     let port = |name: &str, port: i32| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
-    let mut ports = vec![port("kafka", KAFKA_PORT), port("metrics", HTTP_PORT)];
+    let mut ports = Vec::from_iter(cluster.has_plaintext().then(|| port("kafka", KAFKA_PORT)));
+    ports.push(port("metrics", HTTP_PORT));
+    // Without names, which listeners of the spec may have.
+    ports.extend(
+        security::ports(cluster).iter().map(|(_, port)| json!({ "containerPort": port, "protocol": "TCP" })),
+    );
     ports.extend((cluster.replicas > 1).then(|| port("brokers", BROKERS_PORT)));
     ports.extend(cluster.listeners.iter().map(|listener| port(&listener.name, listener.port)));
     let probe = |path: &str, period: i32, failures: i32| {

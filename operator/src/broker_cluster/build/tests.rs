@@ -92,6 +92,59 @@ fn three_brokers() {
     check("{replicas: 3, storage: {size: 1Gi}}", &Advertised::new(), expect_file!["snapshots/three.yaml"]);
 }
 
+const SECURED: &str = r"
+replicas: 2
+storage: {size: 1Gi}
+security: {issuerRef: {name: company, kind: ClusterIssuer}}
+listeners:
+- {name: outside, type: NodePort, port: 9094, advertisedHost: node.example, login: Certificate, certificateSecret: public}
+- {name: cloud, type: TLSRoute, port: 9095, advertisedHost: 'b{broker}.example.com', gateway: {name: edge, namespace: ingress}}
+";
+
+#[test]
+fn a_secured_cluster() {
+    check(SECURED, &addresses(), expect_file!["snapshots/secured.yaml"]);
+    let (cluster, mut hosts) = (cluster(SECURED), names::hosts(&ObjectKey::new("shop", "main"), 0));
+    hosts.push("192.0.2.1".to_owned());
+    let objects = security::certificate(&cluster, &hosts).into_iter().chain(tls_routes(&cluster));
+    let all = objects.map(|object| format!("---\n{}", serde_yaml::to_string(&object).unwrap()));
+    expect_file!["snapshots/optional.yaml"].assert_eq(&String::from_iter(all));
+}
+
+#[test]
+fn each_phase_opens_only_what_it_must() {
+    use millrace_crds::SecurityPhase::*;
+    let file = |spec: &str, phase| properties(&ValidatedCluster { phase, ..cluster(spec) }, 0, &addresses());
+    let spec = "{replicas: 3, storage: {size: 1Gi}, security: {plaintext: false},
+                 listeners: [{name: cloud, type: LoadBalancer, port: 9095}]}";
+    let lines = [AcceptingTls, ConnectingTls, RemovingUsers, RequiringTls].map(|phase| {
+        let file = file(spec, phase);
+        let is_shown = |line: &&str| {
+            ["listener.security", "super.", "inter.broker.tls"].iter().any(|it| line.starts_with(it))
+        };
+        format!("{phase:?}\n  {}\n", Vec::from_iter(file.lines().filter(is_shown)).join("\n  "))
+    });
+    expect_test::expect![[r#"
+        AcceptingTls
+          listener.security.protocol.map=INTERNAL:PLAINTEXT,BROKERS:SSL,INTERNAL_OPERATOR:SSL
+          super.users=User:CN=operator,O=millrace;User:ANONYMOUS
+          inter.broker.tls.migration=accept
+        ConnectingTls
+          listener.security.protocol.map=INTERNAL:PLAINTEXT,BROKERS:SSL,INTERNAL_OPERATOR:SSL
+          super.users=User:CN=operator,O=millrace
+          inter.broker.tls.migration=connect
+        RemovingUsers
+          listener.security.protocol.map=BROKERS:SSL,INTERNAL_OPERATOR:SSL
+          super.users=User:CN=operator,O=millrace
+        RequiringTls
+          listener.security.protocol.map=BROKERS:SSL,INTERNAL_OPERATOR:SSL,INTERNAL_PASSWORDS:SASL_SSL,INTERNAL_CERTIFICATES:SSL,CLOUD:SASL_SSL
+          super.users=User:CN=operator,O=millrace
+    "#]]
+    .assert_eq(&lines.concat());
+    assert_eq!(file(spec, Secured), file(spec, RequiringTls));
+    assert_eq!(file(spec, Preparing), file("{replicas: 3, storage: {size: 1Gi}}", Preparing));
+}
+
 const SERVICES: &str = r"
 replicas: 2
 storage: {size: 1Gi}

@@ -19,7 +19,7 @@ fn advertised(yaml: &str, ingress: Option<&str>, before: (&str, &str)) -> Vec<St
     let listener_services = vec![serde_json::from_value(service).unwrap()];
     let children = Children { listener_services, ..Children::default() };
     let before =
-        ListenerStatus { name: before.0.into(), bootstrap: before.1.into(), bootstrap_service: None };
+        ListenerStatus { name: before.0.into(), bootstrap: before.1.into(), ..ListenerStatus::default() };
     children.advertised(&cluster(yaml), &[before]).values().map(ToString::to_string).collect()
 }
 

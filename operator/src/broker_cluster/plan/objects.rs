@@ -10,6 +10,7 @@ use super::roll::pod_count;
 use crate::broker_cluster::build::properties::Advertised;
 use crate::broker_cluster::build::{self, addresses, stateful_set};
 use crate::broker_cluster::observe::Children;
+use crate::broker_cluster::security::phase;
 use crate::broker_cluster::upgrades::Upgrade;
 use crate::broker_cluster::{ValidatedCluster, names};
 use crate::problem::Problem;
@@ -133,6 +134,9 @@ pub fn brokers(
         addresses::count_changes(cluster, advertised, existing, &mut set);
     }
     set["metadata"]["annotations"] = json!({ stateful_set::REVISION_ANNOTATION: revision });
+    if cluster.has_tls() {
+        set["metadata"]["annotations"][phase::ANNOTATION] = json!(cluster.phase);
+    }
     let mut changes = vec![
         Change::Apply(Kind::ConfigMap, build::config_map(cluster, advertised)),
         Change::Apply(Kind::StatefulSet, set),

@@ -92,6 +92,7 @@ impl Fixture {
             config: None,
             evictions: None,
             storage: None,
+            security: SecurityReport::default(),
         }
     }
 

@@ -13,9 +13,9 @@ PROGRAM = REPOSITORY / "tests" / "python" / "clients" / "continuous_confluent.py
 
 class ContinuousClient:
     """An idempotent producer and a member of the group NAME, with the default timeouts of confluent-kafka. tests/README.md
-    describes the program. It ends with an error if a record is not delivered."""
+    describes the program. It ends with an error if a record is not delivered. `login` has the variables for SASL_SSL."""
 
-    def __init__(self, shell, name, topic, bootstrap):
+    def __init__(self, shell, name, topic, bootstrap, login=None):
         self.name = name
         # The number of each record, its (partition, offset), the time of its acknowledgement, and how long the producer waited
         # for it.
@@ -25,7 +25,7 @@ class ContinuousClient:
         self.sent = None
         self._process = shell.start(
             f"continuous-{name}", python_of("confluent-kafka"), PROGRAM, name, topic, name,
-            env={"MATRIX_BOOTSTRAP": bootstrap}, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
+            env={"MATRIX_BOOTSTRAP": bootstrap, **(login or {})}, stdin=subprocess.PIPE, stdout=subprocess.PIPE,
         )  # fmt: skip
         threading.Thread(target=self._read, daemon=True).start()
 

@@ -1,5 +1,7 @@
 //! Metrics of certificates and of refused connections.
 
+use std::collections::BTreeSet;
+
 use super::exposition::{Exposition, Labels};
 use crate::http::Sources;
 
@@ -21,6 +23,22 @@ pub(super) fn write_metrics(exposition: &mut Exposition, sources: &Sources) {
             if let Some(expiry) = certificates.iter().map(|certificate| certificate.not_after).min() {
                 exposition
                     .write_sample(&Labels::new(&[("listener", &tls.listener()), ("store", &store)]), expiry);
+            }
+        }
+    }
+    exposition
+        .start_gauge("millrace_certificate_info", "1 for each certificate that a listener uses or trusts.");
+    for tls in &sources.certificates {
+        let credentials = tls.credentials();
+        for (store, all) in [("keystore", credentials.chain()), ("truststore", credentials.trusted())] {
+            for (subject, issuer) in all.iter().map(|it| (&it.subject, &it.issuer)).collect::<BTreeSet<_>>() {
+                let labels = Labels::new(&[
+                    ("listener", &tls.listener()),
+                    ("store", &store),
+                    ("subject", subject),
+                    ("issuer", issuer),
+                ]);
+                exposition.write_sample(&labels, 1);
             }
         }
     }

@@ -1,0 +1,165 @@
+//! What `spec.security` adds to the brokers' files and pods, and its own objects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use k8s_openapi::ByteString;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use millrace_crds::{ListenerLogin, SecurityPhase};
+use millrace_metadata::acls::AUTHORIZER_CLASSES;
+use serde_json::{Value, json};
+
+use super::{object, owned};
+use crate::broker_cluster::ValidatedCluster;
+use crate::broker_cluster::names::{self, CERTIFICATES_PORT, OPERATOR_PORT, PASSWORDS_PORT};
+use crate::certificates::Files;
+use crate::certificates::files::{self, CLUSTER_CA, ISSUED, ORGANIZATION, USERS_CA};
+use crate::resource::ObjectKey;
+
+pub const ANONYMOUS: &str = "User:ANONYMOUS";
+/// The common name of the operator's certificate.
+pub const OPERATOR: &str = "operator";
+pub const NODE_PRINCIPAL: &str = "node.principal";
+/// The audience of ServiceAccount tokens.
+const AUDIENCE: &str = "millrace";
+const TLS_MOUNT: &str = "/var/run/secrets/millrace.dev/tls";
+const TOKEN_MOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// Who connects to a listener with TLS.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Peer {
+    /// Brokers or the operator, with a certificate of the cluster CA.
+    Cluster,
+    /// With the listener's own keystore, if it has one.
+    Client(ListenerLogin, Option<String>),
+}
+
+pub fn node_principal() -> String {
+    format!("User:CN=broker-{{id}},O={ORGANIZATION}")
+}
+
+/// The names and numbers of the ports for clients with a login.
+pub(super) fn login_ports(cluster: &ValidatedCluster) -> Vec<(&'static str, i32)> {
+    let ports = [("tls-passwords", PASSWORDS_PORT), ("tls-certificates", CERTIFICATES_PORT)];
+    ports.into_iter().filter(|_| cluster.has_logins()).collect()
+}
+
+/// The names and numbers of all ports that security adds.
+pub(super) fn ports(cluster: &ValidatedCluster) -> Vec<(&'static str, i32)> {
+    login_ports(cluster)
+        .into_iter()
+        .chain(cluster.has_tls().then_some(("tls-operator", OPERATOR_PORT)))
+        .collect()
+}
+
+/// The configs of a broker whose listeners with TLS have these names.
+pub(super) fn properties(
+    cluster: &ValidatedCluster,
+    broker: i32,
+    listeners: &[(&str, &Peer)],
+) -> Vec<(String, String)> {
+    let mut all = Vec::new();
+    if !cluster.has_tls() {
+        return all;
+    }
+    let mut set = |name: &str, value: &str| all.push((name.to_owned(), value.to_owned()));
+    let path = |file: &str| format!("{TLS_MOUNT}/{file}");
+    set("authorizer.class.name", AUTHORIZER_CLASSES[0]);
+    let operator = format!("User:CN={OPERATOR},O={ORGANIZATION}");
+    match cluster.phase {
+        // Only brokers with an authorizer store ACLs, so clients have none yet.
+        SecurityPhase::AcceptingTls => set("super.users", &format!("{operator};{ANONYMOUS}")),
+        _ => set("super.users", &operator),
+    }
+    if cluster.replicas > 1 {
+        set(NODE_PRINCIPAL, &node_principal());
+        match cluster.phase {
+            SecurityPhase::AcceptingTls => set("inter.broker.tls.migration", "accept"),
+            SecurityPhase::ConnectingTls => set("inter.broker.tls.migration", "connect"),
+            _ => {}
+        }
+    }
+    if cluster.has_logins() {
+        let tokens = if cluster.has_tokens() { ",OAUTHBEARER" } else { "" };
+        set("sasl.enabled.mechanisms", &format!("SCRAM-SHA-512,SCRAM-SHA-256,PLAIN{tokens}"));
+    }
+    if cluster.has_tokens() {
+        set("sasl.oauthbearer.kubernetes.enable", "true");
+        set("sasl.oauthbearer.expected.audience", AUDIENCE);
+    }
+    set("ssl.keystore.location", &path(&files::of_broker(broker)));
+    let is_issued = cluster.security.as_ref().is_some_and(|security| security.issuer_ref.is_some());
+    for (listener, peer) in listeners {
+        let mut set = |name: &str, value: &str| {
+            set(&format!("listener.name.{}.{name}", listener.to_lowercase()), value)
+        };
+        let (keystore, truststore) = match peer {
+            Peer::Cluster => (None, Some(CLUSTER_CA)),
+            Peer::Client(login, own) => (
+                own.as_deref().or(is_issued.then_some(ISSUED)),
+                (*login == ListenerLogin::Certificate).then_some(USERS_CA),
+            ),
+        };
+        if let Some(keystore) = keystore {
+            set("ssl.keystore.location", &path(keystore));
+        }
+        if let Some(truststore) = truststore {
+            set("ssl.client.auth", "required");
+            set("ssl.truststore.location", &path(truststore));
+        }
+        if truststore == Some(USERS_CA) {
+            // Other subjects are refused, so no certificate of the users' CA can name the operator or a broker.
+            set("ssl.principal.mapping.rules", "RULE:^CN=([^,=]+)$/$1/");
+        }
+    }
+    all
+}
+
+/// Adds the certificates and the token to a pod's `spec`. Only the broker, its first container, mounts them.
+pub(super) fn add_volumes(spec: &mut Value, cluster: &ValidatedCluster) {
+    let certificates =
+        json!({ "name": "millrace-tls", "secret": { "secretName": names::tls_secret(&cluster.key.name) } });
+    let token = json!({ "name": "millrace-token", "projected": { "sources": [
+        { "serviceAccountToken": { "path": "token" } },
+        { "configMap": { "name": "kube-root-ca.crt", "items": [{ "key": "ca.crt", "path": "ca.crt" }] } },
+    ] } });
+    let volumes = [(cluster.has_tls(), certificates, TLS_MOUNT), (cluster.has_tokens(), token, TOKEN_MOUNT)];
+    for (_, volume, path) in volumes.into_iter().filter(|(is_needed, ..)| *is_needed) {
+        let mount = json!({ "name": volume["name"], "mountPath": path, "readOnly": true });
+        super::pod_additions::append(&mut spec["containers"][0], "volumeMounts", std::iter::once(mount));
+        super::pod_additions::append(spec, "volumes", std::iter::once(volume));
+    }
+}
+
+pub fn secret(cluster: &ObjectKey, owner: &OwnerReference, name: &str, files: &Files) -> Value {
+    let data: BTreeMap<_, _> =
+        files.iter().map(|(name, text)| (name, ByteString(text.clone().into()))).collect();
+    owned(cluster, owner, "v1", "Secret", name.to_owned(), json!({ "data": data }))
+}
+
+/// Has the CAs that clients must trust.
+pub fn ca_config_map(cluster: &ObjectKey, owner: &OwnerReference, trusted: &str) -> Value {
+    let fields = json!({ "data": { "ca.crt": trusted } });
+    owned(cluster, owner, "v1", "ConfigMap", names::ca_config_map(&cluster.name), fields)
+}
+
+/// The Certificate for cert-manager; `None` without an issuer. A wildcard names the brokers, so new ones need no new certificate.
+pub fn certificate(cluster: &ValidatedCluster, hosts: &[String]) -> Option<Value> {
+    let (issuer, name) = (cluster.security.as_ref()?.issuer_ref.as_ref()?, names::issued(&cluster.key.name));
+    let domain = format!(".{}.{}.svc", names::headless_service(&cluster.key.name), cluster.key.namespace);
+    let hosts =
+        hosts.iter().map(|host| if host.ends_with(&domain) { format!("*{domain}") } else { host.clone() });
+    let (addresses, dns_names): (BTreeSet<_>, BTreeSet<_>) =
+        hosts.partition(|host| host.parse::<IpAddr>().is_ok());
+    let spec = json!({
+        "secretName": name,
+        "issuerRef": issuer,
+        // Java rejects a certificate whose subject is empty, unless its names are marked as critical.
+        "subject": { "organizations": [ORGANIZATION] },
+        "dnsNames": dns_names,
+        "ipAddresses": Some(addresses).filter(|addresses| !addresses.is_empty()),
+        "privateKey": { "algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always" },
+        "usages": ["digital signature", "server auth"],
+    });
+    Some(object(cluster, "cert-manager.io/v1", "Certificate", name, json!({ "spec": spec })))
+}

@@ -1,0 +1,63 @@
+//! Clusters with `spec.security`: the phases in which they are secured, their ACLs, Secrets and routes.
+
+mod acls;
+mod optional_api;
+pub(super) mod phase;
+mod replace_ca;
+mod routes;
+pub(super) mod secrets;
+pub(super) mod status;
+pub(super) mod validate;
+
+use millrace_crds::{AnonymousAccess, Listener, ListenerLogin, SecurityPhase};
+
+use super::ValidatedCluster;
+
+/// What the spec means in the current phase.
+impl ValidatedCluster {
+    /// Whether the brokers have certificates and an authorizer.
+    pub fn has_tls(&self) -> bool {
+        self.phase > SecurityPhase::Preparing
+    }
+
+    /// Whether clients can log in.
+    pub fn has_logins(&self) -> bool {
+        self.phase >= SecurityPhase::RequiringTls
+    }
+
+    pub fn has_tokens(&self) -> bool {
+        self.has_logins() && self.security.as_ref().is_some_and(|it| it.service_account_tokens != Some(false))
+    }
+
+    /// Whether port 9092 is open. It is closed only when running clients have another one.
+    pub fn has_plaintext(&self) -> bool {
+        self.phase < SecurityPhase::RemovingUsers
+            || self.security.as_ref().is_none_or(|security| security.plaintext != Some(false))
+    }
+
+    /// Whether clients without a login may use topics.
+    pub fn allows_anonymous(&self) -> bool {
+        self.phase < SecurityPhase::RemovingUsers
+            || self.security.as_ref().is_none_or(|security| security.anonymous != Some(AnonymousAccess::None))
+    }
+
+    /// `None` for a listener without TLS.
+    pub fn login_of(&self, listener: &Listener) -> Option<ListenerLogin> {
+        (self.security.is_some() && listener.insecure != Some(true))
+            .then(|| listener.login.unwrap_or(ListenerLogin::Password))
+    }
+
+    /// The time for clients while a CA is replaced, in seconds.
+    fn ca_grace(&self) -> u64 {
+        let seconds = self.security.as_ref().and_then(|security| security.ca_grace_period_seconds);
+        seconds.map_or(30 * crate::certificates::DAY, u64::from)
+    }
+}
+
+/// Kafka's `security.protocol`.
+pub(super) fn protocol(login: ListenerLogin) -> &'static str {
+    match login {
+        ListenerLogin::Password => "SASL_SSL",
+        ListenerLogin::Certificate => "SSL",
+    }
+}

@@ -1,0 +1,224 @@
+//! Secures a running cluster in phases. Each phase is one rolling restart, in which brokers of that phase and the previous one
+//! work together. The StatefulSet has the phase, written together with its pod template, so another operator continues there.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use kube::api::{Patch, PatchParams};
+use kube::{Api, ResourceExt};
+use millrace_crds::SecurityPhase::{self, *};
+use serde_json::json;
+
+use super::acls;
+use crate::api::error::{ReconcileError, ignore_not_found};
+use crate::broker_cluster::build::security::{NODE_PRINCIPAL, node_principal};
+use crate::broker_cluster::build::stateful_set::revision;
+use crate::broker_cluster::observe::Children;
+use crate::broker_cluster::reconcile::BrokerClusterController;
+use crate::broker_cluster::{ValidatedCluster, config};
+use crate::controller::Reconciler;
+use crate::kafka::monitor::{ClusterMonitor, Health};
+use crate::problem::Problem;
+use crate::resource::FIELD_MANAGER;
+
+/// The annotation of the StatefulSet with the phase, and of volume claims whose cluster was secured.
+pub(crate) const ANNOTATION: &str = "millrace.dev/security";
+
+/// The phase in which the brokers are, or in which new ones start. `last` is the phase in the status.
+pub(crate) fn current(
+    cluster: &ValidatedCluster,
+    children: &Children,
+    last: Option<SecurityPhase>,
+) -> Result<SecurityPhase, Problem> {
+    let applied = match &children.stateful_set {
+        Some(set) => Some(match set.annotations().get(ANNOTATION) {
+            None => Preparing,
+            // An unknown value must not open the cluster.
+            Some(name) => serde_json::from_value(json!(name)).unwrap_or(Secured),
+        }),
+        None => last,
+    };
+    match (&cluster.security, applied) {
+        (None, Some(phase)) if phase > AcceptingTls => Err(Problem::new(
+            "SecurityRemoved",
+            "security cannot be removed, because that would open all topics; add it to the spec again",
+        )),
+        (None, _) => Ok(Preparing),
+        (Some(_), Some(phase)) => Ok(phase),
+        (Some(_), None) if children.brokers_with_data > 0 && children.secured_volumes.is_empty() => {
+            Ok(RemovingUsers)
+        }
+        (Some(_), None) => Ok(Secured),
+    }
+}
+
+/// The phase that can begin, because all brokers run in the current one.
+fn next(cluster: &ValidatedCluster, children: &Children) -> Option<SecurityPhase> {
+    let next = match cluster.phase {
+        // The restart loses all users and ACLs anyway.
+        Preparing if cluster.storage.is_none() => Secured,
+        Preparing => AcceptingTls,
+        AcceptingTls => ConnectingTls,
+        ConnectingTls | RemovingUsers => RequiringTls,
+        RequiringTls => Secured,
+        Secured => return None,
+    };
+    let is_complete = cluster.security.is_some()
+        && children.has_template(&revision(cluster, 0))
+        && children.are_ready(cluster)
+        && children.pods.iter().all(|pod| pod.state.is_current);
+    is_complete.then_some(next)
+}
+
+impl Reconciler<'_, BrokerClusterController> {
+    /// Begins the next phase if it can. Anyone could have created the users and ACLs that exist until the last phase, so a phase
+    /// ends only when none is left.
+    pub(crate) async fn advance_phase(
+        &self,
+        cluster: &mut ValidatedCluster,
+        children: &Children,
+        monitor: &ClusterMonitor,
+    ) -> Result<(), ReconcileError> {
+        let Some(next) = next(cluster, children).filter(|_| monitor.health() == Health::Reachable) else {
+            return Ok(());
+        };
+        if cluster.has_tls() {
+            let (users, acls) = acls::remove_users(monitor.admin()).await?;
+            if users + acls > 0 {
+                let note = format!("deleted {users} users and {acls} ACLs from the time without security");
+                self.warn("UsersRemoved", note).await;
+                return Ok(());
+            }
+            acls::set_anonymous(monitor.admin(), cluster.allows_anonymous()).await?;
+        } else {
+            let needed = BTreeMap::from([(NODE_PRINCIPAL.to_owned(), node_principal())]);
+            if config::unknown_config(monitor.admin(), &needed).await?.is_some() {
+                let message =
+                    format!("the image {} does not support security; use a newer one", cluster.image);
+                return Err(Problem::new("ImageTooOld", message).into());
+            }
+        }
+        cluster.phase = next;
+        Ok(())
+    }
+
+    /// Keeps the ACLs of clients without a login. Returns whether the brokers have them.
+    pub(crate) async fn apply_anonymous_acls(
+        &self,
+        cluster: &ValidatedCluster,
+        children: &Children,
+        monitor: &ClusterMonitor,
+    ) -> Result<bool, ReconcileError> {
+        let is_any_ready = children.pods.iter().any(|pod| children.is_ready(pod.state.broker));
+        let has_controller = monitor.cluster().is_some_and(|seen| seen.quorum.leader.is_some());
+        if monitor.tls().is_none()
+            || monitor.health() != Health::Reachable
+            || !is_any_ready
+            || !has_controller
+        {
+            return Ok(false);
+        }
+        match acls::set_anonymous(monitor.admin(), cluster.allows_anonymous()).await {
+            Ok(()) => Ok(true),
+            Err(error) if children.are_ready(cluster) => Err(error.into()),
+            // The status has to name the cause, which is not this error.
+            Err(_) => Ok(false),
+        }
+    }
+
+    /// Notes on the volumes whether their users and ACLs can be trusted, for a later cluster with the same name.
+    pub(crate) async fn mark_volumes(
+        &self,
+        children: &Children,
+        is_secured: bool,
+    ) -> Result<(), ReconcileError> {
+        let api: Api<PersistentVolumeClaim> =
+            Api::namespaced(self.context.client.clone(), &self.key.namespace);
+        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        let patch = json!({ "metadata": { "annotations": { ANNOTATION: is_secured.then_some(Secured) } } });
+        let unmarked = children.volumes.iter().map(|volume| &volume.name);
+        let wrong: Vec<&String> = match is_secured {
+            true => unmarked.filter(|name| !children.secured_volumes.contains(name)).collect(),
+            false => children.secured_volumes.iter().collect(),
+        };
+        for name in wrong {
+            ignore_not_found(api.patch(name, &params, &Patch::Merge(&patch)).await)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker_cluster::build::properties::Advertised;
+    use crate::broker_cluster::observe::BrokerPod;
+    use crate::broker_cluster::observe::tests::cluster;
+    use crate::broker_cluster::plan::objects::{Change, brokers, is_upgrade};
+    use crate::broker_cluster::plan::roll::PodState;
+
+    const OPEN: &str = "{storage: {size: 1Gi}}";
+    const SECURE: &str = "{storage: {size: 1Gi}, security: {}}";
+
+    fn in_phase(phase: SecurityPhase) -> ValidatedCluster {
+        ValidatedCluster { phase, ..cluster(SECURE) }
+    }
+
+    fn running(cluster: &ValidatedCluster, is_current: bool) -> Children {
+        let changes = brokers(cluster, &Children::default(), &Advertised::new(), 1, None);
+        let Some(Change::Apply(_, set)) = changes.last() else { panic!("{changes:?}") };
+        let pod = BrokerPod {
+            state: PodState { is_current, is_ready: true, ..PodState::default() },
+            name: String::new(),
+            uid: String::new(),
+            node: None,
+            ip: None,
+            rack: None,
+            ready_since: None,
+            problem: None,
+        };
+        let stateful_set = serde_json::from_value(set.clone()).unwrap();
+        Children { stateful_set, pods: vec![pod], ..Children::default() }
+    }
+
+    #[test]
+    fn a_running_cluster_passes_all_phases_one_restart_after_another() {
+        let (mut children, mut phases) = (running(&cluster(OPEN), true), Vec::new());
+        loop {
+            let observed = in_phase(current(&cluster(SECURE), &children, None).unwrap());
+            assert!(!is_upgrade(&observed, &children, 1, false));
+            assert_eq!(next(&observed, &running(&observed, false)), None, "a pod is outdated");
+            let Some(phase) = next(&observed, &children) else { break };
+            phases.push(phase);
+            children = running(&in_phase(phase), true);
+        }
+        assert_eq!(phases, [AcceptingTls, ConnectingTls, RequiringTls, Secured]);
+    }
+
+    #[test]
+    fn a_new_image_comes_before_the_first_phase() {
+        let old = running(&ValidatedCluster { image: "old".to_owned(), ..cluster(OPEN) }, true);
+        assert_eq!(next(&in_phase(Preparing), &old), None);
+        assert_eq!(next(&cluster(OPEN), &running(&cluster(OPEN), true)), None);
+    }
+
+    #[test]
+    fn a_new_cluster_is_secured_at_once_unless_its_volumes_were_open() {
+        let phase = |brokers_with_data, secured_volumes| {
+            let children = Children { brokers_with_data, secured_volumes, ..Children::default() };
+            current(&cluster(SECURE), &children, None).unwrap()
+        };
+        assert_eq!(
+            [phase(0, vec![]), phase(3, vec!["a".into()]), phase(3, vec![])],
+            [Secured, Secured, RemovingUsers]
+        );
+    }
+
+    #[test]
+    fn security_can_be_removed_only_until_acls_are_enforced() {
+        let removed = |phase| current(&cluster(OPEN), &running(&in_phase(phase), true), None);
+        assert_eq!(removed(AcceptingTls), Ok(Preparing));
+        assert_eq!(removed(ConnectingTls).unwrap_err().reason, "SecurityRemoved");
+        assert!(current(&cluster(OPEN), &Children::default(), Some(Secured)).is_err());
+    }
+}

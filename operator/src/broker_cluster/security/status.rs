@@ -1,0 +1,80 @@
+//! The status and conditions of a cluster with `spec.security`. Has no side effects.
+
+use millrace_crds::{CertificateStatus, Condition, ConditionStatus, SecurityPhase, SecurityStatus};
+
+use super::replace_ca::{WAITING_FOR_BROKERS, time};
+use super::secrets::Certificates;
+use crate::broker_cluster::ValidatedCluster;
+use crate::broker_cluster::names::{self, CERTIFICATES_PORT, PASSWORDS_PORT};
+use crate::conditions::{SECURED, is_false, is_true};
+
+/// The security's part of the status of a cluster.
+#[derive(Debug, Default)]
+pub struct SecurityReport {
+    pub(crate) status: Option<SecurityStatus>,
+    pub(crate) conditions: Vec<Condition>,
+}
+
+impl SecurityReport {
+    pub(crate) fn new(cluster: &ValidatedCluster, certificates: &Certificates) -> Self {
+        let address = |port| cluster.has_logins().then(|| names::address(&cluster.key, port));
+        let expiries = certificates.expiries().into_iter();
+        let status = SecurityStatus {
+            phase: cluster.phase,
+            bootstrap: address(PASSWORDS_PORT),
+            certificate_bootstrap: address(CERTIFICATES_PORT),
+            ca_config_map: Some(names::ca_config_map(&cluster.key.name)),
+            certificates: expiries
+                .map(|(name, end)| CertificateStatus { name, not_after: time(end) })
+                .collect(),
+        };
+        let secured = secured(cluster, certificates.phase);
+        Self {
+            status: Some(status),
+            conditions: [secured].into_iter().chain(certificates.condition.clone()).collect(),
+        }
+    }
+
+    /// What has to happen until the cluster is secured.
+    pub(crate) fn pending(&self) -> Option<&String> {
+        let secured = self.conditions.iter().find(|condition| condition.type_ == SECURED)?;
+        (secured.status != ConditionStatus::True).then_some(&secured.message)
+    }
+
+    /// Whether something is about to change that no event reports.
+    pub(crate) fn is_waiting(&self) -> bool {
+        self.pending().is_some()
+            || self.conditions.iter().any(|condition| condition.reason == WAITING_FOR_BROKERS)
+    }
+}
+
+/// The cluster is secured when a reconcile has begun in the last phase: only then Users can be created.
+fn secured(cluster: &ValidatedCluster, observed: SecurityPhase) -> Condition {
+    let phase = if cluster.phase == SecurityPhase::Secured { observed } else { cluster.phase };
+    let message = match phase {
+        SecurityPhase::Preparing => "securing begins when all brokers are ready and have the current spec",
+        SecurityPhase::AcceptingTls => "restart 1 of 3: the brokers accept TLS from each other",
+        SecurityPhase::ConnectingTls => {
+            "restart 2 of 3: the brokers connect to each other with TLS, and enforce ACLs"
+        }
+        SecurityPhase::RemovingUsers => {
+            "the volumes were used without security; their users and ACLs are deleted"
+        }
+        SecurityPhase::RequiringTls => {
+            "last restart: the brokers accept only TLS from each other, and clients can log in"
+        }
+        SecurityPhase::Secured => {
+            let is_open = cluster.has_plaintext()
+                || cluster.listeners.iter().any(|one| cluster.login_of(one).is_none());
+            return match is_open && cluster.allows_anonymous() {
+                true => is_true(
+                    SECURED,
+                    "AnonymousAllowed",
+                    "clients can log in; those without a login can still use all topics",
+                ),
+                false => is_true(SECURED, "LoginRequired", "clients need a login and permissions"),
+            };
+        }
+    };
+    is_false(SECURED, &format!("{phase:?}"), message)
+}

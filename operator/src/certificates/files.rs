@@ -1,0 +1,233 @@
+//! The files of the Secret that the brokers mount. Certificates from other Secrets are copied into it after a check, so that a
+//! broker can always start, and its pod has the same volumes whatever their source is. Has no side effects.
+
+use millrace_security::tls::{Authority, AuthorityError, Subject};
+
+use super::{BACKDATING, DAY, Expiries, Files, pem};
+
+/// The CAs of brokers and of the operator.
+pub const CLUSTER_CA: &str = "cluster-ca.crt";
+/// The CAs of users.
+pub const USERS_CA: &str = "users-ca.crt";
+/// The key and certificate from cert-manager.
+pub const ISSUED: &str = "issued.pem";
+/// The CAs of [`ISSUED`].
+const ISSUED_CA: &str = "issued-ca.crt";
+/// The CAs of a certificate from cert-manager that is not in use yet.
+const NEXT_ISSUED_CA: &str = "issued-next-ca.crt";
+const LISTENER_PREFIX: &str = "listener-";
+const BROKER_PREFIX: &str = "broker-";
+
+/// Of the certificates of brokers and operator.
+pub const ORGANIZATION: &str = "millrace";
+const VALIDITY: u64 = 90 * DAY;
+
+pub fn of_broker(broker: impl std::fmt::Display) -> String {
+    format!("{BROKER_PREFIX}{broker}.pem")
+}
+
+pub fn of_listener(listener: &str) -> String {
+    format!("{LISTENER_PREFIX}{listener}.pem")
+}
+
+/// A new key with its certificate, as PEM.
+pub fn issue(ca: &Authority, name: &str, hosts: &[String], now: u64) -> Result<String, AuthorityError> {
+    let subject = Subject { common_name: name, organization: Some(ORGANIZATION), hosts };
+    let issued = ca.issue(subject, now.saturating_sub(BACKDATING)..now + VALIDITY)?;
+    Ok(format!("{}{}", issued.key.expose(), issued.certificate))
+}
+
+/// The hosts in the certificate of each broker. Ends at the first one that is missing or malformed.
+pub fn broker_hosts(files: &Files) -> Vec<Vec<String>> {
+    (0..files.len())
+        .map_while(|id| Some(pem::certificates(files.get(&of_broker(id))?).first()?.hosts()))
+        .collect()
+}
+
+/// Gives each broker a certificate of `ca` for its `hosts`. A certificate is renewed after two thirds of its validity.
+pub fn renew(
+    files: &mut Files,
+    hosts: &[Vec<String>],
+    ca: &Authority,
+    now: u64,
+) -> Result<(), AuthorityError> {
+    for (broker, hosts) in hosts.iter().enumerate() {
+        let file = files.entry(of_broker(broker)).or_default();
+        let is_good = pem::own_certificate("broker", file, hosts, now).is_ok_and(|own| {
+            let is_due = own.not_after.saturating_sub(now) < (own.not_after - own.not_before) / 3;
+            own.issuer == ca.certificate().subject && (!is_due || own.not_after >= ca.certificate().not_after)
+        });
+        if !is_good {
+            *file = issue(ca, &format!("{BROKER_PREFIX}{broker}"), hosts, now)?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes all keys except for `used`.
+pub fn retain(files: &mut Files, used: &[String]) {
+    files.retain(|name, _| match name.as_str() {
+        ISSUED_CA | NEXT_ISSUED_CA => used.iter().any(|used| used == ISSUED),
+        _ => !name.ends_with(".pem") || used.contains(name),
+    });
+}
+
+/// A Secret with `tls.crt` and `tls.key` that the operator does not write.
+#[derive(Debug)]
+pub struct Source<'a> {
+    /// Such as `Secret public`.
+    pub name: String,
+    /// `None` if it does not exist.
+    pub files: Option<Files>,
+    /// The certificate must be valid for them.
+    pub hosts: &'a [String],
+}
+
+impl Source<'_> {
+    fn file(&self, file: &str) -> Result<&String, String> {
+        let files = self.files.as_ref().ok_or_else(|| format!("{} does not exist", self.name))?;
+        files.get(file).filter(|text| !text.is_empty()).ok_or_else(|| format!("{} has no {file}", self.name))
+    }
+
+    /// The key and the certificates, and since when these are valid.
+    fn read(&self, now: u64) -> Result<(String, u64), String> {
+        let pem = format!("{}\n{}", self.file("tls.key")?, self.file("tls.crt")?);
+        let since = pem::own_certificate(&self.name, &pem, self.hosts, now)?.not_before;
+        Ok((pem, since))
+    }
+
+    /// Whether a broker would start with the copy in `file` at that time.
+    pub fn has_copy(&self, files: &Files, file: &str, time: u64) -> bool {
+        files.get(file).is_some_and(|copy| pem::own_certificate(file, copy, self.hosts, time).is_ok())
+    }
+
+    /// After an error, the previous copy remains.
+    pub fn copy(&self, files: &mut Files, file: &str, now: u64) -> Result<(), String> {
+        files.insert(file.to_owned(), self.read(now)?.0);
+        Ok(())
+    }
+
+    /// Copies the Secret of cert-manager. A certificate of another CA is used only when clients have had `grace` seconds to load
+    /// that CA, or the previous certificate expires within a day.
+    pub fn copy_issued(&self, files: &mut Files, grace: u64, now: u64) -> Result<(), String> {
+        let ((pem, since), ca) = (self.read(now)?, self.file("ca.crt")?);
+        let is_new_ca = files.get(ISSUED_CA).is_some_and(|trusted| trusted != ca);
+        if is_new_ca && now < since.saturating_add(grace) && self.has_copy(files, ISSUED, now + DAY) {
+            files.insert(NEXT_ISSUED_CA.to_owned(), ca.clone());
+        } else {
+            files.remove(NEXT_ISSUED_CA);
+            files.extend([(ISSUED.to_owned(), pem), (ISSUED_CA.to_owned(), ca.clone())]);
+        }
+        Ok(())
+    }
+}
+
+/// The CAs that clients must trust, as PEM.
+pub fn trusted_by_clients(files: &Files) -> String {
+    let present = [CLUSTER_CA, ISSUED_CA, NEXT_ISSUED_CA].into_iter().filter_map(|name| files.get(name));
+    present.map(|pem| format!("{}\n", pem.trim_end())).collect()
+}
+
+/// When the certificates of keys expire; for the brokers, the first one.
+pub fn expiries(files: &Files) -> Expiries {
+    let mut expiries = Expiries::new();
+    for (file, text) in files {
+        let Some((name, own)) = file.strip_suffix(".pem").zip(pem::certificates(text).into_iter().next())
+        else {
+            continue;
+        };
+        let name = if name.starts_with(BROKER_PREFIX) { "brokers" } else { name };
+        let first = expiries.entry(name.to_owned()).or_insert(own.not_after);
+        *first = own.not_after.min(*first);
+    }
+    expiries
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: u64 = 1_800_000_000;
+
+    fn ca(name: &str) -> Authority {
+        Authority::generate(name, 0..NOW + 1000 * DAY).unwrap()
+    }
+
+    fn hosts(names: &[&str]) -> Vec<String> {
+        names.iter().map(|name| (*name).to_owned()).collect()
+    }
+
+    #[test]
+    fn certificates_of_brokers_change_only_for_a_reason() {
+        let (first, all) = (ca("first"), [hosts(&["a"]), hosts(&["b", "192.0.2.1"])]);
+        let mut files = Files::new();
+        renew(&mut files, &all, &first, NOW).unwrap();
+        assert_eq!(broker_hosts(&files), all);
+        assert_eq!(pem::certificates(&files["broker-1.pem"])[0].subject, "CN=broker-1,O=millrace");
+        assert_eq!(expiries(&files), [("brokers".to_owned(), NOW + VALIDITY)].into());
+        let changed = |hosts: &[Vec<String>], ca: &Authority, days: u64| -> Vec<String> {
+            let mut after = files.clone();
+            renew(&mut after, hosts, ca, NOW + days * DAY).unwrap();
+            after.into_iter().filter(|(name, text)| files.get(name) != Some(text)).map(|it| it.0).collect()
+        };
+        assert_eq!(changed(&all, &first, 59), [""; 0]);
+        assert_eq!(
+            changed(&[hosts(&["a"]), hosts(&["c"]), hosts(&["d"])], &first, 0),
+            ["broker-1.pem", "broker-2.pem"]
+        );
+        for (ca, days) in [(&first, 61), (&first, 200), (&ca("second"), 0)] {
+            assert_eq!(changed(&all, ca, days).len(), 2);
+        }
+    }
+
+    fn source<'a>(ca: &Authority, valid_for: &[&str], since: u64, needed: &'a [String]) -> Source<'a> {
+        let subject = Subject { common_name: "public", organization: None, hosts: &hosts(valid_for) };
+        let issued = ca.issue(subject, since..since + 90 * DAY).unwrap();
+        let files = [
+            ("tls.key", issued.key.expose()),
+            ("tls.crt", &issued.certificate),
+            ("ca.crt", &ca.pem().certificate),
+        ];
+        let files = files.map(|(name, text)| (name.to_owned(), text.to_owned())).into();
+        Source { name: "Secret public".to_owned(), files: Some(files), hosts: needed }
+    }
+
+    #[test]
+    fn a_bad_secret_is_named_and_not_copied() {
+        let (ca, needed, mut files) = (ca("ca"), hosts(&["b0.example.com"]), Files::new());
+        let good = || source(&ca, &["*.example.com"], NOW, &needed);
+        good().copy(&mut files, "copy", NOW).unwrap();
+        let (before, mut other_key) = (files.clone(), good());
+        other_key.files.as_mut().unwrap().insert("tls.key".into(), good().file("tls.key").unwrap().clone());
+        for (source, cause) in [
+            (Source { files: None, ..good() }, "does not exist"),
+            (Source { files: Some(Files::new()), ..good() }, "has no tls.key"),
+            (source(&ca, &["other"], NOW, &needed), "not for the advertised host b0.example.com"),
+            (source(&ca, &["*.example.com"], 0, &needed), "expired"),
+            (other_key, "the key does not match"),
+        ] {
+            let error = source.copy(&mut files, "copy", NOW).unwrap_err();
+            assert!(error.starts_with("Secret public") && error.contains(cause), "{error}");
+            assert!(files == before && source.has_copy(&files, "copy", NOW));
+        }
+    }
+
+    #[test]
+    fn clients_get_a_new_ca_of_the_issuer_before_the_brokers_use_it() {
+        let (old, new, needed, mut files) = (ca("old"), ca("new"), hosts(&["a"]), Files::new());
+        source(&old, &["a"], NOW, &needed).copy_issued(&mut files, 30 * DAY, NOW).unwrap();
+        let after = |issued_on: u64, day: u64| {
+            let (mut files, source) = (files.clone(), source(&new, &["a"], NOW + issued_on * DAY, &needed));
+            source.copy_issued(&mut files, 30 * DAY, NOW + day * DAY).unwrap();
+            let trusted = pem::certificates(&trusted_by_clients(&files)).into_iter().map(|one| one.subject);
+            format!(
+                "{} of {}",
+                pem::certificates(&files[ISSUED])[0].issuer,
+                Vec::from_iter(trusted).join(" ")
+            )
+        };
+        assert_eq!(after(10, 39), "CN=old of CN=old CN=new");
+        assert_eq!(after(10, 40), "CN=new of CN=new");
+        assert_eq!(after(80, 90), "CN=new of CN=new", "the previous certificate expires");
+    }
+}

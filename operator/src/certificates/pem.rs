@@ -1,0 +1,36 @@
+//! Reads certificates and keys as the brokers do.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_security::tls::{Certificate, Credentials, TlsError, TlsSettings};
+use rustls::ClientConfig;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, UnixTime};
+
+/// The certificates in a PEM text. Malformed ones are left out.
+pub fn certificates(pem: &str) -> Vec<Certificate> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).filter_map(|der| Certificate::parse(&der.ok()?)).collect()
+}
+
+/// The certificate of the key in a PEM text, if it is valid `now` for all `hosts`. The error starts with `name`.
+pub fn own_certificate(name: &str, pem: &str, hosts: &[String], now: u64) -> Result<Certificate, String> {
+    let credentials = credentials(name, pem, None, now).map_err(|error| error.reason)?;
+    hosts.iter().try_for_each(|host| credentials.check_host(host)).map_err(|error| error.reason)?;
+    credentials.chain().first().cloned().ok_or_else(|| format!("{name}: contains no certificate"))
+}
+
+/// For a client with the key and certificate in `pem`.
+pub fn client_config(pem: &str, trusted: &str, now: u64) -> Result<Arc<ClientConfig>, TlsError> {
+    Ok(Arc::new(credentials("the operator's certificate", pem, Some(trusted), now)?.client()?))
+}
+
+fn credentials(name: &str, pem: &str, trusted: Option<&str>, now: u64) -> Result<Credentials, TlsError> {
+    let settings = TlsSettings::new(|key| match key {
+        "ssl.keystore.location" => Some(name),
+        "ssl.truststore.certificates" => trusted,
+        _ => None,
+    })?;
+    let contents = settings.read(|_| Ok(pem.into()))?;
+    Credentials::new(&settings, &contents, Vec::new, UnixTime::since_unix_epoch(Duration::from_secs(now)))
+}
