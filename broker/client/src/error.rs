@@ -266,7 +266,7 @@ fn hint_for_code(code: ErrorCode) -> Option<&'static str> {
             "all members of a group must support a common assignor (partition.assignment.strategy)"
         }
         ErrorCode::SASL_AUTHENTICATION_FAILED => {
-            "check the user name and the password; the broker's log names the cause"
+            "check the user name and the password, or the token; the broker's log names the cause"
         }
         ErrorCode::UNSUPPORTED_SASL_MECHANISM => "set sasl.mechanism to a mechanism of the listener",
         ErrorCode::FENCED_INSTANCE_ID => "another consumer uses the same group.instance.id",

@@ -17,6 +17,7 @@ mod send;
 mod session;
 mod stream;
 mod tls;
+mod tokens;
 
 pub use budget::{BudgetPart, ByteBudget};
 pub use handler::{Dispatched, Handler, PendingResponse, ResponseResult};
@@ -29,3 +30,4 @@ pub use response::{Chunk, Response};
 pub use session::{Identity, Principal, Session};
 pub use stream::{SimulatedStream, Stream};
 pub use tls::{ListenerTls, NodeAccess, NodePrincipal, TlsConfig, TlsMigration, TlsStream};
+pub use tokens::{KeyCounts, KeySource, TokenConfig, TokenVerifier};

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::ByteBudget;
+use crate::{ByteBudget, TokenVerifier};
 
 /// How many connections of a listener can wait for their login.
 pub(crate) const PENDING_MAX: usize = 1000;
@@ -30,6 +30,8 @@ pub struct SaslListener {
     pub mechanisms: Vec<(Mechanism, Option<Duration>)>,
     /// The users in its configuration.
     pub users: ListenerUsers,
+    /// Set if OAUTHBEARER is enabled.
+    pub tokens: Option<Arc<TokenVerifier>>,
     /// `sasl.server.max.receive.size`.
     pub frame_bytes_max: usize,
     /// `connection.failed.authentication.delay.ms`.
@@ -40,7 +42,7 @@ pub struct SaslListener {
 #[derive(Debug)]
 pub(crate) struct Logins {
     pub(crate) budget: ByteBudget,
-    /// Derives keys for PLAIN.
+    /// Derives keys for PLAIN, and verifies tokens.
     pub(crate) cpu_pool: CpuPool,
     next_number: AtomicU64,
     /// By listener, the oldest first. A cancelled token closes its connection.

@@ -56,8 +56,8 @@ impl Metrics {
         )?;
         let failed_logins = counter(
             "kafka_server_socket_server_metrics_failed_authentication_total",
-            "Connections that were closed because of their SASL login: credentials, mechanism, protocol, timeout, \
-             too_many or expired.",
+            "Connections that were closed because of their SASL login: credentials, keys, mechanism, protocol, \
+             timeout, too_many or expired.",
             &["listener", "reason"],
         )?;
         let total = |name: &str, help: &str| {

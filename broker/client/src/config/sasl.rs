@@ -4,6 +4,7 @@ use std::path::Path;
 
 use millrace_security::Secret;
 use millrace_security::sasl::jaas::{self, Modules};
+use millrace_security::sasl::oauth::{self, TokenSource};
 use millrace_security::sasl::{Login, Mechanism};
 
 use super::properties::{Properties, rejected};
@@ -13,19 +14,32 @@ use crate::text::{self, Fallback};
 const JAAS: &str = "sasl.jaas.config";
 const MECHANISM: &str = "sasl.mechanism";
 /// The properties that only librdkafka has.
-pub(super) const LIBRDKAFKA_KEYS: [&str; 3] = ["sasl.mechanisms", "sasl.username", "sasl.password"];
+pub(super) const LIBRDKAFKA_KEYS: [&str; 6] = [
+    "sasl.mechanisms",
+    "sasl.username",
+    "sasl.password",
+    "sasl.oauthbearer.method",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+];
 const CLASSES: [&str; 3] =
     ["sasl.client.callback.handler.class", "sasl.login.callback.handler.class", "sasl.login.class"];
 
 /// The login for SASL_PLAINTEXT and SASL_SSL.
 pub(super) fn login(properties: &Properties) -> Result<Login, ClientError> {
     let get = |key| properties.get(key).filter(|value| !value.is_empty());
-    if let Some(key) = CLASSES.into_iter().find(|key| get(key).is_some()) {
+    let mut classes = CLASSES.into_iter().chain(oauth::CLASS_KEYS);
+    if let Some(key) =
+        classes.find(|key| properties.get(key).is_some_and(|it| !it.is_empty() && !oauth::is_built_in(it)))
+    {
         return Err(rejected(key, format!("{key} is not supported: this client cannot run Java classes")));
     }
-    let [mechanisms, user, password] = LIBRDKAFKA_KEYS.map(get);
+    let [mechanisms, user, password, ..] = LIBRDKAFKA_KEYS.map(get);
     let mechanism = Mechanism::from_name(get(MECHANISM).or(mechanisms).unwrap_or("the default, GSSAPI,"))
         .map_err(|reason| rejected(MECHANISM, format!("{MECHANISM}: {reason}")))?;
+    if mechanism == Mechanism::OAuthBearer {
+        return token_source(properties).map(Login::from_tokens);
+    }
     let modules = match (get(JAAS), user, password) {
         (None, Some(user), Some(password)) => return Ok(Login::new(mechanism, user, Secret::new(password))),
         (Some(text), None, None) => {
@@ -42,6 +56,21 @@ pub(super) fn login(properties: &Properties) -> Result<Login, ClientError> {
             format!("{mechanism} needs sasl.username and sasl.password, or username and password in {JAAS}"),
         )
     })
+}
+
+fn token_source(properties: &Properties) -> Result<TokenSource, ClientError> {
+    let get = |key: &str| {
+        // librdkafka's keys lack these words.
+        let value = properties.get(key).or_else(|| properties.get(&key.replace("client.credentials.", "")));
+        value.filter(|value| !value.is_empty())
+    };
+    let modules = match get(JAAS) {
+        Some(text) => Modules::parse(text).map_err(|reason| format!("{JAAS}: {reason}")),
+        None => modules_in_file().map(Option::unwrap_or_default),
+    };
+    let modules = modules.map_err(|message| rejected(JAAS, message))?;
+    TokenSource::new(get, &modules, &std::env::var("KAFKA_OPTS").unwrap_or_default())
+        .map_err(|(key, reason)| rejected(key, format!("{key}: {reason}")))
 }
 
 /// The section `KafkaClient` of the file that `KAFKA_OPTS` names, as for Kafka's tools.

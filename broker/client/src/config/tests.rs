@@ -78,7 +78,7 @@ fn invalid_values_are_errors() {
         ),
         (
             ("security.protocol", "SASL_SSL"),
-            "sasl.mechanism: the default, GSSAPI, is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512",
+            "sasl.mechanism: the default, GSSAPI, is not supported; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER",
         ),
         (("bootstrap.servers", "SSL://a:9093"), "SSL://a:9093 needs security.protocol=SSL"),
         (("bootstrap.servers", "nowhere"), "Invalid url in bootstrap.servers: nowhere"),

@@ -2,6 +2,7 @@
 
 mod connection;
 mod connector;
+mod issuer;
 mod pool;
 mod security;
 mod tls;
@@ -15,6 +16,7 @@ use millrace_protocol::{ApiKey, VersionRange};
 
 pub use connection::{Connection, ConnectionOptions, RequestOptions};
 pub use connector::{ByteStream, Connecting, Connector};
+pub use issuer::{IssuerError, check_location, read_location};
 pub(crate) use pool::run_locked;
 pub use pool::{ConnectionKind, Pool};
 pub use security::{Login, Security};

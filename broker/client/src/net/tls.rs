@@ -54,6 +54,10 @@ impl Tls {
         *self.config.lock() = config;
     }
 
+    pub(super) fn config(&self) -> Arc<rustls::ClientConfig> {
+        Arc::clone(&self.config.lock())
+    }
+
     /// A copy for connections to an IP address of `host`.
     #[must_use]
     pub fn for_host(&self, host: Arc<str>) -> Self {

@@ -5,6 +5,7 @@ use millrace_protocol::messages::metadata_records::{
 };
 use millrace_security::sasl::{ScramCredential, ScramHash, ScramUsers};
 
+use super::ClusterImage;
 use crate::record::MetadataRecord;
 
 /// Credentials by the number of their mechanism and the name of their user.
@@ -40,6 +41,22 @@ impl ScramUsers for UsersImage {
     fn first(&self, hash: ScramHash) -> Option<&ScramCredential> {
         let ((mechanism, _), credential) = self.0.get_next(&(hash.id(), String::new()))?;
         (*mechanism == hash.id()).then_some(credential)
+    }
+}
+
+impl ScramUsers for ClusterImage {
+    fn get(&self, hash: ScramHash, user: &str) -> Option<&ScramCredential> {
+        self.users.get(hash, user)
+    }
+
+    fn first(&self, hash: ScramHash) -> Option<&ScramCredential> {
+        self.users.first(hash)
+    }
+
+    /// The id of a data directory, which survives restarts. Clients see it only with DESCRIBE on the cluster, with which they
+    /// can list the users anyway.
+    fn secret(&self) -> Option<&[u8]> {
+        self.brokers.values().find_map(|broker| broker.log_dirs.iter().map(|id| &id.0[..]).min())
     }
 }
 

@@ -10,18 +10,24 @@ use millrace_protocol::messages::sasl_authenticate::{SaslAuthenticateRequest, Sa
 use millrace_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 use millrace_protocol::wire::Reader;
 use millrace_protocol::{ApiKey, ErrorCode, Message, Request};
+use millrace_security::Secret;
+use millrace_security::sasl::jwt::{TokenError, Verified};
 use millrace_security::sasl::{Cause, Failure, Mechanism, ServerExchange, Step};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{Connection, ConnectionError, InFlightRequest};
 use crate::frame::{Frame, FrameError, FrameLimits};
 use crate::logins::{Logins, PENDING_MAX, SaslListener};
+use crate::tokens::Unverified;
 use crate::{Chunk, Dispatched, Handler, Response, Session};
 
 /// How long a login can take.
 const LOGIN_MAX: Duration = Duration::from_secs(15);
+/// The challenge for a token that is refused, and how long the client has to confirm it (RFC 7628).
+const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
+const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
 
 /// The state of a connection of a SASL listener.
 pub(crate) struct Sasl {
@@ -75,6 +81,17 @@ impl From<ConnectionError> for Stop {
 
 fn protocol_error(text: String) -> Stop {
     Stop::Refused { reason: "protocol", text, response: None }
+}
+
+/// `text` is for the log, and `message` for the response to the request with `header`.
+fn wrong_credentials(header: Option<&RequestHeader>, text: String, message: String) -> Stop {
+    let response = SaslAuthenticateResponse {
+        error_code: ErrorCode::SASL_AUTHENTICATION_FAILED,
+        error_message: Some(message),
+        ..SaslAuthenticateResponse::default()
+    };
+    let response = header.and_then(|header| encode(ApiKey::SaslAuthenticate, header, &response));
+    Stop::Refused { reason: "credentials", text, response }
 }
 
 impl<H: Handler> Connection<H> {
@@ -138,7 +155,7 @@ impl<H: Handler> Connection<H> {
 
     /// `received` is set to the arrival of each token.
     async fn exchange(&mut self, sasl: &mut Sasl, received: &mut Instant) -> Result<(), Stop> {
-        let (mechanism, lifetime, has_headers) = self.handshake(sasl).await?;
+        let (mechanism, mut lifetime, has_headers) = self.handshake(sasl).await?;
         let mut exchange = ServerExchange::new(mechanism);
         loop {
             let frame = self.login_frame().await?;
@@ -149,21 +166,12 @@ impl<H: Handler> Connection<H> {
             } else {
                 (None, frame.bytes)
             };
-            let refuse = |text, message| {
-                let response = SaslAuthenticateResponse {
-                    error_code: ErrorCode::SASL_AUTHENTICATION_FAILED,
-                    error_message: Some(message),
-                    ..SaslAuthenticateResponse::default()
-                };
-                let response =
-                    header.as_ref().and_then(|header| encode(ApiKey::SaslAuthenticate, header, &response));
-                Stop::Refused { reason: "credentials", text, response }
-            };
+            let refuse = |text, message| wrong_credentials(header.as_ref(), text, message);
             let is_renewal = sasl.mechanism.is_some();
             let fail = |failure| {
                 refuse(cause_text(mechanism, &failure), client_message(mechanism, &failure, is_renewal))
             };
-            let step = exchange.step(&token, &sasl.listener.users, &self.handler.metadata().users);
+            let step = exchange.step(&token, &sasl.listener.users, &*self.handler.metadata());
             let (user, token) = match step.map_err(fail)? {
                 Step::Challenge(token) => {
                     self.respond(token_response(header.as_ref(), token, None)).await?;
@@ -172,6 +180,17 @@ impl<H: Handler> Connection<H> {
                 Step::Accepted { user, token } => (user, token),
                 Step::Check(check) => {
                     (sasl.logins.cpu_pool.run(|| check.run()).await.map_err(fail)?, Vec::new())
+                }
+                Step::Verify { jwt, acts_as } => {
+                    let verified = self.verify_token(sasl, &jwt, header.as_ref()).await?;
+                    if acts_as.is_some_and(|name| name != verified.user) {
+                        return Err(fail(Failure {
+                            user: Some(verified.user),
+                            cause: Cause::OtherAuthorizationId,
+                        }));
+                    }
+                    lifetime = Some(lifetime.map_or(verified.lifetime, |max| max.min(verified.lifetime)));
+                    (verified.user, Vec::new())
                 }
             };
             if let Err(before) = self.session.log_in(&user) {
@@ -190,6 +209,39 @@ impl<H: Handler> Connection<H> {
             }
             return Ok(self.respond(token_response(header.as_ref(), token, lifetime)).await?);
         }
+    }
+
+    /// `header` is that of the request with the token.
+    async fn verify_token(
+        &mut self,
+        sasl: &Sasl,
+        jwt: &Secret,
+        header: Option<&RequestHeader>,
+    ) -> Result<Verified, Stop> {
+        let verified = match &sasl.listener.tokens {
+            Some(tokens) => tokens.verify(jwt, &sasl.logins.cpu_pool).await,
+            None => Err(Unverified::NoKeys("the listener has no issuer".to_owned())),
+        };
+        let TokenError { summary, detail } = match verified {
+            Ok(verified) => return Ok(verified),
+            Err(Unverified::Invalid(error)) => error,
+            // Without a response, so that the client tries again. An error would end Java's clients.
+            Err(Unverified::NoKeys(reason)) => {
+                let text = format!(
+                    "OAUTHBEARER: the key of the token is not known, and cannot be fetched: {reason}"
+                );
+                return Err(Stop::Refused { reason: "keys", text, response: None });
+            }
+        };
+        let confirmation = async {
+            self.respond(token_response(header, INVALID_TOKEN.into(), None)).await.ok()?;
+            let frame = self.login_frame().await.ok()?;
+            Some(decode::<SaslAuthenticateRequest>(frame.bytes).ok()?.0)
+        };
+        let confirmation = timeout(CONFIRMATION_MAX, confirmation).await.ok().flatten();
+        let (text, message) =
+            (format!("OAUTHBEARER: {summary}: {detail}"), format!("{INVALID_TOKEN}: {summary}"));
+        Err(wrong_credentials(confirmation.as_ref(), text, message))
     }
 
     /// Answers requests up to SaslHandshake. Returns the mechanism, the lifetime of its sessions, and whether tokens arrive in

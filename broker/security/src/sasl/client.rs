@@ -6,6 +6,7 @@ use subtle::ConstantTimeEq as _;
 
 use super::Mechanism;
 use super::credential::{ITERATIONS, SaltedPassword, ScramHash, random_text, xor};
+use super::oauth::TokenSource;
 use crate::Secret;
 
 /// A broker cannot keep a client busy with more iterations than this. Kafka with ZooKeeper had no limit for its users.
@@ -17,12 +18,30 @@ pub struct Login {
     mechanism: Mechanism,
     user: String,
     password: Secret,
+    tokens: Option<TokenSource>,
 }
 
 impl Login {
-    /// A login with a user name and a password.
+    /// A login with a user name and a password. The password of OAUTHBEARER is a token that never changes.
     pub fn new(mechanism: Mechanism, user: impl Into<String>, password: Secret) -> Self {
-        Self { mechanism, user: user.into(), password }
+        Self { mechanism, user: user.into(), password, tokens: None }
+    }
+
+    /// A login with OAUTHBEARER. Each exchange needs [`Login::with_token`].
+    pub fn from_tokens(source: TokenSource) -> Self {
+        let user = source.client_id().unwrap_or("a token").to_owned();
+        Self { mechanism: Mechanism::OAuthBearer, user, password: Secret::default(), tokens: Some(source) }
+    }
+
+    /// Where the tokens come from.
+    pub fn tokens(&self) -> Option<&TokenSource> {
+        self.tokens.as_ref()
+    }
+
+    /// A copy that sends this token.
+    #[must_use]
+    pub fn with_token(&self, token: Secret) -> Self {
+        Self { password: token, ..self.clone() }
     }
 
     /// The mechanism.
@@ -51,6 +70,13 @@ impl Login {
     pub(super) fn start_with(&self, nonce: String) -> (ClientExchange<'_>, Vec<u8>) {
         let (state, token) = match self.mechanism {
             Mechanism::Plain => (State::Done, format!("\0{}\0{}", self.user, self.password.expose())),
+            Mechanism::OAuthBearer => {
+                let extensions = self.tokens.as_ref().map_or("", |source| &source.extensions);
+                (
+                    State::SentToken,
+                    format!("n,,\x01auth=Bearer {}\x01{extensions}\x01", self.password.expose()),
+                )
+            }
             Mechanism::Scram(hash) => {
                 let first = format!("n={},r={nonce}", self.user.replace('=', "=3D").replace(',', "=2C"));
                 let token = format!("n,,{first}");
@@ -70,6 +96,8 @@ pub struct ClientExchange<'a> {
 enum State {
     SentFirst { hash: ScramHash, nonce: String, first: String },
     SentProof { signature: Vec<u8> },
+    SentToken,
+    Refused,
     Done,
 }
 
@@ -82,6 +110,13 @@ impl ClientExchange<'_> {
         let token = String::from_utf8_lossy(token);
         match std::mem::replace(&mut self.state, State::Done) {
             State::Done => Ok(None),
+            State::SentToken if token.is_empty() => Ok(None),
+            // The challenge describes an error. The broker fails the login after the client has confirmed it.
+            State::SentToken => {
+                self.state = State::Refused;
+                Ok(Some(vec![1]))
+            }
+            State::Refused => Err("the broker has refused the token".to_owned()),
             State::SentFirst { hash, nonce, first } => {
                 let (both_nonces, salt, iterations) =
                     parse_challenge(&token).ok_or("the SCRAM challenge is invalid")?;

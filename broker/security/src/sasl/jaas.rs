@@ -10,6 +10,7 @@ use crate::Secret;
 
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const SCRAM_MODULE: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+const OAUTH_MODULE: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 const EXPECTED: &str = "expected CLASS required NAME=\"VALUE\" ...;";
 
@@ -54,9 +55,11 @@ impl Modules {
     fn check(&self) -> Result<(), String> {
         for Module { class, options } in &self.0 {
             let class = class.expose();
-            if ![PLAIN_MODULE, SCRAM_MODULE].contains(&class) {
+            if ![PLAIN_MODULE, SCRAM_MODULE, OAUTH_MODULE].contains(&class) {
                 let shown = if class.ends_with("LoginModule") { class } else { "this class" };
-                return Err(format!("{shown} is not supported; use {PLAIN_MODULE} or {SCRAM_MODULE}"));
+                return Err(format!(
+                    "{shown} is not supported; use {PLAIN_MODULE}, {SCRAM_MODULE} or {OAUTH_MODULE}"
+                ));
             }
             if options.get("tokenauth").is_some_and(|value| value.expose().eq_ignore_ascii_case("true")) {
                 return Err("delegation tokens (tokenauth) are not supported".to_owned());
@@ -72,6 +75,13 @@ impl Modules {
         preferred.chain(&self.0).find_map(|Module { options, .. }| {
             Some(Login::new(mechanism, options.get("username")?.expose(), options.get("password")?.clone()))
         })
+    }
+
+    /// The options of the first module for OAUTHBEARER whose names start with `prefix`.
+    pub(super) fn oauth_options(&self, prefix: &str) -> BTreeMap<String, Secret> {
+        let module = self.0.iter().find(|module| module.class.expose() == OAUTH_MODULE);
+        let options = module.into_iter().flat_map(|module| module.options.clone());
+        options.filter(|(name, _)| name.starts_with(prefix)).collect()
     }
 
     /// The options `user_NAME` of the modules for PLAIN. `None` if there is no such module.
@@ -90,10 +100,16 @@ impl Modules {
 
 /// The file that Java options such as `KAFKA_OPTS` name with `-Djava.security.auth.login.config`.
 pub fn file_in_options(options: &str) -> Option<&str> {
-    let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
-    let value = words.rev().find_map(|word| word.strip_prefix("-Djava.security.auth.login.config="))?;
-    let path = value.trim_start_matches(['=', '"', '\'']);
+    let path = java_property(options, "java.security.auth.login.config")?;
     Some(path.strip_prefix("file:").unwrap_or(path))
+}
+
+/// The value of `-DNAME=VALUE` in Java options.
+pub(super) fn java_property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
+    let words = options.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+    let value =
+        words.rev().find_map(|word| word.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('='))?;
+    Some(value.trim_start_matches(['=', '"', '\'']))
 }
 
 #[derive(PartialEq)]

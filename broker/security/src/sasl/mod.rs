@@ -1,8 +1,10 @@
-//! SASL logins: the exchanges of clients and brokers, SCRAM credentials, and JAAS configurations as data.
+//! SASL logins: the exchanges of clients and brokers, SCRAM credentials, tokens, and JAAS configurations as data.
 
 mod client;
 mod credential;
 pub mod jaas;
+pub mod jwt;
+pub mod oauth;
 mod server;
 
 use std::fmt;
@@ -12,7 +14,9 @@ pub use credential::{
     ITERATIONS, ITERATIONS_DEFAULT, SaltedPassword, ScramCredential, ScramHash, parse_credential,
     parse_initial_users, random_text,
 };
-pub use server::{Cause, Failure, ListenerUsers, PasswordCheck, ScramUsers, ServerExchange, Step};
+pub use server::{
+    Cause, Failure, ListenerUsers, PasswordCheck, ScramUsers, ServerExchange, Step, check_basic,
+};
 
 /// A way to log in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,11 +26,14 @@ pub enum Mechanism {
     Plain,
     /// Both sides prove that they know the password (RFC 5802).
     Scram(ScramHash),
+    /// The client sends a token that an issuer has signed (RFC 7628).
+    OAuthBearer,
 }
 
 impl Mechanism {
     /// All supported mechanisms.
-    pub const ALL: [Self; 3] = [Self::Plain, Self::Scram(ScramHash::Sha256), Self::Scram(ScramHash::Sha512)];
+    pub const ALL: [Self; 4] =
+        [Self::Plain, Self::Scram(ScramHash::Sha256), Self::Scram(ScramHash::Sha512), Self::OAuthBearer];
 
     /// The mechanism with this name, in upper or lower case.
     ///
@@ -42,6 +49,7 @@ impl Mechanism {
         match self {
             Self::Plain => "PLAIN",
             Self::Scram(hash) => hash.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The broker's side of a login (Kafka's `PlainSaslServer` and `ScramSaslServer`). An unknown user fails in the same way as
-//! a wrong password.
+//! The broker's side of a login (Kafka's `PlainSaslServer`, `ScramSaslServer` and `OAuthBearerSaslServer`). An unknown user
+//! fails in the same way as a wrong password.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -12,6 +12,7 @@ use super::Mechanism;
 use super::credential::{
     ITERATIONS_DEFAULT, SaltedPassword, ScramCredential, ScramHash, letters, random_text, xor,
 };
+use super::jwt::JWT_BYTES_MAX;
 use crate::Secret;
 
 /// The longest token with a password or a proof. An exchange keeps parts of it in memory.
@@ -24,6 +25,11 @@ pub trait ScramUsers {
 
     /// Any credential of this mechanism; the same on all brokers.
     fn first(&self, hash: ScramHash) -> Option<&ScramCredential>;
+
+    /// Random bytes that are the same on all brokers, and that clients without permissions cannot see.
+    fn secret(&self) -> Option<&[u8]> {
+        None
+    }
 }
 
 /// The users that the configuration of a listener adds to those of the cluster.
@@ -84,6 +90,13 @@ pub enum Step {
     },
     /// The result takes milliseconds of CPU time.
     Check(PasswordCheck),
+    /// The client is logged in if the listener's [`TokenRules`](super::jwt::TokenRules) accept this token.
+    Verify {
+        /// The token.
+        jwt: Secret,
+        /// If it is set, it must be the token's subject.
+        acts_as: Option<String>,
+    },
 }
 
 /// Compares a password with a SCRAM credential.
@@ -126,13 +139,14 @@ impl Account {
         Some(Self { user: user.to_owned(), hash, credential, decoy: None })
     }
 
-    /// Its salt depends on the name and on a secret of this process, so that repeated attempts show the same salt. A user's
-    /// key must not be that secret: clients could test guesses of its password against the salt.
+    /// Its salt depends on the name and on a secret of the cluster, or else of this process, so that repeated attempts show
+    /// the same salt. A user's key must not be that secret: clients could test guesses of its password against the salt.
     fn decoy(user: &str, hash: ScramHash, cluster: &dyn ScramUsers, cause: Cause) -> Self {
         // Without random numbers, the login fails at its nonce.
         static SECRET: LazyLock<String> = LazyLock::new(|| random_text().unwrap_or_default());
         let model = cluster.first(hash);
-        let key = hash.hmac(SECRET.as_bytes(), format!("decoy {user}").as_bytes());
+        let key =
+            hash.hmac(cluster.secret().unwrap_or(SECRET.as_bytes()), format!("decoy {user}").as_bytes());
         let credential = ScramCredential {
             salt: letters(&key).into_bytes(),
             iterations: model.map_or(ITERATIONS_DEFAULT, |model| model.iterations),
@@ -201,7 +215,11 @@ impl ServerExchange {
         nonce: &str,
     ) -> Result<Step, Failure> {
         let state = std::mem::replace(&mut self.0, State::Ended);
-        if token.len() > TOKEN_BYTES_MAX {
+        if matches!(state, State::Start(Mechanism::OAuthBearer)) {
+            if token.len() > JWT_BYTES_MAX {
+                return Err(Failure::invalid("the token is longer than 64 KiB"));
+            }
+        } else if token.len() > TOKEN_BYTES_MAX {
             return Err(Failure::invalid("the token is longer than 8 KiB"));
         }
         let token = str::from_utf8(token).map_err(|_| Failure::invalid("the token is not UTF-8"))?;
@@ -211,6 +229,9 @@ impl ServerExchange {
                 let (challenged, challenge) = challenge(hash, token, listener, cluster, nonce)?;
                 self.0 = State::Challenged(Box::new(challenged));
                 Ok(Step::Challenge(challenge.into_bytes()))
+            }
+            State::Start(Mechanism::OAuthBearer) => {
+                bearer(token).ok_or_else(|| Failure::invalid("the first message is malformed"))
             }
             State::Challenged(challenged) => challenged.verify(token),
             State::Ended => Err(Failure::invalid("the exchange has ended")),
@@ -246,6 +267,52 @@ fn plain(token: &str, listener: &ListenerUsers, cluster: &dyn ScramUsers) -> Res
     };
     let account = account.or_else(decoy).ok_or_else(|| Failure::of(user, cause))?;
     Ok(Step::Check(PasswordCheck { account, password: Secret::new(password) }))
+}
+
+/// Starts to check the value of an HTTP header `Authorization: Basic ...` (RFC 7617), as a login with PLAIN.
+///
+/// # Errors
+/// The login has failed.
+pub fn check_basic(
+    header: &[u8],
+    listener: &ListenerUsers,
+    cluster: &dyn ScramUsers,
+) -> Result<Step, Failure> {
+    let decode = || {
+        let (scheme, encoded) = str::from_utf8(header).ok()?.split_once(' ')?;
+        let text = String::from_utf8(BASE64_STANDARD.decode(encoded.trim()).ok()?).ok()?;
+        let (user, password) = text.split_once(':')?;
+        scheme.eq_ignore_ascii_case("basic").then(|| format!("\0{user}\0{password}"))
+    };
+    let token = decode().ok_or_else(|| Failure::invalid("the header is not that of HTTP Basic"))?;
+    ServerExchange::new(Mechanism::Plain).step(token.as_bytes(), listener, cluster)
+}
+
+/// Parses `n,[a=NAME],^Aauth=Bearer TOKEN^A[KEY=VALUE^A...]^A`. Extensions (KIP-342) are accepted and have no effect, as with
+/// Kafka's `OAuthBearerValidatorCallbackHandler`.
+fn bearer(message: &str) -> Option<Step> {
+    let (acts_as, pairs) = message.strip_prefix("n,")?.split_once(",\x01")?;
+    let acts_as = if acts_as.is_empty() { None } else { Some(unescape(acts_as.strip_prefix("a=")?)?) };
+    let mut auth = None;
+    for pair in pairs.strip_suffix("\x01\x01")?.split('\x01') {
+        let (key, value) = pair.split_once('=').filter(|(key, value)| is_bearer_pair(key, value))?;
+        if key == "auth" && auth.replace(value).is_some() {
+            return None;
+        }
+    }
+    let (scheme, jwt) = auth?.split_once(' ')?;
+    scheme
+        .eq_ignore_ascii_case("bearer")
+        .then(|| Step::Verify { jwt: Secret::new(jwt.trim_start()), acts_as })
+}
+
+/// Whether RFC 7628 allows this key and this value.
+pub(super) fn is_bearer_pair(key: &str, value: &str) -> bool {
+    let is_text = |byte: u8| byte.is_ascii_graphic() || b" \t\r\n".contains(&byte);
+    !key.is_empty()
+        && key.bytes().all(|it| it.is_ascii_alphabetic())
+        && !value.is_empty()
+        && value.bytes().all(is_text)
 }
 
 /// Answers `n,[a=NAME],n=NAME,r=NONCE[,EXTENSIONS]`.

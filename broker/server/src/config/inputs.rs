@@ -15,6 +15,7 @@ use millrace_metadata::config::{
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::create_topics::CreatableTopic;
 use millrace_security::Secret;
+use millrace_security::sasl::oauth;
 
 use super::environment::{self, variable_of};
 use super::listeners::derive_listeners;
@@ -82,6 +83,8 @@ pub(super) struct Settings {
     pub(super) related: BTreeMap<String, Secret>,
     /// `KAFKA_OPTS`.
     pub(super) java_options: Secret,
+    /// `KUBERNETES_SERVICE_HOST` and `KUBERNETES_SERVICE_PORT`.
+    pub(super) api_server: [Option<String>; 2],
     /// Settings that have no effect, and why.
     pub(super) warnings: Vec<String>,
 }
@@ -118,6 +121,9 @@ impl Inputs {
         settings.names_zookeeper = found.iter().any(|setting| setting.key == "zookeeper.connect");
         let java_options = self.environment.iter().find(|(name, _)| name == "KAFKA_OPTS");
         settings.java_options = java_options.map(|(_, options)| Secret::new(options)).unwrap_or_default();
+        settings.api_server = ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"].map(|variable| {
+            self.environment.iter().find(|(name, _)| name == variable).map(|(_, value)| value.clone())
+        });
         for setting in found {
             if let Err(error) = check_key_length(&setting.key) {
                 errors.push(format!("{}: {error}", setting.source));
@@ -126,7 +132,9 @@ impl Inputs {
             if sasl::is_related(&setting.key) {
                 settings.related.insert(setting.key.clone(), Secret::new(&setting.value));
                 settings.sources.insert(setting.key.clone(), setting.source.clone());
-                if environment::CREDENTIALS.contains(&setting.key.as_str()) {
+                if environment::CREDENTIALS.contains(&setting.key.as_str())
+                    || oauth::is_built_in(&setting.value)
+                {
                     continue;
                 }
             }

@@ -1,5 +1,7 @@
 //! The settings of logins: those of each SASL listener, and this node's own. They are read once, at the start.
 
+mod tokens;
+
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
@@ -10,6 +12,7 @@ use millrace_client::text::{self, Fallback};
 use millrace_metadata::config::{broker_def, sasl_key};
 use millrace_network::{Listener, SaslListener};
 use millrace_security::sasl::jaas::{self, Modules};
+use millrace_security::sasl::oauth;
 use millrace_security::sasl::{
     ITERATIONS_DEFAULT, ListenerUsers, Login, Mechanism, SaltedPassword, ScramHash, parse_initial_users,
 };
@@ -39,7 +42,7 @@ const DEFAULT_CLASSES: [&str; 2] = [
 
 /// Whether `key` has no definition, but matters if a listener uses SASL.
 pub(super) fn is_related(key: &str) -> bool {
-    CREDENTIALS.contains(&key) || CLASSES.iter().any(|class| key.ends_with(class))
+    CREDENTIALS.contains(&key) || CLASSES.iter().chain(&oauth::CLASS_KEYS).any(|class| key.ends_with(class))
 }
 
 #[derive(Debug, Default)]
@@ -165,9 +168,15 @@ impl<'a> Reader<'a> {
     fn check_classes(&self) -> Result<(), String> {
         let is_custom = |(key, value): &(&String, &Secret)| {
             let class = value.expose().trim();
-            !CREDENTIALS.contains(&key.as_str()) && !class.is_empty() && !DEFAULT_CLASSES.contains(&class)
+            !CREDENTIALS.contains(&key.as_str())
+                && !class.is_empty()
+                && !DEFAULT_CLASSES.contains(&class)
+                && !oauth::is_built_in(class)
         };
         match self.settings.related.iter().find(is_custom) {
+            Some((key, class)) if class.expose().contains("OAuthBearerUnsecured") => {
+                Err(self.settings.error(key, tokens::UNSECURED))
+            }
             Some((key, _)) => {
                 Err(self.settings.error(key, "not supported: Millrace cannot run Java classes"))
             }
@@ -197,6 +206,9 @@ impl<'a> Reader<'a> {
     fn login(&self, Peer { listener, key, bitnami, .. }: &Peer) -> Result<Login, String> {
         let (_, name) = self.effective(listener, key);
         let mechanism = Mechanism::from_name(name).map_err(|reason| self.settings.error(key, &reason))?;
+        if mechanism == Mechanism::OAuthBearer {
+            return self.token_source(listener).map(Login::from_tokens);
+        }
         let of_bitnami = || {
             let (user, password) = self.bitnami_login(bitnami)?;
             Some(Login::new(mechanism, user, Secret::new(password)))
@@ -259,7 +271,7 @@ impl<'a> Reader<'a> {
         let admits_all = !has_list && !has_scram && !listener.is_for_controller;
         let is_admitted = |hash: &ScramHash| admits_all || enabled.contains(&Mechanism::Scram(*hash));
         users.plain_with = ScramHash::ALL.into_iter().filter(is_admitted).collect();
-        if let Some(own) = own {
+        if let Some(own) = own.filter(|own| own.mechanism() != Mechanism::OAuthBearer) {
             let (user, password) = (own.user().to_owned(), own.password());
             if let Mechanism::Scram(hash) = own.mechanism() {
                 let salted = SaltedPassword::new(hash, password.expose(), ITERATIONS_DEFAULT)?;
@@ -270,7 +282,9 @@ impl<'a> Reader<'a> {
         }
         let delay_ms = self.number(self.effective(name, "connection.failed.authentication.delay.ms"))?;
         let frame_bytes_max = self.number(self.effective(name, "sasl.server.max.receive.size"))?;
+        let tokens = enabled.contains(&Mechanism::OAuthBearer).then(|| self.token_verifier(name, warnings));
         Ok(SaslListener {
+            tokens: tokens.transpose()?.map(Arc::new),
             mechanisms,
             users,
             frame_bytes_max,

@@ -44,6 +44,7 @@ pub(crate) mod maintenance;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tokens;
 
 /// How long requests in progress can take after the broker was asked to stop.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -94,6 +95,7 @@ pub(crate) async fn run_in(
     }
     // Also while the node waits for the controllers, which it may reach only with new certificates.
     let _follows_files = AbortOnDropHandle::new(tokio::spawn(certificates.clone().follow_files()));
+    let _follows_keys = tokens::follow_keys(&config.sasl)?;
     let open_files_max = descriptors::raise();
     let metrics = Arc::new(Metrics::new()?);
     let sources = Arc::new(OnceLock::new());

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use super::{PendingRequest, decode_response, encode_frame};
 use crate::error::ClientError;
+use crate::net::issuer;
 
 /// A session is renewed after this part of its lifetime, as in Java's client.
 const RENEW_AFTER: f64 = 0.85;
@@ -43,6 +44,24 @@ impl SaslSession {
     ) -> Result<(), ClientError> {
         let (login, api) = (Arc::clone(&self.login), ApiKey::SaslAuthenticate);
         let subject = format!("login of {} at {}", login.user(), self.broker);
+        let failed = |message| ClientError::Api {
+            api,
+            code: ErrorCode::SASL_AUTHENTICATION_FAILED,
+            message: Some(message),
+            subject: subject.clone(),
+        };
+        let login = match login.tokens() {
+            None => login,
+            // Boxed, so that it needs no memory in other connections.
+            Some(source) => match Box::pin(issuer::token(source)).await {
+                Ok(token) => Arc::new(login.with_token(token)),
+                Err(error) if error.is_temporary => {
+                    let (address, reason) = (error.location, error.reason);
+                    return Err(ClientError::Unreachable { address, reason, refused: false });
+                }
+                Err(error) => return Err(failed(format!("cannot get a token from {error}"))),
+            },
+        };
         let mechanism = login.mechanism();
         let request = SaslHandshakeRequest { mechanism: mechanism.name().to_owned() };
         let response = self.call(writer, written, &request, HANDSHAKE_VERSION).await?;
@@ -56,16 +75,13 @@ impl SaslSession {
             _ => None,
         };
         ClientError::check_with(ApiKey::SaslHandshake, response.error_code, message, &subject)?;
-        let failed = |message| ClientError::Api {
-            api,
-            code: ErrorCode::SASL_AUTHENTICATION_FAILED,
-            message: Some(message),
-            subject: subject.clone(),
-        };
         let (mut exchange, mut token) = login.start().map_err(failed)?;
         loop {
             let (request, sent) = (SaslAuthenticateRequest { auth_bytes: token.into() }, Instant::now());
             let response = self.call(writer, written, &request, self.authenticate_version).await?;
+            if let Some(source) = login.tokens().filter(|_| response.error_code.is_err()) {
+                issuer::distrust_token(source).await;
+            }
             ClientError::check_with(api, response.error_code, response.error_message, &subject)?;
             let Some(next) = exchange.step(&response.auth_bytes).map_err(failed)? else {
                 let ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);

@@ -22,7 +22,7 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
     },
     UnusedKeys { reason: "it has no effect on a single listener", names: &["listener.name."] },
     UnusedKeys {
-        reason: "only the mechanisms PLAIN and SCRAM are supported, without Java classes",
+        reason: "PLAIN, SCRAM and OAUTHBEARER do not need it here, and there are no Java classes",
         names: &["sasl."],
     },
     UnusedKeys {

@@ -1,6 +1,6 @@
 //! Broker settings of logins.
 
-use super::super::def::ConfigType::{Int, List, Long, Password, String};
+use super::super::def::ConfigType::{Boolean, Int, List, Long, Password, String};
 use super::super::def::Validator::{Any, AtLeast, Between};
 use super::super::def::{ConfigDef, broker};
 
@@ -17,7 +17,12 @@ const OF_LISTENERS: [&str; 4] = [
 pub fn sasl_key(name: &str) -> Option<&'static str> {
     match name.strip_prefix("listener.name.") {
         Some(rest) => {
-            OF_LISTENERS.into_iter().find(|key| rest.strip_suffix(key).is_some_and(|it| it.ends_with('.')))
+            let of_tokens =
+                SASL.iter().map(|def| def.name).filter(|key| key.starts_with("sasl.oauthbearer."));
+            OF_LISTENERS
+                .into_iter()
+                .chain(of_tokens)
+                .find(|key| rest.strip_suffix(key).is_some_and(|it| it.ends_with('.')))
         }
         None => SASL.iter().map(|def| def.name).find(|key| *key == name),
     }
@@ -29,8 +34,8 @@ pub(super) static SASL: &[ConfigDef] = &[
         List,
         Some("GSSAPI"),
         Any,
-        "Mechanisms of SASL listeners: SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN. Kafka's default is not supported, so \
-         a SASL listener needs this setting. For one listener: listener.name.NAME.sasl.enabled.mechanisms.",
+        "Mechanisms of SASL listeners: SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER. Kafka's default is not \
+         supported, so a SASL listener needs this setting. For one listener: listener.name.NAME.sasl.enabled.mechanisms.",
     ),
     broker(
         "sasl.jaas.config",
@@ -38,7 +43,8 @@ pub(super) static SASL: &[ConfigDef] = &[
         None,
         Any,
         "A PlainLoginModule or ScramLoginModule: username and password for connections to other nodes, and \
-         user_NAME for each user of PLAIN. Usually set as listener.name.NAME.MECHANISM.sasl.jaas.config.",
+         user_NAME for each user of PLAIN. Or an OAuthBearerLoginModule: ssl.* for connections to the issuer. \
+         Usually set as listener.name.NAME.MECHANISM.sasl.jaas.config.",
     ),
     broker(
         "sasl.mechanism.inter.broker.protocol",
@@ -53,6 +59,117 @@ pub(super) static SASL: &[ConfigDef] = &[
         Some("GSSAPI"),
         Any,
         "Mechanism with which this node logs in to controllers, if their listener uses SASL.",
+    ),
+    broker(
+        "sasl.oauthbearer.jwks.endpoint.url",
+        String,
+        None,
+        Any,
+        "The https: or file: URL of the keys that sign the tokens of OAUTHBEARER. Each sasl.oauthbearer setting \
+         can be set for one listener, as listener.name.NAME.oauthbearer.KEY or listener.name.NAME.KEY.",
+    ),
+    broker(
+        "sasl.oauthbearer.jwks.endpoint.refresh.ms",
+        Long,
+        Some("3600000"),
+        AtLeast(1),
+        "Time after which the keys are fetched again.",
+    ),
+    broker(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
+        Long,
+        Some("100"),
+        AtLeast(1),
+        "Time after the first failed fetch of the keys until the next one. It doubles with each failure.",
+    ),
+    broker(
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
+        Long,
+        Some("10000"),
+        AtLeast(1),
+        "Longest time between failed fetches of the keys, and shortest time between fetches that tokens with an \
+         unknown key cause.",
+    ),
+    broker(
+        "sasl.oauthbearer.expected.issuer",
+        String,
+        None,
+        Any,
+        "The value that the claim iss of a token must have.",
+    ),
+    broker(
+        "sasl.oauthbearer.expected.audience",
+        List,
+        None,
+        Any,
+        "The claim aud of a token must contain one of these. Without this setting, a token must not have that \
+         claim. With sasl.oauthbearer.kubernetes.enable, the default is millrace.",
+    ),
+    broker(
+        "sasl.oauthbearer.sub.claim.name",
+        String,
+        Some("sub"),
+        Any,
+        "The claim of a token that names the user.",
+    ),
+    broker(
+        "sasl.oauthbearer.clock.skew.seconds",
+        Int,
+        Some("30"),
+        AtLeast(0),
+        "How far the clocks of issuer and broker may differ. A token and its session end this much later.",
+    ),
+    broker(
+        "sasl.oauthbearer.kubernetes.enable",
+        Boolean,
+        Some("false"),
+        Any,
+        "Millrace only: accept the tokens of Kubernetes ServiceAccounts. Issuer and keys come from the API server \
+         in KUBERNETES_SERVICE_HOST and KUBERNETES_SERVICE_PORT.",
+    ),
+    broker(
+        "sasl.oauthbearer.kubernetes.directory",
+        String,
+        Some("/var/run/secrets/kubernetes.io/serviceaccount"),
+        Any,
+        "Millrace only: the directory with the files token and ca.crt for requests to the API server.",
+    ),
+    broker(
+        "sasl.oauthbearer.token.endpoint.url",
+        String,
+        None,
+        Any,
+        "Where this node gets its tokens if it logs in to other nodes with OAUTHBEARER: the https: URL of a token \
+         endpoint, or the file: URL of a token.",
+    ),
+    broker(
+        "sasl.oauthbearer.client.credentials.client.id",
+        String,
+        None,
+        Any,
+        "The id of this node at the token endpoint. The default is clientId in sasl.jaas.config.",
+    ),
+    broker(
+        "sasl.oauthbearer.client.credentials.client.secret",
+        Password,
+        None,
+        Any,
+        "The secret of this node at the token endpoint. The default is clientSecret in sasl.jaas.config.",
+    ),
+    broker(
+        "sasl.oauthbearer.scope",
+        String,
+        None,
+        Any,
+        "The scope that this node requests at the token endpoint. The default is scope in sasl.jaas.config.",
+    ),
+    broker(
+        "sasl.oauthbearer.header.urlencode",
+        Boolean,
+        Some("false"),
+        Any,
+        "Millrace only: whether id and secret are URL-encoded for the token endpoint, as with the client setting \
+         of Kafka.",
     ),
     broker(
         "sasl.scram.initial.users",

@@ -6,6 +6,7 @@ mod lag;
 mod partitions;
 mod quorum;
 mod tls;
+mod tokens;
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -40,6 +41,7 @@ pub(super) fn scrape(
     if let Some(sources) = sources {
         broker(&mut exposition, sources);
         tls::write_metrics(&mut exposition, sources);
+        tokens::write_metrics(&mut exposition, &sources.config.sasl);
         disks(&mut exposition, &sources.partitions);
         repairs(&mut exposition, &sources.partitions);
         disk_io(&mut exposition);

@@ -1,0 +1,266 @@
+//! Verifies JSON Web Tokens with the public keys of their issuer (Kafka's `BrokerJwtValidator`, KIP-768).
+
+use std::sync::Once;
+use std::time::Duration;
+
+use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::signature::{self, Verifier};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation};
+use ring::signature::{self as algorithms, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde_json::Value;
+
+/// The longest token. Those that list a user's groups can have tens of kilobytes.
+pub const JWT_BYTES_MAX: usize = 64 * 1024;
+/// The most keys of an issuer. A token without a key id is compared with each.
+const KEYS_MAX: usize = 100;
+
+/// The keys with which an issuer signs.
+#[derive(Debug, Clone, Default)]
+pub struct KeySet(Vec<Key>);
+
+#[derive(Debug, Clone)]
+struct Key {
+    id: Option<String>,
+    /// The only algorithm that it may be used with.
+    algorithm: Option<Algorithm>,
+    public: DecodingKey,
+}
+
+impl KeySet {
+    /// Parses a JWKS (RFC 7517). Leaves out keys for encryption, symmetric keys, and unknown kinds.
+    ///
+    /// # Errors
+    /// A message without any part of the document.
+    pub fn parse(document: &[u8]) -> Result<Self, String> {
+        let document: Value = serde_json::from_slice(document).unwrap_or_default();
+        let keys = document["keys"].as_array().ok_or("is not a JSON Web Key Set")?;
+        if keys.len() > KEYS_MAX {
+            return Err(format!("has more than {KEYS_MAX} keys"));
+        }
+        Ok(Self(keys.iter().filter_map(Key::parse).collect()))
+    }
+
+    /// The number of keys that can verify tokens.
+    pub fn count(&self) -> usize {
+        self.0.len()
+    }
+}
+
+impl Key {
+    fn parse(jwk: &Value) -> Option<Self> {
+        let text = |name: &str| jwk[name].as_str();
+        let public = match text("kty").filter(|_| text("use").is_none_or(|usage| usage == "sig"))? {
+            "RSA" => DecodingKey::from_rsa_components(text("n")?, text("e")?),
+            "EC" => DecodingKey::from_ec_components(text("x")?, text("y")?),
+            "OKP" if text("crv")? == "Ed25519" => DecodingKey::from_ed_components(text("x")?),
+            _ => return None,
+        };
+        let algorithm = text("alg").map(str::parse).transpose().ok()?;
+        Some(Self { id: text("kid").map(str::to_owned), algorithm, public: public.ok()? })
+    }
+}
+
+/// The issuer in an OpenID Connect discovery document.
+pub fn discovered_issuer(document: &[u8]) -> Option<String> {
+    let document: Value = serde_json::from_slice(document).ok()?;
+    Some(document["issuer"].as_str()?.to_owned())
+}
+
+/// When a token expires, in milliseconds since 1970, if it is a JWT. Does not verify it.
+pub(super) fn unverified_expiry_ms(token: &str) -> Option<i64> {
+    time_ms(&insecure_decode_claims(token).ok()?, "exp")
+}
+
+fn time_ms(claims: &Value, name: &str) -> Option<i64> {
+    claims[name].as_f64().map(|seconds| (seconds * 1000.0) as i64)
+}
+
+/// Which tokens a listener accepts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenRules {
+    /// Without it, the claim `iss` is not checked.
+    pub issuer: Option<String>,
+    /// A token must be for one of them. If there is none, a token must not name any.
+    pub audiences: Vec<String>,
+    /// The claim with the name of the principal.
+    pub subject_claim: String,
+    /// How far the clocks of issuer and broker may differ.
+    pub clock_skew: Duration,
+}
+
+/// A valid token.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Verified {
+    /// The name of its principal.
+    pub user: String,
+    /// How much longer it is accepted. At least a millisecond.
+    pub lifetime: Duration,
+}
+
+/// Why a token is refused. It contains nothing with which a client could log in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TokenError {
+    /// For the client.
+    pub summary: &'static str,
+    /// For the broker's log, after the summary.
+    pub detail: String,
+}
+
+impl TokenError {
+    const UNKNOWN_KEY: &str = "the issuer does not have the key of the token";
+
+    /// Whether newer keys could verify the token.
+    pub fn is_unknown_key(&self) -> bool {
+        self.summary == Self::UNKNOWN_KEY
+    }
+}
+
+fn refused(summary: &'static str, detail: impl Into<String>) -> TokenError {
+    TokenError { summary, detail: detail.into() }
+}
+
+/// A value of a token, for the log.
+fn shown(value: &Value) -> String {
+    format!("{:.200}", value.to_string())
+}
+
+impl TokenRules {
+    /// Checks the signature and the claims of a token.
+    ///
+    /// # Errors
+    /// The first problem.
+    pub fn verify(&self, jwt: &str, keys: &KeySet, now_ms: i64) -> Result<Verified, TokenError> {
+        let claims = self.signed_claims(jwt, keys)?;
+        let missing = |name: &str| refused("the token lacks a claim", name);
+        let user = claims[&self.subject_claim].as_str().filter(|user| !user.trim().is_empty());
+        let user = user.ok_or_else(|| missing(&self.subject_claim))?;
+        time_ms(&claims, "iat").ok_or_else(|| missing("iat"))?;
+        let skew_ms = i64::try_from(self.clock_skew.as_millis()).unwrap_or(i64::MAX);
+        let time = |claim: &str| {
+            let time = jiff::Timestamp::from_millisecond(time_ms(&claims, claim).unwrap_or_default());
+            format!("user {user:?}, {claim} is {}", time.unwrap_or(jiff::Timestamp::MAX))
+        };
+        if !claims["nbf"].is_null()
+            && time_ms(&claims, "nbf").is_none_or(|ms| ms > now_ms.saturating_add(skew_ms))
+        {
+            return Err(refused("the token is not valid yet", time("nbf")));
+        }
+        let expires_ms = time_ms(&claims, "exp").ok_or_else(|| missing("exp"))?;
+        match u64::try_from(expires_ms.saturating_add(skew_ms).saturating_sub(now_ms)) {
+            Ok(ms @ 1..) => Ok(Verified { user: user.to_owned(), lifetime: Duration::from_millis(ms) }),
+            _ => Err(refused("the token has expired", time("exp"))),
+        }
+    }
+
+    /// Checks the signature, the issuer and the audience.
+    fn signed_claims(&self, jwt: &str, keys: &KeySet) -> Result<Value, TokenError> {
+        install_provider();
+        let malformed = || {
+            let algorithms = "use RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA";
+            refused("the token is not a JWT that is signed with a public key", algorithms)
+        };
+        let header = jsonwebtoken::decode_header(jwt).map_err(|_| malformed())?;
+        if header.alg.family() == AlgorithmFamily::Hmac {
+            return Err(malformed());
+        }
+        let mut validation = Validation::new(header.alg);
+        // The library would read the clock.
+        validation.validate_exp = false;
+        validation.iss = self.issuer.clone().map(|issuer| [issuer].into());
+        validation.aud = (!self.audiences.is_empty()).then(|| self.audiences.iter().cloned().collect());
+        let required = [("iss", &validation.iss), ("aud", &validation.aud)].into_iter();
+        validation.required_spec_claims =
+            required.filter(|(_, expected)| expected.is_some()).map(|(name, _)| name.to_owned()).collect();
+        let claim = |name: &str| shown(&insecure_decode_claims::<Value>(jwt).unwrap_or_default()[name]);
+        let key_id = || format!("kid is {}, iss is {}", shown(&header.kid.clone().into()), claim("iss"));
+        let mut has_key = false;
+        for key in keys.0.iter().filter(|key| header.kid.is_none() || key.id == header.kid) {
+            has_key = header.kid.is_some();
+            if key.public.family() != header.alg.family() || key.algorithm.is_some_and(|it| it != header.alg)
+            {
+                continue;
+            }
+            return match jsonwebtoken::decode(jwt, &key.public, &validation)
+                .map_err(|error| error.into_kind())
+            {
+                Ok(token) => Ok(token.claims),
+                Err(ErrorKind::InvalidSignature) => continue,
+                Err(ErrorKind::MissingRequiredClaim(name)) => Err(refused("the token lacks a claim", name)),
+                Err(ErrorKind::InvalidIssuer) => {
+                    let expected = self.issuer.as_deref().unwrap_or_default();
+                    Err(refused(
+                        "the token has another issuer",
+                        format!("iss is {}, not {expected:?}", claim("iss")),
+                    ))
+                }
+                Err(ErrorKind::InvalidAudience) => {
+                    let expected = format!("sasl.oauthbearer.expected.audience is {:?}", self.audiences);
+                    Err(refused(
+                        "the token is for another audience",
+                        format!("aud is {}, {expected}", claim("aud")),
+                    ))
+                }
+                Err(_) => Err(malformed()),
+            };
+        }
+        Err(refused(
+            if has_key { "the signature of the token is wrong" } else { TokenError::UNKNOWN_KEY },
+            key_id(),
+        ))
+    }
+}
+
+/// Lets `jsonwebtoken` verify with ring, which TLS uses anyway.
+fn install_provider() {
+    static PROVIDER: CryptoProvider = CryptoProvider {
+        signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
+        verifier_factory: |algorithm, key| Ok(Box::new(RingVerifier(*algorithm, key.clone()))),
+        key_utils: KeyUtils::new_unimplemented(),
+    };
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| {
+        // Fails if the program has installed another provider, which works as well.
+        let _ = PROVIDER.install_default();
+    });
+}
+
+struct RingVerifier(Algorithm, DecodingKey);
+
+impl JwtVerifier for RingVerifier {
+    fn algorithm(&self) -> Algorithm {
+        self.0
+    }
+}
+
+impl Verifier<Vec<u8>> for RingVerifier {
+    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> Result<(), signature::Error> {
+        let verified = match self.1.kind() {
+            DecodingKeyKind::RsaModulusExponent { n, e } => {
+                let parameters = match self.0 {
+                    Algorithm::RS256 => &algorithms::RSA_PKCS1_2048_8192_SHA256,
+                    Algorithm::RS384 => &algorithms::RSA_PKCS1_2048_8192_SHA384,
+                    Algorithm::RS512 => &algorithms::RSA_PKCS1_2048_8192_SHA512,
+                    Algorithm::PS256 => &algorithms::RSA_PSS_2048_8192_SHA256,
+                    Algorithm::PS384 => &algorithms::RSA_PSS_2048_8192_SHA384,
+                    Algorithm::PS512 => &algorithms::RSA_PSS_2048_8192_SHA512,
+                    _ => return Err(signature::Error::new()),
+                };
+                // Some issuers publish the sign byte of Java's numbers.
+                let n = n.strip_prefix(&[0]).unwrap_or(n);
+                RsaPublicKeyComponents { n, e: e.as_slice() }.verify(parameters, message, signature)
+            }
+            DecodingKeyKind::SecretOrDer(point) => {
+                let algorithm: &'static dyn algorithms::VerificationAlgorithm = match self.0 {
+                    Algorithm::ES256 => &algorithms::ECDSA_P256_SHA256_FIXED,
+                    Algorithm::ES384 => &algorithms::ECDSA_P384_SHA384_FIXED,
+                    Algorithm::EdDSA => &algorithms::ED25519,
+                    _ => return Err(signature::Error::new()),
+                };
+                UnparsedPublicKey::new(algorithm, point).verify(message, signature)
+            }
+        };
+        verified.map_err(|_| signature::Error::new())
+    }
+}
