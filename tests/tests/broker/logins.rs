@@ -76,6 +76,13 @@ fn log_in(
     }
 }
 
+fn salt_of_unknown_user(address: SocketAddr) -> String {
+    let mut connection = Connection::open(address);
+    handshake(&mut connection, SCRAM);
+    let challenge = authenticate(&mut connection, b"n,,n=ghost,r=abc").auth_bytes;
+    str::from_utf8(&challenge).unwrap().split_once(",s=").unwrap().1.to_owned()
+}
+
 /// Runs `millrace` with arguments separated by spaces. Returns its standard output, or its standard error if it fails.
 fn run(
     at: SocketAddr,
@@ -232,8 +239,10 @@ fn a_new_password_applies_to_new_connections_and_survives_a_restart() {
     );
     admin("users delete admin --yes", "").unwrap();
 
+    let before = salt_of_unknown_user(sasl);
     secured.broker.process.kill();
     secured.broker.restart();
+    assert_eq!(salt_of_unknown_user(sasl), before);
     assert!(can_log_in("a,b=c", "новый пароль"));
     assert!(!can_log_in("admin", "admin-secret"), "the initial users belong to a new cluster only");
     let listed = run(sasl, [SCRAM, "tool", "x"], "users list", "").unwrap();
@@ -308,6 +317,7 @@ fn nodes_log_in_to_each_other_and_renew_their_sessions() {
         admin(0, "topics create orders --replication-factor 3 --config min.insync.replicas=3", "").ok()
     });
     admin(1, "produce orders", "one\ntwo\n").unwrap();
+    assert_eq!(clients.map(salt_of_unknown_user).to_vec(), vec![salt_of_unknown_user(clients[0]); 3]);
     for (index, address) in clients.into_iter().enumerate() {
         let user = format!("user-{index}");
         let password = admin(index, &format!("users create {user}"), "").unwrap();

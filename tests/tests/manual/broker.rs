@@ -94,10 +94,14 @@ fn the_page_of_metrics_is_current() {
     });
 
     // The metrics of certificates need a listener with TLS, and a connection that it refuses.
-    let (pki, [plain, tls, http_of_tls]) = (Pki::default(), [(); 3].map(|()| local_address()));
+    // Those of tokens need one with OAUTHBEARER.
+    let (pki, [plain, tls, sasl, http_of_tls]) = (Pki::default(), [(); 4].map(|()| local_address()));
+    pki.write("jwks.json", r#"{"keys":[]}"#);
     pki.issue("broker", "ca");
     let settings = [
-        format!("listeners=PLAINTEXT://{plain},SSL://{tls}"),
+        format!("listeners=PLAINTEXT://{plain},SSL://{tls},SASL_SSL://{sasl}"),
+        "sasl.enabled.mechanisms=OAUTHBEARER".to_owned(),
+        format!("sasl.oauthbearer.jwks.endpoint.url=file:{}", pki.path("jwks.json").display()),
         format!("http.listen={http_of_tls}"),
         pki.setting("ssl.keystore.location", "broker.pem"),
     ];

@@ -264,3 +264,76 @@ impl Verifier<Vec<u8>> for RingVerifier {
         verified.map_err(|_| signature::Error::new())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use base64::Engine as _;
+    use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
+    use ring::rand::SystemRandom;
+    use ring::signature::{EcdsaKeyPair, Ed25519KeyPair, KeyPair as _};
+    use serde_json::json;
+
+    use super::*;
+
+    /// A key, and a token of it that expires at second 100.
+    fn signed(algorithm: &str) -> (Value, String) {
+        let parts =
+            [json!({ "alg": algorithm, "kid": "k" }), json!({ "sub": "alice", "iat": 0, "exp": 100 })];
+        let (message, random) =
+            (parts.map(|part| BASE64.encode(part.to_string())).join("."), SystemRandom::new());
+        let token = |signature: &[u8]| format!("{message}.{}", BASE64.encode(signature));
+        let curve = match algorithm {
+            "ES256" => &algorithms::ECDSA_P256_SHA256_FIXED_SIGNING,
+            "ES384" => &algorithms::ECDSA_P384_SHA384_FIXED_SIGNING,
+            _ => {
+                let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+                let key = json!({ "kid": "k", "kty": "OKP", "crv": "Ed25519", "x": BASE64.encode(pair.public_key()) });
+                return (key, token(pair.sign(message.as_bytes()).as_ref()));
+            }
+        };
+        let document = EcdsaKeyPair::generate_pkcs8(curve, &random).unwrap();
+        let pair = EcdsaKeyPair::from_pkcs8(curve, document.as_ref(), &random).unwrap();
+        let point = &pair.public_key().as_ref()[1..];
+        let (x, y) = point.split_at(point.len() / 2);
+        let key = json!({ "kid": "k", "kty": "EC", "x": BASE64.encode(x), "y": BASE64.encode(y) });
+        (key, token(pair.sign(&random, message.as_bytes()).unwrap().as_ref()))
+    }
+
+    fn verify(keys: &[Value], token: &str, now_ms: i64) -> Result<Duration, &'static str> {
+        let clock_skew = Duration::from_secs(30);
+        let rules =
+            TokenRules { issuer: None, audiences: Vec::new(), subject_claim: "sub".to_owned(), clock_skew };
+        let keys = KeySet::parse(json!({ "keys": keys }).to_string().as_bytes()).unwrap();
+        rules.verify(token, &keys, now_ms).map(|verified| verified.lifetime).map_err(|error| error.summary)
+    }
+
+    #[test]
+    fn a_token_needs_its_own_key_and_lasts_until_the_skew_has_passed() {
+        let (keys, tokens): (Vec<_>, Vec<_>) = ["ES256", "ES384", "EdDSA"].map(signed).into_iter().unzip();
+        for (index, token) in tokens.iter().enumerate() {
+            assert_eq!(verify(&keys, token, 129_999), Ok(Duration::from_millis(1)));
+            assert_eq!(verify(&keys, token, 130_000), Err("the token has expired"));
+            let others = [&keys[..index], &keys[index + 1..], &[signed("ES256").0]].concat();
+            assert_eq!(verify(&others, token, 0), Err("the signature of the token is wrong"));
+        }
+    }
+
+    #[test]
+    fn a_key_is_used_only_for_its_purpose() {
+        let (key, token) = signed("ES256");
+        for (name, value, is_used) in [
+            ("use", "sig", true),
+            ("alg", "ES256", true),
+            ("use", "enc", false),
+            ("alg", "ES384", false),
+            ("alg", "ECDH-ES", false),
+            ("kty", "oct", false),
+            ("kid", "other", false),
+        ] {
+            let mut key = key.clone();
+            key[name] = value.into();
+            assert_eq!(verify(&[json!("junk"), key], &token, 0).is_ok(), is_used, "{name} {value}");
+        }
+        assert!(KeySet::parse(json!({ "keys": vec![key; 101] }).to_string().as_bytes()).is_err());
+    }
+}

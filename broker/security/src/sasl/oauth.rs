@@ -198,3 +198,56 @@ pub fn error_in_response(body: &[u8]) -> Option<&'static str> {
     ];
     codes.into_iter().find(|code| response["error"] == *code)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn http_needs_loopback_or_the_permission_of_the_user() {
+        let parse =
+            |url, options| Location::parse(url, &Modules::default(), options).map(|it| it.to_string());
+        for url in
+            ["https://issuer.test/keys", "http://localhost:1/", "http://[::1]:1/keys", "http://127.0.0.1/"]
+        {
+            assert_eq!(parse(url, "").as_deref(), Ok(url));
+        }
+        for url in [
+            "http://issuer.test/",
+            "http://localhost.test/",
+            "http://localhost@a.test/",
+            "ftp://a.test/",
+            "/keys",
+        ] {
+            assert!(parse(url, "").is_err(), "{url}");
+        }
+        let options = format!("-Xmx1g -D{ALLOWED_URLS}=file:/a,http://issuer.test/keys");
+        assert!(
+            parse("http://issuer.test/keys", &options).is_ok()
+                && parse("http://issuer.test/", &options).is_err()
+        );
+        assert_eq!(
+            [parse("file:/a", ""), parse("file:///a", "")],
+            [Ok("/a".to_owned()), Ok("/a".to_owned())]
+        );
+    }
+
+    #[test]
+    fn settings_take_precedence_over_the_login_module() {
+        let class = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+        let modules =
+            Modules::parse(&format!("{class} required clientId=old clientSecret=\"a:b\" extension_a=b;"))
+                .unwrap();
+        let settings = [
+            (TOKEN_URL, "https://issuer.test"),
+            (CLIENT_ID, "new"),
+            ("sasl.oauthbearer.header.urlencode", "true"),
+        ];
+        let get = |key| settings.iter().find(|(other, _)| *other == key).map(|(_, value)| *value);
+        let source = TokenSource::new(get, &modules, "").unwrap();
+        assert_eq!(source.extensions, "a=b\x01");
+        let expected = format!("Basic {}", BASE64_STANDARD.encode("new:a%3Ab"));
+        assert_eq!(source.request.unwrap().authorization.expose(), expected);
+        assert_eq!(TokenSource::new(get, &Modules::default(), "").unwrap_err().0, CLIENT_SECRET);
+    }
+}

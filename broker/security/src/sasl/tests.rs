@@ -51,6 +51,7 @@ fn log_in(
                 break Ok(user);
             }
             Ok(Step::Check(check)) => break check.run(),
+            Ok(Step::Verify { .. }) => unreachable!("these logins have passwords"),
             Err(failure) => break Err(failure),
         }
     };

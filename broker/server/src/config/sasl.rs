@@ -53,6 +53,8 @@ pub(crate) struct SaslConfig {
     pub(crate) at_brokers: Option<Arc<Login>>,
     /// This node's login at controllers.
     pub(crate) at_controllers: Option<Arc<Login>>,
+    /// The users that have a password for any listener of clients. They can log in to the status page.
+    pub(crate) http_users: ListenerUsers,
     /// The users of a new cluster.
     pub(crate) initial_users: Vec<(String, SaltedPassword)>,
 }
@@ -112,7 +114,14 @@ impl SaslConfig {
         for listener in config.listeners.iter().filter(|listener| listener.protocol.has_sasl()) {
             reader.check_classes()?;
             let own = sasl.at_controllers.as_deref().filter(|_| listener.is_for_controller);
-            sasl.listeners.insert(listener.name.clone(), Arc::new(reader.listener(listener, own, warnings)?));
+            let logins = reader.listener(listener, own, warnings)?;
+            if !listener.is_for_controller
+                && logins.mechanisms.iter().any(|(it, _)| *it != Mechanism::OAuthBearer)
+            {
+                sasl.http_users.passwords.extend(logins.users.passwords.clone());
+                sasl.http_users.plain_with.extend(&logins.users.plain_with);
+            }
+            sasl.listeners.insert(listener.name.clone(), Arc::new(logins));
         }
         if let Some((key, text)) = reader.get(INITIAL_USERS) {
             sasl.initial_users = parse_initial_users(text).map_err(|reason| settings.error(key, &reason))?;

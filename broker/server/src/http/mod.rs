@@ -1,5 +1,6 @@
 //! The HTTP listener for the status page, health checks, metrics and log levels. It also serves while the broker starts.
 
+mod login;
 mod metrics;
 mod page;
 
@@ -7,16 +8,17 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use axum::Router;
+use axum::extract::State;
 use axum::extract::connect_info::{ConnectInfo, Connected};
-use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::middleware::{Next, from_fn};
+use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::IncomingStream;
+use axum::{Extension, Router};
 use millrace_http::LimitedListener;
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{ClusterImage, NO_LEADER, PartitionImage};
 use millrace_network::{Connections, Peers};
 use millrace_partitions::{FetchSessions, Partitions};
@@ -26,8 +28,11 @@ use millrace_runtime::blocking::CpuPool;
 use tokio::sync::Mutex;
 use tracing::error;
 
+use self::login::Attempts;
+pub(crate) use self::login::needs_login;
 use self::metrics::{RecordTimes, scrape};
 pub(crate) use self::page::{Page, creating_topic, program};
+use crate::authorization::{Access, Authorization};
 use crate::config::LiveConfig;
 use crate::coordinators::Groups;
 use crate::logging::LogLevels;
@@ -37,6 +42,7 @@ use crate::metrics::Metrics;
 /// What the page, the probes and the metrics read.
 pub(crate) struct Sources {
     pub(crate) certificates: Vec<Arc<millrace_network::ListenerTls>>,
+    pub(crate) authorization: Option<Arc<Authorization>>,
     pub(crate) config: Arc<LiveConfig>,
     pub(crate) metadata: MetadataView,
     pub(crate) quorum: Arc<Quorum>,
@@ -60,8 +66,9 @@ pub(crate) struct HttpState {
     pub(crate) page: Arc<Page>,
     /// Whether all replicas of this broker have been in sync since it started.
     pub(crate) has_caught_up: Arc<AtomicBool>,
-    /// HTTP clients have no principal, so they get only probes, metrics and health then.
-    pub(crate) has_authorizer: bool,
+    /// Whether clients without a login get only probes, metrics and health.
+    pub(crate) needs_login: bool,
+    pub(crate) attempts: Arc<Mutex<Attempts>>,
 }
 
 /// The client's address.
@@ -78,7 +85,7 @@ impl Connected<IncomingStream<'_, LimitedListener>> for Client {
 pub(crate) async fn serve(listener: LimitedListener, state: HttpState) {
     let restricted =
         Router::new().route("/log-level", get(get_levels).put(set_levels)).merge(page::data_router());
-    let restricted = if state.has_authorizer { restricted.route_layer(from_fn(forbid)) } else { restricted };
+    let restricted = restricted.route_layer(from_fn_with_state(state.clone(), login::require));
     let router = Router::new()
         .route("/metrics", get(get_metrics))
         .route("/livez", get(async || "ok\n"))
@@ -95,13 +102,6 @@ pub(crate) async fn serve(listener: LimitedListener, state: HttpState) {
         }
         () = page::take_samples(state) => {}
     }
-}
-
-/// Answers instead of the routes that would bypass the ACLs.
-async fn forbid(_: Request, _: Next) -> Response {
-    let reason = "This broker has an authorizer, and HTTP has no login. For topics, groups, records and log levels, use the \
-                  millrace commands as a user with permissions.\n";
-    (StatusCode::FORBIDDEN, reason).into_response()
 }
 
 /// Ready while records can be read. After a start, the broker first copies the records that it has missed, so that Kubernetes
@@ -164,7 +164,13 @@ async fn get_metrics(State(state): State<HttpState>) -> Response {
     }
 }
 
-async fn get_levels(State(state): State<HttpState>) -> String {
+async fn get_levels(State(state): State<HttpState>, Extension(access): Extension<Access>) -> Response {
+    login::check(&access, Operation::DESCRIBE_CONFIGS, Resource::CLUSTER)
+        .map(|()| levels(&state))
+        .into_response()
+}
+
+fn levels(state: &HttpState) -> String {
     state.levels.all().iter().map(|(target, level)| format!("{target}={level}\n")).collect()
 }
 
@@ -173,6 +179,7 @@ async fn get_levels(State(state): State<HttpState>) -> String {
 async fn set_levels(
     ConnectInfo(client): ConnectInfo<Client>,
     State(state): State<HttpState>,
+    Extension(access): Extension<Access>,
     body: String,
 ) -> Response {
     if !client.0.ip().to_canonical().is_loopback() {
@@ -180,8 +187,11 @@ async fn set_levels(
             "log levels can only be changed from 127.0.0.1; in Kubernetes, use kubectl port-forward\n";
         return (StatusCode::FORBIDDEN, reason).into_response();
     }
+    if let Err(refusal) = login::check(&access, Operation::ALTER_CONFIGS, Resource::CLUSTER) {
+        return refusal.into_response();
+    }
     match state.levels.replace(&body) {
-        Ok(()) => get_levels(State(state)).await.into_response(),
+        Ok(()) => levels(&state).into_response(),
         Err(reason) => (StatusCode::BAD_REQUEST, format!("{reason}\n")).into_response(),
     }
 }
@@ -222,7 +232,8 @@ mod tests {
             record_times: Arc::default(),
             page: Arc::default(),
             has_caught_up: Arc::default(),
-            has_authorizer: false,
+            needs_login: false,
+            attempts: Arc::default(),
         };
         let cases = [
             ("127.0.0.1:1", StatusCode::OK),
@@ -233,7 +244,9 @@ mod tests {
         ];
         for (address, status) in cases {
             let client = ConnectInfo(Client(address.parse().unwrap()));
-            let response = set_levels(client, State(state.clone()), "error".to_owned()).await;
+            let response =
+                set_levels(client, State(state.clone()), Extension(Access::default()), "error".to_owned())
+                    .await;
             assert_eq!(response.status(), status, "{address}");
         }
     }

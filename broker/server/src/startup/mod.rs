@@ -107,7 +107,8 @@ pub(crate) async fn run_in(
         record_times: Arc::default(),
         page: Arc::default(),
         has_caught_up: Arc::default(),
-        has_authorizer: settings.authorizer.is_some(),
+        needs_login: http::needs_login(&settings),
+        attempts: Arc::default(),
     };
     let http_task = http.map(|listener| tokio::spawn(http::serve(listener, http_state)));
 
@@ -241,6 +242,7 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
 fn http_sources(services: &Services, certificates: Certificates) -> Arc<http::Sources> {
     Arc::new(http::Sources {
         certificates: certificates.0,
+        authorization: services.authorization.clone(),
         config: Arc::clone(&services.config),
         quorum: Arc::clone(&services.quorum),
         peers: Arc::clone(&services.peers),

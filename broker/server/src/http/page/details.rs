@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{GROUP_METADATA_TOPIC, ResourceType};
 use millrace_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
@@ -12,8 +13,10 @@ use millrace_protocol::{ErrorCode, Message};
 use millrace_runtime::clock::now_ms;
 use serde_json::{Value, json};
 
+use super::may_describe_topic;
 use super::status::is_offline;
 use super::view::{Commit, View, commits};
+use crate::authorization::Access;
 use crate::coordinators::partition_for;
 use crate::http::Sources;
 use crate::http::metrics::Lookup;
@@ -24,7 +27,7 @@ const ROWS_MAX: usize = 1000;
 const DESCRIBE_GROUPS_VERSION: i16 = 6;
 
 /// The partitions and settings of a topic; `None` if it does not exist.
-pub(super) fn topic(sources: &Sources, view: &View, name: &str) -> Option<Value> {
+pub(super) fn topic(sources: &Sources, view: &View, name: &str, access: &Access) -> Option<Value> {
     let image = sources.metadata.load();
     let topic = image.topics.by_name(name)?;
     let partitions = topic.partitions.iter().take(ROWS_MAX).map(|(index, partition)| {
@@ -44,9 +47,11 @@ pub(super) fn topic(sources: &Sources, view: &View, name: &str) -> Option<Value>
             "bytes": log.and_then(|log| log.bytes),
         })
     });
-    let settings = image.configs.of(ResourceType::Topic, name).iter();
+    let may_see_settings = access.allows(Operation::DESCRIBE_CONFIGS, Resource::topic(name));
+    let settings = image.configs.of(ResourceType::Topic, name).iter().filter(|_| may_see_settings);
     Some(json!({
         "name": name,
+        "may_read": access.allows(Operation::READ, Resource::topic(name)),
         "partition_count": topic.partition_count(),
         "partitions": partitions.collect::<Vec<_>>(),
         "settings": settings.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>(),
@@ -98,6 +103,7 @@ pub(super) fn group(
     view: &View,
     lookup: &mut Lookup<'_>,
     name: &str,
+    access: &Access,
 ) -> Result<Value, ErrorCode> {
     let (group, commits) = find_group(sources, view, name)?;
     let mut positions: BTreeMap<(String, i32), Position> = BTreeMap::new();
@@ -110,6 +116,7 @@ pub(super) fn group(
         let position = positions.entry((commit.topic.to_string(), commit.index)).or_default();
         position.committed = Some(commit);
     }
+    positions.retain(|(topic, _), _| may_describe_topic(access, topic));
     let now_ms = now_ms();
     let mut lag_by_member: HashMap<usize, Option<i64>> = HashMap::new();
     let mut partitions: Vec<(i64, Value)> = Vec::with_capacity(positions.len());

@@ -1,13 +1,17 @@
 //! The consumer groups of the cluster: how far each is behind, and why.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use millrace_coordinator::GroupState;
+use millrace_metadata::acls::{Operation, Resource};
 use serde_json::{Value, json};
 
+use super::may_describe_topic;
 use super::sample::Rates;
 use super::view::{Group, View};
+use crate::authorization::Access;
 use crate::http::Sources;
 use crate::http::metrics::Lookup;
 
@@ -155,6 +159,27 @@ impl GroupRow {
                 .then(|| (rate(now.committed, before.committed), rate(now.end, before.end)))
         });
         row
+    }
+
+    /// What a user may see of this group. As in OffsetFetch, the offsets of topics that it may not describe are missing.
+    pub(super) fn visible(&self, access: &Access) -> Option<Cow<'_, Self>> {
+        if !access.allows(Operation::DESCRIBE, Resource::group(&self.name)) {
+            return None;
+        }
+        let is_visible = |(topic, _): &(Arc<str>, i64)| may_describe_topic(access, topic);
+        if self.topics.iter().all(is_visible) {
+            return Some(Cow::Borrowed(self));
+        }
+        let topics: Vec<_> = self.topics.iter().filter(|topic| is_visible(topic)).cloned().collect();
+        let lag = self.lag.and(topics.iter().map(|(_, lag)| *lag).reduce(i64::saturating_add));
+        Some(Cow::Owned(Self {
+            topics,
+            lag,
+            seconds: None,
+            last_commit_ms: None,
+            rates: None,
+            ..self.clone()
+        }))
     }
 
     pub(super) fn cause(&self, now_ms: i64) -> Cause {

@@ -1,5 +1,5 @@
 //! The status page: three static files, and the JSON that they show. It is read-only, and shows the whole cluster:
-//! while a browser is open, this broker asks the others, once for all browsers.
+//! while a browser is open, this broker asks the others, once for all browsers. Each response has only what its user may see.
 
 mod brokers;
 mod commands;
@@ -18,14 +18,14 @@ use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Query, State};
 use axum::http::header::{
-    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
-use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Json, Router};
+use axum::{Extension, Json, Router};
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_runtime::blocking;
 use parking_lot::Mutex;
@@ -38,8 +38,10 @@ use self::sample::{History, Sample};
 use self::status::{Status, TopicOrder};
 use self::view::View;
 use self::writes::ClusterRates;
+use super::login::{self, is_local};
 use super::metrics::RecordTimes;
 use super::{Client, HttpState};
+use crate::authorization::Access;
 use crate::http::Sources;
 
 /// How long a status is used for all browsers. It is used longer if it takes long to compute, so that open pages use
@@ -158,15 +160,26 @@ impl Default for StatusQuery {
     }
 }
 
-async fn get_status(State(state): State<HttpState>, Query(query): Query<StatusQuery>) -> Response {
+async fn get_status(
+    ConnectInfo(client): ConnectInfo<Client>,
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    Query(query): Query<StatusQuery>,
+) -> Response {
     let Some(sources) = state.sources.get().cloned() else {
         return Json(json!({ "starting": true })).into_response();
     };
-    if state.has_authorizer {
-        return Json(status::health(&sources)).into_response();
-    }
-    let status = read_status(&state, sources).await;
-    Json(status.to_json(&query)).into_response()
+    let access = match login::access(&state, client, &headers).await {
+        Ok(Some(access)) => access,
+        Ok(None) => {
+            let mut health = status::health(&sources);
+            health["can_log_in"] = is_local(client, &headers).into();
+            return Json(health).into_response();
+        }
+        Err(refusal) => return refusal.into_response(),
+    };
+    let status = read_status(&state, Arc::clone(&sources)).await;
+    Json(blocking::in_place(|| status.to_json(&sources, &query, &access))).into_response()
 }
 
 async fn read_status(state: &HttpState, sources: Arc<Sources>) -> Arc<Status> {
@@ -215,12 +228,19 @@ struct NameQuery {
     name: String,
 }
 
-async fn get_topic(State(state): State<HttpState>, Query(query): Query<NameQuery>) -> Response {
+async fn get_topic(
+    State(state): State<HttpState>,
+    Extension(access): Extension<Access>,
+    Query(query): Query<NameQuery>,
+) -> Response {
+    if let Err(refusal) = login::check(&access, Operation::DESCRIBE, Resource::topic(&query.name)) {
+        return refusal.into_response();
+    }
     let Some(sources) = state.sources.get().cloned() else { return starting() };
     let status = read_status(&state, Arc::clone(&sources)).await;
-    let groups = status.groups_of(&query.name);
+    let groups = status.groups_of(&query.name, &access);
     let missing_coordinators = json!(status.view.missing_coordinators);
-    match blocking::run(move || details::topic(&sources, &status.view, &query.name)).await {
+    match blocking::run(move || details::topic(&sources, &status.view, &query.name, &access)).await {
         Some(mut topic) => {
             topic["groups"] = groups.into();
             topic["missing_coordinators"] = missing_coordinators;
@@ -230,13 +250,20 @@ async fn get_topic(State(state): State<HttpState>, Query(query): Query<NameQuery
     }
 }
 
-async fn get_group(State(state): State<HttpState>, Query(query): Query<NameQuery>) -> Response {
+async fn get_group(
+    State(state): State<HttpState>,
+    Extension(access): Extension<Access>,
+    Query(query): Query<NameQuery>,
+) -> Response {
+    if let Err(refusal) = login::check(&access, Operation::DESCRIBE, Resource::group(&query.name)) {
+        return refusal.into_response();
+    }
     let Some(sources) = state.sources.get().cloned() else { return starting() };
     let status = read_status(&state, Arc::clone(&sources)).await;
-    let summary = status.group(&query.name);
+    let summary = status.group(&query.name, &access);
     let cache = Arc::clone(&state.page.cache).lock_owned().await;
     let group = blocking::run(move || {
-        details::group(&sources, &status.view, &mut cache.record_times.start_scrape(), &query.name)
+        details::group(&sources, &status.view, &mut cache.record_times.start_scrape(), &query.name, &access)
     });
     match group.await {
         Ok(mut group) => {
@@ -263,9 +290,13 @@ struct RecordsQuery {
 async fn get_records(
     ConnectInfo(client): ConnectInfo<Client>,
     State(state): State<HttpState>,
+    Extension(access): Extension<Access>,
     headers: HeaderMap,
     Query(query): Query<RecordsQuery>,
 ) -> Response {
+    if let Err(refusal) = login::check(&access, Operation::READ, Resource::topic(&query.topic)) {
+        return refusal.into_response();
+    }
     let Some(sources) = state.sources.get().cloned() else { return starting() };
     if !sources.config.load().http_records && !is_local(client, &headers) {
         let reason = "Records are shown only to browsers on the broker's machine. Open the page at localhost, use \
@@ -292,39 +323,10 @@ async fn get_records(
     }
 }
 
-/// Whether the browser runs on this machine and has opened a page of this machine. The second check is for websites
-/// whose names resolve to 127.0.0.1 (DNS rebinding).
-fn is_local(client: Client, headers: &HeaderMap) -> bool {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
-    let is_local_name = host.is_some_and(|host| {
-        let name = host.host().trim_start_matches('[').trim_end_matches(']');
-        let address = name.parse::<std::net::IpAddr>();
-        name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
-    });
-    is_local_name && client.0.ip().to_canonical().is_loopback()
+fn may_describe_topic(access: &Access, name: &str) -> bool {
+    access.allows(Operation::DESCRIBE, Resource::topic(name))
 }
 
 fn starting() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "The broker is starting.").into_response()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_browsers_on_this_machine_are_local() {
-        let cases = [
-            ("127.0.0.1:1", "localhost:9644", true),
-            ("[::1]:1", "[::1]:9644", true),
-            ("[::ffff:127.0.0.1]:1", "127.0.0.1:9644", true),
-            ("192.0.2.1:1", "localhost:9644", false),
-            ("127.0.0.1:1", "millrace.example.com", false),
-        ];
-        for (address, host, expected) in cases {
-            let headers = HeaderMap::from_iter([(HOST, HeaderValue::from_static(host))]);
-            assert_eq!(is_local(Client(address.parse().unwrap()), &headers), expected, "{address} {host}");
-        }
-        assert!(!is_local(Client(([127, 0, 0, 1], 1).into()), &HeaderMap::new()));
-    }
 }

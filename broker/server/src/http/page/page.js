@@ -11,6 +11,11 @@ const LINE_MAX = 80;
 
 const main = document.getElementById("main");
 const filter = document.getElementById("filter");
+const loginForm = document.getElementById("login");
+const logout = document.getElementById("logout");
+
+/** The header with the user's password. It is stored nowhere else, so a reload logs the user out. */
+let authorization;
 
 /** What the user has chosen, except for the topic or group, which is in the address. */
 const view = { order: "rate", ...ROWS, partition: "", before: "" };
@@ -308,7 +313,7 @@ function overview(status) {
   const orders = { rate: "busiest", name: "name", size: "size" };
   const order = Object.entries(orders).map(([key, name]) => h("button", { type: "button", "data-order": key, "aria-pressed": `${view.order === key}` }, name));
   show(
-    filter.value === "" && [answers(status), numbers(status, process), brokers(status)],
+    filter.value === "" && (status.restricted ? health(status, "Details of the brokers need the permission Describe on the cluster.") : [answers(status), numbers(status, process), brokers(status)]),
     groups.found > 0 && [
       h("div", { class: "title" }, h("h2", null, "Consumer groups"), h("span", { class: "muted" }, found(groups))),
       groupTable(groups.rows, status.now_ms),
@@ -317,12 +322,12 @@ function overview(status) {
     h("div", { class: "title" }, h("h2", null, "Topics"), h("span", { class: "muted" }, found(topics)), h("span", { class: "order muted" }, "Order: ", order)),
     filter.value !== "" || topics.rows.some((topic) => !topic.internal)
       ? topicTable(topics.rows, status)
-      : h("div", { class: "empty" }, "There are no topics yet.", status.first_command && [" To write the first records, type in a terminal on this broker's machine or in its pod:", h("pre", null, status.first_command)]),
+      : h("div", { class: "empty" }, authorization ? "There are no topics that you may describe." : "There are no topics yet.", status.first_command && [" To write the first records, type in a terminal on this broker's machine or in its pod:", h("pre", null, status.first_command)]),
     more(topics, "topics"),
   );
-  const about = [`${process.version}`, `up ${duration((status.now_ms - process.started_ms) / 1000)}`, `broker ${status.node}`, `cluster ${status.cluster}`];
-  document.getElementById("about").textContent = about.join(" · ");
-  const worst = status.problems[0]?.level;
+  const about = [process?.version, process && `up ${duration((status.now_ms - process.started_ms) / 1000)}`, `broker ${status.node}`, `cluster ${status.cluster}`];
+  document.getElementById("about").textContent = about.filter(Boolean).join(" · ");
+  const worst = status.problems?.[0]?.level;
   document.title = worst ? `${status.problems[0].what} – Millrace` : "Millrace";
 }
 
@@ -377,6 +382,7 @@ function pretty(text) {
 
 async function recordList(topic) {
   const title = h("div", { class: "title" }, h("h2", null, "Last records"));
+  if (!topic.may_read) return [title, h("p", { class: "muted" }, "Records need the permission Read on the topic.")];
   let result;
   try {
     result = await get("api/records", { topic: topic.name, partition: view.partition, before: view.before });
@@ -450,15 +456,18 @@ async function showGroup(name) {
 
 async function get(path, query) {
   const given = Object.entries(query).filter(([, value]) => value !== "");
-  const response = await fetch(`${path}?${new URLSearchParams(given)}`, { signal: AbortSignal.timeout(10_000) });
+  const sent = authorization;
+  const response = await fetch(`${path}?${new URLSearchParams(given)}`, { headers: sent ? { authorization: sent } : {}, signal: AbortSignal.timeout(10_000) });
+  // The response may be for a user who has logged out meanwhile.
+  if (sent !== authorization) throw new DOMException("The user has changed.", "InvalidStateError");
   if (response.ok) return response.json();
   const error = new Error(await response.text());
   error.status = response.status;
   throw error;
 }
 
-let timer;
-function healthOnly(status) {
+/** What a user without permissions for the cluster sees of it. */
+function health(status, reason) {
   const problems = [
     [!status.has_controller, "This broker has no active controller."],
     [status.offline_partitions, `Partitions without a leader: ${status.offline_partitions}.`],
@@ -466,11 +475,35 @@ function healthOnly(status) {
     [status.fenced_brokers, `Brokers that are down: ${status.fenced_brokers}.`],
     [status.under_replicated_partitions, `Under-replicated partitions: ${status.under_replicated_partitions}.`],
   ].filter(([exists]) => exists).map(([, text]) => answer("warning", text, "Run millrace cluster health for details."));
-  const reason = "The broker has an authorizer, so this page shows no topics, groups or records.";
   const summary = problems.length ? answer("warning", "Only health is shown.", reason) : answer("good", "The cluster is healthy.", reason);
-  show(h("ul", { class: "answers", role: "status" }, ...problems, summary));
+  return h("ul", { class: "answers", role: "status" }, ...problems, summary);
 }
 
+function showLogin(status) {
+  const how = status.can_log_in ? "log in" : "open this page at localhost, for example with kubectl port-forward, and log in";
+  show(health(status, `To see topics and groups, ${how}.`));
+  document.getElementById("about").textContent = `broker ${status.node}`;
+  document.title = "Millrace";
+  loginForm.hidden = !status.can_log_in;
+  filter.hidden = true;
+}
+
+function logIn(user, password) {
+  authorization = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
+  logout.textContent = `Log out ${user}`;
+  document.getElementById("refusal").textContent = "";
+  return update();
+}
+
+function logOut(reason) {
+  authorization = undefined;
+  logout.hidden = true;
+  document.getElementById("refusal").textContent = reason;
+  show();
+  return update();
+}
+
+let timer;
 let failingSince;
 
 async function update() {
@@ -484,14 +517,20 @@ async function update() {
     else {
       const status = await get("api/status", { find: filter.value, order: view.order, topics: view.topics, groups: view.groups });
       if (status.starting) show(h("ul", { class: "answers", role: "status" }, answer("warning", "The broker is starting.", "It checks its logs.")));
-      else if (status.restricted) healthOnly(status);
+      else if (!status.topics) showLogin(status);
       else overview(status);
     }
     failingSince = undefined;
   } catch (error) {
-    failingSince ??= new Date();
-    failure.textContent = error.status ? error.message : `The broker has not answered since ${failingSince.toLocaleTimeString()}. The page shows its last state.`;
+    if (error.name === "InvalidStateError") return;
+    if (authorization && [401, 429].includes(error.status)) return logOut(error.message);
+    // A link to a topic or group leads to the login first.
+    const status = error.status === 403 && !authorization && (await get("api/status", {}).catch(() => null));
+    if (status?.restricted) showLogin(status);
+    failingSince = status?.restricted ? undefined : (failingSince ?? new Date());
+    if (failingSince) failure.textContent = error.status ? error.message : `The broker has not answered since ${failingSince.toLocaleTimeString()}. The page shows its last state.`;
   }
+  if (authorization) [loginForm.hidden, logout.hidden, filter.hidden] = [true, false, false];
   failure.hidden = !failingSince;
   main.classList.toggle("old", Boolean(failingSince));
   clearTimeout(timer);
@@ -504,6 +543,13 @@ addEventListener("hashchange", () => {
   scrollTo(0, 0);
   update();
 });
+loginForm.addEventListener("submit", (event) => {
+  event.preventDefault();
+  const { user, password } = loginForm.elements;
+  logIn(user.value, password.value);
+  password.value = "";
+});
+logout.addEventListener("click", () => logOut(""));
 filter.addEventListener("input", () => {
   if (location.hash.length > 1) location.hash = "";
   else update();

@@ -4,8 +4,10 @@ use millrace_partitions::DiskError;
 use serde_json::{Value, json};
 
 use super::brokers::is_almost_full;
+use super::may_describe_topic;
 use super::status::TopicRow;
 use super::view::View;
+use crate::authorization::Access;
 use crate::config::{OWN_CLUSTER, OWN_CLUSTER_HELP};
 use crate::http::Sources;
 
@@ -17,16 +19,32 @@ const ALMOST_FULL_HELP: &str =
     "Producers fail when it is full. Shorten the retention of topics, or enlarge the disk.";
 
 #[derive(Default)]
-struct Problems(Vec<Value>);
+struct Problems(Vec<Problem>);
+
+pub(super) struct Problem {
+    level: &'static str,
+    what: String,
+    help: String,
+    /// A topic, and the end of `what` that names it.
+    example: Option<(String, String)>,
+}
+
+impl Problem {
+    pub(super) fn to_json(&self, access: &Access) -> Value {
+        let example = self.example.as_ref().filter(|(topic, _)| may_describe_topic(access, topic));
+        let what = format!("{}{}", self.what, example.map_or("", |(_, text)| text));
+        json!({ "level": self.level, "what": what, "help": self.help })
+    }
+}
 
 /// The problems, errors first.
-pub(super) fn list(sources: &Sources, view: &View, topics: &[TopicRow]) -> Vec<Value> {
+pub(super) fn list(sources: &Sources, view: &View, topics: &[TopicRow]) -> Vec<Problem> {
     let mut problems = Problems::default();
     problems.of_this_broker(sources);
     problems.of_other_brokers(view);
     problems.of_controller(sources, view);
     problems.of_partitions(view, topics);
-    problems.0.sort_by_key(|problem| problem["level"] != ERROR);
+    problems.0.sort_by_key(|problem| problem.level != ERROR);
     problems.0
 }
 
@@ -40,8 +58,8 @@ pub(super) fn active_controller(sources: &Sources, view: &View) -> Option<i32> {
 }
 
 impl Problems {
-    fn add(&mut self, level: &str, what: &str, help: &str) {
-        self.0.push(json!({ "level": level, "what": what, "help": help }));
+    fn add(&mut self, level: &'static str, what: &str, help: &str) {
+        self.0.push(Problem { level, what: what.to_owned(), help: help.to_owned(), example: None });
     }
 
     fn of_this_broker(&mut self, sources: &Sources) {
@@ -70,11 +88,13 @@ impl Problems {
         }
         let damaged: Vec<_> = partitions.all().into_iter().filter(|it| it.log().needs_repair()).collect();
         if let Some(first) = damaged.iter().map(|it| it.log().partition()).min() {
-            self.add(
-                ERROR,
-                &format!("replicas with damaged or missing records: {}, such as {first}", damaged.len()),
-                "The broker copies them from other replicas, which must be running. Until then, consumers may wait there.",
-            );
+            let help = "The broker copies them from other replicas, which must be running. Until then, consumers may wait there.";
+            self.0.push(Problem {
+                level: ERROR,
+                what: format!("replicas with damaged or missing records: {}", damaged.len()),
+                help: help.to_owned(),
+                example: Some((first.topic.to_string(), format!(", such as {first}"))),
+            });
         }
     }
 
@@ -155,7 +175,7 @@ impl Problems {
         );
         let is_certain = view.reports.values().all(|report| report.error.is_none())
             && topics.iter().all(|topic| topic.unreported == 0);
-        let help = if is_certain && self.0.iter().all(|problem| problem["level"] != ERROR) {
+        let help = if is_certain && self.0.iter().all(|problem| problem.level != ERROR) {
             "Clients are not affected, but they may be if another broker fails."
         } else {
             "Some of their replicas are behind or do not answer."
@@ -173,7 +193,7 @@ impl Problems {
         &mut self,
         topics: &[TopicRow],
         count: fn(&TopicRow) -> usize,
-        (level, what): (&str, &str),
+        (level, what): (&'static str, &str),
         help: &str,
     ) {
         let affected = || topics.iter().filter(|topic| count(topic) > 0);
@@ -184,6 +204,7 @@ impl Problems {
             others => format!(" and {others} other topics"),
         };
         let total: usize = affected().map(count).sum();
-        self.add(level, &format!("{what}: {total} of {}{others}", first.name), help);
+        let example = Some((first.name.to_string(), format!(" of {}{others}", first.name)));
+        self.0.push(Problem { level, what: format!("{what}: {total}"), help: help.to_owned(), example });
     }
 }

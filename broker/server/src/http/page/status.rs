@@ -1,24 +1,29 @@
 //! What the status page shows first: whether the cluster works, which groups are behind, and the topics.
 
+use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{PartitionImage, TopicImage, is_internal_topic};
 use millrace_runtime::clock::now_ms;
 use serde_json::{Value, json};
 
 use super::groups::{self, Cause, GroupRow};
+use super::problems::Problem;
 use super::sample::{self, History, RATE_WINDOW_MIN, Rates, Sample};
 use super::view::View;
-use super::{ROWS_MAX, StatusQuery, brokers, commands, problems};
+use super::{ROWS_MAX, StatusQuery, brokers, commands, may_describe_topic, problems};
+use crate::authorization::Access;
 use crate::http::Sources;
 use crate::http::metrics::{Lookup, min_insync};
 
 /// The state at one point in time.
 pub(super) struct Status {
     pub(super) view: View,
-    /// Everything except topics and groups.
+    /// Everything except problems, topics and groups.
     broker: Value,
+    problems: Vec<Problem>,
     topics: Vec<TopicRow>,
     groups: Vec<GroupRow>,
 }
@@ -57,7 +62,7 @@ pub(super) enum TopicOrder {
     Size,
 }
 
-/// What everybody may see on a broker with an authorizer: numbers from its metadata, and no names.
+/// What everybody may see without a login: numbers from its metadata, and no names.
 pub(super) fn health(sources: &Sources) -> Value {
     let image = sources.metadata.load();
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
@@ -98,7 +103,6 @@ impl Status {
             "cluster": &*view.image.cluster_id,
             "node": view.node_id,
             "now_ms": now_ms(),
-            "problems": problems::list(sources, &view, &topics),
             "process": process(sources, local_rates),
             "controller": problems::active_controller(sources, &view),
             "brokers": brokers::rows(sources, &view),
@@ -118,14 +122,16 @@ impl Status {
                 commands::first_records(&view.image, &sources.config.load())
             }),
         });
-        Self { view, broker, topics, groups }
+        let problems = problems::list(sources, &view, &topics);
+        Self { view, broker, problems, topics, groups }
     }
 
-    /// The topics and groups that match the query.
-    pub(super) fn to_json(&self, query: &StatusQuery) -> Value {
+    /// The topics and groups that match the query, and that the user may describe.
+    pub(super) fn to_json(&self, sources: &Sources, query: &StatusQuery, access: &Access) -> Value {
         let filter = query.find.to_lowercase();
         let matches = |name: &str| name.to_lowercase().contains(&filter);
-        let mut topics: Vec<_> = self.topics.iter().filter(|topic| matches(&topic.name)).collect();
+        let topics = self.topics.iter().filter(|topic| matches(&topic.name));
+        let mut topics: Vec<_> = topics.filter(|topic| may_describe_topic(access, &topic.name)).collect();
         topics.sort_by_key(|topic| {
             let size = match query.order {
                 TopicOrder::Rate => topic.bytes_in as u64,
@@ -136,17 +142,17 @@ impl Status {
         });
         let group_matches =
             |group: &&GroupRow| matches(&group.name) || group.topics.iter().any(|(topic, _)| matches(topic));
-        let groups: Vec<_> = self.groups.iter().filter(group_matches).collect();
+        let visible: Vec<_> = self.visible_groups(access).collect();
+        let groups: Vec<_> = visible.iter().map(AsRef::as_ref).filter(group_matches).collect();
         let now_ms = now_ms();
-        let count =
-            |has: fn(Cause) -> bool| self.groups.iter().filter(|group| has(group.cause(now_ms))).count();
-        let mut status = self.broker.clone();
+        let count = |has: fn(Cause) -> bool| visible.iter().filter(|group| has(group.cause(now_ms))).count();
+        let mut status = self.cluster(sources, access);
         status["topics"] = json!({
             "found": topics.len(),
             "rows": topics.iter().take(query.topics.min(ROWS_MAX)).map(|topic| topic.to_json()).collect::<Vec<_>>(),
         });
         status["groups"] = json!({
-            "total": self.groups.len(),
+            "total": visible.len(),
             "found": groups.len(),
             "behind": count(Cause::is_problem),
             "unknown": count(Cause::is_unknown),
@@ -156,15 +162,35 @@ impl Status {
         status
     }
 
+    /// Without DESCRIBE on the cluster, only health and what every client gets in Metadata.
+    fn cluster(&self, sources: &Sources, access: &Access) -> Value {
+        if access.allows(Operation::DESCRIBE, Resource::CLUSTER) {
+            let mut status = self.broker.clone();
+            status["problems"] = self.problems.iter().map(|problem| problem.to_json(access)).collect();
+            return status;
+        }
+        let mut status = health(sources);
+        for key in ["cluster", "now_ms", "is_measured"] {
+            status[key] = self.broker[key].clone();
+        }
+        status["brokers"] = self.view.image.brokers.keys().map(|id| json!({ "id": id })).collect();
+        status
+    }
+
+    fn visible_groups<'a>(&'a self, access: &'a Access) -> impl Iterator<Item = Cow<'a, GroupRow>> {
+        self.groups.iter().filter_map(|group| group.visible(access))
+    }
+
     /// A group, if its coordinator has reported it.
-    pub(super) fn group(&self, name: &str) -> Option<Value> {
-        self.groups.iter().find(|group| &*group.name == name).map(|group| group.to_json(now_ms()))
+    pub(super) fn group(&self, name: &str, access: &Access) -> Option<Value> {
+        Some(self.groups.iter().find(|group| &*group.name == name)?.visible(access)?.to_json(now_ms()))
     }
 
     /// The groups that have committed offsets of a topic.
-    pub(super) fn groups_of(&self, topic: &str) -> Vec<Value> {
+    pub(super) fn groups_of(&self, topic: &str, access: &Access) -> Vec<Value> {
         let now_ms = now_ms();
-        let groups = self.groups.iter().filter(|group| group.topics.iter().any(|(name, _)| &**name == topic));
+        let groups =
+            self.visible_groups(access).filter(|group| group.topics.iter().any(|(name, _)| &**name == topic));
         groups.map(|group| group.to_json(now_ms)).collect()
     }
 }

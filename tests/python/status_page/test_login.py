@@ -1,0 +1,54 @@
+"""The status page in a browser, on a broker with users and ACLs."""
+
+import subprocess
+
+import pytest
+
+from harness.browser import chromium
+from harness.paths import MILLRACE
+from harness.ports import free_port
+
+pytestmark = pytest.mark.xdist_group("status-page")
+
+PASSWORD = "пароль:1"
+
+
+def test_a_user_logs_in_sees_its_topics_and_logs_out(broker_kind, new_broker):
+    if broker_kind != "millrace":
+        pytest.skip("Apache Kafka has no status page")
+    broker = new_broker("status-page-login")
+    broker.overrides |= {
+        "listeners": f"PLAINTEXT://{broker.bootstrap},SASL_PLAINTEXT://127.0.0.1:{free_port()}",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+        "sasl.scram.initial.users": f"SCRAM-SHA-512=[name=shop,password={PASSWORD}]",
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS",
+    }
+    broker.start()
+    for command in ["topics create orders", "topics create salaries", "kafka-acls --add --allow-principal User:shop --operation Describe --topic orders"]:
+        subprocess.run([MILLRACE, *command.split(), "--bootstrap-server", broker.bootstrap], check=True, timeout=60)
+
+    with chromium() as browser:
+        page = browser.new_page(viewport={"width": 390, "height": 800})
+        errors = []
+        page.on("pageerror", lambda error: errors.append(str(error)))
+
+        def log_in(password):
+            page.get_by_label("User").fill("shop")
+            page.get_by_label("Password").fill(password)
+            page.get_by_role("button", name="Log in").click()
+
+        page.goto(f"http://localhost:{broker.http_port}/#topic=orders")
+        page.get_by_text("The cluster is healthy.").wait_for()
+        log_in("wrong")
+        page.get_by_text("The user name or the password is wrong.").wait_for()
+        log_in(PASSWORD)
+        page.get_by_text("Records need the permission Read on the topic.").wait_for()
+        page.get_by_role("link", name="Overview").click()
+        page.get_by_role("link", name="orders").wait_for()
+        assert "salaries" not in page.content()
+        assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
+        page.get_by_role("button", name="Log out shop").click()
+        page.get_by_role("button", name="Log in").wait_for()
+        assert "orders" not in page.content()
+        assert errors == []
