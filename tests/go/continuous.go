@@ -34,6 +34,9 @@ func runContinuously(name, topic string, group ...string) {
 	if os.Getenv("SARAMA_DEFAULT") != "Metadata.Retry.Max" {
 		config.Metadata.Retry.Max = 10_000
 	}
+	if ca := os.Getenv("MATRIX_CA"); ca != "" {
+		attempt{CA: ca, Mechanism: "SCRAM-SHA-512", User: os.Getenv("MATRIX_USER"), Password: os.Getenv("MATRIX_PASSWORD")}.secure(config)
+	}
 	var finishing atomic.Bool
 	go produceContinuously(config, name, topic, &finishing)
 	for _, each := range group {

@@ -1,5 +1,6 @@
 // Sarama in the client matrix. The output format is described in tests/README.md. With `apply-topic NAME`
 // it creates a topic like topicctl does. `continuous NAME TOPIC [GROUP]` starts a continuous client.
+// `login sarama` and `login kafka-go` connect with credentials.
 package main
 
 import (
@@ -19,6 +20,10 @@ func main() {
 		if err := applyTopic(os.Args[2]); err != nil {
 			log.Fatal(err)
 		}
+		return
+	}
+	if len(os.Args) == 3 && os.Args[1] == "login" {
+		runLogins(os.Args[2])
 		return
 	}
 	if len(os.Args) > 3 && os.Args[1] == "continuous" {

@@ -1,5 +1,6 @@
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import org.apache.kafka.clients.consumer.CommitFailedException;
@@ -37,9 +38,25 @@ final class ContinuousClient {
         Runtime.getRuntime().halt(0);
     }
 
+    /** Adds the addresses, and the login if there is one. */
+    private static Map<String, Object> settings(Map<String, Object> own) {
+        Map<String, Object> settings = new HashMap<>(own);
+        settings.put("bootstrap.servers", BOOTSTRAP);
+        if (System.getenv("MATRIX_CA") != null) {
+            String login = "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"%s\" password=\"%s\";";
+            settings.putAll(Map.of(
+                "security.protocol", "SASL_SSL",
+                "ssl.truststore.type", "PEM",
+                "ssl.truststore.location", System.getenv("MATRIX_CA"),
+                "sasl.mechanism", "SCRAM-SHA-512",
+                "sasl.jaas.config", String.format(login, System.getenv("MATRIX_USER"), System.getenv("MATRIX_PASSWORD"))));
+        }
+        return settings;
+    }
+
     private static void produce(String name, String topic) {
         int number = 0;
-        Map<String, Object> settings = Map.of("bootstrap.servers", BOOTSTRAP);
+        Map<String, Object> settings = settings(Map.of());
         try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
             for (; !finishing; number++) {
                 send(producer, topic, name, number);
@@ -68,12 +85,11 @@ final class ContinuousClient {
 
     private static void consume(String group, String topic) {
         // In the faults test, brokers have racks.
-        Map<String, Object> settings = Map.of(
-            "bootstrap.servers", BOOTSTRAP,
+        Map<String, Object> settings = settings(Map.of(
             "group.id", group,
             "auto.offset.reset", "earliest",
             "enable.auto.commit", false,
-            "client.rack", "a");
+            "client.rack", "a"));
         try (var consumer = new KafkaConsumer<>(settings, new ByteArrayDeserializer(), new ByteArrayDeserializer())) {
             consumer.subscribe(List.of(topic));
             while (true) {

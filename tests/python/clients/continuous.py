@@ -8,6 +8,7 @@ import traceback
 
 INTERVAL_S = int(os.environ.get("SEND_INTERVAL_MS", 5)) / 1000
 BOOTSTRAP = os.environ["MATRIX_BOOTSTRAP"]
+CA, USER, PASSWORD = (os.environ.get(f"MATRIX_{name}") for name in ["CA", "USER", "PASSWORD"])
 
 finishing = threading.Event()
 

@@ -8,6 +8,9 @@ from confluent_kafka import KafkaException
 from confluent_kafka import Producer as RdProducer
 
 COMMON = {"bootstrap.servers": continuous.BOOTSTRAP}
+if continuous.CA:
+    COMMON |= {"security.protocol": "SASL_SSL", "ssl.ca.location": continuous.CA, "sasl.mechanism": "SCRAM-SHA-512"}
+    COMMON |= {"sasl.username": continuous.USER, "sasl.password": continuous.PASSWORD}
 
 
 class Producer:
@@ -40,9 +43,11 @@ class Consumer:
         self.rd.subscribe([topic])
 
     def poll(self):
+        messages = self.rd.consume(500, 0.2)
         # Errors are temporary: librdkafka retries.
-        messages = [message for message in self.rd.consume(500, 0.2) if message.error() is None]
-        return [(message.partition(), message.offset(), message.value()) for message in messages]
+        for error in filter(None, (message.error() for message in messages)):
+            print(error, file=sys.stderr, flush=True)
+        return [(message.partition(), message.offset(), message.value()) for message in messages if message.error() is None]
 
     def commit(self):
         try:

@@ -9,6 +9,9 @@ from kafka.errors import KafkaError
 
 logging.basicConfig(format="%(asctime)s %(name)s %(message)s", level=logging.INFO)
 COMMON = {"bootstrap_servers": continuous.BOOTSTRAP.split(",")}
+if continuous.CA:
+    COMMON |= {"security_protocol": "SASL_SSL", "ssl_cafile": continuous.CA, "sasl_mechanism": "SCRAM-SHA-512"}
+    COMMON |= {"sasl_plain_username": continuous.USER, "sasl_plain_password": continuous.PASSWORD}
 
 
 class Producer:
