@@ -16,6 +16,7 @@ mod schema;
 mod security;
 mod strict;
 mod topic;
+mod user;
 mod volume;
 mod yaml;
 
@@ -37,6 +38,7 @@ pub use rebalance::*;
 pub use scalar::Scalar;
 pub use security::*;
 pub use topic::{DeletionPolicy, Topic, TopicAutoscaling, TopicOrigin, TopicSpec, TopicStatus};
+pub use user::*;
 pub use volume::*;
 pub use yaml::{CrdError, all, to_json, to_yaml};
 

@@ -45,6 +45,11 @@ pub(crate) fn checked_quantities(generator: &mut SchemaGenerator) -> Schema {
     schema
 }
 
+/// A number from 1, or a quantity such as `10Mi`.
+pub(crate) fn positive_quantity(_: &mut SchemaGenerator) -> Schema {
+    json_schema!({ "x-kubernetes-int-or-string": true, "pattern": QUANTITY, "minimum": 1 })
+}
+
 /// The number or name of a port.
 pub(crate) fn port(_: &mut SchemaGenerator) -> Schema {
     json_schema!({

@@ -163,6 +163,10 @@ pub struct TopicStatus {
     /// the topic of a deleted resource has the same origin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub origin: Option<TopicOrigin>,
+    /// Namespace of the deleted Topic that created the topic, if that is another one. Users in the namespace of this
+    /// resource then need a prefix in the cluster's spec.security.users.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub origin_namespace: Option<String>,
     /// Number of partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partitions: Option<i32>,

@@ -34,6 +34,8 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The reason of a topic that differs from its manifest in a dry run.
 pub const WOULD_CHANGE: &str = "WouldChange";
 pub const PAUSED: &str = "Paused";
+const USER_SKIPPED: &str =
+    "skipped: its Secret needs Kubernetes; use millrace users create and millrace users grant instead";
 const NO_AUTOSCALING: &str = "; autoscaling needs Kubernetes";
 
 /// The resources of one cluster, in the order of their manifests.
@@ -79,15 +81,18 @@ pub fn load(
     cluster: Option<&ClusterName>,
 ) -> anyhow::Result<Result<ResourceSet, Vec<Finding>>> {
     let manifests = manifests::read(paths)?;
-    // BrokerClusters are not applied, and those of earlier versions may break newer rules.
-    let applied = Vec::from_iter(manifests.iter().filter(|it| it.kind() != "BrokerCluster").cloned());
+    // BrokerClusters are not applied, and those of earlier versions may break newer rules. Users are not applied either.
+    let is_applied = |kind: &str| !["BrokerCluster", "User"].contains(&kind);
+    let applied = Vec::from_iter(manifests.iter().filter(|it| is_applied(it.kind())).cloned());
     let findings = checker.check(&applied, &[]);
     if !findings.is_empty() {
         return Ok(Err(findings));
     }
-    let ours = manifests.iter().filter(|manifest| is_ours(manifest));
-    let resources =
-        Vec::from_iter(ours.filter_map(|manifest| Some((manifest, Resource::parse(manifest).ok()?))));
+    let (users, ours): (Vec<_>, Vec<_>) =
+        manifests.iter().filter(|manifest| is_ours(manifest)).partition(|manifest| manifest.kind() == "User");
+    let resources = Vec::from_iter(
+        ours.into_iter().filter_map(|manifest| Some((manifest, Resource::parse(manifest).ok()?))),
+    );
     let matches = |key: &ObjectKey| cluster.is_none_or(|cluster| cluster.matches(key));
     let clusters: BTreeSet<ObjectKey> =
         resources.iter().filter_map(|(_, resource)| Some(resource.entity()?.cluster)).collect();
@@ -97,6 +102,7 @@ pub fn load(
         anyhow::bail!("the manifests belong to the clusters {}; choose one with --cluster", names.join(", "));
     }
     let mut set = ResourceSet { notes: notes(&manifests), ..ResourceSet::default() };
+    set.notes.extend(users.into_iter().map(|manifest| Finding::new(manifest, "", USER_SKIPPED)));
     for (manifest, resource) in resources {
         if resource.entity().is_some_and(|entity| !matches(&entity.cluster)) {
             set.others += 1;
@@ -105,7 +111,7 @@ pub fn load(
         }
         let problem = |problem: Problem| anyhow::anyhow!(problem.message);
         match resource {
-            Resource::Cluster(_) => {
+            Resource::Cluster(_) | Resource::User(_) => {
                 set.notes.push(Finding::new(manifest, "", "skipped: it needs Kubernetes"))
             }
             Resource::Topic(topic) if is_paused(&*topic) => set.paused.push(("topic", topic.entity().name)),

@@ -7,19 +7,19 @@ use jsonschema::error::ValidationErrorKind;
 use jsonschema::{ValidationError, Validator as SchemaValidator};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::core::cel::{CompiledSchema, Validator as CelValidator, compile_schema};
-use millrace_crds::{API_VERSION, BrokerCluster, ConsumerGroup, Topic};
+use millrace_crds::{API_VERSION, BrokerCluster, ConsumerGroup, Topic, User};
 use millrace_metadata::config::{
     BrokerKey, ConfigError, ConfigMap, classify_broker_key, is_disabled, validate_topic_configs,
 };
 use millrace_metadata::controller::PARTITIONS_PER_REQUEST_MAX;
 use serde_json::{Map, Value, json};
 
-use crate::broker_cluster;
 use crate::entity::EntityResource;
 use crate::index::KafkaEntity;
 use crate::manifests::Manifest;
 use crate::problem::Problem;
 use crate::resource::ObjectKey;
+use crate::{broker_cluster, user};
 
 mod notes;
 
@@ -54,6 +54,7 @@ pub enum Resource {
     Cluster(Box<BrokerCluster>),
     Topic(Box<Topic>),
     Group(Box<ConsumerGroup>),
+    User(Box<User>),
 }
 
 impl Resource {
@@ -62,17 +63,19 @@ impl Resource {
         let parsed = match manifest.kind() {
             "BrokerCluster" => serde_json::from_value(value).map(Self::Cluster),
             "Topic" => serde_json::from_value(value).map(Self::Topic),
+            "User" => serde_json::from_value(value).map(Self::User),
             _ => serde_json::from_value(value).map(Self::Group),
         };
         parsed.map_err(|error| format!("invalid resource: {error}"))
     }
 
-    /// The topic or group that the resource describes.
+    /// The topic, group or user that the resource describes.
     pub fn entity(&self) -> Option<KafkaEntity> {
         match self {
             Self::Cluster(_) => None,
             Self::Topic(topic) => Some(topic.entity()),
             Self::Group(group) => Some(group.entity()),
+            Self::User(user) => user::validate::entity(user).ok(),
         }
     }
 
@@ -85,6 +88,7 @@ impl Resource {
             }
             Self::Topic(topic) => topic.validate().map(|_| ()),
             Self::Group(group) => group.validate().map(|_| ()),
+            Self::User(user) => user::validate::validate(&ObjectKey::of(&**user), &user.spec).map(|_| ()),
         }
     }
 }
@@ -258,7 +262,7 @@ pub fn is_ours(manifest: &Manifest) -> bool {
     manifest.api_version().starts_with("millrace.dev/")
 }
 
-/// Resources that are defined twice, or describe the same topic or group.
+/// Resources that are defined twice, or describe the same topic, group or user.
 fn conflicts(manifests: &[Manifest]) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut objects: BTreeMap<(&str, ObjectKey), &Manifest> = BTreeMap::new();

@@ -244,7 +244,7 @@ impl<'a, C: Controller> Reconciler<'a, C> {
 
     /// Sets `Ready` to false. Emits an Event if the reason is new, except for errors that pass or concern a
     /// whole cluster.
-    async fn report(&mut self, problem: Problem) -> Result<(), ReconcileError> {
+    pub async fn report(&mut self, problem: Problem) -> Result<(), ReconcileError> {
         let ready = is_false(READY, problem.reason, problem.message);
         if has_new_reason(self.status.conditions(), &ready)
             && ![CLUSTER_NOT_READY, BROKER_ERROR].contains(&problem.reason)

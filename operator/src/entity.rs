@@ -133,7 +133,9 @@ impl<E: EntityResource> Controller for EntityController<E> {
 
     async fn reconcile(reconciler: &mut Reconciler<'_, Self>) -> Result<Action, ReconcileError> {
         let resource = reconciler.object.validate()?;
-        let monitor = reconciler.monitor()?;
+        let (claims, entity) = (E::claims(&reconciler.context.index), reconciler.object.entity());
+        let cluster = reconciler.cluster_of_owner(claims, &entity)?;
+        let monitor = reconciler.reachable(&entity.cluster, &cluster)?;
         let _permit = E::permits(&monitor).try_acquire().map_err(|_| ReconcileError::busy())?;
         monitor.while_open(E::apply(reconciler, &monitor, &resource)).await
     }
@@ -155,24 +157,37 @@ impl<E: EntityResource> Controller for EntityController<E> {
     }
 }
 
-impl<E: EntityResource> EntityReconciler<'_, E> {
-    /// The monitor of the cluster, if the resource owns its entity and the brokers respond.
-    fn monitor(&self) -> Result<Arc<ClusterMonitor>, ReconcileError> {
-        let (index, entity) = (&self.context.index, self.object.entity());
-        let key = &entity.cluster;
+/// For all resources that belong to a cluster.
+impl<C: Controller> Reconciler<'_, C> {
+    /// The cluster, if the resource may use it and owns its entity.
+    pub fn cluster_of_owner(
+        &self,
+        claims: &Claims<KafkaEntity>,
+        entity: &KafkaEntity,
+    ) -> Result<ClusterEntry, Problem> {
+        let (index, key) = (&self.context.index, &entity.cluster);
         if index.is_invalid_cluster(key) {
-            return Err(Problem::new("ClusterUnreadable", invalid_cluster(key)).into());
+            return Err(Problem::new("ClusterUnreadable", invalid_cluster(key)));
         }
         let cluster = accessible(index.cluster(key), key, &self.key.namespace)?;
-        if let Some(owner) = index.owner(E::claims(index), &entity).filter(|owner| *owner != self.key) {
+        if let Some(owner) = index.owner(claims, entity).filter(|owner| *owner != self.key) {
             let message = format!(
                 "{} {owner} already manages {:?}; delete one of the two resources",
-                E::KIND,
+                C::Resource::KIND,
                 entity.name
             );
-            return Err(Problem::new(RESOURCE_CONFLICT, message).into());
+            return Err(Problem::new(RESOURCE_CONFLICT, message));
         }
-        let monitor = self.context.monitors.get(key, &cluster)?;
+        Ok(cluster)
+    }
+
+    /// The monitor of the cluster, if the brokers respond.
+    pub fn reachable(
+        &self,
+        key: &ObjectKey,
+        cluster: &ClusterEntry,
+    ) -> Result<Arc<ClusterMonitor>, ReconcileError> {
+        let monitor = self.context.monitors.get(key, cluster)?;
         match monitor.health() {
             Health::Reachable => Ok(monitor),
             // The status stays as it is: otherwise, a restart of the operator would change every status
@@ -182,17 +197,8 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         }
     }
 
-    /// Whether the entity has to be deleted before the resource.
-    async fn deletes(&self, entity: &KafkaEntity) -> Result<bool, ReconcileError> {
-        let index = &self.context.index;
-        Ok(self.object.deletes_entity(&self.status)
-            && !is_paused(self.object)
-            && index.owner(E::claims(index), entity).as_ref() == Some(&self.key)
-            && self.cluster_remains(&entity.cluster).await?)
-    }
-
     /// Whether the cluster exists and is not being deleted.
-    async fn cluster_remains(&self, key: &ObjectKey) -> Result<bool, ReconcileError> {
+    pub async fn cluster_remains(&self, key: &ObjectKey) -> Result<bool, ReconcileError> {
         if let Some(cluster) = self.context.index.cluster(key) {
             return Ok(!cluster.is_deleted);
         }
@@ -203,6 +209,26 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
             Err(error) if has_code(&error, 403) => Ok(false),
             Err(error) => Err(error.into()),
         }
+    }
+
+    pub async fn is_namespace_deleted(&self) -> Result<bool, ReconcileError> {
+        let namespaces: Api<Namespace> = Api::all(self.context.client.clone());
+        match namespaces.get_metadata_opt(&self.key.namespace).await {
+            Ok(namespace) => Ok(namespace.is_none_or(|namespace| is_deleted(&namespace))),
+            Err(error) if has_code(&error, 403) => Ok(false),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl<E: EntityResource> EntityReconciler<'_, E> {
+    /// Whether the entity has to be deleted before the resource.
+    async fn deletes(&self, entity: &KafkaEntity) -> Result<bool, ReconcileError> {
+        let index = &self.context.index;
+        Ok(self.object.deletes_entity(&self.status)
+            && !is_paused(self.object)
+            && index.owner(E::claims(index), entity).as_ref() == Some(&self.key)
+            && self.cluster_remains(&entity.cluster).await?)
     }
 
     /// Deletes the entity. If that fails, the resource remains until another attempt succeeds, unless its
@@ -234,18 +260,9 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         self.update_conditions(vec![is_false(READY, "DeletionBlocked", &message)]).await?;
         Err(ReconcileError::Waiting(message))
     }
-
-    async fn is_namespace_deleted(&self) -> Result<bool, ReconcileError> {
-        let namespaces: Api<Namespace> = Api::all(self.context.client.clone());
-        match namespaces.get_metadata_opt(&self.key.namespace).await {
-            Ok(namespace) => Ok(namespace.is_none_or(|namespace| is_deleted(&namespace))),
-            Err(error) if has_code(&error, 403) => Ok(false),
-            Err(error) => Err(error.into()),
-        }
-    }
 }
 
-fn invalid_cluster(cluster: &ObjectKey) -> String {
+pub fn invalid_cluster(cluster: &ObjectKey) -> String {
     format!("BrokerCluster {cluster} is invalid; its status contains the error")
 }
 

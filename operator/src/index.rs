@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use kube::Resource;
@@ -11,6 +12,9 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::resource::ObjectKey;
+
+/// How long Users keep their ACLs for a topic whose Topic was deleted. A renamed Topic takes over in this time.
+const REVOCATION_DELAY: Duration = Duration::from_secs(5);
 
 /// Keys of resources to reconcile, without duplicates. Clones share the queue.
 #[derive(Debug, Clone, Default)]
@@ -44,11 +48,11 @@ impl ReconcileQueue {
     }
 }
 
-/// A topic or consumer group of a cluster.
+/// A topic, consumer group or user of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct KafkaEntity {
     pub cluster: ObjectKey,
-    /// The name of the topic or group in Kafka.
+    /// The name of the topic, group or user in Kafka.
     pub name: String,
 }
 
@@ -142,6 +146,16 @@ impl<T: Clone + Eq + Hash> Claims<T> {
         self.inner.lock().by_target.contains_key(target)
     }
 
+    /// The objects in a namespace whose target is selected.
+    fn in_namespace(&self, namespace: &str, is_selected: impl Fn(&T) -> bool) -> Vec<ObjectKey> {
+        let inner = self.inner.lock();
+        let objects = inner.by_object.iter().filter(|(object, _)| object.namespace == namespace);
+        objects
+            .filter(|(_, (claim, _))| is_selected(&claim.target))
+            .map(|(object, _)| object.clone())
+            .collect()
+    }
+
     /// Queues all objects whose target is affected.
     fn enqueue(&self, is_affected: impl Fn(&T) -> bool) {
         let inner = self.inner.lock();
@@ -193,24 +207,32 @@ pub struct ResourceIndex {
     clusters: Mutex<HashMap<ObjectKey, Option<ClusterEntry>>>,
     pub topics: Claims<KafkaEntity>,
     pub groups: Claims<KafkaEntity>,
+    pub users: Claims<KafkaEntity>,
+    /// The Topics that have created their topic.
+    topic_creators: Mutex<HashSet<ObjectKey>>,
     /// The Deployments that ConsumerGroups scale.
     pub scale_targets: Claims<ObjectKey>,
     pub cluster_queue: ReconcileQueue,
     pub topic_queue: ReconcileQueue,
     pub group_queue: ReconcileQueue,
+    pub user_queue: ReconcileQueue,
 }
 
 impl Default for ResourceIndex {
     fn default() -> Self {
         let (topic_queue, group_queue) = (ReconcileQueue::default(), ReconcileQueue::default());
+        let user_queue = ReconcileQueue::default();
         Self {
             clusters: Mutex::default(),
             topics: Claims::new(topic_queue.clone()),
             groups: Claims::new(group_queue.clone()),
+            users: Claims::new(user_queue.clone()),
+            topic_creators: Mutex::default(),
             scale_targets: Claims::new(group_queue.clone()),
             cluster_queue: ReconcileQueue::default(),
             topic_queue,
             group_queue,
+            user_queue,
         }
     }
 }
@@ -242,10 +264,38 @@ impl ResourceIndex {
         self.enqueue_dependents(key);
     }
 
-    /// Queues the Topics and ConsumerGroups of a cluster.
+    /// Queues the Topics, ConsumerGroups and Users of a cluster.
     pub fn enqueue_dependents(&self, cluster: &ObjectKey) {
         self.topics.enqueue(|topic| topic.cluster == *cluster);
         self.groups.enqueue(|group| group.cluster == *cluster);
+        self.users.enqueue(|user| user.cluster == *cluster);
+    }
+
+    /// Notes whether a Topic has created its topic, and queues the Users whose rights may depend on that.
+    pub fn set_topic_creator(&self, topic: &ObjectKey, has_created: bool) {
+        let mut creators = self.topic_creators.lock();
+        let has_changed = if has_created { creators.insert(topic.clone()) } else { creators.remove(topic) };
+        drop(creators);
+        if !has_changed {
+            return;
+        }
+        let users =
+            self.users.in_namespace(&topic.namespace, |user| user.cluster.namespace != topic.namespace);
+        if has_created {
+            self.user_queue.add(users);
+        } else if !users.is_empty() {
+            let queue = self.user_queue.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(REVOCATION_DELAY).await;
+                queue.add(users);
+            });
+        }
+    }
+
+    /// Whether the Topic that manages a topic is in `namespace`, and has created it.
+    pub fn has_created(&self, namespace: &str, topic: &KafkaEntity) -> bool {
+        let owner = self.owner(&self.topics, topic);
+        owner.is_some_and(|owner| owner.namespace == namespace && self.topic_creators.lock().contains(&owner))
     }
 
     /// The object that manages a topic or group. Objects in namespaces that the cluster does not allow are

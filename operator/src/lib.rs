@@ -1,4 +1,4 @@
-//! Runs Millrace clusters, topics and consumer groups on Kubernetes, and applies topics and groups to any
+//! Runs Millrace clusters, topics, consumer groups and users on Kubernetes, and applies topics and groups to any
 //! Kafka cluster without it. Talks to brokers only through the Kafka protocol.
 
 #![allow(missing_docs, reason = "only the binary and its tests use this library")]
@@ -27,3 +27,4 @@ pub mod printable;
 pub mod problem;
 pub mod resource;
 pub mod topic;
+pub mod user;

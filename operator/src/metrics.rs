@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use millrace_crds::{BrokerCluster, ConsumerGroup, Topic};
+use millrace_crds::{BrokerCluster, ConsumerGroup, Topic, User};
 use parking_lot::Mutex;
 use prometheus::core::Collector;
 use prometheus::{
@@ -19,7 +19,7 @@ use crate::resource::{ManagedResource, ObjectKey};
 
 /// Seconds.
 const BUCKETS: [f64; 10] = [0.001, 0.005, 0.02, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0];
-const KINDS: [&str; 3] = [BrokerCluster::KIND, Topic::KIND, ConsumerGroup::KIND];
+const KINDS: [&str; 4] = [BrokerCluster::KIND, Topic::KIND, ConsumerGroup::KIND, User::KIND];
 
 pub struct Metrics {
     registry: Registry,
@@ -170,6 +170,11 @@ const GROUP_LAGGING: Gauge = (
     "1 if the group is further behind than its spec.maxLag; absent without maxLag.",
     GROUP,
 );
+const USER_CERTIFICATE_EXPIRY: Gauge = (
+    "millrace_user_certificate_expiry_timestamp_seconds",
+    "When the certificate in the Secret of a User expires, in seconds since 1970.",
+    &["namespace", "name"],
+);
 
 /// The gauges of one request, by name.
 #[derive(Default)]
@@ -195,6 +200,7 @@ impl Gauges {
     pub fn set_object(&mut self, kind: &str, key: &ObjectKey, state: &ObjectState) -> Result<(), Error> {
         let labels = [kind, &key.namespace, &key.name];
         self.set(READY, &labels, state.is_ready.map(f64::from))?;
+        self.set(USER_CERTIFICATE_EXPIRY, &labels[1..], state.certificate_expiry)?;
         self.set(LAST_SUCCESS, &labels, state.last_success)
     }
 

@@ -34,6 +34,8 @@ pub struct ObjectState {
     pub is_lagging: Option<bool>,
     /// The end of the last successful reconcile, in seconds since 1970.
     pub last_success: Option<f64>,
+    /// When the certificate of a User expires, in seconds since 1970.
+    pub certificate_expiry: Option<f64>,
 }
 
 impl ObjectState {

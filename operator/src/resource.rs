@@ -1,4 +1,4 @@
-//! What the kinds BrokerCluster, Topic and ConsumerGroup have in common.
+//! What the kinds BrokerCluster, Topic, ConsumerGroup and User have in common.
 
 use std::fmt;
 
@@ -7,14 +7,14 @@ use kube::core::object::HasStatus;
 use kube::{Resource, ResourceExt};
 use millrace_crds::{
     BrokerCluster, BrokerClusterStatus, ClusterRef, Condition, ConsumerGroup, ConsumerGroupStatus,
-    PAUSE_ANNOTATION, Topic, TopicStatus,
+    PAUSE_ANNOTATION, Topic, TopicStatus, User, UserStatus,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// The field manager of server-side apply.
 pub const FIELD_MANAGER: &str = "millrace-operator";
-/// Keeps a deleted resource until its topic or group is deleted.
+/// Keeps a deleted resource until its topic, group or user is deleted.
 pub const FINALIZER: &str = "millrace.dev/cleanup";
 
 pub trait ManagedResource:
@@ -62,6 +62,7 @@ managed! {
     BrokerCluster, BrokerClusterStatus, "cluster";
     Topic, TopicStatus, "topic";
     ConsumerGroup, ConsumerGroupStatus, "group";
+    User, UserStatus, "user";
 }
 
 /// Namespace and name of an object.

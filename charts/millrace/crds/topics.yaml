@@ -220,6 +220,9 @@ spec:
                 - Created
                 - Adopted
                 type: string
+              originNamespace:
+                description: Namespace of the deleted Topic that created the topic, if that is another one. Users in the namespace of this resource then need a prefix in the cluster's spec.security.users.
+                type: string
               partitions:
                 description: Number of partitions.
                 format: int32

@@ -128,6 +128,7 @@ fn all_kinds_have_a_category_and_short_names() {
             ("BrokerCluster".to_owned(), vec!["bc".to_owned()], category()),
             ("Topic".to_owned(), vec!["tp".to_owned()], category()),
             ("ConsumerGroup".to_owned(), vec!["cg".to_owned()], category()),
+            ("User".to_owned(), vec!["mu".to_owned()], category()),
         ]
     );
 }
@@ -218,6 +219,9 @@ fn required_fields() {
         ConsumerGroup.autoscaling.targetRef.name
         ConsumerGroup.clusterRef.name
         ConsumerGroup.offsetReset.id
-        ConsumerGroup.offsetReset.to"#]]
+        ConsumerGroup.offsetReset.to
+        User.acls.operations
+        User.acls.resource
+        User.clusterRef.name"#]]
     .assert_eq(&required.join("\n"));
 }

@@ -7,8 +7,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::api::{Patch, PatchParams};
 use kube::runtime::wait::{await_condition, conditions};
 use kube::{Api, Client, ResourceExt};
-use millrace_crds::{BrokerCluster, ConsumerGroup, Topic};
+use millrace_crds::{BrokerCluster, ConsumerGroup, Topic, User};
 
+use super::error::has_code;
 use crate::resource::{FIELD_MANAGER, ManagedResource};
 
 const ESTABLISHED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,9 +23,14 @@ pub async fn apply(client: &Client) -> anyhow::Result<()> {
     let params = PatchParams::apply(FIELD_MANAGER).force();
     for crd in millrace_crds::all()? {
         let name = crd.name_any();
-        api.patch(&name, &params, &Patch::Apply(&crd))
-            .await
-            .with_context(|| format!("cannot apply CustomResourceDefinition {name}"))?;
+        match api.patch(&name, &params, &Patch::Apply(&crd)).await {
+            // Permissions that the chart does not manage may be those of a version without Users.
+            Err(error) if crd.spec.names.kind == User::KIND && has_code(&error, 403) => {
+                tracing::warn!(name, %error, "cannot apply the CustomResourceDefinition");
+                continue;
+            }
+            applied => applied.with_context(|| format!("cannot apply CustomResourceDefinition {name}"))?,
+        };
         let established = await_condition(api.clone(), &name, conditions::is_crd_established());
         tokio::time::timeout(ESTABLISHED_TIMEOUT, established)
             .await
@@ -34,14 +40,19 @@ pub async fn apply(client: &Client) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until the API server serves all kinds. Uses the discovery API, which needs no permissions.
+/// Waits until the API server serves the kinds that the operator cannot work without. User is not among them: Helm does not
+/// add its definition in an upgrade.
 pub async fn wait_until_served(client: &Client) {
+    wait_for_kinds(client, &[BrokerCluster::KIND, Topic::KIND, ConsumerGroup::KIND]).await;
+}
+
+/// Waits until the API server serves these kinds. Uses the discovery API, which needs no permissions.
+pub async fn wait_for_kinds(client: &Client, kinds: &[&str]) {
     for attempt in 0_u32.. {
         let missing = match client.list_api_group_resources(millrace_crds::API_VERSION).await {
             Ok(served) => {
                 let is_served = |kind: &&str| served.resources.iter().any(|resource| resource.kind == **kind);
-                let kinds = [BrokerCluster::KIND, Topic::KIND, ConsumerGroup::KIND];
-                kinds.into_iter().find(|kind| !is_served(kind)).map(str::to_owned)
+                kinds.iter().copied().find(|kind| !is_served(kind)).map(str::to_owned)
             }
             Err(error) => Some(error.to_string()),
         };

@@ -1,4 +1,4 @@
-//! The operator's finalizer on Topics and ConsumerGroups.
+//! The operator's finalizer on Topics, ConsumerGroups and Users.
 
 use std::fmt::Debug;
 

@@ -37,7 +37,9 @@ fn why_skipped(manifest: &Manifest) -> String {
         _ if manifest.value.is_array() => {
             "it is a list; separate resources with --- or use kind: List".to_owned()
         }
-        "BrokerCluster" | "Topic" | "ConsumerGroup" => format!("{found}; did you mean {API_VERSION}?"),
+        "BrokerCluster" | "Topic" | "ConsumerGroup" | "User" => {
+            format!("{found}; did you mean {API_VERSION}?")
+        }
         "List" => "it has no items".to_owned(),
         _ => found,
     }

@@ -74,7 +74,7 @@ fn unknown_missing_and_invalid_fields() {
             m.yaml#5 Topic Bare_Name metadata.name: "Bare_Name" does not match "^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$"
             m.yaml#5 Topic Bare_Name spec: "clusterRef" is a required property
             m.yaml#6 Topic apiVersion: unknown version millrace.dev/v1; use millrace.dev/v1alpha1
-            m.yaml#7 Topik kind: unknown kind "Topik"; use one of BrokerCluster, ConsumerGroup, Topic
+            m.yaml#7 Topik kind: unknown kind "Topik"; use one of BrokerCluster, ConsumerGroup, Topic, User
         "#]],
     );
 }
@@ -268,4 +268,33 @@ fn configs_that_brokers_reject() {
         m.yaml#4 BrokerCluster shop/main spec.config: Unknown broker config name: log.retention.hour; did you mean log.retention.hours?
         m.yaml#4 BrokerCluster shop/main spec.config: Invalid value many for configuration num.partitions: Not a number of type INT
     "#]].assert_eq(&lines(findings));
+}
+
+#[test]
+fn users_with_errors() {
+    let user = |name: &str, spec: &str| topic(name, spec).replace("kind: Topic", "kind: User");
+    let all = [
+        user("valid", "consume: [{topic: a, group: b}], quotas: {produceBytesPerSecond: 10Mi}"),
+        user("both", "produce: [{topic: a, topicPrefix: b}]"),
+        user("star", "consume: [{topic: a, group: 'b-*'}]"),
+        user("cluster", "acls: [{resource: Cluster, name: a, operations: [Describe]}]"),
+        user("account", "login: ServiceAccount"),
+        user("broker", "login: External, externalName: 'CN=broker-0,O=millrace'"),
+        user("first", "login: ServiceAccount, serviceAccountName: app"),
+        user("second", "login: ServiceAccount, serviceAccountName: app"),
+        user("changed", "login: ServiceAccount, serviceAccountName: new"),
+    ];
+    check(
+        &all.concat(),
+        &user("changed", ""),
+        expect![[r#"
+            m.yaml#2 User shop/both spec.produce[0]: set either topic or topicPrefix
+            m.yaml#3 User shop/star spec: "b-*" ends with *; use the field for a prefix without the *, or the name * for all
+            m.yaml#4 User shop/cluster spec.acls[0]: set either name or prefix, and neither for resource: Cluster
+            m.yaml#5 User shop/account spec: login: ServiceAccount and serviceAccountName need each other
+            m.yaml#6 User shop/broker spec: externalName "CN=broker-0,O=millrace" must be the common name alone, without CN=: whole subjects are reserved for brokers and the operator
+            m.yaml#9 User shop/changed spec: serviceAccountName and externalName cannot change; create a new User instead
+            m.yaml#8 User shop/second spec: shop/first also describes "system:serviceaccount:shop:app" of cluster shop/main
+        "#]],
+    );
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use clap::Args;
 use kube::{Client, Config};
-use millrace_crds::{ConsumerGroup, Topic};
+use millrace_crds::{ConsumerGroup, Topic, User};
 use millrace_http::LimitedListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -25,6 +25,8 @@ use crate::leader_election::{LeaderElector, SHUTDOWN_TIMEOUT};
 use crate::metrics::Metrics;
 use crate::monitors::ClusterMonitors;
 use crate::namespace_owner::{NamespaceOwners, release_name};
+use crate::resource::ManagedResource;
+use crate::user::reconcile::UserController;
 
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
@@ -137,7 +139,8 @@ async fn run_as_leader(
     Ok(())
 }
 
-/// Runs until `stop`. Topics and ConsumerGroups come after the BrokerClusters, which they refer to.
+/// Runs until `stop`. Topics and ConsumerGroups come after the BrokerClusters, which they refer to. Users come last,
+/// because their rights depend on Topics.
 async fn run_controllers(
     context: Arc<Context>,
     image: String,
@@ -150,11 +153,13 @@ async fn run_controllers(
     clusters.listed().await;
     controller.upgrades.start();
     let mut topics = start(&Arc::new(EntityController::<Topic>::new(Arc::clone(&context))), &stop);
-    let mut groups = start(&Arc::new(EntityController::<ConsumerGroup>::new(context)), &stop);
+    let mut groups = start(&Arc::new(EntityController::<ConsumerGroup>::new(Arc::clone(&context))), &stop);
     tokio::join!(topics.listed(), groups.listed());
     is_ready.store(true, Ordering::Release);
     tracing::info!("watching all resources");
-    for controller in [clusters, topics, groups] {
+    let served = stop.run_until_cancelled(crds::wait_for_kinds(&context.client, &[User::KIND])).await;
+    let users = served.map(|()| start(&Arc::new(UserController::new(context)), &stop));
+    for controller in [clusters, topics, groups].into_iter().chain(users) {
         if let Err(error) = controller.task.await {
             tracing::error!(%error, "a controller failed");
         }

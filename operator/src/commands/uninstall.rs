@@ -1,5 +1,5 @@
 //! `millrace-operator delete` and `clean-up`, the chart's hooks before and after the operator is uninstalled.
-//! Without an operator, its finalizers would keep Topics and ConsumerGroups, and their namespaces, forever.
+//! Without an operator, its finalizers would keep Topics, ConsumerGroups and Users, and their namespaces, forever.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use clap::Args;
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, DeleteParams, ListParams};
 use kube::{Client, ResourceExt};
-use millrace_crds::{BrokerCluster, ConsumerGroup, Topic};
+use millrace_crds::{BrokerCluster, ConsumerGroup, Topic, User};
 use tokio::time::{Instant, sleep};
 
-use crate::api::error::ignore_not_found;
+use crate::api::error::{has_code, ignore_not_found};
 use crate::api::{finalizer, namespaced};
 use crate::namespace_owner::{LEASE_NAME, release_name};
 use crate::resource::{ManagedResource, ObjectKey};
@@ -52,17 +52,33 @@ pub(super) struct CleanUpArgs {
     namespace: String,
 }
 
-/// Deletes BrokerClusters first: then the operator does not delete their topics and groups, so that no data
-/// is lost.
+/// Deletes Users first, so that the volumes of their cluster do not keep their credentials. BrokerClusters are next: then the
+/// operator does not delete their topics and groups, so that no data is lost.
 pub(super) async fn delete(args: DeleteArgs) -> anyhow::Result<ExitCode> {
     let client = Client::try_default().await.context("cannot connect to the Kubernetes API")?;
-    let deadline = Instant::now() + Duration::from_secs(args.timeout);
+    let timeout = Duration::from_secs(args.timeout);
+    if can_list_users(&Api::namespaced(client.clone(), &args.namespace)).await? {
+        delete_all::<User>(&client, &args).await?;
+        wait_until_deleted::<User>(&client, &args, Instant::now() + timeout).await?;
+    }
+    let deadline = Instant::now() + timeout;
     delete_all::<BrokerCluster>(&client, &args).await?;
     delete_all::<Topic>(&client, &args).await?;
     delete_all::<ConsumerGroup>(&client, &args).await?;
     wait_until_deleted::<Topic>(&client, &args, deadline).await?;
     wait_until_deleted::<ConsumerGroup>(&client, &args, deadline).await?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// After an upgrade from a version without Users, their definition or the permission may be missing.
+async fn can_list_users(api: &Api<User>) -> anyhow::Result<bool> {
+    match ignore_not_found(api.list_metadata(&ListParams::default().limit(1)).await) {
+        Err(error) if has_code(&error, 403) => {
+            tracing::warn!(%error, "skipping Users");
+            Ok(false)
+        }
+        listed => Ok(listed.context("cannot list the Users")?.is_some()),
+    }
 }
 
 async fn delete_all<K: ManagedResource>(client: &Client, args: &DeleteArgs) -> anyhow::Result<()> {
@@ -100,7 +116,7 @@ async fn wait_until_deleted<K: ManagedResource>(
     }
 }
 
-/// Topics and groups remain in Kafka.
+/// Topics, groups and users remain in Kafka.
 pub(super) async fn clean_up(args: CleanUpArgs) -> anyhow::Result<ExitCode> {
     anyhow::ensure!(
         !args.keep_lease || args.watch_namespaces.iter().any(|name| !name.trim().is_empty()),
@@ -131,6 +147,11 @@ pub(super) async fn clean_up(args: CleanUpArgs) -> anyhow::Result<ExitCode> {
     }
     remove_finalizers::<Topic>(&client, &args.watch_namespaces).await?;
     remove_finalizers::<ConsumerGroup>(&client, &args.watch_namespaces).await?;
+    for api in namespaced::<User>(&client, &args.watch_namespaces) {
+        if can_list_users(&api).await? {
+            remove_finalizers::<User>(&client, &Vec::from_iter(api.namespace().map(str::to_owned))).await?;
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -36,7 +36,7 @@ const BATCH_MAX: usize = 200;
 const FAILURE_GRACE: Duration = Duration::from_secs(30);
 /// For observing groups on request. A new cluster first has to create the topic in which offsets are stored.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Concurrent reconciles of one cluster's topics, and of its groups. Half of all, so that a cluster that does
+/// Concurrent reconciles of one cluster's topics, of its groups, and of its users. Half of all, so that a cluster that does
 /// not respond does not block the others.
 const RECONCILES_MAX: usize = 32;
 
@@ -98,6 +98,7 @@ pub struct ClusterMonitor {
     limited_topics: AsyncMutex<BTreeSet<String>>,
     pub topic_permits: Semaphore,
     pub group_permits: Semaphore,
+    pub user_permits: Semaphore,
 }
 
 impl ClusterMonitor {
@@ -138,6 +139,7 @@ impl ClusterMonitor {
             limited_topics: AsyncMutex::default(),
             topic_permits: Semaphore::new(RECONCILES_MAX),
             group_permits: Semaphore::new(RECONCILES_MAX),
+            user_permits: Semaphore::new(RECONCILES_MAX),
         }
     }
 

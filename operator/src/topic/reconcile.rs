@@ -24,7 +24,7 @@ use crate::index::{Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::topics::{self, TopicObservation};
 use crate::problem::Problem;
-use crate::resource::ObjectKey;
+use crate::resource::{ObjectKey, is_deleted};
 
 const AUTOSCALING_PERIOD: Duration = Duration::from_secs(10);
 /// Requeue delay while the cluster has too few brokers. No event reports a new one.
@@ -58,6 +58,16 @@ impl EntityResource for Topic {
 
     fn validate(&self) -> Result<ValidatedTopic, Problem> {
         validate(&self.name_any(), &self.spec)
+    }
+
+    fn update_references(key: &ObjectKey, topic: Option<&Self>, index: &ResourceIndex) {
+        let status = topic.filter(|topic| !is_deleted(*topic)).and_then(|topic| topic.status.as_ref());
+        let has_created = status.is_some_and(|status| {
+            status.origin == Some(TopicOrigin::Created)
+                && status.topic_id.is_some()
+                && status.origin_namespace.is_none()
+        });
+        index.set_topic_creator(key, has_created);
     }
 
     fn is_established(status: &TopicStatus) -> bool {
@@ -140,12 +150,16 @@ impl EntityReconciler<'_, Topic> {
             && let Some((predecessor, status)) = self.controller.predecessor(&self.object.entity())
             && status.topic_id.as_ref() == Some(&current.id)
         {
-            let TopicStatus { topic_name, topic_id, origin, .. } = status;
+            let TopicStatus { topic_name, topic_id, origin, origin_namespace, .. } = status;
+            let creator = origin_namespace.unwrap_or_else(|| predecessor.namespace.clone());
+            let origin_namespace = (creator != self.key.namespace).then_some(creator);
             let note = format!(
                 "topic {} was taken over from Topic {predecessor}, which was deleted",
                 topic_name.as_deref().unwrap_or_default()
             );
-            self.update_status(TopicStatus { topic_name, topic_id, origin, ..self.status.clone() }).await?;
+            let status =
+                TopicStatus { topic_name, topic_id, origin, origin_namespace, ..self.status.clone() };
+            self.update_status(status).await?;
             self.event("TakenOver", note).await;
         }
         Ok(())

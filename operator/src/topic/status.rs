@@ -30,6 +30,7 @@ pub fn before_creation(before: &TopicStatus, name: &str) -> TopicStatus {
         topic_name: Some(name.to_owned()),
         topic_id: None,
         origin: Some(TopicOrigin::Created),
+        origin_namespace: None,
         ..before.clone()
     }
 }

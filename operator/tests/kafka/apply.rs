@@ -218,6 +218,14 @@ pub(crate) fn only_one_cluster_is_applied(cluster: &Fixture) {
     assert_eq!((cluster.partitions("of-another"), cluster.partitions("of-this")), (2, 0));
 }
 
+pub(crate) fn users_are_skipped(cluster: &Fixture) {
+    let user = topic("app", "login: Password").replace("kind: Topic", "kind: User");
+    cluster.write(&[user, topic("beside-a-user", "partitions: 1")].concat());
+    let applied = cluster.apply(&[]);
+    assert!(applied.err.contains("User app: skipped: its Secret needs Kubernetes"), "{}", applied.err);
+    assert_eq!((applied.code, cluster.partitions("beside-a-user")), (0, 1), "{}", applied.out);
+}
+
 pub(crate) fn paused_resources_do_not_change(cluster: &Fixture) {
     let paused = |manifest: String, name: &str| {
         let annotated = format!("{{name: {name}, annotations: {{millrace.dev/pause: 'true'}}}}");

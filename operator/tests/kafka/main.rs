@@ -10,6 +10,7 @@ mod input;
 mod monitor;
 mod proxy;
 mod throttle;
+mod users;
 
 use fixture::Fixture;
 use millrace_tests::{Kafka, Millrace, paths};
@@ -26,6 +27,7 @@ const SCENARIOS: &[fn(&Fixture)] = &[
     apply::partitions_are_not_removed,
     apply::autoscaling_needs_kubernetes,
     apply::only_one_cluster_is_applied,
+    apply::users_are_skipped,
     apply::paused_resources_do_not_change,
     apply::configs_that_are_null_do_not_change,
     apply::the_lag_of_groups_is_shown,

@@ -8,7 +8,7 @@ import pytest
 
 from harness.waiting import until
 from support.audit import permissions_of, role_rules, used_permissions
-from support.kafka import group, kafka_namespace, topic
+from support.kafka import group, kafka_namespace, topic, user
 from support.operator import metrics
 
 OPERATOR = "system:serviceaccount:millrace:millrace-operator"
@@ -23,6 +23,8 @@ NOT_IN_AUDIT_LOG = {
     ("create", "customresourcedefinitions.apiextensions.k8s.io"), ("watch", "customresourcedefinitions.apiextensions.k8s.io"),
     ("update", "brokerclusters/finalizers.millrace.dev"),
 }
+# These kinds exist only while test_security.py uses them.
+OPTIONAL_KINDS = {"certificates.cert-manager.io", "tlsroutes.gateway.networking.k8s.io"}
 # Permissions for these are restricted to the operator's own objects, except for `create`, `list` and `watch`.
 RESTRICTED = {"leases", "customresourcedefinitions"}
 # With volumes, a listener and autoscaling, so that the operator has every reason to write.
@@ -118,12 +120,16 @@ def test_view_and_edit_roles_include_the_resources(kafka):
         listed = kafka.kubectl(f"auth can-i --list --as {role}er")
         verbs = dict(re.findall(r"^(\w+)\.millrace\.dev .*\[([\w ]+)\]$", listed, re.M))
         sorted_verbs = {resource: " ".join(sorted(set(found.split()))) for resource, found in verbs.items()}
-        assert sorted_verbs == dict.fromkeys(["brokerclusters", "topics", "consumergroups"], expected), listed
+        assert sorted_verbs == dict.fromkeys(["brokerclusters", "topics", "consumergroups", "users"], expected), listed
         can_scale = kafka.shell.try_run(f"kubectl -n {kafka.name} auth can-i patch brokerclusters --subresource=scale --as {role}er")
         assert can_scale.out.strip() == ("yes" if role == "edit" else "no"), str(can_scale)
 
 
 def test_the_operator_uses_all_its_permissions(kafka, audit, operator, python):
+    # Manages Secrets and a User.
+    secured = {"security": {}, "podTemplate": {"terminationGracePeriodSeconds": 5}}
+    kafka.apply(json.dumps({**json.loads(CLUSTER), "metadata": {"name": "secured"}, "spec": secured}))
+    kafka.apply(user("app", clusterRef={"name": "secured"}))
     # Scales a Deployment.
     kafka.apply("\n".join([READER, topic("permissions", partitions=1)]))
     autoscaling = {"targetRef": {"name": "reader"}, "minReplicas": 1, "maxReplicas": 2, "lagPerReplica": 10}
@@ -145,9 +151,13 @@ def test_the_operator_uses_all_its_permissions(kafka, audit, operator, python):
     kafka.apply(json.dumps({**json.loads(CLUSTER), "metadata": {"name": "unbound"}, "spec": unbound}))
     kafka.wait_for("pvc data-unbound-broker-0", "is created", lambda claim: claim is not None)
     kafka.kubectl("delete brokercluster unbound --wait=false")
+    kafka.wait_ready("user/app")
+    kafka.kubectl("delete user app --timeout=30s")
 
     rules = role_rules(kafka.shell, "millrace-operator", "millrace")
-    unused = lambda: sorted(permissions_of(rules) - used_permissions(audit, operator.mark, OPERATOR) - NOT_IN_AUDIT_LOG)
+    granted = {(verb, kind) for verb, kind in permissions_of(rules) if kind not in OPTIONAL_KINDS}
+    assert not granted & {("list", "secrets."), ("watch", "secrets.")}
+    unused = lambda: sorted(granted - used_permissions(audit, operator.mark, OPERATOR) - NOT_IN_AUDIT_LOG)
     until(lambda: f"all permissions are used, except for {unused()}", lambda: not unused(), 90, 1)
     assert audit.denied(operator.mark, OPERATOR) == []
     unrestricted = [rule for rule in rules if RESTRICTED & set(rule["resources"]) and not rule.get("resourceNames")]

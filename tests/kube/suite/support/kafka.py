@@ -111,3 +111,7 @@ def topic(name, **spec):
 
 def group(name, **spec):
     return resource("ConsumerGroup", name, spec)
+
+
+def user(name, **spec):
+    return resource("User", name, spec)

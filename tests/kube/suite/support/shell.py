@@ -70,10 +70,10 @@ class Shell:
 
 # The paths of resources in the API, by plural name.
 API_PATHS = {
-    "api/v1": ["configmaps", "events", "persistentvolumeclaims", "pods", "services"],
+    "api/v1": ["configmaps", "events", "persistentvolumeclaims", "pods", "secrets", "services"],
     "apis/apps/v1": ["deployments", "statefulsets"],
     "apis/coordination.k8s.io/v1": ["leases"],
-    "apis/millrace.dev/v1alpha1": ["brokerclusters", "consumergroups", "topics"],
+    "apis/millrace.dev/v1alpha1": ["brokerclusters", "consumergroups", "topics", "users"],
     "apis/networking.k8s.io/v1": ["networkpolicies"],
     "apis/policy/v1": ["poddisruptionbudgets"],
 }

@@ -1,0 +1,341 @@
+//! Reconciles Users.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
+use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
+use kube::runtime::controller::Action;
+use kube::{Api, Resource, ResourceExt};
+use millrace_client::{Admin, QuotaMatch};
+use millrace_crds::{ConditionStatus, User, UserLogin, UserStatus};
+use millrace_metadata::acls::AclFilter;
+use serde_json::{Value, json};
+
+use super::apply::{self, apply, observe};
+use super::plan::UserChange;
+use super::scope::Scope;
+use super::secret::{ClientSettings, Credential, Files, secret_name};
+use super::validate::{Quotas, entity, principal, validate};
+use crate::api::apply::{MANAGED_BY, ownership_conflict};
+use crate::api::error::ReconcileError;
+use crate::api::finalizer;
+use crate::certificates::ClientAccess;
+use crate::conditions::{CLUSTER_NOT_READY, READY, has, is_true, rfc3339, update_conditions};
+use crate::context::Context;
+use crate::controller::{Controller, RESYNC_PERIOD, Reconciler};
+use crate::entity::invalid_cluster;
+use crate::index::{Claim, ClusterEntry, KafkaEntity, ReconcileQueue};
+use crate::kafka::acls;
+use crate::problem::Problem;
+use crate::resource::{FIELD_MANAGER, ManagedResource, ObjectKey};
+
+/// How long after the start Users wait silently for the first reconcile of their cluster.
+const STARTUP_WAIT: Duration = Duration::from_secs(60);
+
+type UserReconciler<'a> = Reconciler<'a, UserController>;
+
+pub struct UserController {
+    context: Arc<Context>,
+    started: Instant,
+}
+
+impl UserController {
+    pub fn new(context: Arc<Context>) -> Self {
+        Self { context, started: Instant::now() }
+    }
+}
+
+impl Controller for UserController {
+    type Resource = User;
+    const CONCURRENCY: u16 = 64;
+
+    fn context(&self) -> &Context {
+        &self.context
+    }
+
+    fn queue(&self) -> &ReconcileQueue {
+        &self.context.index.user_queue
+    }
+
+    fn changed(&self, key: &ObjectKey, user: Option<&User>) {
+        let Some(user) = user else { return };
+        if let Ok(entity) = entity(user) {
+            self.context.index.users.set(key, Claim::new(entity, user, finalizer::is_set(user)));
+        }
+        // From the status, so that the metric also exists for a User that is paused or cannot be reconciled.
+        let expiry =
+            user.status.as_ref().and_then(|it| it.certificate_expiry.as_ref()?.parse::<Timestamp>().ok());
+        let expiry = expiry.map(|time| time.as_second() as f64);
+        self.context.objects.update(User::KIND, key, |state| state.certificate_expiry = expiry);
+    }
+
+    fn deleted(&self, key: &ObjectKey, _: Option<&User>) {
+        self.context.index.users.remove(key);
+    }
+
+    async fn reconcile(reconciler: &mut UserReconciler<'_>) -> Result<Action, ReconcileError> {
+        let entity = entity(reconciler.object)?;
+        let cluster = reconciler.secured_cluster(&entity).await?;
+        let access = reconciler.client_access(&entity.cluster, &cluster)?;
+        let monitor = reconciler.reachable(&entity.cluster, &cluster)?;
+        let _permit = monitor.user_permits.try_acquire().map_err(|_| ReconcileError::busy())?;
+        if !reconciler.set_finalizer(true).await? {
+            return Ok(Action::await_change());
+        }
+        monitor.while_open(reconciler.apply_user(monitor.admin(), &entity, &cluster, &access)).await
+    }
+
+    /// Otherwise a namespace could keep rights that the cluster has taken away.
+    async fn pause(reconciler: &mut UserReconciler<'_>) -> Result<(), ReconcileError> {
+        let revoked = async {
+            let entity = entity(reconciler.object)?;
+            let cluster = reconciler.secured_cluster(&entity).await?;
+            let monitor = reconciler.reachable(&entity.cluster, &cluster)?;
+            monitor.while_open(reconciler.revoke_refused(monitor.admin(), &entity, &cluster)).await
+        };
+        match revoked.await {
+            Err(ReconcileError::Rejected(_)) => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn cleanup(reconciler: &mut UserReconciler<'_>) -> Result<Action, ReconcileError> {
+        if let (true, Ok(entity)) = (finalizer::is_set(reconciler.object), entity(reconciler.object))
+            && let Err(error) = reconciler.remove_user(&entity).await
+        {
+            let Some(problem) = error.problem() else { return Err(error) };
+            if !reconciler.is_namespace_deleted().await? {
+                let message = format!("the user cannot be removed from the brokers: {}", problem.message);
+                return reconciler.wait_for(Problem::new("DeletionBlocked", message)).await;
+            }
+            tracing::warn!(user = %reconciler.key, "the user stays on the brokers: {}", problem.message);
+        }
+        reconciler.set_finalizer(false).await?;
+        Ok(Action::await_change())
+    }
+}
+
+impl UserReconciler<'_> {
+    /// The cluster, if the User may use it. If its namespace is no longer allowed, the user is removed from the brokers.
+    async fn secured_cluster(&self, entity: &KafkaEntity) -> Result<ClusterEntry, ReconcileError> {
+        let (index, key) = (&self.context.index, &entity.cluster);
+        if finalizer::is_set(self.object)
+            && index.cluster(key).is_some_and(|cluster| !cluster.allows(key, &self.key.namespace))
+        {
+            self.remove_user(entity).await?;
+            self.set_finalizer(false).await?;
+        }
+        let cluster = self.cluster_of_owner(&index.users, entity)?;
+        if cluster.security.is_none() {
+            let message = format!("BrokerCluster {key} has no logins; set spec.security: {{}} there");
+            return Err(Problem::new("SecurityDisabled", message).into());
+        }
+        Ok(cluster)
+    }
+
+    fn client_access(
+        &self,
+        key: &ObjectKey,
+        cluster: &ClusterEntry,
+    ) -> Result<Arc<ClientAccess>, ReconcileError> {
+        self.context.certificates.client_access(key, &cluster.uid).ok_or_else(|| {
+            let is_ready = has(&self.status.conditions, READY, ConditionStatus::True);
+            match STARTUP_WAIT.checked_sub(self.controller.started.elapsed()) {
+                Some(wait) if is_ready => ReconcileError::Postponed(wait),
+                _ => {
+                    let message =
+                        format!("BrokerCluster {key} is paused or not secured yet; see its conditions");
+                    Problem::new(CLUSTER_NOT_READY, message).into()
+                }
+            }
+        })
+    }
+
+    /// Calls `decide` with what the namespace may grant. `None` in the namespace of the cluster, which may grant everything.
+    fn with_scope<T>(
+        &self,
+        key: &ObjectKey,
+        cluster: &ClusterEntry,
+        decide: impl FnOnce(&Scope<'_>) -> T,
+    ) -> Option<T> {
+        let namespace = &self.key.namespace;
+        let assigned = cluster.security.iter().flat_map(|security| security.users.iter().flatten());
+        let prefixes =
+            assigned.flat_map(|it| it.prefixes.iter().map(|prefix| (&*it.namespace, prefix.as_str())));
+        let has_created = |name: &str| {
+            self.context
+                .index
+                .has_created(namespace, &KafkaEntity { cluster: key.clone(), name: name.to_owned() })
+        };
+        (*namespace != key.namespace).then(|| {
+            decide(&Scope { namespace, prefixes: &Vec::from_iter(prefixes), has_created: &has_created })
+        })
+    }
+
+    /// Deletes the ACLs that the namespace may not grant, whatever the spec says.
+    async fn revoke_refused(
+        &self,
+        admin: &Admin,
+        entity: &KafkaEntity,
+        cluster: &ClusterEntry,
+    ) -> Result<(), ReconcileError> {
+        if self.key.namespace == entity.cluster.namespace || !finalizer::is_set(self.object) {
+            return Ok(());
+        }
+        let existing = acls::describe(admin, &acls::of_principal(principal(&entity.name))).await?;
+        let refused = self.with_scope(&entity.cluster, cluster, |scope| {
+            Vec::from_iter(existing.into_iter().filter(|acl| scope.refusal(acl).is_some()))
+        });
+        if let Some(refused) = refused.filter(|refused| !refused.is_empty()) {
+            acls::delete(admin, &Vec::from_iter(refused.iter().cloned().map(AclFilter::from))).await?;
+            self.warn("AclsRevoked", UserChange::DeleteAcls(refused).to_string()).await;
+        }
+        Ok(())
+    }
+
+    async fn apply_user(
+        &mut self,
+        admin: &Admin,
+        entity: &KafkaEntity,
+        cluster: &ClusterEntry,
+        access: &ClientAccess,
+    ) -> Result<Action, ReconcileError> {
+        // First, so that an invalid spec or Secret does not keep them.
+        self.revoke_refused(admin, entity, cluster).await?;
+        let mut user = validate(&self.key, &self.object.spec)?;
+        let has_tokens = cluster.security.as_ref().is_some_and(|it| it.service_account_tokens != Some(false));
+        if user.login == UserLogin::ServiceAccount && !has_tokens {
+            let message =
+                format!("BrokerCluster {} has spec.security.serviceAccountTokens: false", entity.cluster);
+            return Err(Problem::new("TokensDisabled", message).into());
+        }
+        let (name, now) = (secret_name(&self.key.name), Timestamp::now());
+        let secret = self.secrets().get_opt(&name).await?;
+        let uid = self.object.uid().unwrap_or_default();
+        if secret.as_ref().is_some_and(|secret| ownership_conflict(&secret.metadata, &uid).is_some()) {
+            let message =
+                format!("Secret {name} does not belong to this User; delete it, or rename the User");
+            return self.wait_for(Problem::new("SecretConflict", message)).await;
+        }
+        let current = secret.as_ref().map(files).unwrap_or_default();
+        let settings = match ClientSettings::new(&user, access, &current, now.as_second().unsigned_abs()) {
+            Ok(settings) => settings,
+            Err(problem) => return self.wait_for(problem).await,
+        };
+
+        let observed = observe(admin, &user.name).await?;
+        let needs_defaults = self.key.namespace != entity.cluster.namespace && !user.quotas.is_empty();
+        let defaults =
+            if needs_defaults { apply::quotas(admin, QuotaMatch::Default).await? } else { Quotas::new() };
+        let refusal = self.with_scope(&entity.cluster, cluster, |scope| {
+            scope.restrict(&mut user, &observed.acls, &defaults)
+        });
+        let outcome = apply(admin, &user, &settings, observed).await;
+        // Last, so that a pod that waits for the Secret can log in at once.
+        let written = self.write_secret(secret, &settings.files()).await;
+        for change in &outcome.applied {
+            self.event(change.reason(), change.to_string()).await;
+        }
+        written?;
+
+        let certificate_expiry = match settings.credential {
+            Credential::Certificate(_, expiry) => {
+                Timestamp::from_second(expiry.cast_signed()).ok().map(rfc3339)
+            }
+            _ => None,
+        };
+        if let (true, Some(expiry)) = (settings.is_new, &certificate_expiry) {
+            self.event(
+                "CertificateIssued",
+                format!("the certificate in Secret {name} is valid until {expiry}"),
+            )
+            .await;
+        }
+        let ready = is_true(READY, "Ready", format!("Secret {name} has the settings for clients"));
+        let (principal, secret_name) = (Some(principal(&user.name)), Some(name));
+        let status = UserStatus { principal, secret_name, certificate_expiry, ..self.status.clone() };
+        if let Some(error) = outcome.error.map(ReconcileError::from).or(refusal.flatten().map(Into::into)) {
+            self.update_status(status).await?;
+            return Err(error);
+        }
+        self.update_status(update_conditions(&status, vec![ready], self.generation(), now)).await?;
+        Ok(Action::requeue(RESYNC_PERIOD))
+    }
+
+    /// Reports a problem whose end no watch reports, such as one of the Secret.
+    async fn wait_for(&mut self, problem: Problem) -> Result<Action, ReconcileError> {
+        self.report(problem.clone()).await?;
+        Err(ReconcileError::Waiting(problem.message))
+    }
+
+    fn secrets(&self) -> Api<Secret> {
+        Api::namespaced(self.context.client.clone(), &self.key.namespace)
+    }
+
+    /// Fails with a conflict if the Secret is no longer `read`, so that one of another application is never overwritten.
+    async fn write_secret(&self, read: Option<Secret>, wanted: &Files) -> kube::Result<()> {
+        let owner = self.object.controller_owner_ref(&()).unwrap_or_default();
+        let encode = |(name, text): (&String, &millrace_security::Secret)| {
+            (name.clone(), ByteString(text.expose().into()))
+        };
+        let data: BTreeMap<String, ByteString> = wanted.iter().map(encode).collect();
+        let field_manager = Some(FIELD_MANAGER.to_owned());
+        let Some(read) = read else {
+            let metadata = ObjectMeta {
+                name: Some(secret_name(&self.key.name)),
+                labels: Some([(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned())].into()),
+                owner_references: Some(vec![owner]),
+                ..ObjectMeta::default()
+            };
+            let secret = Secret { metadata, data: Some(data), ..Secret::default() };
+            return self
+                .secrets()
+                .create(&PostParams { field_manager, dry_run: false }, &secret)
+                .await
+                .map(drop);
+        };
+        let mut owners = read.owner_references().to_vec();
+        if owners.iter().all(|other| other.uid != owner.uid) {
+            owners.push(owner);
+        } else if files(&read) == *wanted {
+            return Ok(());
+        }
+        let mut changes = Value::from_iter(files(&read).into_keys().map(|name| (name, Value::Null)));
+        for (name, bytes) in data {
+            changes[name] = json!(bytes);
+        }
+        let metadata = json!({ "resourceVersion": read.resource_version(), "ownerReferences": owners });
+        let patch = Patch::Merge(json!({ "metadata": metadata, "data": changes }));
+        let params = PatchParams { field_manager, ..PatchParams::default() };
+        self.secrets().patch(&read.name_any(), &params, &patch).await.map(drop)
+    }
+
+    /// Removes the user from the brokers, unless another User continues with its principal, or the cluster is gone.
+    async fn remove_user(&self, entity: &KafkaEntity) -> Result<(), ReconcileError> {
+        let (index, key) = (&self.context.index, &entity.cluster);
+        if index.owner(&index.users, entity).is_some_and(|owner| owner != self.key)
+            || !self.cluster_remains(key).await?
+        {
+            return Ok(());
+        }
+        let cluster =
+            index.cluster(key).ok_or_else(|| Problem::new("ClusterUnreadable", invalid_cluster(key)))?;
+        if cluster.security.is_some() {
+            let monitor = self.reachable(key, &cluster)?;
+            let _permit = monitor.user_permits.try_acquire().map_err(|_| ReconcileError::busy())?;
+            monitor.while_open(apply::remove(monitor.admin(), &entity.name)).await?;
+            let note = format!("deleted the passwords, ACLs and quotas of {}", principal(&entity.name));
+            self.event("Deleted", note).await;
+        }
+        Ok(())
+    }
+}
+
+fn files(secret: &Secret) -> Files {
+    let text = |bytes: &ByteString| millrace_security::Secret::new(String::from_utf8_lossy(&bytes.0));
+    secret.data.iter().flatten().map(|(name, bytes)| (name.clone(), text(bytes))).collect()
+}
