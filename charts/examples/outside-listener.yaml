@@ -1,10 +1,14 @@
-# A broker for clients outside Kubernetes. This command prints their bootstrap servers:
-#   kubectl get brokercluster edge -o jsonpath='{.status.listeners[0].bootstrap}'
+# A broker for clients outside Kubernetes, with TLS and a password. These commands connect to it:
+#   kubectl get secret partner-kafka -o jsonpath='{.data.client\.properties}' | base64 -d > client.properties
+#   millrace topics list --command-config client.properties -b "$(kubectl get brokercluster edge -o jsonpath='{.status.listeners[0].bootstrap}')"
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster
 metadata:
   name: edge
 spec:
+  security:
+    # All clients must log in.
+    plaintext: false
   storage:
     size: 1Gi
   listeners:
@@ -17,5 +21,19 @@ spec:
       nodePort: 31090
       # Replace this with a name or address of your nodes that the clients can reach.
       advertisedHost: nodes.example.com
-      # There is no encryption and no authentication: restrict the access with a firewall.
-      insecure: true
+      # Or Certificate.
+      login: Password
+      # By default, the cluster's own CA signs the certificate. This would name a Secret with tls.crt and tls.key instead.
+      # certificateSecret: edge-tls
+---
+apiVersion: millrace.dev/v1alpha1
+kind: User
+metadata:
+  name: partner
+spec:
+  clusterRef:
+    name: edge
+  produce:
+    - topic: greetings
+  consume:
+    - topic: greetings

@@ -6,6 +6,10 @@ metadata:
 spec:
   # The brokers prefer different nodes and zones. To insist on that, set podTemplate.affinity.
   replicas: 3
+  # TLS, logins and ACLs, with certificates that the operator renews. See user.yaml.
+  security:
+    # Port 9092 admits the pods of this namespace to all topics without a login. Set this to false when all clients have a User.
+    plaintext: true
   storage:
     # For each broker. Volumes can grow, but not shrink.
     size: 20Gi

@@ -14,14 +14,14 @@ operator:
   replicas: 1
   # Namespaces to watch. If empty, the operator watches all namespaces, with a ClusterRole. Otherwise it gets a Role in each of
   # these namespaces, and the chart creates no cluster-wide objects (see installCrds and rbac.userRoles). If the release contains
-  # a cluster, topics or groups, the list must contain the namespace of the release.
+  # a cluster or its resources, the list must contain the namespace of the release.
   #
   # If several releases watch a namespace, the first one manages it, and the others emit an Event on each resource. Another release
   # takes over when the first one is uninstalled or has been down for 20 minutes.
   #
-  # Before you remove a namespace from the list, delete its Topics and ConsumerGroups. Otherwise the operator's finalizer keeps
-  # Topics, except with deletionPolicy: Retain, and ConsumerGroups with deletionPolicy: Delete. To remove the finalizers later, run
-  # this program, which is in the image, as a user who can list and patch these resources. Topics remain in Kafka:
+  # Before you remove a namespace from the list, delete its Topics, ConsumerGroups and Users. Otherwise the operator's finalizer
+  # keeps Users, Topics except with deletionPolicy: Retain, and ConsumerGroups with deletionPolicy: Delete. To remove the finalizers
+  # later, run this program, which is in the image, as a user who can list and patch these resources. Topics and users remain in Kafka:
   #   millrace-operator clean-up --keep-lease --watch-namespaces=NAMESPACE
   watchNamespaces: []
   # Whether the operator applies its CustomResourceDefinitions at start, because Helm does not upgrade them (default: true if it
@@ -59,11 +59,11 @@ operator:
   podDisruptionBudget:
     enabled: true
 
-# helm uninstall first deletes the Topics and ConsumerGroups of the release, then the operator, and then removes the operator's
-# finalizers from all other Topics and ConsumerGroups.
+# helm uninstall first deletes the Users, Topics and ConsumerGroups of the release, then the operator, and then removes the
+# operator's finalizers from all others.
 uninstall:
-  # Seconds to wait for the operator to finalize the resources of the release. After that, the remaining ones are deleted without
-  # their topics and groups in Kafka.
+  # Seconds to wait for the operator to finalize the Users of the release, and again for its other resources. After that, the
+  # remaining ones are deleted without their users, topics and groups in Kafka.
   timeoutSeconds: 60
 
 serviceAccount:
@@ -89,6 +89,11 @@ cluster:
     # replicas: 3
     # storage:
     #   size: 10Gi
+  security:
+    # Whether the cluster has TLS, logins and ACLs. Clients without a login keep their access to topics until you set
+    # plaintext: false. The other fields are those of kubectl explain brokercluster.spec.security.
+    enabled: false
+    # plaintext: false
 
 # Topics of this cluster by name. The values are specs without clusterRef; see kubectl explain topic.spec. If you remove a topic
 # here, the next helm upgrade deletes it with all its records, except with deletionPolicy: Retain. So does helm rollback to a
@@ -106,6 +111,14 @@ groups: {}
   #   topics: [orders]
   #   maxLag:
   #     seconds: 60
+
+# Users of this cluster by name; they need cluster.security. The values are specs without clusterRef; see kubectl explain
+# users.spec. Each gets the Secret NAME-kafka.
+users: {}
+  # billing:
+  #   consume:
+  #     - topic: orders
+  #       group: billing
 
 metrics:
   # PodMonitors for the Prometheus operator, which must be installed first.
@@ -126,5 +139,7 @@ metrics:
     labels: {}
     # Lag in seconds that triggers an alert for groups without maxLag; 0 disables the alert.
     lagSeconds: 300
+    # Days before a certificate expires that trigger an alert. The operator renews its certificates 30 days before.
+    certificateDays: 14
     # How long a resource can be not Ready before there is an alert.
     notReadyFor: 10m

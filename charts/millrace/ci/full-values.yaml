@@ -16,6 +16,18 @@ cluster:
       size: 10Gi
     config:
       log.retention.hours: 24
+  security:
+    enabled: true
+    users:
+      - namespace: billing
+        prefixes: [billing-]
+users:
+  billing:
+    consume:
+      - topic: orders
+        group: billing
+    quotas:
+      consumeBytesPerSecond: 10485760
 topics:
   orders:
     partitions: 4

@@ -78,15 +78,46 @@ Whether to create a cluster-wide object: (list ROOT VALUE). If the value is null
 {{- ternary (empty $root.Values.operator.watchNamespaces) $value (kindIs "invalid" $value) -}}
 {{- end -}}
 
+{{/* The cluster's spec.security as JSON, from cluster.security or cluster.spec; empty without security. */}}
+{{- define "millrace.security" -}}
+{{- $values := .Values.cluster.security | default dict -}}
+{{- $inSpec := (.Values.cluster.spec | default dict).security -}}
+{{- if $values.enabled -}}
+{{- mergeOverwrite (deepCopy ($inSpec | default dict)) (omit $values "enabled") | toJson -}}
+{{- else if omit $values "enabled" -}}
+{{- fail "cluster.security has settings, but is not enabled; set cluster.security.enabled=true" -}}
+{{- else if kindIs "map" $inSpec -}}
+{{- toJson $inSpec -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not empty if the cluster's clients must log in. */}}
+{{- define "millrace.needsLogin" -}}
+{{- $security := include "millrace.security" . | default "{}" | fromJson -}}
+{{- if or (eq (toString $security.plaintext) "false") (eq (toString $security.anonymous) "None") }}true{{ end -}}
+{{- end -}}
+
 {{- define "millrace.bootstrap" -}}
-{{- printf "%s-bootstrap.%s.svc:9092" .Values.cluster.name .Release.Namespace -}}
+{{- $port := ternary 9092 9093 (empty (include "millrace.needsLogin" .)) -}}
+{{- printf "%s-bootstrap.%s.svc:%d" .Values.cluster.name .Release.Namespace $port -}}
+{{- end -}}
+
+{{/*
+Fails if Kubernetes has the definitions of a version without security. Helm does not upgrade them, and the API server would drop
+spec.security without an error.
+*/}}
+{{- define "millrace.assertSecurityDefined" -}}
+{{- $known := .Capabilities.APIVersions -}}
+{{- if and ($known.Has "millrace.dev/v1alpha1/BrokerCluster") (not ($known.Has "millrace.dev/v1alpha1/User")) -}}
+{{- fail "security and users need newer resource definitions; first run: kubectl apply --server-side --force-conflicts -f charts/millrace/crds" -}}
+{{- end -}}
 {{- end -}}
 
 {{/* Fails if the operator does not watch the namespace of the release's cluster, topics and groups. */}}
 {{- define "millrace.assertWatched" -}}
 {{- $watched := .Values.operator.watchNamespaces -}}
 {{- if and $watched (not (has .Release.Namespace $watched)) -}}
-{{- fail (printf "operator.watchNamespaces does not contain %s, the namespace of this release's cluster, topics and groups; add %s to operator.watchNamespaces, or install them with another release" .Release.Namespace .Release.Namespace) -}}
+{{- fail (printf "operator.watchNamespaces does not contain %s, the namespace of this release's cluster, topics, groups and users; add %s to operator.watchNamespaces, or install them with another release" .Release.Namespace .Release.Namespace) -}}
 {{- end -}}
 {{- end -}}
 

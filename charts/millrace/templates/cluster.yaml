@@ -8,5 +8,10 @@ metadata:
   labels:
     {{- include "millrace.labels" . | nindent 4 }}
 spec:
-  {{- toYaml .Values.cluster.spec | nindent 2 }}
+  {{- $spec := deepCopy (.Values.cluster.spec | default dict) }}
+  {{- with include "millrace.security" . }}
+  {{- include "millrace.assertSecurityDefined" $ }}
+  {{- $_ := set $spec "security" (fromJson .) }}
+  {{- end }}
+  {{- toYaml $spec | nindent 2 }}
 {{- end }}

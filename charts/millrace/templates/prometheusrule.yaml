@@ -192,6 +192,52 @@ spec:
             summary: {{ "'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ $value | humanizeDuration }} behind'" }}
             runbook_url: {{ $runbook }}#millraceconsumergroupbehind
         {{- end }}
+        {{- /* helm upgrade --reuse-values does not add the defaults of new values. */}}
+        {{- $days := int ($rules.certificateDays | default 14) }}
+        - alert: MillraceCertificateExpiring
+          expr: min by (namespace, app_kubernetes_io_instance, listener, store) (millrace_certificate_expiry_timestamp_seconds) - time() < {{ $days }} * 86400
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'a certificate in the {{ $labels.store }} of listener {{ $labels.listener }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} expires in {{ $value | humanizeDuration }}'" }}
+            runbook_url: {{ $runbook }}#millracecertificateexpiring
+        - alert: MillraceUserCertificateExpiring
+          expr: min by (namespace, name) (millrace_user_certificate_expiry_timestamp_seconds) - time() < {{ $days }} * 86400
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'the certificate of User {{ $labels.namespace }}/{{ $labels.name }} expires in {{ $value | humanizeDuration }}'" }}
+            runbook_url: {{ $runbook }}#millraceusercertificateexpiring
+        - alert: MillraceCertificateFilesInvalid
+          expr: millrace_certificate_files_invalid == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'{{ $labels.namespace }}/{{ $labels.pod }} cannot use the new certificates of listener {{ $labels.listener }}'" }}
+            runbook_url: {{ $runbook }}#millracecertificatefilesinvalid
+        - alert: MillraceLoginsFailing
+          expr: >-
+            sum by (namespace, app_kubernetes_io_instance, listener, reason)
+            (rate(kafka_server_socket_server_metrics_failed_authentication_total[5m])
+            or rate(millrace_connections_refused_total{reason="certificate"}[5m])) * 60 > 1
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'{{ $value | humanize }} logins a minute fail on listener {{ $labels.listener }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} ({{ $labels.reason }})'" }}
+            runbook_url: {{ $runbook }}#millraceloginsfailing
+        # On average, one connection waits for half of the time.
+        - alert: MillraceClientsThrottled
+          expr: sum by (namespace, app_kubernetes_io_instance, quota) (rate(millrace_throttle_seconds_total[5m])) > 0.5
+          for: 30m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'clients of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} keep exceeding their quota ({{ $labels.quota }})'" }}
+            runbook_url: {{ $runbook }}#millraceclientsthrottled
         - alert: MillraceResourceNotReady
           expr: millrace_resource_ready == 0
           for: {{ $rules.notReadyFor }}

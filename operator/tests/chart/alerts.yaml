@@ -450,3 +450,99 @@ tests:
             exp_annotations:
               summary: Prometheus has no metrics of the operator
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceoperatorgone
+
+  - name: Certificates are reported 14 days before they expire, until they are renewed
+    interval: 1m
+    input_series:
+      # 14 days and 10 minutes, then 90 days.
+      - series: millrace_certificate_expiry_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", listener="TLS", store="keystore"}
+        values: 1210200x30 7776000x10
+      - series: millrace_certificate_expiry_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", listener="TLS", store="truststore"}
+        values: 157680000x40
+      - series: millrace_user_certificate_expiry_timestamp_seconds{namespace="b", name="billing"}
+        values: 1210200x30 7776000x10
+      - series: millrace_user_certificate_expiry_timestamp_seconds{namespace="b", name="emails"}
+        values: 7776000x40
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: MillraceCertificateExpiring
+      - eval_time: 15m
+        alertname: MillraceUserCertificateExpiring
+      - eval_time: 30m
+        alertname: MillraceCertificateExpiring
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, listener: TLS, store: keystore, severity: warning }
+            exp_annotations:
+              summary: a certificate in the keystore of listener TLS of a/main expires in 13d 23h 40m 0s
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecertificateexpiring
+      - eval_time: 30m
+        alertname: MillraceUserCertificateExpiring
+        exp_alerts:
+          - exp_labels: { namespace: b, name: billing, severity: warning }
+            exp_annotations:
+              summary: the certificate of User b/billing expires in 13d 23h 40m 0s
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceusercertificateexpiring
+      - eval_time: 35m
+        alertname: MillraceCertificateExpiring
+      - eval_time: 35m
+        alertname: MillraceUserCertificateExpiring
+
+  - name: Certificate files may be invalid for a moment while they are replaced
+    interval: 1m
+    input_series:
+      - series: millrace_certificate_files_invalid{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", listener="TLS"}
+        values: 0 1 1 0 0 1x10
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: MillraceCertificateFilesInvalid
+      - eval_time: 12m
+        alertname: MillraceCertificateFilesInvalid
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, pod: main-broker-0, listener: TLS, severity: warning }
+            exp_annotations:
+              summary: a/main-broker-0 cannot use the new certificates of listener TLS
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecertificatefilesinvalid
+
+  - name: Passwords and certificates that keep failing are reported, but not a short burst or a port scan
+    interval: 1m
+    input_series:
+      - series: kafka_server_socket_server_metrics_failed_authentication_total{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", listener="TLS", reason="credentials"}
+        values: 0+6x20
+      - series: kafka_server_socket_server_metrics_failed_authentication_total{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", listener="TLS", reason="mechanism"}
+        values: 0 0 500x18
+      - series: millrace_connections_refused_total{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", listener="MTLS", reason="certificate"}
+        values: 0+3x20
+      - series: millrace_connections_refused_total{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", listener="TLS", reason="wrong_protocol"}
+        values: 0+60x20
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: MillraceLoginsFailing
+      - eval_time: 15m
+        alertname: MillraceLoginsFailing
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, listener: TLS, reason: credentials, severity: warning }
+            exp_annotations:
+              summary: 6 logins a minute fail on listener TLS of a/main (credentials)
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceloginsfailing
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, listener: MTLS, reason: certificate, severity: warning }
+            exp_annotations:
+              summary: 3 logins a minute fail on listener MTLS of a/main (certificate)
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceloginsfailing
+
+  - name: Clients that are throttled most of the time for half an hour are reported
+    interval: 1m
+    input_series:
+      - series: millrace_throttle_seconds_total{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", quota="producer_byte_rate"}
+        values: 0+50x40
+      - series: millrace_throttle_seconds_total{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", quota="consumer_byte_rate"}
+        values: 0+5x40
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: MillraceClientsThrottled
+      - eval_time: 40m
+        alertname: MillraceClientsThrottled
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, quota: producer_byte_rate, severity: warning }
+            exp_annotations:
+              summary: clients of a/main keep exceeding their quota (producer_byte_rate)
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceclientsthrottled

@@ -247,6 +247,43 @@ fn topics_and_groups_can_be_empty() {
     }
 }
 
+#[test]
+fn a_cluster_is_secured_only_by_its_values() {
+    let security = |values: &str| {
+        let rendered = text(&with_values(&format!("cluster: {{enabled: true, {values}}}"))?);
+        let cluster = documents(&rendered).into_iter().find(|one| one["kind"] == "BrokerCluster").unwrap();
+        Some(serde_json::to_string(&cluster["spec"]["security"]).unwrap())
+    };
+    for (values, expected) in [
+        ("", "null"),
+        ("security: null", "null"),
+        ("security: {enabled: true}", "{}"),
+        ("spec: {security: {}}", "{}"),
+        (
+            "security: {enabled: true, plaintext: false}, spec: {security: {plaintext: true, anonymous: None}}",
+            r#"{"anonymous":"None","plaintext":false}"#,
+        ),
+    ] {
+        let Some(security) = security(values) else { return };
+        assert_eq!(security, expected, "{values}");
+    }
+}
+
+#[test]
+fn security_that_would_have_no_effect_is_rejected() {
+    let earlier = "--api-versions=millrace.dev/v1alpha1/BrokerCluster";
+    for (values, flags, hint) in [
+        ("cluster.security.plaintext=false", &[][..], "set cluster.security.enabled=true"),
+        ("users.app.login=Password", &[], "set cluster.security.enabled=true"),
+        ("cluster.security.enabled=true", &[earlier], "kubectl apply --server-side"),
+    ] {
+        let values = format!("--set=cluster.enabled=true,{values}");
+        let Some(output) = template(&[&[values.as_str()], flags].concat()) else { return };
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(hint), "{values}: {error}");
+    }
+}
+
 /// Helm adds these values to dependencies.
 #[test]
 fn the_chart_can_be_a_dependency() {
@@ -312,6 +349,8 @@ fn the_notes_use_a_watched_namespace() {
         ("cluster", "cluster.enabled=true"),
         ("elsewhere", "operator.watchNamespaces={billing,stage}"),
         ("topics", "cluster.enabled=true,topics.orders.partitions=4"),
+        ("secured", "cluster.enabled=true,cluster.security.enabled=true"),
+        ("logins", "cluster.enabled=true,cluster.security.enabled=true,cluster.security.plaintext=false"),
         ("monitors", "cluster.enabled=true,metrics.podMonitor.enabled=true,metrics.rules.enabled=true"),
         ("without-rights", "rbac.create=false,operator.watchNamespaces={billing,shop}"),
     ];

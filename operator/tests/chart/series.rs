@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
-use millrace_client::{CommittedOffset, TopicPartition};
+use millrace_client::{Admin, Client, ClientConfig, CommittedOffset, TopicPartition};
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::kafka::groups::{self, GroupObservation, GroupQuery, Position};
 use millrace_operator::kafka::monitor::{Health, TopicStats};
@@ -14,7 +14,7 @@ use millrace_operator::metrics::{Gauges, Metrics};
 use millrace_operator::objects::ObjectState;
 use millrace_operator::resource::ObjectKey;
 use millrace_tests::manual::{check_page, metrics_table};
-use millrace_tests::{Millrace, free_port, paths, records, until};
+use millrace_tests::{Millrace, free_port, local_address, paths, records, until};
 use serde_json::Value;
 
 /// The metric names in a PromQL expression.
@@ -89,6 +89,7 @@ fn metrics_of_the_operator() -> String {
     let _in_progress = metrics.reconcile_started("Topic");
     let mut state = ObjectState::default();
     state.succeeded(1.0);
+    state.certificate_expiry = Some(1.0);
     state.set_conditions(&[]);
     let topic = TopicStats {
         records_in_per_second: Some(1.0),
@@ -131,7 +132,10 @@ ConsumerGroup resource. The brokers have [their own metrics](../../../broker/doc
 
 fn series_of_a_broker() -> BTreeSet<String> {
     let http = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let broker = Millrace::start(&[&format!("http.listen={http}")]);
+    let (plain, login) = (local_address(), local_address());
+    let listeners = format!("listeners=PLAINTEXT://{plain},SASL_PLAINTEXT://{login}");
+    let settings = [&format!("http.listen={http}"), &listeners, "sasl.enabled.mechanisms=SCRAM-SHA-512"];
+    let broker = Millrace::start_at(plain, &settings);
     broker.create_topic("orders", &[]);
     let mut connection = broker.connect();
     let response = records::produce(&mut connection, "orders", records::batch(&[b"a", b"b"]));
@@ -144,6 +148,15 @@ fn series_of_a_broker() -> BTreeSet<String> {
         let admin = connect(&broker.address.to_string()).unwrap();
         let offsets = vec![(TopicPartition::new("orders", 0), CommittedOffset::at(1))];
         admin.alter_group_offsets("readers", offsets).await.unwrap().remove(0).1.unwrap();
+        // So does the one for failed logins.
+        let unknown = ClientConfig::from_properties([
+            ("bootstrap.servers", login.to_string().as_str()),
+            ("security.protocol", "SASL_PLAINTEXT"),
+            ("sasl.mechanism", "SCRAM-SHA-512"),
+            ("sasl.username", "unknown"),
+            ("sasl.password", "wrong"),
+        ]);
+        Admin::new(Client::new(unknown.unwrap()).unwrap()).describe_cluster().await.unwrap_err();
     });
     until("the broker exposes the group", || {
         let names = series(&get(http, "/metrics")?);
@@ -210,7 +223,10 @@ fn all_panels_select_a_cluster() {
         let (queried, legend) = (target["expr"].as_str().unwrap(), target["legendFormat"].as_str().unwrap());
         let of_brokers = [
             "kafka_",
+            "millrace_certificate_",
+            "millrace_connections_",
             "millrace_disk_",
+            "millrace_throttle",
             "millrace_request_",
             "millrace_ready",
             "millrace_controller_",

@@ -43,6 +43,12 @@ def test_production(kafka):
     assert kafka.settings("orders")["retention.bytes"] == "2147483648"
 
 
+def test_user(kafka):
+    kafka.apply(example("user.yaml"))
+    kafka.kubectl("wait --for=jsonpath={.status.phase}=Succeeded pod/billing --timeout=100s")
+    assert kafka.tool("kafka-console-consumer --topic invoices-eu --from-beginning --max-messages 1") == "hello\n"
+
+
 def test_offset_reset(kafka):
     records = [str(number) for number in range(100)]
     read = lambda: kafka.tool("kafka-console-consumer --topic orders --group billing --from-beginning --max-messages 100").split()
@@ -62,13 +68,15 @@ def test_autoscaling(kafka):
     kafka.wait_for("consumergroup analytics", "has two members", lambda group: group.get("status", {}).get("members") == 2, DEADLINE_S)
 
 
-def test_outside_listener(kafka, local_node):
+def test_outside_listener(kafka, local_node, tmp_path):
     node = kafka.kubectl("get pod main-broker-0 -o jsonpath={.status.hostIP}")
     kafka.apply(example("outside-listener.yaml").replace("nodes.example.com", node))
-    kafka.wait_ready("brokercluster/edge", deadline_s=DEADLINE_S)
+    kafka.wait_ready("brokercluster/edge", "user/partner", deadline_s=DEADLINE_S)
     bootstrap = kafka.kubectl("get brokercluster edge -o jsonpath='{.status.listeners[0].bootstrap}'")
     assert bootstrap.startswith(f"{node}:")
-    client = f"MILLRACE_BOOTSTRAP_SERVER={bootstrap} {MILLRACE}"
+    properties = tmp_path / "client.properties"
+    kafka.kubectl(rf"get secret partner-kafka -o jsonpath='{{.data.client\.properties}}' | base64 -d > {properties}")
+    client = f"MILLRACE_BOOTSTRAP_SERVER={bootstrap} {MILLRACE} --command-config {properties}"
     until("the port is open", lambda: kafka.shell.try_run(f"{client} topics list").code == 0, DEADLINE_S, 0.5)
     assert kafka.shell.run(f"echo hello | {client} produce greetings && {client} consume greetings --from-beginning -n 1") == "hello\n"
 

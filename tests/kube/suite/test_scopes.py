@@ -10,7 +10,7 @@ from conftest import IMAGE_VALUES
 from harness.paths import REPOSITORY
 from harness.waiting import until
 from support.audit import used_permissions
-from support.kafka import CLUSTER, KafkaNamespace, group, resource, topic
+from support.kafka import CLUSTER, KafkaNamespace, group, resource, topic, user
 from support.shell import Namespace
 
 NAMESPACE = "scopes"
@@ -160,6 +160,26 @@ def test_the_operator_updates_the_definitions_if_permitted(shell, release):
         assert "ClusterRole" not in shell.run(f"helm get hooks millrace --namespace {NAMESPACE}")
         shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
         release.kubectl("delete pvc --all --timeout=30s")
+    finally:
+        shell.run("kubectl apply --server-side --force-conflicts -f crds")
+
+
+def test_a_release_works_without_the_definition_of_user(shell, release):
+    """As after an upgrade from a version without it, if the operator may not apply definitions."""
+    install(release, f"'operator.watchNamespaces={{{NAMESPACE}}}'", "cluster.enabled=true", "topics.orders.partitions=1")
+    upgrade = f"helm upgrade millrace charts/millrace --namespace {NAMESPACE} --reuse-values --wait --timeout 60s"
+    without_users = "kubectl delete --timeout=60s -f crds/users.yaml"
+    try:
+        shell.run(without_users)
+        shell.run(f"{upgrade} --set operator.logLevel=debug,topics.later.partitions=1")
+        release.wait_ready("brokercluster/main", "topic/later")
+        refused = shell.try_run(f"{upgrade} --set cluster.security.enabled=true")
+        assert refused.code != 0 and "kubectl apply --server-side" in refused.err, str(refused)
+        shell.run("kubectl apply --server-side -f crds/users.yaml && kubectl wait --for=condition=Established -f crds/users.yaml")
+        release.apply(user("app"))
+        release.kubectl("wait --for=jsonpath='{.status.conditions[0].reason}'=SecurityDisabled user/app --timeout=60s")
+        shell.run(without_users)
+        shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
     finally:
         shell.run("kubectl apply --server-side --force-conflicts -f crds")
 

@@ -8,6 +8,8 @@ from .paths import REPOSITORY
 BOARD = REPOSITORY / "charts" / "millrace" / "dashboards" / "millrace.json"
 # Values for Grafana's variables.
 VARIABLES = {"$namespace": ".*", "$cluster": ".*", "$topic": ".*", "$group": ".*", "$__rate_interval": "2m"}
+# Panels without data in a cluster without TLS. `tests/kube/suite/test_users.py` tests them.
+SECURITY_PANELS = {"Time until certificates expire", "Failed logins", "Refused connections"}
 
 # Grafana 7589 (kafka_exporter), 11285 (Strimzi's exporter) and Strimzi's Kafka dashboard, for the topic `orders` and the
 # group `billing` of the cluster `main` in the namespace `metrics`.

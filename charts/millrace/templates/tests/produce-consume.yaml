@@ -1,5 +1,28 @@
 {{- if .Values.cluster.enabled }}
 {{- $topic := printf "%s-helm-test" (include "millrace.name" .) }}
+{{- $secured := include "millrace.security" . }}
+{{- $login := ternary "" ", --command-config, /test/client.properties" (empty $secured) }}
+{{- if $secured }}
+apiVersion: millrace.dev/v1alpha1
+kind: User
+metadata:
+  name: {{ $topic }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels:
+    {{- include "millrace.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-weight: "0"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  clusterRef:
+    name: {{ .Values.cluster.name | quote }}
+  acls:
+    - resource: Topic
+      name: {{ $topic }}
+      operations: [All]
+---
+{{- end }}
 # Writes and reads a message in a temporary topic. Each step is a container.
 apiVersion: v1
 kind: ConfigMap
@@ -38,10 +61,21 @@ spec:
     - name: create
       image: {{ include "millrace.image" . }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      args: [topics, create, {{ $topic }}, --partitions, "1", --if-not-exists]
+      args: [topics, create, {{ $topic }}, --partitions, "1", --if-not-exists{{ $login }}]
       env: &env
         - name: MILLRACE_BOOTSTRAP_SERVER
+          {{- if $secured }}
+          valueFrom:
+            secretKeyRef:
+              name: {{ $topic }}-kafka
+              key: bootstrap.servers
+          {{- else }}
           value: {{ include "millrace.bootstrap" . | quote }}
+          {{- end }}
+      volumeMounts: &mounts
+        - name: files
+          mountPath: /test
+          readOnly: true
       securityContext: &container
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -50,28 +84,33 @@ spec:
     - name: produce
       image: {{ include "millrace.image" . }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      args: [produce, {{ $topic }}, --file, /test/message]
+      args: [produce, {{ $topic }}, --file, /test/message{{ $login }}]
       env: *env
-      volumeMounts:
-        - name: message
-          mountPath: /test
-          readOnly: true
+      volumeMounts: *mounts
       securityContext: *container
     - name: consume
       image: {{ include "millrace.image" . }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      args: [consume, {{ $topic }}, --from-beginning, --count, "1"]
+      args: [consume, {{ $topic }}, --from-beginning, --count, "1"{{ $login }}]
       env: *env
+      volumeMounts: *mounts
       securityContext: *container
   containers:
     - name: delete
       image: {{ include "millrace.image" . }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      args: [topics, delete, {{ $topic }}, --yes, --if-exists]
+      args: [topics, delete, {{ $topic }}, --yes, --if-exists{{ $login }}]
       env: *env
+      volumeMounts: *mounts
       securityContext: *container
   volumes:
-    - name: message
-      configMap:
-        name: {{ include "millrace.name" . }}-test
+    - name: files
+      projected:
+        sources:
+          - configMap:
+              name: {{ include "millrace.name" . }}-test
+          {{- if $secured }}
+          - secret:
+              name: {{ $topic }}-kafka
+          {{- end }}
 {{- end }}

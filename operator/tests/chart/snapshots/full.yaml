@@ -396,6 +396,11 @@ metadata:
 spec:
   config:
     log.retention.hours: 24
+  security:
+    users:
+    - namespace: billing
+      prefixes:
+      - billing-
   storage:
     size: 10Gi
 ---
@@ -662,6 +667,50 @@ spec:
           annotations:
             summary: 'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ $value | humanizeDuration }} behind'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
+        - alert: MillraceCertificateExpiring
+          expr: min by (namespace, app_kubernetes_io_instance, listener, store) (millrace_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'a certificate in the {{ $labels.store }} of listener {{ $labels.listener }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} expires in {{ $value | humanizeDuration }}'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecertificateexpiring
+        - alert: MillraceUserCertificateExpiring
+          expr: min by (namespace, name) (millrace_user_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'the certificate of User {{ $labels.namespace }}/{{ $labels.name }} expires in {{ $value | humanizeDuration }}'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceusercertificateexpiring
+        - alert: MillraceCertificateFilesInvalid
+          expr: millrace_certificate_files_invalid == 1
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $labels.namespace }}/{{ $labels.pod }} cannot use the new certificates of listener {{ $labels.listener }}'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecertificatefilesinvalid
+        - alert: MillraceLoginsFailing
+          expr: >-
+            sum by (namespace, app_kubernetes_io_instance, listener, reason)
+            (rate(kafka_server_socket_server_metrics_failed_authentication_total[5m])
+            or rate(millrace_connections_refused_total{reason="certificate"}[5m])) * 60 > 1
+          for: 10m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $value | humanize }} logins a minute fail on listener {{ $labels.listener }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} ({{ $labels.reason }})'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceloginsfailing
+        # On average, one connection waits for half of the time.
+        - alert: MillraceClientsThrottled
+          expr: sum by (namespace, app_kubernetes_io_instance, quota) (rate(millrace_throttle_seconds_total[5m])) > 0.5
+          for: 30m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'clients of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} keep exceeding their quota ({{ $labels.quota }})'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceclientsthrottled
         - alert: MillraceResourceNotReady
           expr: millrace_resource_ready == 0
           for: 10m
@@ -730,6 +779,27 @@ metadata:
 spec:
   clusterRef:
     name: "main"
+---
+# Source: millrace/templates/users.yaml
+apiVersion: millrace.dev/v1alpha1
+kind: User
+metadata:
+  name: "billing"
+  namespace: "shop"
+  labels:
+    helm.sh/chart: millrace-0.1.0
+    app.kubernetes.io/name: millrace-operator
+    app.kubernetes.io/instance: "demo"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+spec:
+  clusterRef:
+    name: "main"
+  consume:
+  - group: billing
+    topic: orders
+  quotas:
+    consumeBytesPerSecond: 10485760
 ---
 # Source: millrace/templates/clean-up.yaml
 # Removes the finalizers of the deleted operator from topics, groups and users that do not belong to the release.
@@ -964,10 +1034,17 @@ spec:
     - name: create
       image: registry.example/millrace:2
       imagePullPolicy: IfNotPresent
-      args: [topics, create, demo-helm-test, --partitions, "1", --if-not-exists]
+      args: [topics, create, demo-helm-test, --partitions, "1", --if-not-exists, --command-config, /test/client.properties]
       env: &env
         - name: MILLRACE_BOOTSTRAP_SERVER
-          value: "main-bootstrap.shop.svc:9092"
+          valueFrom:
+            secretKeyRef:
+              name: demo-helm-test-kafka
+              key: bootstrap.servers
+      volumeMounts: &mounts
+        - name: files
+          mountPath: /test
+          readOnly: true
       securityContext: &container
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -976,30 +1053,33 @@ spec:
     - name: produce
       image: registry.example/millrace:2
       imagePullPolicy: IfNotPresent
-      args: [produce, demo-helm-test, --file, /test/message]
+      args: [produce, demo-helm-test, --file, /test/message, --command-config, /test/client.properties]
       env: *env
-      volumeMounts:
-        - name: message
-          mountPath: /test
-          readOnly: true
+      volumeMounts: *mounts
       securityContext: *container
     - name: consume
       image: registry.example/millrace:2
       imagePullPolicy: IfNotPresent
-      args: [consume, demo-helm-test, --from-beginning, --count, "1"]
+      args: [consume, demo-helm-test, --from-beginning, --count, "1", --command-config, /test/client.properties]
       env: *env
+      volumeMounts: *mounts
       securityContext: *container
   containers:
     - name: delete
       image: registry.example/millrace:2
       imagePullPolicy: IfNotPresent
-      args: [topics, delete, demo-helm-test, --yes, --if-exists]
+      args: [topics, delete, demo-helm-test, --yes, --if-exists, --command-config, /test/client.properties]
       env: *env
+      volumeMounts: *mounts
       securityContext: *container
   volumes:
-    - name: message
-      configMap:
-        name: demo-test
+    - name: files
+      projected:
+        sources:
+          - configMap:
+              name: demo-test
+          - secret:
+              name: demo-helm-test-kafka
 ---
 # Source: millrace/templates/clean-up.yaml
 apiVersion: batch/v1
@@ -1120,3 +1200,27 @@ spec:
             requests:
               cpu: 10m
               memory: 32Mi
+---
+# Source: millrace/templates/tests/produce-consume.yaml
+apiVersion: millrace.dev/v1alpha1
+kind: User
+metadata:
+  name: demo-helm-test
+  namespace: "shop"
+  labels:
+    helm.sh/chart: millrace-0.1.0
+    app.kubernetes.io/name: millrace-operator
+    app.kubernetes.io/instance: "demo"
+    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/managed-by: Helm
+  annotations:
+    helm.sh/hook: test
+    helm.sh/hook-weight: "0"
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  clusterRef:
+    name: "main"
+  acls:
+    - resource: Topic
+      name: demo-helm-test
+      operations: [All]
