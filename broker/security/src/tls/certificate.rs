@@ -3,12 +3,19 @@
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use jiff::civil::DateTime;
-use jiff::tz::Offset;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use rustls::{CertificateError, Error};
+use x509_parser::asn1_rs::{BitString, FromDer as _, ToDer as _};
+use x509_parser::certificate::{X509Certificate, X509CertificateParser};
+use x509_parser::extensions::{BasicConstraints, GeneralName, KeyUsage, SubjectAlternativeName};
+use x509_parser::nom::Parser as _;
+use x509_parser::oid_registry::{
+    OID_X509_EXT_BASIC_CONSTRAINTS, OID_X509_EXT_KEY_USAGE, OID_X509_EXT_NAME_CONSTRAINTS,
+    OID_X509_EXT_SUBJECT_ALT_NAME,
+};
+use x509_parser::time::ASN1Time;
+use x509_parser::x509::{AlgorithmIdentifier, X509Version};
 
-use super::der::{BIT_STRING, BOOLEAN, Der, EXPLICIT_0, INTEGER, OCTET_STRING, SEQUENCE};
 use super::name;
 
 /// A certificate. Parsing does not verify it.
@@ -32,6 +39,9 @@ pub struct Certificate {
     pub(super) has_alternative_dns_names: bool,
     /// `SubjectPublicKeyInfo`.
     pub(super) key_info: Vec<u8>,
+    /// The two parts of `key_info`.
+    key_algorithm: Vec<u8>,
+    pub(super) key: Vec<u8>,
     /// Its subject alternative names. Without any, the common name, as in Java.
     dns_names: Vec<String>,
     addresses: Vec<IpAddr>,
@@ -40,36 +50,43 @@ pub struct Certificate {
 impl Certificate {
     /// Parses DER. `None` if it is malformed.
     pub fn parse(der: &[u8]) -> Option<Self> {
-        let mut fields = Der(der).enter(SEQUENCE)?.enter(SEQUENCE)?;
-        let is_version_1 = fields.enter(EXPLICIT_0).is_none();
-        fields.bytes(INTEGER)?;
-        fields.bytes(SEQUENCE)?;
-        let (issuer, _) = name::read(fields.enter(SEQUENCE)?)?;
-        let mut validity = fields.enter(SEQUENCE)?;
-        let (subject, common_name) = name::read(fields.enter(SEQUENCE)?)?;
+        let parsed = parse(der)?;
+        let (issuer, _) = name::read(parsed.issuer())?;
+        let (subject, common_name) = name::read(parsed.subject())?;
+        let is_version_1 = parsed.version == X509Version::V1;
+        if is_version_1 && !parsed.extensions().is_empty() {
+            return None;
+        }
+        // Times before 1970 become 0.
+        let seconds = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
         let mut certificate = Self {
             // As in Java.
             is_ca: is_version_1 && subject == issuer,
             subject,
             issuer,
-            not_before: seconds(&mut validity)?,
-            not_after: seconds(&mut validity)?,
+            not_before: seconds(parsed.validity.not_before),
+            not_after: seconds(parsed.validity.not_after),
             der: der.to_vec().into(),
             is_version_1,
             has_name_constraints: false,
             may_sign: true,
             has_alternative_dns_names: false,
-            key_info: fields.element(SEQUENCE)?.encoded.to_vec(),
+            key_info: parsed.subject_pki.raw.to_vec(),
+            key_algorithm: algorithm_id(&parsed.subject_pki.algorithm)?,
+            key: whole_bytes(&parsed.subject_pki.subject_public_key)?.to_vec(),
             dns_names: Vec::new(),
             addresses: Vec::new(),
         };
-        if is_version_1 && !fields.is_empty() {
-            return None;
-        }
-        while !fields.is_empty() {
-            let field = fields.any()?;
-            if field.tag == EXPLICIT_0 + 3 {
-                certificate.read_extensions(Der(field.content).enter(SEQUENCE)?)?;
+        for extension in parsed.extensions() {
+            let (oid, value) = (&extension.oid, extension.value);
+            if *oid == OID_X509_EXT_KEY_USAGE {
+                certificate.may_sign = KeyUsage::from_der(value).ok()?.1.digital_signature();
+            } else if *oid == OID_X509_EXT_SUBJECT_ALT_NAME {
+                certificate.add_names(&SubjectAlternativeName::from_der(value).ok()?.1.general_names)?;
+            } else if *oid == OID_X509_EXT_BASIC_CONSTRAINTS {
+                certificate.is_ca = BasicConstraints::from_der(value).ok()?.1.ca;
+            } else if *oid == OID_X509_EXT_NAME_CONSTRAINTS {
+                certificate.has_name_constraints = true;
             }
         }
         certificate.has_alternative_dns_names = !certificate.dns_names.is_empty();
@@ -79,32 +96,17 @@ impl Certificate {
         Some(certificate)
     }
 
-    fn read_extensions(&mut self, mut extensions: Der<'_>) -> Option<()> {
-        while !extensions.is_empty() {
-            let (oid, mut extension) = extensions.identified()?;
-            let _is_critical = extension.bytes(BOOLEAN);
-            let mut value = extension.enter(OCTET_STRING)?;
-            match oid.as_str() {
-                "2.5.29.15" => {
-                    self.may_sign = value.bytes(BIT_STRING)?.get(1).is_some_and(|bits| bits & 0x80 != 0)
+    fn add_names(&mut self, names: &[GeneralName<'_>]) -> Option<()> {
+        for name in names {
+            match *name {
+                GeneralName::DNSName(name) => self.dns_names.push(name.to_owned()),
+                // A DNS name that is not UTF-8 still keeps the common name from counting.
+                GeneralName::Invalid(tag, name) if tag.0 == 2 => {
+                    self.dns_names.push(String::from_utf8_lossy(name).into_owned());
                 }
-                "2.5.29.17" => self.read_alternative_names(value.enter(SEQUENCE)?)?,
-                "2.5.29.19" => self.is_ca = value.enter(SEQUENCE)?.bytes(BOOLEAN).is_some_and(|it| it != [0]),
-                "2.5.29.30" => self.has_name_constraints = true,
-                _ => {}
-            }
-        }
-        Some(())
-    }
-
-    fn read_alternative_names(&mut self, mut names: Der<'_>) -> Option<()> {
-        while !names.is_empty() {
-            let name = names.any()?;
-            match name.tag {
-                0x82 => self.dns_names.push(String::from_utf8_lossy(name.content).into_owned()),
-                0x87 => self.addresses.push(match <[u8; 4]>::try_from(name.content) {
+                GeneralName::IPAddress(bytes) => self.addresses.push(match <[u8; 4]>::try_from(bytes) {
                     Ok(octets) => octets.into(),
-                    Err(_) => <[u8; 16]>::try_from(name.content).ok()?.into(),
+                    Err(_) => <[u8; 16]>::try_from(bytes).ok()?.into(),
                 }),
                 _ => {}
             }
@@ -146,12 +148,6 @@ impl Certificate {
         }
     }
 
-    /// The algorithm of its public key, and that key.
-    pub(super) fn public_key(&self) -> Option<(&[u8], &[u8])> {
-        let mut info = Der(&self.key_info).enter(SEQUENCE)?;
-        Some((info.bytes(SEQUENCE)?, info.bits()?))
-    }
-
     /// Whether its key has signed `message` with one of `algorithms`.
     pub(super) fn has_signed<'a>(
         &self,
@@ -159,10 +155,9 @@ impl Certificate {
         signature: &[u8],
         mut algorithms: impl Iterator<Item = &'a &'static dyn SignatureVerificationAlgorithm>,
     ) -> bool {
-        let Some((kind, key)) = self.public_key() else { return false };
         algorithms.any(|algorithm| {
-            algorithm.public_key_alg_id().as_ref() == kind
-                && algorithm.verify_signature(key, message, signature).is_ok()
+            algorithm.public_key_alg_id().as_ref() == self.key_algorithm
+                && algorithm.verify_signature(&self.key, message, signature).is_ok()
         })
     }
 
@@ -173,32 +168,35 @@ impl Certificate {
         algorithms: &[&'static dyn SignatureVerificationAlgorithm],
     ) -> bool {
         let verify = || {
-            let mut parts = Der(self.der.as_ref()).enter(SEQUENCE)?;
-            let (signed, kind) = (parts.element(SEQUENCE)?.encoded, parts.bytes(SEQUENCE)?);
+            let parsed = parse(&self.der)?;
+            let kind = algorithm_id(&parsed.signature_algorithm)?;
             let algorithms = algorithms.iter().filter(|it| it.signature_alg_id().as_ref() == kind);
-            Some(issuer.has_signed(signed, parts.bits()?, algorithms))
+            Some(issuer.has_signed(
+                parsed.tbs_certificate.as_ref(),
+                whole_bytes(&parsed.signature_value)?,
+                algorithms,
+            ))
         };
         self.issuer == issuer.subject && verify() == Some(true)
     }
 }
 
-/// Reads a UTCTime or GeneralizedTime. Times before 1970 become 0.
-fn seconds(validity: &mut Der<'_>) -> Option<u64> {
-    let time = validity.any()?;
-    let digits = time.content.strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
-    let pairs: Vec<i8> =
-        digits.chunks_exact(2).map(|it| ((it[0] - b'0') * 10 + it[1] - b'0') as i8).collect();
-    let (century, rest) = match (time.tag, digits.len()) {
-        (0x17, 12) => (if pairs[0] < 50 { 20 } else { 19 }, &pairs[..]),
-        (0x18, 14) => (pairs[0], &pairs[1..]),
-        _ => return None,
-    };
-    let &[year, month, day, hour, minute, second] = rest else { return None };
-    let year = i16::from(century) * 100 + i16::from(year);
-    let time = DateTime::new(year, month, day, hour, minute, second, 0).ok()?;
-    // The last day of 9999, which means no expiry, is beyond the range of a timestamp.
-    let time = Offset::UTC.to_timestamp(time).unwrap_or(Timestamp::MAX);
-    Some(u64::try_from(time.as_second()).unwrap_or(0))
+/// Any client can send a certificate, so extensions that are not needed stay unparsed.
+fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    Some(X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?.1)
+}
+
+/// The form in which rustls names an algorithm.
+fn algorithm_id(algorithm: &AlgorithmIdentifier<'_>) -> Option<Vec<u8>> {
+    let mut id = algorithm.algorithm.to_der_vec().ok()?;
+    if let Some(parameters) = &algorithm.parameters {
+        parameters.write_der(&mut id).ok()?;
+    }
+    Some(id)
+}
+
+fn whole_bytes<'a>(bits: &'a BitString<'_>) -> Option<&'a [u8]> {
+    (bits.unused_bits == 0).then_some(&*bits.data)
 }
 
 pub(super) fn show_time(seconds: u64) -> String {

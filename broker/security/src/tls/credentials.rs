@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use der::asn1::BitStringRef;
+use der::{Any, Decode as _, Encode as _, Tag, TagNumber};
+use pkcs8::PrivateKeyInfoRef;
 use rustls::client::Resumption;
 use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -9,7 +12,6 @@ use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 use rustls::{ClientConfig, Error, ServerConfig};
 
-use super::der::{self, BIT_STRING, Der, EXPLICIT_0, INTEGER, OCTET_STRING, SEQUENCE};
 use super::encryption::StoreError;
 use super::verifier::{Verifier, describe_certificate};
 use super::{Certificate, ClientAuth, Contents, Part, Store, TlsError, TlsSettings};
@@ -268,11 +270,11 @@ fn find_certificate<'a>(
 
 /// Java stores a key on an elliptic curve without its public key. ring needs that, and checks that it fits.
 fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &Certificate) -> Option<PrivateKeyDer<'static>> {
-    let mut info = Der(key.secret_der()).enter(SEQUENCE)?;
-    let (_version, _algorithm) = (info.bytes(INTEGER)?, info.bytes(SEQUENCE)?);
-    let mut fields = info.enter(OCTET_STRING)?.enter(SEQUENCE)?;
-    let (version, private) = (fields.element(INTEGER)?.encoded, fields.element(OCTET_STRING)?.encoded);
-    let public = der::encode(BIT_STRING, &[&[0], certificate.public_key()?.1].concat())?;
-    let public = der::encode(EXPLICIT_0 + 1, &public)?;
-    Some(PrivateKeyDer::Sec1(der::encode(SEQUENCE, &[version, private, &public].concat())?.into()))
+    let info = PrivateKeyInfoRef::from_der(key.secret_der()).ok()?;
+    // RFC 5915: the version, the private key, the curve as `[0]`, and the public key as `[1]`.
+    let mut fields = Vec::<Any>::from_der(info.private_key.as_bytes()).ok()?;
+    fields.truncate(2);
+    let public = BitStringRef::from_bytes(&certificate.key).ok()?.to_der().ok()?;
+    fields.push(Any::new(Tag::ContextSpecific { constructed: true, number: TagNumber(1) }, public).ok()?);
+    Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
 }

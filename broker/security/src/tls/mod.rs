@@ -3,12 +3,13 @@
 mod authority;
 mod certificate;
 mod credentials;
-mod der;
 mod encryption;
 mod mapping;
 mod name;
 mod settings;
 mod store;
+#[cfg(test)]
+mod tests;
 mod verifier;
 
 pub use authority::{Authority, AuthorityError, KeyAndCertificate, Subject};

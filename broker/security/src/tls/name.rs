@@ -1,8 +1,9 @@
 //! Distinguished names as Java's `X500Principal.getName` prints them (RFC 2253), because ACLs contain that text.
 
-use super::der::{Der, Element, SET};
+use x509_parser::asn1_rs::{Any, Class, FromDer as _, Oid, Tag, ToDer as _};
+use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
-pub(super) const COMMON_NAME: &str = "2.5.4.3";
+const COMMON_NAME: &str = "2.5.4.3";
 
 /// Other attributes are printed as numbers, and their values in hexadecimal.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -18,18 +19,24 @@ const KEYWORDS: [(&str, &str); 9] = [
 ];
 
 /// The text of a name, and its most specific common name.
-pub(super) fn read(mut name: Der<'_>) -> Option<(String, Option<String>)> {
+pub(super) fn read(name: &X509Name<'_>) -> Option<(String, Option<String>)> {
     let (mut parts, mut common_name) = (Vec::new(), None);
-    while !name.is_empty() {
-        let (mut set, mut attributes) = (name.enter(SET)?, Vec::new());
-        while !set.is_empty() {
-            let (oid, mut rest) = set.identified()?;
-            let value = rest.any()?;
+    // `X509Name::iter` ends silently before a part that it cannot parse, and the shorter name could be another user's.
+    let mut sets = Any::from_der(name.as_raw()).ok()?.1.data;
+    while !sets.is_empty() {
+        let set;
+        (sets, set) = Any::from_der(sets).ok().filter(|(_, set)| set.tag() == Tag::Set)?;
+        let (mut rest, mut attributes) = (set.data, Vec::new());
+        while !rest.is_empty() {
+            let attribute;
+            (rest, attribute) = AttributeTypeAndValue::from_der(rest).ok()?;
+            let (oid, value) = (dotted(attribute.attr_type())?, attribute.attr_value());
             let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
             attributes.push(match (keyword, text(value)) {
                 (Some(keyword), Some(text)) => format!("{keyword}={}", escape(&text)),
                 _ => {
-                    let digits: String = value.encoded.iter().map(|byte| format!("{byte:02x}")).collect();
+                    let digits: String =
+                        value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
                     format!("{}=#{digits}", keyword.unwrap_or(&oid))
                 }
             });
@@ -43,15 +50,28 @@ pub(super) fn read(mut name: Der<'_>) -> Option<(String, Option<String>)> {
     Some((parts.join(","), common_name))
 }
 
-fn text(value: Element<'_>) -> Option<String> {
-    match value.tag {
-        // UTF8String, PrintableString, IA5String, GeneralString.
-        0x0c | 0x13 | 0x16 | 0x1b => String::from_utf8(value.content.to_vec()).ok(),
-        // T61String.
-        0x14 => Some(value.content.iter().copied().map(char::from).collect()),
-        // BMPString.
-        0x1e => {
-            let (pairs, []) = value.content.as_chunks::<2>() else { return None };
+/// Such as `2.5.4.3`. `Oid::to_id_string` prints `2.999` wrongly, and needs quadratic time for a long number.
+fn dotted(oid: &Oid<'_>) -> Option<String> {
+    let mut text = String::new();
+    for digits in oid.as_bytes().split_inclusive(|digit| digit & 0x80 == 0) {
+        let arc = digits
+            .iter()
+            .try_fold(0_u128, |arc, digit| Some(arc.checked_mul(128)? | u128::from(digit & 0x7f)))?;
+        let first = (arc / 40).min(2);
+        text += &if text.is_empty() { format!("{first}.{}", arc - first * 40) } else { format!(".{arc}") };
+    }
+    Some(text)
+}
+
+fn text(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        _ if value.class() != Class::Universal || value.header.is_constructed() => None,
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
+            String::from_utf8(value.data.to_vec()).ok()
+        }
+        Tag::T61String => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (pairs, []) = value.data.as_chunks::<2>() else { return None };
             char::decode_utf16(pairs.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
         }
         _ => None,

@@ -3,17 +3,27 @@
 use std::fmt;
 
 use base64::Engine as _;
+use cms::encrypted_data::EncryptedData;
+use der::asn1::OctetStringRef;
+use der::oid::ObjectIdentifier;
+use der::oid::db::rfc5911::{ID_DATA, ID_ENCRYPTED_DATA};
+use der::{AnyRef, Decode as _};
+use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
+use pkcs12::safe_bag::SafeContents;
+use pkcs12::{AuthenticatedSafe, CertBag, Pfx};
 use rustls::pki_types::PrivateKeyDer;
 
 use super::certificate::Certificate;
-use super::der::{Der, EXPLICIT_0, INTEGER, OCTET_STRING, SEQUENCE, SET};
 use super::encryption::StoreError::{self, Malformed, Password, Unsupported};
 use super::encryption::{check_mac, decrypt, jks_digest};
 
-const DATA: &str = "1.2.840.113549.1.7.1";
-const ENCRYPTED_DATA: &str = "1.2.840.113549.1.7.6";
+/// The first byte of a PKCS12 file.
+const SEQUENCE: u8 = 0x30;
 /// The attributes of a trusted certificate, and of the certificate of a key.
-const ENTRY_ATTRIBUTES: [&str; 2] = ["2.16.840.1.113894.746875.1.1", "1.2.840.113549.1.9.21"];
+const ENTRY_ATTRIBUTES: [ObjectIdentifier; 2] = [
+    ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1"),
+    ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.21"),
+];
 
 /// A private key. A truststore may contain keys too, whose passwords are not known.
 pub(super) enum Key {
@@ -27,9 +37,8 @@ impl Key {
         match self {
             Self::Plain(key) => Ok(key.clone_key()),
             Self::Encrypted(der) => {
-                let mut info = Der(der).enter(SEQUENCE).ok_or(Malformed)?;
-                let algorithm = info.identified().ok_or(Malformed)?;
-                let key = decrypt(algorithm, info.bytes(OCTET_STRING).ok_or(Malformed)?, password)?;
+                let info = EncryptedPrivateKeyInfo::from_der(der)?;
+                let key = decrypt(&info.encryption_algorithm, info.encrypted_data.as_bytes(), password)?;
                 Ok(PrivateKeyDer::Pkcs8(key.into()))
             }
         }
@@ -82,7 +91,7 @@ impl Store {
         Some(())
     }
 
-    /// In a property file, the lines of a PEM text are joined, so line breaks do not matter.
+    /// In a property file, the lines of a PEM text are joined, so line breaks do not matter. PEM libraries need them.
     fn read_pem(&mut self, text: &str) -> Result<(), StoreError> {
         for section in text.split("-----BEGIN ").skip(1) {
             let (label, rest) = section.split_once("-----").ok_or(Malformed)?;
@@ -105,50 +114,54 @@ impl Store {
         if self.keys.is_empty() && self.certificates.is_empty() { Err(Malformed) } else { Ok(()) }
     }
 
+    /// Keys stay encrypted, because they may have another password than the file. p12-keystore, which is built on the same
+    /// crate, needs one password for everything, and so cannot read a truststore without its password either.
     fn read_pkcs12(&mut self, bytes: &[u8], password: Option<&str>) -> Result<(), StoreError> {
-        let mut file = Der(bytes).enter(SEQUENCE).ok_or(Malformed)?;
-        file.bytes(INTEGER).ok_or(Malformed)?;
-        let (_, content) = file.identified().filter(|(oid, _)| oid == DATA).ok_or(Malformed)?;
-        let data = octets(content).ok_or(Malformed)?;
-        if let (Some(mac), Some(password)) = (file.enter(SEQUENCE), password) {
+        let Pfx { auth_safe, mac_data, .. } = Pfx::from_der(bytes)?;
+        if auth_safe.content_type != ID_DATA {
+            return Err(Malformed);
+        }
+        let data = auth_safe.content.decode_as::<&OctetStringRef>()?.as_bytes();
+        if let (Some(mac), Some(password)) = (&mac_data, password) {
             check_mac(mac, data, password)?;
         }
-        let mut parts = Der(data).enter(SEQUENCE).ok_or(Malformed)?;
-        while !parts.is_empty() {
-            let (oid, content) = parts.identified().ok_or(Malformed)?;
-            let bags = match oid.as_str() {
-                DATA => octets(content).ok_or(Malformed)?.to_vec(),
-                ENCRYPTED_DATA => {
-                    let mut info = encrypted_content(content).ok_or(Malformed)?;
-                    let algorithm = info.identified().ok_or(Malformed)?;
-                    decrypt(algorithm, info.bytes(0x80).ok_or(Malformed)?, password.unwrap_or_default())?
+        for part in AuthenticatedSafe::from_der(data)? {
+            match part.content_type {
+                ID_DATA => self.read_bags(part.content.decode_as::<&OctetStringRef>()?.as_bytes())?,
+                ID_ENCRYPTED_DATA => {
+                    let info = part.content.decode_as::<EncryptedData>()?.enc_content_info;
+                    let data = info.encrypted_content.ok_or(Malformed)?;
+                    self.read_bags(&decrypt(
+                        &info.content_enc_alg,
+                        data.as_bytes(),
+                        password.unwrap_or_default(),
+                    )?)?;
                 }
                 _ => return Err(Unsupported("PKCS12 that is encrypted with a public key".to_owned())),
-            };
-            self.read_bags(&bags).ok_or(Malformed)?;
+            }
         }
         Ok(())
     }
 
-    fn read_bags(&mut self, bags: &[u8]) -> Option<()> {
-        let mut bags = Der(bags).enter(SEQUENCE)?;
-        while !bags.is_empty() {
-            let (oid, mut bag) = bags.identified()?;
-            let mut value = bag.enter(EXPLICIT_0)?;
-            match oid.strip_prefix("1.2.840.113549.1.12.10.1.")? {
-                "1" => self.keys.push(Key::Plain(PrivateKeyDer::Pkcs8(value.0.to_vec().into()))),
-                "2" => self.keys.push(Key::Encrypted(value.0.to_vec())),
-                "3" => {
-                    let mut attributes = bag.enter(SET).unwrap_or(Der(&[]));
-                    let is_entry = std::iter::from_fn(|| attributes.identified())
-                        .any(|(oid, _)| ENTRY_ATTRIBUTES.contains(&oid.as_str()));
-                    self.add_certificate(octets(value.identified()?.1)?, is_entry)?;
+    fn read_bags(&mut self, bags: &[u8]) -> Result<(), StoreError> {
+        for bag in SafeContents::from_der(bags)? {
+            let value = AnyRef::from_der(&bag.bag_value)?.value();
+            match bag.bag_id {
+                pkcs12::PKCS_12_KEY_BAG_OID => {
+                    self.keys.push(Key::Plain(PrivateKeyDer::Pkcs8(value.to_vec().into())))
+                }
+                pkcs12::PKCS_12_PKCS8_KEY_BAG_OID => self.keys.push(Key::Encrypted(value.to_vec())),
+                pkcs12::PKCS_12_CERT_BAG_OID => {
+                    let mut attributes = bag.bag_attributes.iter().flat_map(|all| all.iter());
+                    let is_entry = attributes.any(|attribute| ENTRY_ATTRIBUTES.contains(&attribute.oid));
+                    self.add_certificate(CertBag::from_der(value)?.cert_value.as_bytes(), is_entry)
+                        .ok_or(Malformed)?;
                 }
                 // Symmetric keys and revocation lists, which Kafka does not use either.
                 _ => {}
             }
         }
-        Some(())
+        Ok(())
     }
 
     fn read_jks(&mut self, bytes: &[u8], password: Option<&str>) -> Result<(), StoreError> {
@@ -178,17 +191,6 @@ impl Store {
         }
         file.0.is_empty().then_some(())
     }
-}
-
-fn octets(mut content: Der<'_>) -> Option<&[u8]> {
-    content.enter(EXPLICIT_0)?.bytes(OCTET_STRING)
-}
-
-/// The algorithm and the bytes of `EncryptedData`.
-fn encrypted_content(mut content: Der<'_>) -> Option<Der<'_>> {
-    let mut data = content.enter(EXPLICIT_0)?.enter(SEQUENCE)?;
-    data.bytes(INTEGER)?;
-    Some(data.identified()?.1)
 }
 
 /// The rest of a JKS file.

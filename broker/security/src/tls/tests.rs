@@ -1,0 +1,176 @@
+//! Reads the files of `openssl` and `keytool` in `tests/keystores`, and damaged copies of them.
+
+use std::path::Path;
+use std::time::Duration;
+
+use der::asn1::OctetString;
+use der::{Any, Decode as _, Encode as _};
+use pkcs12::pbe_params::{EncryptedPrivateKeyInfo, Pbes2Params};
+use rustls::pki_types::UnixTime;
+
+use super::store::Key;
+use super::{Certificate, Credentials, Store, StoreError, TlsSettings, Usage};
+
+const STORE: (&str, &str) = ("ssl.keystore.password", "store-secret");
+const KEY: (&str, &str) = ("ssl.key.password", "key-secret");
+const LEAF: &str = "CN=leaf,1.2.840.113549.1.9.1=#160d61406578616d706c652e636f6d,O=example";
+
+fn file(name: &str) -> Vec<u8> {
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/keystores").join(name)).unwrap()
+}
+
+fn now() -> UnixTime {
+    // In 2065.
+    UnixTime::since_unix_epoch(Duration::from_secs(3_000_000_000))
+}
+
+/// `key` is the setting for the location of `bytes`.
+fn load(key: &str, bytes: &[u8], passwords: &[(&str, &str)]) -> Result<Credentials, String> {
+    let all = [&[(key, "file")], passwords].concat();
+    let settings = TlsSettings::new(|key| all.iter().find(|it| it.0 == key).map(|it| it.1)).unwrap();
+    let contents = settings.read(|_| Ok(bytes.to_vec())).unwrap();
+    Credentials::new(&settings, &contents, Vec::new, now()).map_err(|error| error.reason)
+}
+
+fn keystore(bytes: &[u8], passwords: &[(&str, &str)]) -> Result<Credentials, String> {
+    load("ssl.keystore.location", bytes, passwords)
+}
+
+fn subjects(certificates: &[Certificate]) -> Vec<&str> {
+    certificates.iter().map(|certificate| &*certificate.subject).collect()
+}
+
+fn leaf() -> Certificate {
+    keystore(&file("aes.p12"), &[STORE]).unwrap().chain()[0].clone()
+}
+
+/// For each byte, a copy that ends before it and one with a flipped bit in it.
+fn damaged(bytes: &[u8]) -> impl Iterator<Item = Vec<u8>> {
+    (0..bytes.len()).flat_map(|at| {
+        [bytes[..at].to_vec(), [&bytes[..at], &[bytes[at] ^ 1 << (at % 8)], &bytes[at + 1..]].concat()]
+    })
+}
+
+#[test]
+fn keystores_have_their_key_and_chain() {
+    let cases: [(&[&str], &[_]); 5] = [
+        (
+            &["aes.p12", "no-mac.p12", "legacy.p12", "rc2-128.p12", "keytool.p12", "keytool-legacy.p12"],
+            &[STORE],
+        ),
+        (&["empty-password.p12", "legacy-empty-password.p12", "unencrypted.p12"], &[]),
+        (&["legacy-emoji.p12"], &[(STORE.0, "ä🔑")]),
+        (&["key-password.p12", "key-password.jks"], &[STORE, KEY]),
+        (&["aes.pem", "des.pem", "legacy.pem", "key-password.jks"], &[KEY]),
+    ];
+    for (names, passwords) in cases {
+        for name in names {
+            let loaded = keystore(&file(name), passwords).unwrap_or_else(|error| panic!("{name}: {error}"));
+            assert_eq!(subjects(loaded.chain()), [LEAF, "CN=ca"], "{name}");
+            assert_eq!(loaded.chain()[0].hosts(), ["localhost", "::1"]);
+        }
+    }
+}
+
+#[test]
+fn truststores_trust_their_entries_and_not_the_chains_of_keys() {
+    let password = [("ssl.truststore.password", STORE.1)];
+    for (name, passwords, trusted) in [
+        ("ca.pem", &[][..], "CN=ca"),
+        ("ca-openssl.p12", &password, "CN=ca"),
+        ("ca-keytool.p12", &password, "CN=ca"),
+        ("key-password.p12", &password, LEAF),
+        ("key-password.jks", &[], LEAF),
+        ("unencrypted.p12", &[], LEAF),
+    ] {
+        let loaded = load("ssl.truststore.location", &file(name), passwords).unwrap();
+        assert_eq!(subjects(loaded.trusted()), [trusted], "{name}");
+        assert_eq!(loaded.verify(Usage::Client, &[leaf().der], now()).unwrap().subject, LEAF);
+    }
+}
+
+#[test]
+fn errors_name_the_cause() {
+    let (wrong_store, wrong_key) = ((STORE.0, "wrong"), (KEY.0, "wrong"));
+    let cases: [(&[&str], &[_], &str); 8] = [
+        (
+            &["aes.p12", "unencrypted.p12", "key-password.jks"],
+            &[wrong_store],
+            "check ssl.keystore.password",
+        ),
+        (&["aes.p12", "legacy.p12"], &[], "wrong or missing; check ssl.keystore.password"),
+        (&["key-password.p12", "key-password.jks"], &[STORE], "wrong or missing; check ssl.key.password"),
+        (&["aes.pem", "des.pem", "legacy.pem"], &[wrong_key], "wrong or missing; check ssl.key.password"),
+        (&["ca-keytool.p12"], &[STORE], "contains no private key"),
+        (&["rc4.p12"], &[STORE], "the algorithm 1.2.840.113549.1.12.1.1 is not supported; convert"),
+        (&["scrypt.pem"], &[KEY], "the algorithm 1.3.6.1.4.1.11591.4.11 is not supported; convert"),
+        (&["slow.pem"], &[KEY], "the content is damaged"),
+    ];
+    for (names, passwords, cause) in cases {
+        for name in names {
+            let error = keystore(&file(name), passwords).unwrap_err();
+            assert!(error.contains(cause), "{name}: {error}");
+        }
+    }
+}
+
+#[test]
+fn the_iterations_of_a_checksum_are_limited() {
+    let mut changed = pkcs12::Pfx::from_der(&file("aes.p12")).unwrap();
+    for iterations in [i32::MAX, 0, -1] {
+        changed.mac_data.as_mut().unwrap().iterations = iterations;
+        assert_eq!(
+            Store::parse(&changed.to_der().unwrap(), Some(STORE.1)).unwrap_err(),
+            StoreError::Malformed
+        );
+    }
+}
+
+#[test]
+fn a_short_initialization_vector_is_an_error() {
+    let Key::Encrypted(key) = &Store::parse(&file("des.pem"), None).unwrap().keys[0] else { panic!() };
+    let mut key = EncryptedPrivateKeyInfo::from_der(key).unwrap();
+    let any = key.encryption_algorithm.parameters.as_mut().unwrap();
+    let mut parameters: Pbes2Params = any.decode_as().unwrap();
+    parameters.encryption.parameters = Some(Any::encode_from(&OctetString::new([0; 7]).unwrap()).unwrap());
+    *any = Any::encode_from(&parameters).unwrap();
+    assert_eq!(Key::Encrypted(key.to_der().unwrap()).open(KEY.1).unwrap_err(), StoreError::Malformed);
+}
+
+/// The release build aborts on a panic, and a running broker reads files that are being replaced.
+#[test]
+fn damaged_keystores_cause_no_panic() {
+    // Without the password of the file, damage gets past the checksum.
+    for (name, passwords) in [
+        ("no-mac.p12", &[STORE][..]),
+        ("empty-password.p12", &[]),
+        ("legacy-empty-password.p12", &[]),
+        ("unencrypted.p12", &[]),
+        ("key-password.jks", &[KEY]),
+    ] {
+        let bytes = file(name);
+        for copy in damaged(&bytes) {
+            let is_loaded = keystore(&copy, passwords).is_ok();
+            assert!(!is_loaded || copy.len() == bytes.len(), "{name} with {} bytes", copy.len());
+        }
+    }
+}
+
+#[test]
+fn no_damaged_certificate_is_trusted() {
+    let trust = load("ssl.truststore.location", &file("ca.pem"), &[]).unwrap();
+    for copy in damaged(&leaf().der) {
+        assert!(trust.verify(Usage::Client, &[copy.into()], now()).is_err());
+    }
+}
+
+#[test]
+fn a_subject_is_never_cut_short() {
+    let mut der = leaf().der.to_vec();
+    // The type of the last attribute, 2.5.4.3, and its value.
+    let at = der.windows(11).position(|bytes| bytes == b"\x06\x03\x55\x04\x03\x0c\x04leaf").unwrap();
+    der[at + 2..at + 5].copy_from_slice(&[0x88, 0x37, 1]);
+    assert!(Certificate::parse(&der).unwrap().subject.starts_with("2.999.1=#0c046c656166,1.2.840."));
+    der[at + 6] += 1;
+    assert!(Certificate::parse(&der).is_none());
+}
