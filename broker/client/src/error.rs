@@ -197,13 +197,20 @@ impl ClientError {
                 "check security.protocol, ssl.truststore.location and ssl.keystore.location; the broker's log names the \
                  cause too"
             }
+            // The first request of a connection. `NoBrokers` has only the texts of its errors.
+            Self::NoBrokers { .. } | Self::Disconnected { .. }
+                if self.to_string().contains("before responding to ApiVersions") =>
+            {
+                "if the listener uses TLS, set security.protocol to SSL or SASL_SSL; otherwise the port may belong to \
+                 another service, or the broker's log says why it closed the connection"
+            }
             Self::NoBrokers { .. } | Self::Unreachable { .. } => {
                 "check that the broker is running and that host and port are correct. If the first \
                  connection works and later ones fail, check advertised.listeners"
             }
             Self::Disconnected { .. } => {
-                "the port may belong to another service or require TLS or a login; the broker's log says why it closed \
-                 the connection"
+                "if the listener requires a login, set security.protocol to SASL_SSL or SASL_PLAINTEXT; otherwise the \
+                 broker's log says why it closed the connection"
             }
             Self::TimedOut { last: Some(last), .. } => return last.hint(),
             Self::TimedOut { .. } => {

@@ -1,5 +1,6 @@
 //! Completion of the names of topics, groups and settings. The shell runs `millrace` for each request.
 
+use std::path::Path;
 use std::time::Duration;
 
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
@@ -7,6 +8,7 @@ use millrace_client::{Admin, Client, ClientConfig, ClientError, ListGroupsOption
 use millrace_metadata::config::{broker_defs, topic_defs};
 
 use super::session::bootstrap_servers;
+use crate::properties;
 
 /// A slow broker must not block the shell.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -42,13 +44,16 @@ pub(super) fn settings(suffix: &'static str) -> ArgValueCandidates {
 /// no place for messages.
 fn request(names: impl AsyncFnOnce(&Admin) -> Result<Vec<String>, ClientError>) -> Vec<CompletionCandidate> {
     let words: Vec<String> = std::env::args().collect();
-    let server = words.windows(2).find(|pair| ["-b", "--bootstrap-server"].contains(&&*pair[0]));
-    let config = ClientConfig::new(&bootstrap_servers(server.map(|pair| pair[1].as_str())));
+    let option =
+        |names: &[&str]| words.windows(2).find(|pair| names.contains(&&*pair[0])).map(|pair| &*pair[1]);
+    let mut properties = properties::load(option(&["--command-config"]).map(Path::new)).unwrap_or_default();
+    properties
+        .insert("bootstrap.servers".to_owned(), bootstrap_servers(option(&["-b", "--bootstrap-server"])));
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };
     let names = runtime.block_on(async {
-        let admin = Admin::new(Client::new(config).ok()?);
+        let admin = Admin::new(Client::new(ClientConfig::from_properties(properties).ok()?).ok()?);
         tokio::time::timeout(TIMEOUT, names(&admin)).await.ok()?.ok()
     });
     runtime.shutdown_background();

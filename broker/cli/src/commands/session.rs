@@ -14,6 +14,7 @@ use millrace_client::{
     ProducerConfig, RegisteredBroker, Target, TopicPartition, TopicScope, TopicView, check_one_cluster,
 };
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use millrace_protocol::messages::metadata::MetadataRequest;
 use tokio::time::{sleep, timeout};
 
@@ -82,6 +83,8 @@ pub(crate) enum RetryLimit {
 pub(crate) struct Session {
     admin: Admin,
     properties: Properties,
+    /// False if the user may not see disks and controllers. Requests for them would fill the audit log with denials.
+    may_describe_cluster: bool,
     /// Brokers with a disk that is full or broken.
     brokers_with_disk_errors: Vec<i32>,
     /// All brokers by id, also those that are down. Only for [`RetryLimit::Read`].
@@ -137,6 +140,10 @@ impl Session {
                 ));
             }
         }
+        session.may_describe_cluster = may_describe_cluster(&client).await;
+        if !session.may_describe_cluster {
+            return Ok(session);
+        }
         if let (RetryLimit::Call, Some(limit)) = (retry_limit, limit) {
             tokio::spawn(warn_without_controller(session.admin.clone(), limit, screen.background_warnings()));
         }
@@ -159,6 +166,7 @@ impl Session {
         Self {
             admin: Admin::new(client),
             properties,
+            may_describe_cluster: true,
             brokers_with_disk_errors: Vec::new(),
             registered: Vec::new(),
             unreachable: BTreeSet::new(),
@@ -187,6 +195,7 @@ impl Session {
         let mut session = Self::new(Client::new(config)?, self.properties.clone());
         let cluster = timeout(2 * UNRESPONSIVE_AFTER, session.client().metadata(TopicScope::None)).await;
         let cluster = cluster.map_err(|_| Failure::new(format!("{servers} does not respond")))??;
+        session.may_describe_cluster = self.may_describe_cluster;
         session.find_unreachable(&cluster).await;
         one_cluster.await?;
         Ok(session)
@@ -348,6 +357,9 @@ impl Session {
     pub(crate) async fn sizes(&self) -> BTreeMap<TopicPartition, i64> {
         let cluster = self.client().cluster();
         let mut sizes = BTreeMap::new();
+        if !self.may_describe_cluster {
+            return sizes;
+        }
         for (broker, dirs) in self.admin.describe_log_dirs(Vec::new()).await.unwrap_or_default() {
             for replica in dirs.into_iter().flatten().flat_map(|dir| dir.replicas) {
                 if !replica.is_future && cluster.leader(&replica.partition) == Some(broker) {
@@ -375,6 +387,15 @@ async fn connect(client: &Client, screen: &mut Screen<'_>) -> Result<Arc<Cluster
             .hint("the broker may be paused or overloaded, or the port belongs to another service")
     };
     Ok(metadata.map_err(timed_out)??)
+}
+
+/// A broker lists no operations for a user without Describe on the cluster (KIP-430). True if it does not tell.
+async fn may_describe_cluster(client: &Client) -> bool {
+    let request =
+        DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+    let response =
+        timeout(DISKS_TIMEOUT, client.failing_fast(BTreeSet::new()).send(Target::Any, request)).await;
+    !matches!(response, Ok(Ok(it)) if it.error_code.is_ok() && it.cluster_authorized_operations == 0)
 }
 
 /// What happens after a broker has not responded.

@@ -206,7 +206,8 @@ async fn check_connection(client: &Client, io: &mut Io) -> Result<(), Failure> {
     if let Err(error) = client.metadata(TopicScope::None).await
         && error.is_retriable()
     {
-        io.error_line(format!("warning: {error}; trying again"));
+        let hint = error.hint().map_or(String::new(), |hint| format!(" ({hint})"));
+        io.error_line(format!("warning: {error}{hint}; trying again"));
     }
     Ok(one_cluster.await?)
 }

@@ -22,6 +22,9 @@ use super::show_changes;
 use super::table::{Cell, Table, left};
 use super::units;
 
+/// Shown instead of a password, which brokers do not return.
+const SECRET: &str = "(secret)";
+
 /// `millrace config`.
 #[derive(Debug, Clone, Args)]
 pub struct ConfigArgs {
@@ -305,7 +308,7 @@ fn table(settings: &[Setting]) -> Table {
         &[
             left("KEY", |setting| Cell::name(&setting.key)),
             left("VALUE", |setting| match &setting.value {
-                _ if setting.sensitive => Cell::toned("(secret)", Tone::Faint),
+                _ if setting.sensitive => Cell::toned(SECRET, Tone::Faint),
                 Some(value) => Cell::toned(value, tone(setting)),
                 None => Cell::optional(None::<&str>),
             }),
@@ -336,14 +339,17 @@ async fn get(
                 .hint("`millrace config list` lists all settings")
                 .suggest(key, settings.iter().map(|setting| setting.key.as_str())));
         };
-        values.insert(key, &setting.value);
+        values.insert(key, setting);
     }
     if screen.is_json() {
-        screen.json(&values);
+        screen.json(&values.iter().map(|(key, setting)| (key, &setting.value)).collect::<BTreeMap<_, _>>());
         return Ok(());
     }
     for key in keys {
-        let value = readable(key, values[key].as_deref().unwrap_or_default(), screen);
+        let value = match values[key] {
+            Setting { sensitive: true, is_default: false, .. } => SECRET.to_owned(),
+            Setting { value, .. } => readable(key, value.as_deref().unwrap_or_default(), screen),
+        };
         screen.line(if keys.len() == 1 { value } else { format!("{key}={value}") });
     }
     Ok(())

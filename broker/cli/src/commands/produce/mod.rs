@@ -167,6 +167,13 @@ async fn check_topic(
         Selection { topic: args.topic.clone(), partitions }.partitions(topic)?;
         return Ok(true);
     }
+    // The list of all topics omits those that the user may not see.
+    if let Some((_, Err(error))) = session.admin().describe_topics(vec![args.topic.clone()]).await?.pop()
+        && error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
+    {
+        return Err(Failure::with_context(format!("cannot write to '{}'", args.topic), error)
+            .hint("the user needs an ACL for it; an administrator can add one with `millrace users grant`"));
+    }
     let near = closest_name(&args.topic, cluster.topics.keys().map(|name| &**name));
     let near = near.map_or(String::new(), |near| format!(" (did you mean '{near}'?)"));
     screen.warn(format!("there is no topic '{}' yet{near}; the broker may create it", args.topic));

@@ -31,7 +31,8 @@ fn each_format_works_for_brokers_and_clients() {
          {KEYTOOL} -importcert -alias ca -file ca.crt -keystore rsa.jks
          {KEYTOOL} -importcert -alias ca -file ca.crt -keystore trusted.p12
          cat ca.crt ec.crt > secret/ca.crt
-         echo store-secret > password"
+         iconv -t UTF-16 ca.crt > utf-16.crt
+         printf '\\357\\273\\277store-secret\\r\\n' > password"
     ));
     let (store, key) =
         ("ssl.keystore.password=store-secret".to_owned(), "ssl.key.password=key-secret".to_owned());
@@ -51,7 +52,7 @@ fn each_format_works_for_brokers_and_clients() {
             truststore("rsa.jks"),
         ],
         vec![keystore("aes.pem"), key.clone(), truststore("ca.crt")],
-        vec![keystore("des.pem"), key.clone(), truststore("ca.crt")],
+        vec![keystore("des.pem"), key.clone(), truststore("utf-16.crt")],
         vec![keystore("secret"), truststore("secret")],
         vec![keystore("ec.jks"), store.clone(), truststore("secret")],
         vec![
@@ -86,6 +87,11 @@ fn each_format_works_for_brokers_and_clients() {
     }
     let shown = millrace("kafka-configs --describe --all --broker 1", plain, &[]).unwrap();
     assert!(shown.contains("listener.name.l_0.ssl.keystore.password=null"), "{shown}");
+    let get = |key| millrace(&format!("config get broker 1 {key}"), plain, &[]).unwrap();
+    assert_eq!(
+        [get("listener.name.l_0.ssl.keystore.password"), get("ssl.key.password")],
+        ["(secret)\n", "\n"]
+    );
     for text in [shown, broker.process.output()] {
         assert!(!text.contains("-secret") && !text.contains("PRIVATE KEY"), "{text}");
     }
