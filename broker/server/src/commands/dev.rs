@@ -1,5 +1,7 @@
 //! `millrace dev`: runs several brokers on this machine, to try out a cluster. Each broker is a `millrace serve` process.
 
+mod security;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
@@ -14,6 +16,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::signal::unix::{SignalKind, signal};
 
+use self::security::Security;
 use super::{environment, usage_error};
 use crate::config::{Inputs, LiveConfig};
 use crate::http::program;
@@ -38,6 +41,9 @@ pub(super) struct Dev {
     /// Directory for the data of all brokers
     #[arg(long, value_name = "DIR", default_value = "millrace-cluster")]
     data_dir: PathBuf,
+    /// Require TLS, a login and permissions; creates a CA, a user and its client.properties
+    #[arg(long)]
+    secure: bool,
     /// Seconds until a killed broker is restarted
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]
     restart_after: u64,
@@ -74,11 +80,21 @@ impl Dev {
         }
     }
 
-    /// Rejects ports that are in use, and the data of a larger cluster.
+    /// Rejects ports that are in use, and the data of a larger cluster or of one with other security.
     fn check(&self) -> Result<(), String> {
+        let (dir, was_secure) = (self.data_dir.display(), Security::of(&self.data_dir).exists());
+        if was_secure && !self.secure {
+            return Err(format!(
+                "{dir} has the data of a secured cluster; add --secure, or use another --data-dir"
+            ));
+        }
+        if self.secure && !was_secure && self.data_dir.join("broker-1").exists() {
+            return Err(format!(
+                "{dir} has the data of a cluster without security; remove --secure, or use another --data-dir"
+            ));
+        }
         let missing = self.data_dir.join(format!("broker-{}", self.brokers + 1));
         if missing.exists() {
-            let dir = self.data_dir.display();
             return Err(format!("{dir} has the data of more than {} brokers; raise --brokers", self.brokers));
         }
         for (option, first, count) in
@@ -90,6 +106,14 @@ impl Dev {
             }
         }
         Ok(())
+    }
+
+    fn security(&self) -> Option<Security> {
+        self.secure.then(|| Security::of(&self.data_dir))
+    }
+
+    fn bootstrap_servers(&self) -> String {
+        (1..=self.brokers).map(|id| self.address(id)).collect::<Vec<_>>().join(",")
     }
 
     fn address(&self, id: u16) -> String {
@@ -110,13 +134,14 @@ impl Dev {
         let controllers = if self.brokers < 3 { 1 } else { 3 };
         let voters = (1..=controllers).map(|id| format!("{id}@{}", self.broker_address(id)));
         let replicas = self.brokers.min(3);
+        let (clients, brokers) = if self.secure { ("SASL_SSL", "SSL") } else { ("PLAINTEXT", "PLAINTEXT") };
         let mut settings = vec![
             format!("node.id={id}"),
             format!("controller.quorum.voters={}", voters.collect::<Vec<_>>().join(",")),
             format!("controller.listener.names={BROKERS}"),
             format!("inter.broker.listener.name={BROKERS}"),
-            format!("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,{BROKERS}:PLAINTEXT"),
-            format!("listeners=PLAINTEXT://{},{BROKERS}://{}", self.address(id), self.broker_address(id)),
+            format!("listener.security.protocol.map={clients}:{clients},{BROKERS}:{brokers}"),
+            format!("listeners={clients}://{},{BROKERS}://{}", self.address(id), self.broker_address(id)),
             format!("http.listen={}", self.http_address(id)),
             format!("log.dirs={}", self.data_dir.join(format!("broker-{id}")).display()),
             format!("num.partitions={}", self.brokers),
@@ -124,6 +149,7 @@ impl Dev {
             format!("offsets.topic.replication.factor={replicas}"),
             format!("min.insync.replicas={}", replicas.div_ceil(2)),
         ];
+        settings.extend(self.security().into_iter().flat_map(|security| security.settings(id)));
         settings.extend(self.overrides.iter().cloned());
         settings
     }
@@ -134,6 +160,7 @@ impl Dev {
         for setting in self.settings(id) {
             command.args(["--override", &setting]);
         }
+        command.envs(self.security().map(|security| security.initial_user()).transpose()?);
         // With a process group of its own, the broker does not receive the Ctrl-C of the terminal.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
         let mut process = command.spawn().with_context(|| format!("cannot start broker {id}"))?;
@@ -150,6 +177,9 @@ impl Dev {
 
     /// Runs the brokers until a signal arrives, then stops them.
     async fn supervise(&self) -> anyhow::Result<()> {
+        if let Some(security) = self.security() {
+            security.prepare(self.brokers, &self.bootstrap_servers())?;
+        }
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         let new = |id| Broker { id, process: None, is_ready: false, start_at: Instant::now() };
@@ -228,7 +258,17 @@ impl Dev {
             let process = process.as_ref().map_or(0, Child::id);
             text.push_str(&format!("\n  broker {id}  {address}  http://{http}/  process {process}"));
         }
-        let addresses: Vec<_> = (1..=self.brokers).map(|id| self.address(id)).collect();
+        let (millrace, servers) = (program(), self.bootstrap_servers());
+        let commands = match self.security() {
+            Some(security) => security.introduction(&millrace, &servers),
+            None => self.commands(&millrace, &servers, brokers),
+        };
+        format!(
+            "{text}\n\n{commands}\n\nCtrl-C stops all brokers. The next start continues with the same data.\n"
+        )
+    }
+
+    fn commands(&self, millrace: &str, servers: &str, brokers: &[Broker]) -> String {
         let last = brokers.last().and_then(|broker| broker.process.as_ref()).map_or(0, Child::id);
         // A single broker has no other one to take over.
         let (purpose, kill) = if self.brokers > 1 {
@@ -236,17 +276,13 @@ impl Dev {
         } else {
             ("write records", String::new())
         };
-        let millrace = program();
-        text.push_str(&format!(
-            "\n\nTo {purpose}, type in another terminal:\n
-  export MILLRACE_BOOTSTRAP_SERVER={}
+        format!(
+            "To {purpose}, type in another terminal:\n
+  export MILLRACE_BOOTSTRAP_SERVER={servers}
   {millrace} topics create orders --if-not-exists
   {millrace} perf produce orders --rate 1000 --duration 5m &
-{kill}  {millrace} cluster\n
-Ctrl-C stops all brokers. The next start continues with the same data.\n",
-            addresses.join(",")
-        ));
-        text
+{kill}  {millrace} cluster"
+        )
     }
 }
 

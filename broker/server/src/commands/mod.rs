@@ -29,7 +29,7 @@ enum Command {
     Serve(serve::Serve),
     /// Run several brokers on this machine, to try out a cluster
     #[command(
-        after_help = "Examples:\n  millrace dev\n  millrace dev --brokers 5 --override num.partitions=10"
+        after_help = "Examples:\n  millrace dev\n  millrace dev --secure\n  millrace dev --brokers 5 --override num.partitions=10"
     )]
     Dev(dev::Dev),
     /// Continue with the metadata of this node after a majority of the controllers was lost for good

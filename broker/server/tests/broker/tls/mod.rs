@@ -2,9 +2,11 @@
 
 mod clients;
 mod cluster;
+mod dev;
 mod keystores;
 mod limits;
 mod nodes;
+mod protocols;
 mod reload;
 
 use std::io::{self, Read as _, Write as _};
