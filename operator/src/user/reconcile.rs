@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
-use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams};
 use kube::runtime::controller::Action;
 use kube::{Api, Resource, ResourceExt};
 use millrace_client::{Admin, QuotaMatch};
@@ -21,7 +21,7 @@ use super::scope::Scope;
 use super::secret::{ClientSettings, Credential, Files, secret_name};
 use super::validate::{Quotas, entity, principal, validate};
 use crate::api::apply::{MANAGED_BY, ownership_conflict};
-use crate::api::error::ReconcileError;
+use crate::api::error::{ReconcileError, ignore_not_found};
 use crate::api::finalizer;
 use crate::certificates::ClientAccess;
 use crate::conditions::{CLUSTER_NOT_READY, READY, has, is_true, rfc3339, update_conditions};
@@ -114,6 +114,7 @@ impl Controller for UserController {
             }
             tracing::warn!(user = %reconciler.key, "the user stays on the brokers: {}", problem.message);
         }
+        reconciler.delete_secret().await?;
         reconciler.set_finalizer(false).await?;
         Ok(Action::await_change())
     }
@@ -312,6 +313,19 @@ impl UserReconciler<'_> {
         let patch = Patch::Merge(json!({ "metadata": metadata, "data": changes }));
         let params = PatchParams { field_manager, ..PatchParams::default() };
         self.secrets().patch(&read.name_any(), &params, &patch).await.map(drop)
+    }
+
+    /// Kubernetes would delete it only later, and a new User of this name would have to wait for that.
+    async fn delete_secret(&self) -> kube::Result<()> {
+        let name = secret_name(&self.key.name);
+        let Some(secret) = self.secrets().get_metadata_opt(&name).await? else { return Ok(()) };
+        let is_own =
+            secret.owner_references().iter().any(|owner| Some(&owner.uid) == self.object.meta().uid.as_ref());
+        // kubectl delete --cascade=orphan.
+        if is_own && !self.object.finalizers().iter().any(|finalizer| finalizer == "orphan") {
+            ignore_not_found(self.secrets().delete(&name, &DeleteParams::default()).await)?;
+        }
+        Ok(())
     }
 
     /// Removes the user from the brokers, unless another User continues with its principal, or the cluster is gone.
