@@ -48,9 +48,9 @@ const TOPIC_PREFIX: &str = r"^[a-zA-Z0-9._-]+$";
 #[x_kube(validation = Rule::new("!has(self.externalName) || (has(self.login) && self.login == 'External')")
     .message("externalName needs login: External"))]
 #[x_kube(validation = Rule::new(
-    "(has(self.serviceAccountName) ? self.serviceAccountName : '') == \
-     (has(oldSelf.serviceAccountName) ? oldSelf.serviceAccountName : '') && \
-     (has(self.externalName) ? self.externalName : '') == (has(oldSelf.externalName) ? oldSelf.externalName : '')"
+    "(has(self.serviceAccountName) ? self.serviceAccountName : \"\") == \
+     (has(oldSelf.serviceAccountName) ? oldSelf.serviceAccountName : \"\") && \
+     (has(self.externalName) ? self.externalName : \"\") == (has(oldSelf.externalName) ? oldSelf.externalName : \"\")"
 ).message("serviceAccountName and externalName cannot change; create a new User instead"))]
 pub struct UserSpec {
     /// BrokerCluster that the user logs in to. Cannot change.

@@ -244,7 +244,7 @@ spec:
             - message: 'externalName needs login: External'
               rule: '!has(self.externalName) || (has(self.login) && self.login == ''External'')'
             - message: serviceAccountName and externalName cannot change; create a new User instead
-              rule: '(has(self.serviceAccountName) ? self.serviceAccountName : '''') == (has(oldSelf.serviceAccountName) ? oldSelf.serviceAccountName : '''') && (has(self.externalName) ? self.externalName : '''') == (has(oldSelf.externalName) ? oldSelf.externalName : '''')'
+              rule: '(has(self.serviceAccountName) ? self.serviceAccountName : "") == (has(oldSelf.serviceAccountName) ? oldSelf.serviceAccountName : "") && (has(self.externalName) ? self.externalName : "") == (has(oldSelf.externalName) ? oldSelf.externalName : "")'
           status:
             default:
               observedGeneration: -1

@@ -149,6 +149,7 @@ fn required_fields() {
         BrokerCluster.listeners.port
         BrokerCluster.listeners.type
         BrokerCluster.listeners[].brokers.broker
+        BrokerCluster.listeners[].gateway.name
         BrokerCluster.podTemplate.env.name
         BrokerCluster.podTemplate.env[].valueFrom.configMapKeyRef.key
         BrokerCluster.podTemplate.env[].valueFrom.configMapKeyRef.name
@@ -210,6 +211,9 @@ fn required_fields() {
         BrokerCluster.podTemplate.volumes[].secret.items.key
         BrokerCluster.podTemplate.volumes[].secret.items.path
         BrokerCluster.rack.topologyKey
+        BrokerCluster.security.issuerRef.name
+        BrokerCluster.security.users.namespace
+        BrokerCluster.security.users.prefixes
         BrokerCluster.storage.size
         Topic.autoscaling.maxPartitions
         Topic.clusterRef.name

@@ -103,8 +103,8 @@ fn validation_rules() {
             m.yaml#4 ConsumerGroup shop/readers spec.autoscaling.maxReplicas: maxReplicas must not be below minReplicas
             m.yaml#4 ConsumerGroup shop/readers spec.maxLag: at least one of records and seconds is required
             m.yaml#4 ConsumerGroup shop/readers spec.offsetReset.to: exactly one of position, timestamp, offset and shiftBy is required
+            m.yaml#5 BrokerCluster shop/main spec.listeners: without spec.security, connections are neither encrypted nor authenticated, so anyone who can reach a listener can read, write and delete all topics; add security: {}, or set insecure: true to accept that
             m.yaml#5 BrokerCluster shop/main spec.listeners[0]: type NodePort requires advertisedHost, a name or address of the nodes that clients can reach
-            m.yaml#5 BrokerCluster shop/main spec.listeners[0].insecure: connections are neither encrypted nor authenticated, so anyone who can reach the listener can read, write and delete all topics; set insecure: true to accept that
             m.yaml#5 BrokerCluster shop/main spec.listeners[0].name: this name is reserved
             m.yaml#5 BrokerCluster shop/main spec.listeners[0].port: ports 9091, 9092, 9093 and 9644 are already in use
             m.yaml#5 BrokerCluster shop/main spec.podTemplate.env[0].name: set broker configs in spec.config
