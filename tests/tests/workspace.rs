@@ -97,6 +97,7 @@ const SERVER_MODULES: &[&str] = &[
     "config",
     "metadata",
     "authorization",
+    "quotas",
     "controller",
     "lifecycle",
     "coordinators",

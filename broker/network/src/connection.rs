@@ -17,8 +17,8 @@ use crate::client_sockets::{SocketKind, SocketRegistration};
 use crate::frame::{Frame, FrameError, FrameReader};
 use crate::outbound::Outbound;
 use crate::{
-    BudgetPart, Connections, Dispatched, Handler, Limits, PendingResponse, Response, ResponseResult, Session,
-    Stream,
+    BudgetPart, Connections, Dispatched, Handler, Limits, Mute, PendingResponse, Response, ResponseResult,
+    Session, Stream,
 };
 
 /// A connection is not read from while the responses that wait to be sent are larger than this.
@@ -92,6 +92,8 @@ pub(crate) struct Connection<H: Handler> {
     uncommitted_bytes: usize,
     /// Maximum number of requests in progress on this connection (`queued.max.requests`).
     requests_max: usize,
+    /// Set while the client is throttled.
+    mute: Option<Mute>,
 }
 
 impl<H: Handler> Drop for Connection<H> {
@@ -129,6 +131,7 @@ impl<H: Handler> Connection<H> {
             unsent_bytes: 0,
             uncommitted_bytes: 0,
             requests_max,
+            mute: None,
         }
     }
 
@@ -147,6 +150,7 @@ impl<H: Handler> Connection<H> {
                 Box::pin(self.log_in(shutdown)).await?;
                 continue;
             }
+            let is_muted = self.mute.is_some();
             tokio::select! {
                 biased;
                 response = first_response(&mut self.in_flight), if !idle => {
@@ -156,13 +160,18 @@ impl<H: Handler> Connection<H> {
                         self.uncommitted_bytes -= uncommitted_bytes;
                     }
                     self.in_flight.push_front(InFlightRequest::Done(response));
+                    self.update_mute();
+                }
+                () = unmuted(&mut self.mute), if is_muted => {
+                    self.mute = None;
+                    self.reader.restart_deadline();
                 }
                 frame = next_frame(&mut self.reader, &mut self.stream, self.idle_max, idle), if can_start_request => {
                     let Some(frame) = frame? else { return Ok(()) };
                     self.dispatch_buffered(frame)?;
                 }
                 // Checks the conditions above again.
-                () = shutdown.cancelled(), if can_start_request => {}
+                () = shutdown.cancelled(), if can_start_request || (is_muted && idle) => {}
             }
         }
     }
@@ -171,9 +180,16 @@ impl<H: Handler> Connection<H> {
         self.sasl.as_ref().is_some_and(Sasl::is_due)
     }
 
+    fn update_mute(&mut self) {
+        if let Some(mute) = self.handler.take_mute(&self.session) {
+            self.mute = Some(mute);
+        }
+    }
+
     /// Whether the next request can start.
     fn can_start_request(&self) -> bool {
         self.in_flight.len() < self.requests_max
+            && self.mute.is_none()
             && !self.is_login_due()
             && self.unsent_bytes < UNSENT_BYTES_MAX
             && self.uncommitted_bytes < UNCOMMITTED_BYTES_MAX
@@ -198,6 +214,7 @@ impl<H: Handler> Connection<H> {
                 }
             };
             self.in_flight.push_back(request);
+            self.update_mute();
             next = if self.can_start_request() { self.reader.take_buffered()? } else { None };
         }
         Ok(())
@@ -233,6 +250,12 @@ async fn first_response(in_flight: &mut VecDeque<InFlightRequest>) -> ResponseRe
         None => Poll::Pending,
     })
     .await
+}
+
+async fn unmuted(mute: &mut Option<Mute>) {
+    if let Some(mute) = mute {
+        mute.await;
+    }
 }
 
 async fn next_frame(

@@ -79,6 +79,11 @@ impl FrameReader {
         std::mem::replace(&mut self.limits, limits)
     }
 
+    /// Call it after a time in which the connection was not read from. That time does not count against the client.
+    pub(crate) fn restart_deadline(&mut self) {
+        self.started = None;
+    }
+
     /// Returns the next frame if it has already been read from the socket.
     pub(crate) fn take_buffered(&mut self) -> Result<Option<Frame>, FrameError> {
         let Some(length) = self.frame_length()? else { return Ok(None) };

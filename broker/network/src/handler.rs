@@ -32,7 +32,16 @@ pub trait Handler: Send + Sync + 'static {
 
     /// Starts a request. `frame` has its header and body. Never waits.
     fn handle(self: &Arc<Self>, session: &Arc<Session<Self::State>>, frame: Bytes) -> Dispatched;
+
+    /// Called after a request has started or ended. If the client has exceeded a quota, its connection is not read from until
+    /// the result is ready (KIP-219).
+    fn take_mute(&self, _session: &Session<Self::State>) -> Option<Mute> {
+        None
+    }
 }
+
+/// The end of the time in which a connection is not read from.
+pub type Mute = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The state of a request after [`Handler::handle`].
 pub enum Dispatched {

@@ -20,7 +20,7 @@ mod tls;
 mod tokens;
 
 pub use budget::{BudgetPart, ByteBudget};
-pub use handler::{Dispatched, Handler, PendingResponse, ResponseResult};
+pub use handler::{Dispatched, Handler, Mute, PendingResponse, ResponseResult};
 pub use limits::{Connections, Limits};
 pub use listener::{Acceptor, BoundListener, Listener, SocketConfig};
 pub use logins::SaslListener;

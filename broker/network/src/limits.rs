@@ -21,6 +21,8 @@ pub struct Limits {
     pub on_listener_max: usize,
     /// Or if its address has this many (`max.connections.per.ip`).
     pub from_address_max: usize,
+    /// Or if this is set: its address opens connections too quickly (`connection_creation_rate`).
+    pub exceeds_quota: bool,
     /// `socket.request.max.bytes`.
     pub request_bytes_max: usize,
     /// The number of requests in progress (`queued.max.requests`).
@@ -56,6 +58,8 @@ pub(crate) enum TooMany {
     FromAddress(usize),
     #[error("max.connections of the listener ({0}) is reached")]
     OnListener(usize),
+    #[error("the address exceeds its quota connection_creation_rate")]
+    Quota,
 }
 
 /// An open connection. Dropping it decreases the counters.
@@ -98,6 +102,9 @@ impl Connections {
         listener: &Arc<str>,
         limits: &Limits,
     ) -> Result<ConnectionSlot, TooMany> {
+        if limits.exceeds_quota {
+            return Err(TooMany::Quota);
+        }
         let mut by_address = self.by_address.lock();
         if self.open.load(Ordering::Relaxed) >= limits.connections_max {
             return Err(TooMany::Connections(limits.connections_max));
@@ -147,6 +154,7 @@ mod tests {
             connections_max: 4,
             on_listener_max: 3,
             from_address_max: 2,
+            exceeds_quota: false,
             request_bytes_max: 0,
             requests_max: 0,
             idle_max: Duration::ZERO,

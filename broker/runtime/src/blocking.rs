@@ -1,10 +1,24 @@
 //! Runs work that blocks on the disk or keeps a core busy, so that it does not delay the asynchronous tasks.
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Span;
+
+thread_local! {
+    /// The duration of all work whose result [`run`] has returned on this thread.
+    static DELEGATED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Calls `step`, such as one poll of a future. Returns how long it took, plus the work of each [`run`] that it has completed.
+pub fn measure<T>(step: impl FnOnce() -> T) -> (T, Duration) {
+    let (started, before) = (Instant::now(), DELEGATED.get());
+    let result = step();
+    (result, started.elapsed() + DELEGATED.get().saturating_sub(before))
+}
 
 /// Whether the runtime has a single thread, as in simulations. Then all work runs on it at once, in a fixed order.
 pub fn is_single_threaded() -> bool {
@@ -22,8 +36,11 @@ pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
         return work();
     }
     let span = Span::current();
-    match tokio::task::spawn_blocking(move || span.in_scope(work)).await {
-        Ok(result) => result,
+    match tokio::task::spawn_blocking(move || measure(|| span.in_scope(work))).await {
+        Ok((result, took)) => {
+            DELEGATED.set(DELEGATED.get() + took);
+            result
+        }
         Err(error) => match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
             // The runtime is shutting down, and this task with it.

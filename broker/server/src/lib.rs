@@ -13,6 +13,7 @@ mod lifecycle;
 mod logging;
 mod metadata;
 mod metrics;
+mod quotas;
 mod replication;
 mod requests;
 #[cfg(test)]

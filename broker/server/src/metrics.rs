@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use millrace_metadata::image::PartitionImage;
+use millrace_metadata::image::{PartitionImage, QuotaKind};
 use millrace_partitions::PartitionMetrics;
 use millrace_protocol::{ApiKey, ErrorCode};
 use prometheus::core::Collector;
-use prometheus::{Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry};
+use prometheus::{
+    CounterVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, Opts, Registry,
+};
 
 /// Upper bounds of the buckets, in seconds.
 const REQUEST_SECONDS: [f64; 12] =
@@ -24,6 +26,8 @@ pub(crate) struct Metrics {
     request_errors: IntCounterVec,
     logins: IntCounterVec,
     failed_logins: IntCounterVec,
+    throttled: IntCounterVec,
+    throttle_seconds: CounterVec,
     elections: IntCounter,
     unclean_elections: IntCounter,
     isr_expands: IntCounter,
@@ -60,6 +64,20 @@ impl Metrics {
              timeout, too_many or expired.",
             &["listener", "reason"],
         )?;
+        let throttled = counter(
+            "millrace_throttled_requests_total",
+            "Requests of clients that have exceeded a quota, and connections that connection_creation_rate has refused.",
+            &["quota"],
+        )?;
+        let options =
+            Opts::new("millrace_throttle_seconds_total", "Sum of the throttle times of these requests.");
+        let throttle_seconds = CounterVec::new(options, &["quota"])?;
+        registry.register(Box::new(throttle_seconds.clone()))?;
+        // A series that starts at 0 shows the first increase.
+        for kind in QuotaKind::OF_CLIENTS.into_iter().chain([QuotaKind::Connection]) {
+            throttled.with_label_values(&[kind.key()]);
+            throttle_seconds.with_label_values(&[kind.key()]);
+        }
         let total = |name: &str, help: &str| {
             let counter = IntCounter::new(name, help)?;
             registry.register(Box::new(counter.clone()))?;
@@ -98,6 +116,8 @@ impl Metrics {
             request_errors,
             logins,
             failed_logins,
+            throttled,
+            throttle_seconds,
             elections,
             unclean_elections,
             isr_expands,
@@ -123,6 +143,12 @@ impl Metrics {
             Ok(mechanism) => self.logins.with_label_values(&[listener, mechanism]).inc(),
             Err(reason) => self.failed_logins.with_label_values(&[listener, reason]).inc(),
         }
+    }
+
+    /// Counts a request or connection that has exceeded a quota.
+    pub(crate) fn observe_throttle(&self, kind: QuotaKind, time: Duration) {
+        self.throttled.with_label_values(&[kind.key()]).inc();
+        self.throttle_seconds.with_label_values(&[kind.key()]).inc_by(time.as_secs_f64());
     }
 
     /// Records how long a request took.

@@ -24,6 +24,7 @@ mod migration;
 mod mixed;
 mod page_logins;
 mod quorum;
+mod quotas;
 mod rebalance;
 mod replication;
 mod retention;

@@ -40,6 +40,7 @@ const MILLRACE: i32 = 11;
 fn millrace_replicates_with_kafka_and_takes_over_its_partitions() {
     let Some(mut brokers) = Brokers::start() else { return };
     brokers.create_a_topic_with_kafkas_tool("tool", MILLRACE);
+    super::quotas::check_in_mixed_cluster(brokers.kafka.address, brokers.millrace.address);
     brokers.follow_kafka();
     brokers.lead_kafka();
     brokers.move_a_group();

@@ -53,7 +53,7 @@ The versions that a node with the roles broker and controller lists in its ApiVe
 
 ## Kafka's APIs
 
-Some APIs of [missing features](../../../README.md#limits), such as quotas, are listed so that clients get a clear \
+Some APIs of [missing features](../../../README.md#limits), such as delegation tokens, are listed so that clients get a clear \
 error or an empty list.
 
 {kafkas}

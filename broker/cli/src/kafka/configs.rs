@@ -1,16 +1,16 @@
-//! `kafka-configs`: describes and alters settings of topics, brokers and groups, and SCRAM credentials. Quotas
-//! can be described, but not altered.
+//! `kafka-configs`: describes and alters settings of topics, brokers and groups, quotas, and SCRAM credentials.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, ValueEnum};
 use millrace_client::{
     AlterConfigOp, AlterOp, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
-    ListGroupsOptions, ResourceKind, Target,
+    ListGroupsOptions, QuotaEntity, QuotaMatch, ResourceKind, Target,
 };
 use millrace_metadata::config::NO_EFFECT;
+use millrace_metadata::image::QuotaKind;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::describe_client_quotas as quotas;
 use millrace_protocol::messages::describe_user_scram_credentials as scram;
 use millrace_security::sasl::{ScramHash, parse_credential};
 
@@ -21,7 +21,7 @@ use crate::commands::value_name;
 use crate::io::Io;
 use crate::properties;
 
-/// Describe or alter the settings of topics, brokers, groups and client metrics; describe quotas
+/// Describe or alter the settings of topics, brokers, groups and client metrics, quotas, and passwords
 #[derive(Debug, Parser)]
 #[command(name = "kafka-configs", version, arg_required_else_help = true)]
 pub(super) struct ConfigsArgs {
@@ -220,7 +220,7 @@ pub(super) async fn run(args: ConfigsArgs, io: &mut Io) -> Result<(), Failure> {
     let (kind, name) = entities[0];
     let has_quotas = kind.resource("").is_none();
     if args.action.alter && has_quotas {
-        return alter_user(&args, &entities, io).await;
+        return alter_client(&args, &entities, io).await;
     }
     let session = args.client.connect(io).await?;
     match name {
@@ -283,29 +283,84 @@ async fn alter(
             }
         }
     }
-    io.line(match name {
+    io.line(completed_text(kind, name));
+    Ok(())
+}
+
+fn completed_text(kind: EntityType, name: &str) -> String {
+    match name {
         "" => format!("Completed updating default config for {} in the cluster.", value_name(&kind)),
         name => format!("Completed updating config for {} {name}.", kind.singular()),
-    });
+    }
+}
+
+/// Alters either quotas or SCRAM credentials. As in Kafka, one command cannot alter both, because it could fail halfway.
+async fn alter_client(
+    args: &ConfigsArgs,
+    entities: &[(EntityType, Option<&str>)],
+    io: &mut Io,
+) -> Result<(), Failure> {
+    let (kind, name) = entities[0];
+    let added = args.added()?;
+    let kinds: &[QuotaKind] =
+        if kind == EntityType::Ips { &[QuotaKind::Connection] } else { &QuotaKind::OF_CLIENTS };
+    let known: Vec<_> = kinds.iter().map(|kind| kind.key()).collect();
+    let (passwords, quotas): (Vec<_>, Vec<_>) =
+        added.keys().chain(&args.delete_config).partition(|key| ScramHash::from_name(key).is_some());
+    if let Some(unknown) = quotas.iter().find(|key| !known.contains(&key.as_str())) {
+        let passwords = if kind == EntityType::Users { ", SCRAM-SHA-256, SCRAM-SHA-512" } else { "" };
+        let message = format!("{unknown} is not a setting of {}", value_name(&kind));
+        return Err(Failure::usage(message).hint(format!("use one of {}{passwords}", known.join(", "))));
+    }
+    match (passwords.is_empty(), quotas.is_empty()) {
+        (true, _) => alter_quotas(args, entities, &added, io).await?,
+        (false, true) => alter_user(args, entities, &added, io).await?,
+        (false, false) => {
+            return Err(Failure::usage("alter quotas and SCRAM credentials with separate commands"));
+        }
+    }
+    io.line(completed_text(kind, name.unwrap_or_default()));
     Ok(())
+}
+
+async fn alter_quotas(
+    args: &ConfigsArgs,
+    entities: &[(EntityType, Option<&str>)],
+    added: &properties::Properties,
+    io: &mut Io,
+) -> Result<(), Failure> {
+    let mut changes: Vec<_> = args.delete_config.iter().map(|key| (key.as_str(), None)).collect();
+    for (key, value) in added {
+        let number =
+            value.parse().map_err(|_| Failure::usage(format!("{key} must be a number, not '{value}'")))?;
+        changes.push((key.as_str(), Some(number)));
+    }
+    let filter = quota_filter(entities);
+    let parts = filter.iter().map(|(kind, names)| {
+        ((*kind).to_owned(), if let QuotaMatch::Name(name) = names { Some((*name).to_owned()) } else { None })
+    });
+    let entity = QuotaEntity(parts.collect());
+    let session = args.client.connect(io).await?;
+    if !args.delete_config.is_empty() {
+        let own = session.admin().describe_client_quotas(&filter).await?.remove(&entity).unwrap_or_default();
+        if let Some(missing) = args.delete_config.iter().find(|key| !own.contains_key(*key)) {
+            return Err(Failure::new(format!("{missing} is not set for {}", entity_text(&entity))));
+        }
+    }
+    Ok(session.admin().alter_client_quotas(&entity, &changes).await?)
 }
 
 /// Sets and deletes SCRAM credentials, each in a request of its own: the controller accepts one change of a user at a time.
 async fn alter_user(
     args: &ConfigsArgs,
     entities: &[(EntityType, Option<&str>)],
+    added: &properties::Properties,
     io: &mut Io,
 ) -> Result<(), Failure> {
-    let mechanism = |key: &str| {
-        ScramHash::from_name(key).ok_or_else(|| {
-            Failure::new("quotas can only be altered with Kafka's own tool")
-                .hint("the settings of a password are SCRAM-SHA-256 and SCRAM-SHA-512")
-        })
-    };
-    let deleted = args.delete_config.iter().map(|key| mechanism(key)).collect::<Result<Vec<_>, _>>()?;
-    let added = args.added()?.into_iter().map(|(key, value)| {
-        let text = value.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(&value);
-        parse_credential(mechanism(&key)?, text).map_err(Failure::usage)
+    let deleted = args.delete_config.iter().filter_map(|key| ScramHash::from_name(key));
+    let added = added.iter().filter_map(|(key, value)| {
+        let text = value.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(value);
+        Some(parse_credential(ScramHash::from_name(key)?, text).map_err(Failure::usage))
     });
     let added = added.collect::<Result<Vec<_>, _>>()?;
     let name = match entities {
@@ -319,7 +374,6 @@ async fn alter_user(
     for password in &added {
         session.admin().set_password(name, password).await?;
     }
-    io.line(format!("Completed updating config for user {name}."));
     Ok(())
 }
 
@@ -422,9 +476,9 @@ fn source_name(source: ConfigSource) -> &'static str {
 
 /// Types with quotas: their names in requests and in the output, in the order of the output.
 const QUOTA_TYPES: [(EntityType, &str, &str); 3] = [
-    (EntityType::Users, "user", "user-principal"),
-    (EntityType::Clients, "client-id", "client-id"),
-    (EntityType::Ips, "ip", "ip"),
+    (EntityType::Users, QuotaEntity::USER, "user-principal"),
+    (EntityType::Clients, QuotaEntity::CLIENT_ID, "client-id"),
+    (EntityType::Ips, QuotaEntity::IP, "ip"),
 ];
 
 /// Describes the quotas of users, client ids and addresses, and the SCRAM credentials of users.
@@ -433,21 +487,8 @@ async fn describe_quotas(
     entities: &[(EntityType, Option<&str>)],
     io: &mut Io,
 ) -> Result<(), Failure> {
-    let component = |(kind, name): &(EntityType, Option<&str>)| {
-        let entity_type = QUOTA_TYPES.iter().find(|(known, ..)| known == kind).map_or("", |(_, key, _)| *key);
-        // 0: this name, 1: the default entity, 2: any.
-        let (match_type, r#match) = match name {
-            Some("") => (1, None),
-            Some(name) => (0, Some((*name).to_owned())),
-            None => (2, None),
-        };
-        quotas::ComponentData { entity_type: entity_type.to_owned(), match_type, r#match }
-    };
-    let components = entities.iter().map(component).collect();
-    let request = quotas::DescribeClientQuotasRequest { components, strict: true };
-    let response = session.client().send(Target::Any, request).await?;
-    check(response.error_code, response.error_message.as_deref()).map_err(Failure::new)?;
-    let mut lines: Vec<String> = response.entries.unwrap_or_default().into_iter().map(quota_text).collect();
+    let quotas = session.admin().describe_client_quotas(&quota_filter(entities)).await?;
+    let mut lines: Vec<String> = quotas.iter().map(|(entity, values)| quota_text(entity, values)).collect();
     lines.sort();
     lines.iter().for_each(|line| io.line(line));
     // Only users have SCRAM credentials; the default user has none.
@@ -475,18 +516,43 @@ fn check(code: ErrorCode, message: Option<&str>) -> Result<(), String> {
     }
 }
 
-fn quota_text(mut entry: quotas::EntryData) -> String {
-    let entities = QUOTA_TYPES.iter().filter_map(|(_, key, text)| {
-        let entity = entry.entity.iter().find(|entity| entity.entity_type == *key)?;
-        Some(match &entity.entity_name {
+fn quota_filter<'a>(entities: &[(EntityType, Option<&'a str>)]) -> Vec<(&'static str, QuotaMatch<'a>)> {
+    let component = |&(kind, name): &(EntityType, Option<&'a str>)| {
+        let (_, entity_type, _) = QUOTA_TYPES.into_iter().find(|(known, ..)| *known == kind)?;
+        let names = match name {
+            Some("") => QuotaMatch::Default,
+            Some(name) => QuotaMatch::Name(name),
+            None => QuotaMatch::Any,
+        };
+        Some((entity_type, names))
+    };
+    entities.iter().filter_map(component).collect()
+}
+
+fn entity_text(entity: &QuotaEntity) -> String {
+    let parts = QUOTA_TYPES.iter().filter_map(|(_, key, text)| {
+        Some(match entity.0.get(*key)? {
             Some(name) => format!("{text} '{name}'"),
             None => format!("the default {text}"),
         })
     });
-    let entities = entities.collect::<Vec<_>>().join(", ");
-    entry.values.sort_by(|left, right| left.key.cmp(&right.key));
-    let values = entry.values.iter().map(|value| format!("{}={:?}", value.key, value.value));
-    format!("Quota configs for {entities} are {}", values.collect::<Vec<_>>().join(", "))
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+fn quota_text(entity: &QuotaEntity, values: &BTreeMap<String, f64>) -> String {
+    let values: Vec<_> = values.iter().map(|(key, value)| format!("{key}={}", java_number(*value))).collect();
+    format!("Quota configs for {} are {}", entity_text(entity), values.join(", "))
+}
+
+/// As Java's `Double.toString`, which writes ten million as `1.0E7`.
+fn java_number(value: f64) -> String {
+    let scientific = format!("{value:E}");
+    match scientific.split_once('E') {
+        Some((digits, exponent)) if !(1e-3..1e7).contains(&value) => {
+            format!("{digits}{}E{exponent}", if digits.contains('.') { "" } else { ".0" })
+        }
+        _ => format!("{value:?}"),
+    }
 }
 
 fn credential_text(result: &scram::DescribeUserScramCredentialsResult) -> String {

@@ -58,9 +58,8 @@ fn describes_settings_of_groups_without_members() {
     });
 }
 
-/// Kafka's tool creates the quotas and credentials, and both tools describe them.
 #[test]
-fn describes_quotas_and_credentials() {
+fn alters_and_describes_quotas_and_credentials() {
     let describes = "
         kafka-configs --describe --entity-type users
         kafka-configs --describe --entity-type clients
@@ -77,28 +76,37 @@ fn describes_quotas_and_credentials() {
         brokers.compare(&[], describes);
         let script = format!(
             "
-            java kafka-configs --alter --user anna --add-config producer_byte_rate=1048576,consumer_byte_rate=1024
-            java kafka-configs --alter --user anna --add-config SCRAM-SHA-256=[iterations=4096,password=a]
-            java kafka-configs --alter --user anna --add-config SCRAM-SHA-512=[iterations=8192,password=a]
-            java kafka-configs --alter --user bert --add-config SCRAM-SHA-512=[password=b]
-            java kafka-configs --alter --user anna --client app --add-config request_percentage=50
-            java kafka-configs --alter --user-defaults --add-config producer_byte_rate=1
-            java kafka-configs --alter --client app --add-config producer_byte_rate=2
-            java kafka-configs --alter --client-defaults --add-config producer_byte_rate=3
-            java kafka-configs --alter --ip 127.0.0.9 --add-config connection_creation_rate=4
+            kafka-configs --alter --user anna --add-config producer_byte_rate=10485760,consumer_byte_rate=1024
+            kafka-configs --alter --user anna --add-config SCRAM-SHA-256=[iterations=4096,password=a]
+            kafka-configs --alter --user anna --add-config SCRAM-SHA-512=[iterations=8192,password=a]
+            kafka-configs --alter --user bert --add-config SCRAM-SHA-512=[password=b]
+            kafka-configs --alter --user anna --client app --add-config request_percentage=0.0005,controller_mutation_rate=2.5
+            kafka-configs --alter --user-defaults --add-config producer_byte_rate=1
+            kafka-configs --alter --client app --add-config producer_byte_rate=2
+            kafka-configs --alter --client-defaults --add-config producer_byte_rate=3
+            kafka-configs --alter --ip 127.0.0.9 --add-config connection_creation_rate=4
+            kafka-configs --alter --ip-defaults --add-config connection_creation_rate=10000000
+            kafka-configs --alter --user anna --add-config producer_byte_rate=1,SCRAM-SHA-256=[password=a]
+            kafka-configs --alter --user anna --add-config producer_byte_rate=fast
+            kafka-configs --alter --user anna --add-config producer_byte_rate=0
+            kafka-configs --alter --user anna --add-config connection_creation_rate=1
+            kafka-configs --alter --user anna --delete-config request_percentage
+            kafka-configs --alter --client app --add-config SCRAM-SHA-256=[password=a]
+            kafka-configs --alter --ip 127.0.0.9 --add-config producer_byte_rate=1
             {describes}
-            java kafka-configs --alter --user anna --delete-config producer_byte_rate,consumer_byte_rate
-            java kafka-configs --alter --user anna --delete-config SCRAM-SHA-256
-            java kafka-configs --alter --user anna --delete-config SCRAM-SHA-512
-            java kafka-configs --alter --user bert --delete-config SCRAM-SHA-512
-            java kafka-configs --alter --user anna --client app --delete-config request_percentage
-            java kafka-configs --alter --user-defaults --delete-config producer_byte_rate
-            java kafka-configs --alter --client app --delete-config producer_byte_rate
-            java kafka-configs --alter --client-defaults --delete-config producer_byte_rate
-            java kafka-configs --alter --ip 127.0.0.9 --delete-config connection_creation_rate
+            kafka-configs --alter --ip-defaults --delete-config connection_creation_rate
+            kafka-configs --alter --user anna --delete-config producer_byte_rate,consumer_byte_rate
+            kafka-configs --alter --user anna --delete-config SCRAM-SHA-256
+            kafka-configs --alter --user anna --delete-config SCRAM-SHA-512
+            kafka-configs --alter --user bert --delete-config SCRAM-SHA-512
+            kafka-configs --alter --user anna --client app --delete-config request_percentage,controller_mutation_rate
+            kafka-configs --alter --user-defaults --delete-config producer_byte_rate
+            kafka-configs --alter --client app --delete-config producer_byte_rate
+            kafka-configs --alter --client-defaults --delete-config producer_byte_rate
+            kafka-configs --alter --ip 127.0.0.9 --delete-config connection_creation_rate
             "
         );
-        brokers.compare_on_kafka(&[], &script);
+        brokers.compare(&[], &script);
     });
 }
 

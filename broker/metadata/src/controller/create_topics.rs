@@ -61,7 +61,7 @@ pub fn create_topics(
     Decision { records, reply: CreateTopicsResponse { throttle_time_ms: 0, topics: results } }
 }
 
-fn failed(name: &str, error: ApiError) -> CreatableTopicResult {
+pub(super) fn failed(name: &str, error: ApiError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.to_owned(),
         error_code: error.code,

@@ -18,6 +18,7 @@ mod liveness;
 mod partition_change;
 mod placement;
 mod producer_ids;
+mod quotas;
 mod reassignments;
 mod recovery;
 mod resignations;
@@ -27,6 +28,7 @@ mod users;
 use millrace_protocol::messages::allocate_producer_ids::{
     AllocateProducerIdsRequest, AllocateProducerIdsResponse,
 };
+use millrace_protocol::messages::alter_client_quotas::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use millrace_protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResponse};
 use millrace_protocol::messages::alter_partition::{AlterPartitionRequest, AlterPartitionResponse};
 use millrace_protocol::messages::alter_partition_reassignments::{
@@ -81,6 +83,7 @@ pub use self::liveness::{
     begin_shutdown, broker_heartbeat, fence_broker, fence_others, take_dirs_offline, unregister_broker,
 };
 pub use self::producer_ids::{PRODUCER_ID_BLOCK_LEN, allocate_producer_ids};
+pub use self::quotas::{describe_client_quotas, limit_mutations};
 pub use self::reassignments::{alter_partition_reassignments, list_partition_reassignments};
 pub use self::recovery::{LogEnd, Recovery, ReplicaLog, needs_recovery, recover_partition};
 pub use self::resignations::resign_replicas;
@@ -159,6 +162,7 @@ macro_rules! controller_apis {
 
 controller_apis! {
     AllocateProducerIds(AllocateProducerIdsRequest) -> AllocateProducerIdsResponse,
+    AlterClientQuotas(AlterClientQuotasRequest) -> AlterClientQuotasResponse,
     AlterConfigs(AlterConfigsRequest) -> AlterConfigsResponse,
     AlterPartition(AlterPartitionRequest) -> AlterPartitionResponse,
     AlterPartitionReassignments(AlterPartitionReassignmentsRequest) -> AlterPartitionReassignmentsResponse,
@@ -193,6 +197,9 @@ pub fn handle(
     match request {
         Request::AllocateProducerIds(request) => {
             allocate_producer_ids(image, request).map(Reply::AllocateProducerIds)
+        }
+        Request::AlterClientQuotas(request) => {
+            quotas::alter_client_quotas(image, request).map(Reply::AlterClientQuotas)
         }
         Request::AlterConfigs(request) => alter_configs(image, request, settings).map(Reply::AlterConfigs),
         Request::AlterPartition(request) => alter_partition(image, request).map(Reply::AlterPartition),

@@ -3,6 +3,7 @@
 
 mod brokers;
 mod configs;
+mod quotas;
 mod replay;
 mod snapshot;
 mod topics;
@@ -18,6 +19,7 @@ use millrace_protocol::Uuid;
 
 pub use self::brokers::{BrokerImage, EndpointImage, SupportedFeature};
 pub use self::configs::{ConfigsImage, ResourceType};
+pub use self::quotas::{ClientQuota, QuotaEntity, QuotaKind, QuotasImage};
 pub(crate) use self::replay::NO_LEADER_CHANGE;
 pub use self::replay::ReplayError;
 pub(crate) use self::snapshot::{partition_record, register_broker_record};
@@ -84,6 +86,8 @@ pub struct ClusterImage {
     pub acls: AclsImage,
     /// The passwords of users.
     pub users: UsersImage,
+    /// The quotas of users, client ids and addresses.
+    pub quotas: QuotasImage,
     /// Finalized levels of features.
     pub features: imbl::OrdMap<String, i16>,
     /// The first producer id that is not assigned to a broker.
@@ -102,6 +106,7 @@ impl ClusterImage {
             configs: ConfigsImage::default(),
             acls: AclsImage::default(),
             users: UsersImage::default(),
+            quotas: QuotasImage::default(),
             features: imbl::OrdMap::new(),
             next_producer_id: 0,
             unused: UnusedRecords::default(),

@@ -122,6 +122,10 @@ impl ClusterImage {
                 self.users.remove(record);
                 Ok(())
             }
+            MetadataRecord::ClientQuota(record) => {
+                self.quotas.replay(record);
+                Ok(())
+            }
             MetadataRecord::ClearElr(record) => self.replay_clear_elr(record, delta),
             MetadataRecord::NoOp(_)
             | MetadataRecord::ZkMigrationState(_)
@@ -130,7 +134,6 @@ impl ClusterImage {
             | MetadataRecord::AbortTransaction(_) => Ok(()),
             MetadataRecord::DelegationToken(_)
             | MetadataRecord::RemoveDelegationToken(_)
-            | MetadataRecord::ClientQuota(_)
             | MetadataRecord::RegisterController(_) => {
                 self.unused.replay(record);
                 Ok(())

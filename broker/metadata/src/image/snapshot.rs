@@ -37,6 +37,7 @@ impl ClusterImage {
             .chain(brokers)
             .chain(topics)
             .chain(configs)
+            .chain(self.quotas.records().map(MetadataRecord::from))
             .chain(producer_ids)
             .chain(users)
             .chain(acls)

@@ -1,4 +1,4 @@
-//! Metadata that this broker does not use: quotas, delegation tokens and registered controllers.
+//! Metadata that this broker does not use: delegation tokens and registered controllers.
 //! The controllers of Apache Kafka write it. The image keeps the records for its snapshots.
 
 use millrace_protocol::messages::metadata_records::RegisterControllerRecord;
@@ -30,12 +30,6 @@ impl UnusedRecords {
         let (kind, name, is_removed) = match record {
             R::DelegationToken(token) => ("delegation token", token.token_id.clone(), false),
             R::RemoveDelegationToken(token) => ("delegation token", token.token_id.clone(), true),
-            R::ClientQuota(quota) => {
-                let mut entity: Vec<_> =
-                    quota.entity.iter().map(|part| (&part.entity_type, &part.entity_name)).collect();
-                entity.sort();
-                ("quota", format!("{entity:?} {}", quota.key), quota.remove)
-            }
             R::RegisterController(controller) => ("controller", controller.controller_id.to_string(), false),
             _ => return,
         };

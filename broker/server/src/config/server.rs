@@ -48,6 +48,7 @@ pub(crate) struct ServerConfig {
     pub(crate) authorizer: Option<Authorizer>,
     pub(crate) topics: TopicsConfig,
     pub(crate) limits: LimitsConfig,
+    pub(crate) quotas: QuotasConfig,
     pub(crate) socket: SocketConfig,
     pub(crate) log: LogConfig,
     pub(crate) groups: GroupsConfig,
@@ -108,6 +109,16 @@ config_struct! {
         /// Kafka's `ServerConfigs.MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`.
         fetch_session_eviction_min: Duration = Duration::from_secs(120),
         parked_requests_max: usize = values.number("max.parked.requests")?,
+    }
+}
+
+config_struct! {
+    /// The windows of quotas. Their product is the time whose quota an idle client can use at once.
+    QuotasConfig(values) {
+        windows: u32 = values.number("quota.window.num")?,
+        window_seconds: u32 = values.number("quota.window.size.seconds")?,
+        controller_windows: u32 = values.number("controller.quota.window.num")?,
+        controller_window_seconds: u32 = values.number("controller.quota.window.size.seconds")?,
     }
 }
 
@@ -277,6 +288,7 @@ impl ServerConfig {
             http_listen: http_listen(values)?,
             http_records: values.bool("http.records.enable")?,
             topics: TopicsConfig::read(values)?,
+            quotas: QuotasConfig::read(values)?,
             limits,
             socket: socket(values)?,
             log: LogConfig::read(values)?,
@@ -301,6 +313,7 @@ impl ServerConfig {
                 .connections_of_ip_max
                 .get(&client)
                 .unwrap_or(&limits.connections_per_ip_max),
+            exceeds_quota: false,
             request_bytes_max: limits.request_bytes_max,
             requests_max: limits.queued_requests_max,
             idle_max: limits.connection_idle_max,
@@ -315,7 +328,7 @@ impl ServerConfig {
 
     /// Whether the broker's limits on the number and rate of connections do not apply to a listener, so that clients cannot
     /// stop replication or the quorum (Kafka's `ConnectionQuotas.protectedListener`).
-    fn is_protected(&self, listener: &str) -> bool {
+    pub(crate) fn is_protected(&self, listener: &str) -> bool {
         let has_several = self.listeners.iter().filter(|it| !it.is_for_controller).count() > 1;
         self.listeners.iter().any(|it| it.is_for_controller && it.name == listener)
             || has_several && listener == self.cluster.inter_broker_listener

@@ -28,6 +28,7 @@ use tracing::{debug, info, warn};
 use super::sessions::Sessions;
 use crate::config::LiveConfig;
 use crate::metadata::{MetadataLoader, MetadataView};
+use crate::quotas::Meter;
 
 /// How long the active controller waits after an error of its log.
 const RETRY_PAUSE: Duration = Duration::from_millis(300);
@@ -82,16 +83,17 @@ impl ActiveController {
     /// [`ControllerError::NotController`] if this node is not the active controller any more. The records may still be
     /// committed.
     pub(super) async fn handle<R: ControllerApi>(&self, request: &R) -> Result<R::Response, ControllerError> {
-        Ok(self.decide_request(request).await?.0)
+        Ok(self.decide_request(request, None).await?.0)
     }
 
     /// As [`ActiveController::handle`], and waits a short time until all brokers have applied the change, so that clients find
-    /// it on each of them.
+    /// it on each of them. `quota` counts the changed partitions, and says whether they may be refused.
     pub(super) async fn handle_for_clients<R: ControllerApi>(
         &self,
         request: &R,
+        quota: Option<(&Meter, bool)>,
     ) -> Result<R::Response, ControllerError> {
-        let (response, has_changed) = self.decide_request(request).await?;
+        let (response, has_changed) = self.decide_request(request, quota).await?;
         if has_changed {
             self.wait_for_brokers().await;
         }
@@ -106,12 +108,23 @@ impl ActiveController {
     async fn decide_request<R: ControllerApi>(
         &self,
         request: &R,
+        quota: Option<(&Meter, bool)>,
     ) -> Result<(R::Response, bool), ControllerError> {
         let decided = self.decide(|image, next_offset| {
             let config = self.config.load();
             let settings = config.controller_settings();
             let rng = &mut fastrand::Rng::new();
-            controller::handle(image, request.to_request(), &settings, next_offset, rng)
+            let mut decision = controller::handle(image, request.to_request(), &settings, next_offset, rng);
+            if let Some((meter, is_strict)) = quota {
+                controller::limit_mutations(image, &mut decision, |partitions| {
+                    if is_strict {
+                        return meter.admit_mutation(partitions);
+                    }
+                    meter.force_mutation(partitions);
+                    Ok(())
+                });
+            }
+            decision
         });
         let (reply, has_changed) = decided.await?;
         Ok((R::from_reply(reply).ok_or(ControllerError::UnexpectedReply)?, has_changed))

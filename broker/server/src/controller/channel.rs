@@ -19,6 +19,7 @@ use tracing::warn;
 
 use super::ActiveController;
 use super::replicas::RESIGN_TIMEOUT;
+use crate::quotas::Meter;
 
 /// Timeout for clients' requests, including the time for the election of a new controller.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -64,7 +65,22 @@ impl ControllerChannel {
         origin: Origin<'_>,
         request: &R,
     ) -> Result<R::Response, ControllerError> {
-        self.retry(origin, ConnectionKind::Shared, request, || self.local.handle_for_clients(request)).await
+        self.retry(origin, ConnectionKind::Shared, request, || self.local.handle_for_clients(request, None))
+            .await
+    }
+
+    /// As [`ControllerChannel::forward`], for a change of partitions. If this node is the active controller, it counts them in
+    /// `meter`, and if `is_strict` refuses those that exceed the quota.
+    pub(crate) async fn mutate<R: ControllerApi>(
+        &self,
+        origin: Origin<'_>,
+        request: &R,
+        meter: Option<&Meter>,
+        is_strict: bool,
+    ) -> Result<R::Response, ControllerError> {
+        let quota = meter.map(|meter| (meter, is_strict));
+        self.retry(origin, ConnectionKind::Shared, request, || self.local.handle_for_clients(request, quota))
+            .await
     }
 
     /// As [`ControllerChannel::forward`]. An unclean election chooses the longest log.

@@ -57,7 +57,7 @@ pub(super) async fn run(controller: &ActiveController) {
 
 /// Returns the number of new leaders.
 async fn elect(controller: &ActiveController, request: &ElectLeadersRequest) -> usize {
-    match controller.handle_for_clients(request).await {
+    match controller.handle_for_clients(request, None).await {
         Ok(response) => {
             let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
             results.filter(|result| result.error_code.is_ok()).count()

@@ -99,7 +99,7 @@ impl ActiveController {
         request: &ElectLeadersRequest,
     ) -> Result<ElectLeadersResponse, ControllerError> {
         if request.election_type != UNCLEAN {
-            return self.handle_for_clients(request).await;
+            return self.handle_for_clients(request, None).await;
         }
         let image = self.metadata.load();
         let leaderless = image.topics.iter().flat_map(|topic| {

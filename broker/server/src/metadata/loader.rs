@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -39,6 +40,7 @@ type Publishers = Vec<Arc<dyn MetadataPublisher>>;
 #[derive(Debug, Clone)]
 pub(crate) struct MetadataView {
     image: Arc<ArcSwap<ClusterImage>>,
+    has_quotas: Arc<AtomicBool>,
     end_offset: watch::Receiver<i64>,
 }
 
@@ -46,6 +48,11 @@ impl MetadataView {
     /// The newest image. Load it once per request.
     pub(crate) fn load(&self) -> Arc<ClusterImage> {
         self.image.load_full()
+    }
+
+    /// Whether the image has quotas. Cheaper than [`MetadataView::load`].
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.has_quotas.load(Ordering::Acquire)
     }
 
     /// The offset of the next metadata record.
@@ -79,6 +86,7 @@ impl MetadataView {
 pub(crate) struct MetadataLoader {
     quorum: Arc<Quorum>,
     image: Arc<ArcSwap<ClusterImage>>,
+    has_quotas: Arc<AtomicBool>,
     /// The image contains the records before this offset.
     end_offset: watch::Sender<i64>,
     /// The records of an open transaction (KIP-868), which take effect when it ends.
@@ -99,6 +107,7 @@ impl MetadataLoader {
         let loader = Arc::new(Self {
             quorum,
             image: Arc::new(ArcSwap::from_pointee(ClusterImage::new(cluster_id))),
+            has_quotas: Arc::default(),
             end_offset: watch::Sender::new(0),
             transaction: parking_lot::Mutex::default(),
             publishers: Mutex::default(),
@@ -109,7 +118,11 @@ impl MetadataLoader {
     }
 
     pub(crate) fn view(&self) -> MetadataView {
-        MetadataView { image: Arc::clone(&self.image), end_offset: self.end_offset.subscribe() }
+        MetadataView {
+            image: Arc::clone(&self.image),
+            has_quotas: Arc::clone(&self.has_quotas),
+            end_offset: self.end_offset.subscribe(),
+        }
     }
 
     /// The records before this offset are applied here.
@@ -217,6 +230,7 @@ impl MetadataLoader {
     }
 
     fn store(&self, image: ClusterImage, end_offset: i64) {
+        self.has_quotas.store(!image.quotas.is_empty(), Ordering::Release);
         self.image.store(Arc::new(image));
         self.end_offset.send_replace(end_offset);
     }

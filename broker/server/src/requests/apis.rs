@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use millrace_metadata::acls::Operation;
-use millrace_metadata::controller::{describe_user_scram_credentials, list_partition_reassignments};
+use millrace_metadata::controller::{
+    describe_client_quotas, describe_user_scram_credentials, list_partition_reassignments,
+};
 use millrace_network::Dispatched;
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::fetch::{FetchRequest, FetchResponse};
@@ -13,7 +15,8 @@ use super::context::{RequestContext, Session};
 use super::execute::{Handled as H, execute};
 use super::{
     Services, acls, api_versions, cluster, configs, controller, current_leader, disabled, envelope, fetch,
-    group_offsets, groups, metadata, partitions, permissions, produce, replicas, topics, users, voters,
+    group_offsets, groups, metadata, partitions, permissions, produce, quotas, replicas, throttling, topics,
+    users, voters,
 };
 
 /// A row of the table.
@@ -66,8 +69,8 @@ macro_rules! apis {
 // The columns: listeners, forwarding, permission (see `permissions.rs`), handler.
 // A handler receives the services, the context and the request, and passes on the few services that it uses.
 apis! {
-    Produce:                     All,        Never,    PerResource,               |s, c, r| produce::produce(&s.partitions, &s.cpu_pool, &s.turned_away, s.config.load().limits.decompressed_bytes_max, &c, r).map(move |r| current_leader::add_to_produce(&s.quorum, &s.metadata, &c, r));
-    Fetch:                       All,        Never,    PerResource,               route_fetch;
+    Produce:                     All,        Never,    PerResource,               |s, c, r| throttling::produce(c, r, move |c, r| produce::produce(&s.partitions, &s.cpu_pool, &s.turned_away, s.config.load().limits.decompressed_bytes_max, &c, r).map(move |r| current_leader::add_to_produce(&s.quorum, &s.metadata, &c, r)));
+    Fetch:                       All,        Never,    PerResource,               |s, c, r| throttling::fetch(s, c, r, route_fetch);
     InitProducerId:              All,        Never,    PerResource,               |s, c, r| H::pending(async move { produce::init_producer_id(&s.producer_ids, &c.access, r).await });
 
     ListOffsets:                 All,        Never,    PerResource,               |s, c, r| partitions::list_offsets(&s.partitions, &s.cpu_pool, c, r);
@@ -122,9 +125,9 @@ apis! {
     RenewDelegationToken:        All,        Allowed,  Anyone,                    |_, _, r| H::done(disabled::renew_delegation_token(&r));
     ExpireDelegationToken:       All,        Allowed,  Anyone,                    |_, _, r| H::done(disabled::expire_delegation_token(&r));
     DescribeDelegationToken:     All,        Never,    Anyone,                    |_, _, r| H::done(disabled::describe_delegation_token(&r));
-    DescribeClientQuotas:        All,        Never,    Cluster(DESCRIBE_CONFIGS), |_, _, r| H::done(disabled::describe_client_quotas(&r));
+    DescribeClientQuotas:        All,        Never,    Cluster(DESCRIBE_CONFIGS), |s, _, r| H::done(describe_client_quotas(&s.metadata.load(), &r));
     DescribeUserScramCredentials:All,        Never,    Cluster(DESCRIBE),         |s, _, r| H::done(describe_user_scram_credentials(&s.metadata.load(), &r));
-    AlterClientQuotas:           All,        Allowed,  Cluster(ALTER_CONFIGS),    |_, _, r| H::done(disabled::alter_client_quotas(r));
+    AlterClientQuotas:           All,        Required, Cluster(ALTER_CONFIGS),    |s, c, r| H::pending(async move { quotas::alter_client_quotas(&s.controller, &c, &r).await });
     AlterUserScramCredentials:   All,        Required, Passwords,                 |s, c, r| H::pending(async move { users::alter_user_scram_credentials(&s.controller, &c, &r).await });
     ListTransactions:            All,        Never,    Anyone,                    |_, _, r| H::done(disabled::list_transactions(r));
     GetTelemetrySubscriptions:   All,        Never,    Anyone,                    |_, _, r| H::done(disabled::get_telemetry_subscriptions(&r));

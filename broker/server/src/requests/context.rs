@@ -2,6 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_network::Identity;
@@ -10,8 +11,28 @@ use millrace_protocol::ApiKey;
 use super::refused_batches::RefusedBatches;
 use crate::authorization::Access;
 use crate::controller::Origin;
+use crate::quotas::{ConnectionQuotas, Meter};
 
-pub(crate) type Session = millrace_network::Session<RefusedBatches>;
+pub(crate) type Session = millrace_network::Session<SessionState>;
+
+/// What the handlers remember about a connection.
+#[derive(Debug, Default)]
+pub(crate) struct SessionState {
+    pub(super) refused_batches: RefusedBatches,
+    pub(super) quotas: ConnectionQuotas,
+    is_forwarded: AtomicBool,
+}
+
+impl SessionState {
+    /// Whether the session belongs to a request in an Envelope.
+    pub(super) fn is_forwarded(&self) -> bool {
+        self.is_forwarded.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_forwarded(&self) {
+        self.is_forwarded.store(true, Ordering::Relaxed);
+    }
+}
 
 /// A request without its body.
 #[derive(Debug, Clone)]
@@ -24,6 +45,10 @@ pub(crate) struct RequestContext {
     pub(crate) client_id: Option<String>,
     /// What the client may do.
     pub(crate) access: Access,
+    /// `None` if no quota applies.
+    pub(crate) meter: Option<Arc<Meter>>,
+    /// Size of the request after its header.
+    pub(crate) body_bytes: usize,
 }
 
 impl RequestContext {

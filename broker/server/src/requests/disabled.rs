@@ -1,16 +1,10 @@
-//! APIs of features that Millrace does not have yet: delegation tokens, quotas, transactions and
+//! APIs of features that Millrace does not have yet: delegation tokens, transactions and
 //! client telemetry. The responses are those of an Apache Kafka in which these features are not configured (`KafkaApis`).
 
 use millrace_protocol::ErrorCode;
 use millrace_protocol::Uuid;
-use millrace_protocol::messages::alter_client_quotas::{
-    AlterClientQuotasRequest, AlterClientQuotasResponse, AlterClientQuotasResponseEntry,
-};
 use millrace_protocol::messages::create_delegation_token::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse,
-};
-use millrace_protocol::messages::describe_client_quotas::{
-    DescribeClientQuotasRequest, DescribeClientQuotasResponse,
 };
 use millrace_protocol::messages::describe_delegation_token::{
     DescribeDelegationTokenRequest, DescribeDelegationTokenResponse,
@@ -110,24 +104,6 @@ pub(super) fn describe_delegation_token(
         error_code: TOKENS_NOT_ALLOWED,
         ..DescribeDelegationTokenResponse::default()
     }
-}
-
-pub(super) fn describe_client_quotas(_: &DescribeClientQuotasRequest) -> DescribeClientQuotasResponse {
-    DescribeClientQuotasResponse {
-        error_message: Some(String::new()),
-        entries: Some(Vec::new()),
-        ..DescribeClientQuotasResponse::default()
-    }
-}
-
-/// A quota that is stored would seem to apply, so it is refused.
-pub(super) fn alter_client_quotas(request: AlterClientQuotasRequest) -> AlterClientQuotasResponse {
-    let entries = request.entries.into_iter().map(|entry| AlterClientQuotasResponseEntry {
-        error_code: ErrorCode::INVALID_REQUEST,
-        error_message: Some("Millrace does not support client quotas yet".to_owned()),
-        entity: entry.entity,
-    });
-    AlterClientQuotasResponse { entries: entries.collect(), ..AlterClientQuotasResponse::default() }
 }
 
 pub(super) fn list_transactions(request: ListTransactionsRequest) -> ListTransactionsResponse {

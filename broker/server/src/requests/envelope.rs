@@ -21,6 +21,7 @@ pub(super) async fn envelope(
         Ok(client) => Arc::new(session.forwarded(client)),
         Err(code) => return error(code),
     };
+    session.state.set_forwarded();
     let Some(key) = api_of(&request.request_data).filter(|key| api(*key).forwarding != Forwarding::Never)
     else {
         return error(ErrorCode::INVALID_REQUEST);

@@ -13,9 +13,10 @@ use millrace_runtime::blocking;
 use tracing::{Instrument as _, debug_span, error};
 
 use super::admission::{Admission, Reservation, admit};
-use super::context::RequestContext;
+use super::context::{RequestContext, Session};
 use super::permissions::Permission;
 use super::services::Services;
+use crate::quotas::Meter;
 
 /// What a handler returns.
 pub(super) enum Handled<T> {
@@ -137,6 +138,7 @@ pub(super) struct Encoder {
     api_version: i16,
     correlation_id: i32,
     started: Instant,
+    quota: Option<(Arc<Meter>, Arc<Session>)>,
 }
 
 impl Encoder {
@@ -147,6 +149,7 @@ impl Encoder {
             api_version: context.api_version,
             correlation_id: context.correlation_id,
             started: Instant::now(),
+            quota: context.meter.clone().map(|meter| (meter, Arc::clone(&context.session))),
         }
     }
 
@@ -155,8 +158,19 @@ impl Encoder {
         Self { api_version: 0, ..self }.encode(HandlerResult::Response(response), Reservation::default())
     }
 
-    fn encode<T: Message>(self, result: HandlerResult<T>, reservation: Reservation) -> ResponseResult {
-        let Self { services, api_key, api_version, correlation_id, started } = self;
+    fn encode<T: Message>(self, mut result: HandlerResult<T>, reservation: Reservation) -> ResponseResult {
+        let Self { services, api_key, api_version, correlation_id, started, quota } = self;
+        if let Some((meter, session)) = quota {
+            let mut absent = 0;
+            let field = match &mut result {
+                HandlerResult::Response(response) | HandlerResult::WithFiles { response, .. } => {
+                    response.throttle_time_ms()
+                }
+                HandlerResult::None | HandlerResult::Close(..) => None,
+            };
+            let throttle_time_ms = field.unwrap_or(&mut absent);
+            *throttle_time_ms = meter.finish(&session.state.quotas, *throttle_time_ms);
+        }
         let metrics = &services.metrics;
         let waited =
             if let HandlerResult::WithFiles { waited, .. } = &result { *waited } else { Duration::ZERO };

@@ -76,6 +76,11 @@ pub(super) fn fetch(
     }
 }
 
+/// Whether the sender says that it is a broker that copies or repairs its replicas.
+pub(super) fn claims_replica(version: i16, request: &FetchRequest) -> bool {
+    follower(version, request).is_some() || request.replica_state.replica_id == REPAIRING_REPLICA_ID
+}
+
 /// The broker that sent the request.
 fn follower(version: i16, request: &FetchRequest) -> Option<Follower> {
     let follower = if version >= FIRST_WITH_REPLICA_STATE {

@@ -48,6 +48,8 @@ pub(super) fn decode(session: &Arc<Session>, frame: Bytes) -> Result<(RequestCon
         correlation_id: header.correlation_id,
         client_id: header.client_id,
         access: Access::default(),
+        meter: None,
+        body_bytes: reader.remaining(),
     };
     if supported { Ok((context, reader)) } else { Err(HeaderError::UnsupportedApiVersions(context)) }
 }

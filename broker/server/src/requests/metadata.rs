@@ -151,7 +151,7 @@ async fn create_topics(
         names.iter().map(|name| auto_created_topic(image, name, &settings)).collect()
     };
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
-    match controller.forward(context.origin(), &request).await {
+    match controller.mutate(context.origin(), &request, context.meter.as_deref(), true).await {
         Ok(response) => response.topics.iter().for_each(|topic| match topic.error_code {
             ErrorCode::NONE => {
                 info!(topic = topic.name, partitions = topic.num_partitions, "topic created on first use");

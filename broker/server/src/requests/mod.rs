@@ -21,12 +21,15 @@ mod header;
 mod listener_view;
 mod loggers;
 mod metadata;
+mod mutations;
 mod partitions;
 mod permissions;
 mod produce;
+mod quotas;
 mod refused_batches;
 mod replicas;
 mod services;
+mod throttling;
 mod topics;
 mod turned_away;
 mod users;
@@ -38,30 +41,33 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_metadata::image::ClusterImage;
-use millrace_network::{BoundListener, Dispatched, Handler, Limits, SaslListener};
+use millrace_network::{BoundListener, Dispatched, Handler, Limits, Mute, SaslListener};
 use millrace_protocol::ApiKey;
 use millrace_protocol::wire::Reader;
 use millrace_security::sasl::Mechanism;
 
 use self::apis::{Forwarding, api};
-use self::context::{RequestContext, Session};
+use self::context::{RequestContext, Session, SessionState};
 use self::execute::Encoder;
 use self::header::HeaderError;
-use self::refused_batches::RefusedBatches;
 pub(crate) use self::services::Services;
 pub(crate) use self::topics::create_configured_topics;
 pub(crate) use self::turned_away::TurnedAway;
 pub(crate) use self::without_cluster::answer_without_cluster;
 
 impl Handler for Services {
-    type State = RefusedBatches;
+    type State = SessionState;
 
     fn accept_rate_max(&self, listener: &BoundListener) -> usize {
         self.config.load().accept_rate_max(&listener.name)
     }
 
     fn limits(&self, listener: &BoundListener, client: IpAddr) -> Limits {
-        self.config.load().connection_limits(&listener.name, client)
+        let config = self.config.load();
+        let exceeds_quota = self.metadata.has_quotas()
+            && !config.is_protected(&listener.name)
+            && !self.quotas.admit_connection(client);
+        Limits { exceeds_quota, ..config.connection_limits(&listener.name, client) }
     }
 
     fn sasl(&self, listener: &BoundListener) -> Option<Arc<SaslListener>> {
@@ -85,6 +91,10 @@ impl Handler for Services {
             Err(HeaderError::Invalid(reason)) => Dispatched::Done(Err(reason)),
         }
     }
+
+    fn take_mute(&self, session: &Session) -> Option<Mute> {
+        session.state.quotas.take_mute()
+    }
 }
 
 fn start(services: &Arc<Services>, mut context: RequestContext, body: Reader) -> Dispatched {
@@ -107,6 +117,15 @@ fn start(services: &Arc<Services>, mut context: RequestContext, body: Reader) ->
         let listener = Arc::clone(&context.session.listener);
         context.access = authorization.access(context.client(), listener, key.name());
     }
-    (api.start)(services, context, body)
-        .unwrap_or_else(|error| close(admission::invalid_request(key, &error)))
+    if services.metadata.has_quotas() {
+        throttling::start(services, context, body)
+    } else {
+        run(services, context, body)
+    }
+}
+
+fn run(services: &Arc<Services>, context: RequestContext, body: Reader) -> Dispatched {
+    let key = context.api_key;
+    (api(key).start)(services, context, body)
+        .unwrap_or_else(|error| Dispatched::Done(Err(admission::invalid_request(key, &error))))
 }

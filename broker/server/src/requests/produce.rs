@@ -197,7 +197,7 @@ fn append_all(
                 if acks == ACKS_ALL {
                     partition.check_insync_replicas()?;
                 }
-                if let Some(code) = sequence.and_then(|sequence| session.state.before(sequence))
+                if let Some(code) = sequence.and_then(|sequence| session.state.refused_batches.before(sequence))
                     && matches!(&records, Records::Batch(batch) if partition.log().lacks_earlier_batches(&batch.header))
                 {
                     return Err(Failure::new(code, "an earlier batch of the producer was refused"));
@@ -231,7 +231,7 @@ fn append_all(
                 })
             });
             if let Some(sequence) = sequence {
-                session.state.update(sequence, appended.as_ref().map_or_else(|it| it.code, |_| ErrorCode::NONE));
+                session.state.refused_batches.update(sequence, appended.as_ref().map_or_else(|it| it.code, |_| ErrorCode::NONE));
             }
             match appended {
                 Ok(response) => PartitionProduceResponse { index, ..response },

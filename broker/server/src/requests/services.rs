@@ -17,6 +17,7 @@ use crate::lifecycle::{BrokerLifecycle, ProducerIds};
 use crate::logging::LogLevels;
 use crate::metadata::{MetadataLoader, MetadataView};
 use crate::metrics::Metrics;
+use crate::quotas::Quotas;
 
 pub(crate) struct Services {
     pub(crate) config: Arc<LiveConfig>,
@@ -25,6 +26,7 @@ pub(crate) struct Services {
     pub(crate) metadata: MetadataView,
     /// `None` without `authorizer.class.name`.
     pub(crate) authorization: Option<Arc<Authorization>>,
+    pub(crate) quotas: Arc<Quotas>,
     pub(crate) controller: Arc<ControllerChannel>,
     pub(crate) lifecycle: Arc<BrokerLifecycle>,
     /// The tasks that run until the metadata log is closed.

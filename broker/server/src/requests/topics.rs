@@ -20,9 +20,11 @@ use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeade
 use millrace_protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use millrace_protocol::messages::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use millrace_protocol::{ErrorCode, Uuid};
+use millrace_quorum::ControllerError;
 use tracing::{error, info};
 
 use super::context::RequestContext;
+use super::mutations;
 use crate::authorization::Access;
 use crate::config::LiveConfig;
 use crate::controller::{ControllerChannel, Origin};
@@ -41,7 +43,9 @@ pub(super) async fn create_topics(
     let denied: Vec<_> = request.topics.extract_if(.., |topic| is_denied(&topic.name)).collect();
     let mut response = CreateTopicsResponse::default();
     if denied.is_empty() || !request.topics.is_empty() {
-        response = create(controller, context.origin(), &request).await;
+        response = mutations::forward(controller, context, &request)
+            .await
+            .unwrap_or_else(|error| not_created(&request, &error));
     }
     for topic in &mut response.topics {
         if topic.error_code.is_ok()
@@ -73,20 +77,14 @@ fn distinct(names: impl Iterator<Item = String>) -> impl Iterator<Item = String>
     names.filter(move |name| seen.insert(name.clone()))
 }
 
-async fn create(
-    controller: &ControllerChannel,
-    origin: Origin<'_>,
-    request: &CreateTopicsRequest,
-) -> CreateTopicsResponse {
-    controller.forward(origin, request).await.unwrap_or_else(|error| {
-        let topics = request.topics.iter().map(|topic| CreatableTopicResult {
-            name: topic.name.clone(),
-            error_code: error.code(),
-            error_message: Some(error.to_string()),
-            ..CreatableTopicResult::default()
-        });
-        CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() }
-    })
+fn not_created(request: &CreateTopicsRequest, error: &ControllerError) -> CreateTopicsResponse {
+    let topics = request.topics.iter().map(|topic| CreatableTopicResult {
+        name: topic.name.clone(),
+        error_code: error.code(),
+        error_message: Some(error.to_string()),
+        ..CreatableTopicResult::default()
+    });
+    CreateTopicsResponse { topics: topics.collect(), ..CreateTopicsResponse::default() }
 }
 
 /// Creates the topics in `KAFKA_CREATE_TOPICS` that do not exist. A failure is logged and does not stop the broker.
@@ -96,7 +94,8 @@ pub(crate) async fn create_configured_topics(controller: &ControllerChannel, con
         return;
     }
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
-    for topic in create(controller, Origin::Broker, &request).await.topics {
+    let created = controller.forward(Origin::Broker, &request).await;
+    for topic in created.unwrap_or_else(|error| not_created(&request, &error)).topics {
         match topic.error_code {
             ErrorCode::NONE => info!("created topic {} (KAFKA_CREATE_TOPICS)", topic.name),
             ErrorCode::TOPIC_ALREADY_EXISTS => {}
@@ -138,7 +137,7 @@ pub(super) async fn delete_topics(
     });
     let mut response = DeleteTopicsResponse::default();
     if refused.is_empty() || !request.topics.is_empty() {
-        let deleted = controller.forward(context.origin(), &request).await;
+        let deleted = mutations::forward(controller, context, &request).await;
         response = deleted
             .unwrap_or_else(|error| delete_topics_error(&request, error.code(), Some(error.to_string())));
     }
@@ -206,7 +205,7 @@ pub(super) async fn create_partitions(
     let denied: Vec<_> = request.topics.extract_if(.., |topic| is_denied(&topic.name)).collect();
     let mut response = CreatePartitionsResponse::default();
     if denied.is_empty() || !request.topics.is_empty() {
-        response = controller.forward(context.origin(), &request).await.unwrap_or_else(|error| {
+        response = mutations::forward(controller, context, &request).await.unwrap_or_else(|error| {
             let results = request.topics.iter().map(|topic| CreatePartitionsTopicResult {
                 name: topic.name.clone(),
                 error_code: error.code(),

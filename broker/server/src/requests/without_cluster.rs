@@ -20,7 +20,6 @@ use super::api_versions::api_versions;
 use super::cluster::without_cluster;
 use super::context::{RequestContext, Session};
 use super::header;
-use super::refused_batches::RefusedBatches;
 use crate::config::SaslConfig;
 
 const CONNECTIONS_MAX: usize = 100;
@@ -51,7 +50,7 @@ struct WithoutCluster {
 }
 
 impl Handler for WithoutCluster {
-    type State = RefusedBatches;
+    type State = super::context::SessionState;
 
     fn accept_rate_max(&self, _: &BoundListener) -> usize {
         usize::MAX
@@ -62,6 +61,7 @@ impl Handler for WithoutCluster {
             connections_max: CONNECTIONS_MAX,
             on_listener_max: CONNECTIONS_MAX,
             from_address_max: CONNECTIONS_MAX,
+            exceeds_quota: false,
             request_bytes_max: REQUEST_BYTES_MAX,
             requests_max: 1,
             idle_max: Duration::from_secs(600),

@@ -37,6 +37,7 @@ use crate::lifecycle::{self, BrokerLifecycle, ProducerIds};
 use crate::logging::LogLevels;
 use crate::metadata::{MetadataLoader, PartitionPublisher};
 use crate::metrics::Metrics;
+use crate::quotas::Quotas;
 use crate::requests::{Services, TurnedAway, answer_without_cluster, create_configured_topics};
 use crate::watchdog::WatchedDisk;
 
@@ -388,6 +389,7 @@ fn open_services(
         connections: Arc::new(Connections::new(connections_max, limits.queued_request_bytes_max)),
         authorization: (settings.authorizer.clone())
             .map(|authorizer| Arc::new(Authorization::new(authorizer, metadata.clone()))),
+        quotas: Arc::new(Quotas::new(&settings, metadata.clone(), Arc::clone(&metrics))),
         turned_away: TurnedAway::default(),
         cpu_pool: CpuPool::new(cpu_threads),
         producer_ids: ProducerIds::new(settings.node_id, metadata.clone(), Arc::clone(&controller)),
@@ -554,6 +556,7 @@ async fn stop(services: &Services, tasks: TaskTracker, maintenance: Tasks) -> an
     services.metrics.set_ready(false);
     services.partitions.wake_all();
     services.groups.close();
+    services.quotas.close();
     tasks.close();
     if tokio::time::timeout(DRAIN_MAX, tasks.wait()).await.is_err() {
         warn!(connections = tasks.len(), "stopping although some connections have requests in progress");

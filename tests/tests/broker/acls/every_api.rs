@@ -358,7 +358,11 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::AlterClientQuotas => {
             let entity =
                 new!(alter_client_quotas::EntityData { entity_type: text("user"), entity_name: Some(n()) });
-            let entry = new!(alter_client_quotas::AlterClientQuotasRequestEntry { entity: vec![entity] });
+            let op = new!(alter_client_quotas::OpData { key: text("producer_byte_rate"), value: 1.0 });
+            let entry = new!(alter_client_quotas::AlterClientQuotasRequestEntry {
+                entity: vec![entity],
+                ops: vec![op]
+            });
             c.send(CLUSTER, new!(alter_client_quotas::AlterClientQuotasRequest { entries: vec![entry] }));
         }
         ApiKey::AlterUserScramCredentials => {
@@ -475,6 +479,9 @@ fn prepare(address: SocketAddr) -> Uuid {
         let committed = admin.connection.request(&commit(SECRET, &[SECRET], 1), 8);
         committed.topics[0].partitions[0].error_code.is_ok().then_some(())
     });
+    let entries =
+        vec![crate::quotas::entry(&format!("client-id={SECRET}"), &[("consumer_byte_rate", Some(1.0))])];
+    admin.connection.request(&new!(alter_client_quotas::AlterClientQuotasRequest { entries: entries }), 1);
     restrict(&mut admin.connection);
     until("the ACLs apply", || {
         let responses =
@@ -494,6 +501,7 @@ fn state(address: SocketAddr, id: Uuid) -> Vec<(&'static str, String)> {
         ApiKey::OffsetFetch,
         ApiKey::DescribeConfigs,
         ApiKey::DescribeAcls,
+        ApiKey::DescribeClientQuotas,
         ApiKey::Metadata,
     ];
     let mut state: Vec<_> =

@@ -12,7 +12,6 @@ use millrace_protocol::messages::create_acls::{AclCreation, CreateAclsRequest};
 use millrace_protocol::messages::create_delegation_token::CreateDelegationTokenRequest;
 use millrace_protocol::messages::delete_acls::{DeleteAclsFilter, DeleteAclsRequest};
 use millrace_protocol::messages::describe_acls::DescribeAclsRequest;
-use millrace_protocol::messages::describe_client_quotas::DescribeClientQuotasRequest;
 use millrace_protocol::messages::describe_delegation_token::DescribeDelegationTokenRequest;
 use millrace_protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
@@ -36,9 +35,9 @@ const NOT_COMPARED: [(&str, &[i16]); 6] = [
     ("groups of KIP-848, streams groups", &[68, 69, 88, 89]),
     ("share groups", &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92]),
     (
-        "these change something in Kafka with default settings: AlterReplicaLogDirs, AlterClientQuotas, \
+        "these change something in Kafka with default settings: AlterReplicaLogDirs, \
          AlterUserScramCredentials, UpdateFeatures, UnregisterBroker, AddRaftVoter, RemoveRaftVoter",
-        &[34, 49, 51, 57, 64, 80, 81],
+        &[34, 51, 57, 64, 80, 81],
     ),
 ];
 
@@ -108,7 +107,6 @@ pub(super) const CASES: &[Case] = &[
     ("disabled: RenewDelegationToken", |c| full_response(c, &RenewDelegationTokenRequest::default())),
     ("disabled: ExpireDelegationToken", |c| full_response(c, &ExpireDelegationTokenRequest::default())),
     ("disabled: DescribeDelegationToken", |c| full_response(c, &DescribeDelegationTokenRequest::default())),
-    ("disabled: DescribeClientQuotas", |c| full_response(c, &DescribeClientQuotasRequest::default())),
     ("disabled: DescribeUserScramCredentials of all users", |c| {
         full_response(c, &DescribeUserScramCredentialsRequest::default())
     }),

@@ -24,6 +24,7 @@ mod idempotence;
 mod produces;
 mod protocol;
 mod quorum;
+mod quotas;
 mod rebalances;
 mod topics;
 
@@ -50,6 +51,7 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         configs::CASES,
         quorum::CASES,
         disabled::CASES,
+        quotas::CASES,
     ];
     tables.into_iter().flatten()
 }

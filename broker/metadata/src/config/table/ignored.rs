@@ -76,8 +76,6 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
             "controller.quorum.election.backoff.max.ms",
             "controller.quorum.request.timeout.ms",
             "controller.quorum.retry.backoff.ms",
-            "controller.quota.window.num",
-            "controller.quota.window.size.seconds",
             "controller.socket.timeout.ms",
             "initial.broker.registration.timeout.ms",
             "log.dir.failure.timeout.ms",
@@ -129,14 +127,8 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
         ],
     },
     UnusedKeys {
-        reason: "quotas are not supported yet",
-        names: &[
-            "client.quota.callback.class",
-            "quota.consumer.default",
-            "quota.producer.default",
-            "quota.window.num",
-            "quota.window.size.seconds",
-        ],
+        reason: "only the quotas that kafka-configs sets apply",
+        names: &["client.quota.callback.class", "quota.consumer.default", "quota.producer.default"],
     },
     UnusedKeys { reason: "Millrace does not collect client telemetry", names: &["telemetry.max.bytes"] },
     UnusedKeys {

@@ -7,6 +7,7 @@ mod ignored;
 mod log;
 mod network;
 mod node;
+mod quotas;
 mod replication;
 mod sasl;
 mod tls;
@@ -33,6 +34,7 @@ pub(super) static BROKER: &[&[ConfigDef]] = &[
     tls::TLS,
     acls::ACLS,
     sasl::SASL,
+    quotas::QUOTAS,
     log::LOG,
     topic::TOPIC_DEFAULTS,
     groups::GROUPS,
