@@ -34,8 +34,8 @@ use crate::api::error::ReconcileError;
 use crate::api::{namespaced, watches};
 use crate::conditions::{
     BROKER_ERROR, CERTIFICATES_READY, CONFIG_APPLIED, EVICTABLE, INSECURE_LISTENERS, PERSISTENT_STORAGE,
-    PROGRESSING, READY, ROUTES_ACCEPTED, STORAGE_WRITABLE, UPGRADING, age, find, has, has_new_reason,
-    is_false, is_unknown,
+    PROGRESSING, READY, ROUTES_ACCEPTED, SECURED, STORAGE_WRITABLE, UPGRADING, age, find, has,
+    has_new_reason, is_false, is_unknown,
 };
 use crate::context::Context;
 use crate::controller::{Controller, Reconciler};
@@ -302,7 +302,8 @@ impl Reconciler<'_, BrokerClusterController> {
         let Some(mut certificates) = certificates else { return Ok(SecurityReport::default()) };
         let has_acls = self.apply_anonymous_acls(cluster, children, monitor).await?;
         let replacing = self.replace_cas(cluster, children, &mut certificates).await?;
-        let mut report = SecurityReport::new(cluster, &certificates);
+        let previous = find(&self.status.conditions, SECURED).filter(|_| !has_acls || *roll != Step::Done);
+        let mut report = SecurityReport::new(cluster, &certificates, previous);
         report.conditions.extend(replacing.into_iter().chain(routes));
         let acls = || (!has_acls && !self.is_settled()).then(|| "the brokers have no ACLs yet".to_owned());
         if let (Step::Done, Some(reason)) = (&*roll, report.pending().cloned().or_else(acls)) {

@@ -16,7 +16,12 @@ pub struct SecurityReport {
 }
 
 impl SecurityReport {
-    pub(crate) fn new(cluster: &ValidatedCluster, certificates: &Certificates) -> Self {
+    /// `previous` is the last condition Secured while the brokers do not follow the spec yet; a port may still be open.
+    pub(crate) fn new(
+        cluster: &ValidatedCluster,
+        certificates: &Certificates,
+        previous: Option<&Condition>,
+    ) -> Self {
         let address = |port| cluster.has_logins().then(|| names::address(&cluster.key, port));
         let expiries = certificates.expiries().into_iter();
         let status = SecurityStatus {
@@ -28,7 +33,8 @@ impl SecurityReport {
                 .map(|(name, end)| CertificateStatus { name, not_after: time(end) })
                 .collect(),
         };
-        let secured = secured(cluster, certificates.phase);
+        let previous = previous.filter(|_| certificates.phase == SecurityPhase::Secured).cloned();
+        let secured = previous.unwrap_or_else(|| secured(cluster, certificates.phase));
         Self {
             status: Some(status),
             conditions: [secured].into_iter().chain(certificates.condition.clone()).collect(),
