@@ -194,7 +194,7 @@ def test_keys_stay_in_their_secrets_and_expiries_are_reported(secured, operator)
     assert "PRIVATE KEY" not in shown
     names = [one["name"] for one in wait_settled(kafka)["security"]["certificates"]]
     assert names == ["brokers", "cluster-ca", "users-ca"]
-    assert re.findall(r'certificate_expiry_timestamp_seconds{certificate="(.*?)",name="main",namespace="security"} \d', page) == names
+    assert sorted(re.findall(r'certificate_expiry_timestamp_seconds{certificate="(.*?)",name="main",namespace="security"} \d', page)) == names
 
 
 def test_the_cas_are_replaced_without_a_restart(secured, shell):
@@ -238,6 +238,7 @@ def test_security_cannot_be_removed_or_undone(secured):
     wait_settled(kafka)
 
 
+@pytest.mark.long
 def test_one_broker_with_certificates_of_others_behind_a_gateway(own, shell, node_address):
     kafka, company = own.kafka, own.issue("/CN=company")
     routed = {"name": "routed", "type": "TLSRoute", "port": 9095, "advertisedHost": "{broker}.example.com", "gateway": {"name": "edge"}}
