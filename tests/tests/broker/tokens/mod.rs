@@ -30,8 +30,8 @@ fn kafka_settings(issuer: &Issuer, jwks_url: &str) -> Vec<String> {
             "{PREFIX}.sasl.server.callback.handler.class={}",
             class("OAuthBearerValidatorCallbackHandler")
         ),
-        // The default class of Kafka 4.1.1 accepts tokens without verifying them.
-        format!("{PREFIX}.sasl.oauthbearer.jwt.validator.class={}", class("BrokerJwtValidator")),
+        // The default class of Kafka 4.1.1 accepts tokens without verifying them. It reads this key without a mechanism.
+        format!("sasl.oauthbearer.jwt.validator.class={}", class("BrokerJwtValidator")),
         format!("{PREFIX}.sasl.oauthbearer.jwks.endpoint.url={jwks_url}"),
         format!("listener.name.sasl_plaintext.sasl.oauthbearer.expected.issuer={ISSUER}"),
         "sasl.oauthbearer.expected.audience=other,millrace".to_owned(),
