@@ -16,6 +16,9 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
+/// How long a login waits for a fetch. Longer than the default pause between two.
+const WAIT_MAX: Duration = Duration::from_secs(12);
+
 /// Where the keys of an issuer are.
 #[derive(Debug, Clone)]
 pub enum KeySource {
@@ -77,6 +80,8 @@ struct State {
     error: Option<String>,
     /// Whether the last fetch is too recent for another one.
     is_pausing: bool,
+    /// How many fetches have begun.
+    begun: u64,
     counts: KeyCounts,
 }
 
@@ -124,6 +129,7 @@ impl TokenVerifier {
         let TokenConfig { listener, refresh, backoff, backoff_max, .. } = &self.config;
         let (warnings, mut retry_after) = (RateLimited::new(Duration::from_secs(60)), *backoff);
         loop {
+            self.state.send_modify(|state| state.begun += 1);
             let fetched = self.fetch().await;
             let (pause, rest) = match &fetched {
                 Ok((_, keys)) => {
@@ -173,13 +179,13 @@ impl TokenVerifier {
         Ok((rules, parse_keys(jwks, &read_location(jwks, authorization.as_ref()).await?)?))
     }
 
-    /// If the key is unknown, waits for a fetch, unless the last one was a moment ago.
+    /// If the key is unknown, waits for a fetch that begins after this call: only that shows that the token is invalid.
     pub(crate) async fn verify(&self, jwt: &Secret, cpu_pool: &CpuPool) -> Result<Verified, Unverified> {
         let (mut states, mut has_waited) = (self.state.subscribe(), false);
         loop {
-            let (trusted, fetches) = {
+            let (trusted, failure, begun, ended) = {
                 let state = states.borrow();
-                (state.trusted.clone(), state.fetches())
+                (state.trusted.clone(), state.error.clone(), state.begun, state.fetches())
             };
             let unknown = match (trusted, jwt.clone()) {
                 (None, _) => None,
@@ -191,7 +197,7 @@ impl TokenVerifier {
                 }
             };
             if has_waited {
-                return Err(match (states.borrow().error.clone(), unknown) {
+                return Err(match (failure, unknown) {
                     (None, Some(error)) => Unverified::Invalid(error),
                     (reason, _) => Unverified::NoKeys(reason.unwrap_or_default()),
                 });
@@ -199,8 +205,14 @@ impl TokenVerifier {
             if unknown.is_some() {
                 self.wanted.notify_one();
             }
-            // Fails only without the sender, which `self` has.
-            let _ = states.wait_for(|state| state.is_pausing || state.fetches() > fetches).await;
+            let outdated = if unknown.is_some() { begun } else { ended };
+            let is_decided =
+                |state: &State| state.fetches() > outdated || (state.is_pausing && state.error.is_some());
+            // `wait_for` fails only without the sender, which `self` has.
+            let is_late = timeout(WAIT_MAX, states.wait_for(is_decided)).await.is_err();
+            if is_late {
+                return Err(Unverified::NoKeys("the next fetch has not ended in time".to_owned()));
+            }
             has_waited = true;
         }
     }

@@ -73,6 +73,8 @@ def broker(new_broker, broker_kind):
         # With the default of 50, the kernel delays many connections, and the first ones end before the last are open.
         "socket.listen.backlog.size": 4096,
         "sasl.oauthbearer.jwks.endpoint.url": issuer.keys.as_uri(),
+        # A token with a wrong signature is refused only after the next fetch.
+        "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms": 200,
         "sasl.oauthbearer.expected.issuer": issuer.NAME,
         "sasl.oauthbearer.expected.audience": issuer.AUDIENCE,
         "sasl.scram.initial.users": "SCRAM-SHA-512=[name=admin,password=admin-secret]",

@@ -51,10 +51,13 @@ impl KeySet {
 impl Key {
     fn parse(jwk: &Value) -> Option<Self> {
         let text = |name: &str| jwk[name].as_str();
+        // Some issuers use padding, or the standard alphabet of base64.
+        let number =
+            |name: &str| text(name).map(|it| it.trim_end_matches('=').replace('+', "-").replace('/', "_"));
         let public = match text("kty").filter(|_| text("use").is_none_or(|usage| usage == "sig"))? {
-            "RSA" => DecodingKey::from_rsa_components(text("n")?, text("e")?),
-            "EC" => DecodingKey::from_ec_components(text("x")?, text("y")?),
-            "OKP" if text("crv")? == "Ed25519" => DecodingKey::from_ed_components(text("x")?),
+            "RSA" => DecodingKey::from_rsa_components(&number("n")?, &number("e")?),
+            "EC" => DecodingKey::from_ec_components(&number("x")?, &number("y")?),
+            "OKP" if text("crv")? == "Ed25519" => DecodingKey::from_ed_components(&number("x")?),
             _ => return None,
         };
         let algorithm = text("alg").map(str::parse).transpose().ok()?;
@@ -110,10 +113,11 @@ pub struct TokenError {
 
 impl TokenError {
     const UNKNOWN_KEY: &str = "the issuer does not have the key of the token";
+    const WRONG_SIGNATURE: &str = "the signature of the token is wrong";
 
-    /// Whether newer keys could verify the token.
+    /// Whether newer keys could verify the token. An issuer may give a new key the id of an old one.
     pub fn is_unknown_key(&self) -> bool {
-        self.summary == Self::UNKNOWN_KEY
+        self.summary == Self::UNKNOWN_KEY || self.summary == Self::WRONG_SIGNATURE
     }
 }
 
@@ -205,10 +209,7 @@ impl TokenRules {
                 Err(_) => Err(malformed()),
             };
         }
-        Err(refused(
-            if has_key { "the signature of the token is wrong" } else { TokenError::UNKNOWN_KEY },
-            key_id(),
-        ))
+        Err(refused(if has_key { TokenError::WRONG_SIGNATURE } else { TokenError::UNKNOWN_KEY }, key_id()))
     }
 }
 
@@ -334,6 +335,11 @@ mod tests {
             key[name] = value.into();
             assert_eq!(verify(&[json!("junk"), key], &token, 0).is_ok(), is_used, "{name} {value}");
         }
+        let mut padded = key.clone();
+        padded["x"] = base64::prelude::BASE64_STANDARD
+            .encode(BASE64.decode(key["x"].as_str().unwrap()).unwrap())
+            .into();
+        assert!(verify(&[padded], &token, 0).is_ok());
         assert!(KeySet::parse(json!({ "keys": vec![key; 101] }).to_string().as_bytes()).is_err());
     }
 }

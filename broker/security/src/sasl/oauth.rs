@@ -64,6 +64,11 @@ impl Location {
     /// # Errors
     /// A message without any part of the URL.
     pub fn parse(url: &str, modules: &Modules, java_options: &str) -> Result<Self, String> {
+        let is_listed =
+            java_property(java_options, ALLOWED_URLS).map(|urls| urls.split(',').any(|other| other == url));
+        if is_listed == Some(false) {
+            return Err(format!("the URL is not in -D{ALLOWED_URLS} of KAFKA_OPTS"));
+        }
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).into()));
         }
@@ -72,9 +77,8 @@ impl Location {
         let authority = uri.authority().filter(|it| !it.as_str().contains('@')).ok_or(expected)?;
         let host = authority.host().trim_matches(['[', ']']);
         let is_local = host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback());
-        let mut allowed = java_property(java_options, ALLOWED_URLS).unwrap_or_default().split(',');
         match uri.scheme_str() {
-            Some("http") if !is_local && !allowed.any(|other| other == url) => Err(format!(
+            Some("http") if !is_local && is_listed.is_none() => Err(format!(
                 "others on the network can read and change what http:// sends; use https://, or accept that with \
                  KAFKA_OPTS=-D{ALLOWED_URLS}=URL"
             )),
@@ -225,6 +229,10 @@ mod tests {
         assert!(
             parse("http://issuer.test/keys", &options).is_ok()
                 && parse("http://issuer.test/", &options).is_err()
+        );
+        assert_eq!(
+            ["file:/a", "file:/b", "https://issuer.test/keys"].map(|url| parse(url, &options).is_ok()),
+            [true, false, false]
         );
         assert_eq!(
             [parse("file:/a", ""), parse("file:///a", "")],

@@ -169,7 +169,8 @@ fn check_decisions(issuer: &Issuer, address: SocketAddr) -> Vec<&'static str> {
 #[test]
 fn only_valid_tokens_log_in_and_the_log_names_the_cause() {
     let issuer = Issuer::start();
-    let mut secured = Secured::start(&[], &kafka_settings(&issuer, &issuer.file_url("jwks.json")), &[]);
+    let mut secured =
+        Secured::start(&[], &kafka_settings(&issuer, &issuer.file_url("jwks.json")), &[SHORT_PAUSE]);
     let causes = check_decisions(&issuer, secured.sasl);
     let failures = "kafka_server_socket_server_metrics_failed_authentication_total";
     assert_eq!(secured.metric(failures, ",reason=\"credentials\""), causes.len() as f64);
@@ -224,6 +225,14 @@ fn keys_follow_their_issuer_and_survive_its_failures() {
     issuer.serve("/keys?hunter2", 200, &issuer.jwks("second"));
     until("the new key is used", || secured.accepts(&second).then_some(()));
     assert!(!secured.accepts(&first));
+
+    // The first attempt succeeds, also just after a fetch, and also if the new key has the id of the old one.
+    issuer.serve("/keys?hunter2", 200, &issuer.jwks("first"));
+    assert!(secured.accepts(&first));
+    let same_id =
+        issuer.sign(&json!({ "alg": "RS256", "kid": "first" }), "-sha256 -sign second.key", &json!({}));
+    issuer.serve("/keys?hunter2", 200, &issuer.jwks("second").replace("\"second\"", "\"first\""));
+    assert!(secured.accepts(&same_id));
     assert!(!secured.broker.process.output().contains("hunter2"));
 }
 
@@ -305,6 +314,15 @@ fn settings_that_cannot_be_honoured_prevent_the_start() {
             "cannot run Java classes",
         ),
         (&[], vec![local.clone(), "sasl.oauthbearer.expected.isuer=a".to_owned()], "no such key"),
+        (&[], vec![local.clone(), "sasl.oauthbearer.issuer=a".to_owned()], "no such key"),
+        (
+            &[],
+            vec![
+                local.clone(),
+                "listener.name.extrenal.oauthbearer.sasl.oauthbearer.expected.issuer=a".to_owned(),
+            ],
+            "no such key or listener",
+        ),
         (&[], vec![url("https://a:hunter2@127.0.0.1:1")], "expected https://HOST/PATH or file:PATH"),
         (&[], vec![url("file:missing")], "missing: No such file"),
         (&[], vec![url("file:/dev/null")], "/dev/null: is not a JSON Web Key Set"),

@@ -15,6 +15,7 @@ use crate::config::server::simplified;
 const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const KUBERNETES: &str = "sasl.oauthbearer.kubernetes.enable";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 /// Without it, the token with which a pod calls the API server would have to be accepted.
 const KUBERNETES_AUDIENCE: &str = "millrace";
 pub(super) const UNSECURED: &str = "Kafka's unsecured tokens are not supported, because any client can make them; set \
@@ -43,17 +44,23 @@ impl<'a> Reader<'a> {
         if let Some(key) =
             self.settings.ignored.keys().find(|key| simplified(key).contains("oauthbearer.expect"))
         {
-            return Err(format!("{key}: no such key; use {ISSUER} or sasl.oauthbearer.expected.audience"));
+            return Err(format!("{key}: no such key; use {ISSUER} or {AUDIENCE}"));
         }
         let setting = |key| self.of_tokens(listener, key);
         let millis = |key| self.number(setting(key)).map(Duration::from_millis);
-        let audiences = setting("sasl.oauthbearer.expected.audience").1.split(',').map(str::trim);
+        let audiences = setting(AUDIENCE).1.split(',').map(str::trim);
         let mut rules = TokenRules {
             issuer: Some(setting(ISSUER).1.to_owned()).filter(|issuer| !issuer.is_empty()),
             audiences: audiences.filter(|audience| !audience.is_empty()).map(str::to_owned).collect(),
             subject_claim: setting("sasl.oauthbearer.sub.claim.name").1.to_owned(),
             clock_skew: Duration::from_secs(self.number(setting("sasl.oauthbearer.clock.skew.seconds"))?),
         };
+        if rules.issuer.is_none() {
+            self.check_unset(listener, ISSUER, "issuer")?;
+        }
+        if rules.audiences.is_empty() {
+            self.check_unset(listener, AUDIENCE, "audience")?;
+        }
         let source = self.key_source(listener)?;
         match source {
             KeySource::Kubernetes { .. } if rules.audiences.is_empty() => {
@@ -72,6 +79,28 @@ impl<'a> Reader<'a> {
             backoff: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,
             backoff_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
         }))
+    }
+
+    /// `key` is not set for `listener`. Refuses a setting with `word` that was probably meant to set it.
+    fn check_unset(&self, listener: &str, key: &str, word: &str) -> Result<(), String> {
+        // Nodes can share their settings, so the map may have more listeners than this node.
+        let map = self.settings.get("listener.security.protocol.map").unwrap_or_default();
+        let names = map.split(',').filter_map(|entry| entry.split(':').next()).map(str::trim);
+        let mut valid = vec![key.to_owned()];
+        for name in names.chain([listener, "SASL_SSL", "SASL_PLAINTEXT"]) {
+            valid.push(simplified(&format!("listener.name.{name}.{key}")));
+            valid.push(simplified(&format!("listener.name.{name}.oauthbearer.{key}")));
+        }
+        for other in self.settings.values.keys().chain(self.settings.ignored.keys()) {
+            let plain = simplified(other);
+            let is_similar = plain.rsplit_once("oauthbearer.").is_some_and(|(_, rest)| rest.contains(word));
+            if is_similar && !valid.contains(&plain) {
+                return Err(format!(
+                    "{other}: no such key or listener, and listener {listener} has no {key}"
+                ));
+            }
+        }
+        Ok(())
     }
 
     fn key_source(&self, listener: &str) -> Result<KeySource, String> {
