@@ -136,9 +136,21 @@ fn a_user_sees_only_what_it_may_describe_or_read() {
 
 #[test]
 fn without_acls_the_page_needs_a_login_if_all_clients_do_and_limits_failures() {
-    let [sasl, http] = [(); 2].map(|()| local_address());
-    let (listeners, page) = (format!("listeners=SASL_PLAINTEXT://{sasl}"), format!("http.listen={http}"));
-    let broker = Millrace::spawn_at(sasl, &[&listeners, &page, SCRAM, USERS]);
+    let [sasl, other, http] = [(); 3].map(|()| local_address());
+    let broker = Millrace::spawn_at(
+        sasl,
+        &[
+            &format!("listeners=SASL_PLAINTEXT://{sasl},OTHER://{other}"),
+            &format!("http.listen={http}"),
+            "listener.security.protocol.map=SASL_PLAINTEXT:SASL_PLAINTEXT,OTHER:SASL_PLAINTEXT",
+            "inter.broker.listener.name=SASL_PLAINTEXT",
+            "listener.name.other.sasl.enabled.mechanisms=PLAIN",
+            "listener.name.other.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
+                required user_nobody=\"other-pw\";",
+            SCRAM,
+            USERS,
+        ],
+    );
     until("the broker is ready", || {
         Connection::try_open(http).filter(|_| http_get(http, "/readyz").0 == 200)
     });
@@ -147,6 +159,7 @@ fn without_acls_the_page_needs_a_login_if_all_clients_do_and_limits_failures() {
     assert!(status("host: localhost\r\n").1.contains(r#""can_log_in":true"#));
     assert!(status("host: broker.test\r\n").1.contains(r#""can_log_in":false"#));
     assert!(status(&login("nobody", "nobody-pw")).1.contains("\"process\""));
+    assert_eq!(status(&login("nobody", "other-pw")).0, 200, "the password for each listener is valid");
 
     assert_eq!(status(&login("ghost", "wrong")), status(&login("shop", "wrong")));
     assert_eq!([(); 10].map(|()| status(&login("admin", "wrong")).0), [401; 10]);

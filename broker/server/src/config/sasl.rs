@@ -53,8 +53,8 @@ pub(crate) struct SaslConfig {
     pub(crate) at_brokers: Option<Arc<Login>>,
     /// This node's login at controllers.
     pub(crate) at_controllers: Option<Arc<Login>>,
-    /// The users that have a password for any listener of clients. They can log in to the status page.
-    pub(crate) http_users: ListenerUsers,
+    /// The users of each listener that has passwords and is not for controllers. They can log in to the status page.
+    pub(crate) http_users: Vec<ListenerUsers>,
     /// The users of a new cluster.
     pub(crate) initial_users: Vec<(String, SaltedPassword)>,
 }
@@ -118,8 +118,7 @@ impl SaslConfig {
             if !listener.is_for_controller
                 && logins.mechanisms.iter().any(|(it, _)| *it != Mechanism::OAuthBearer)
             {
-                sasl.http_users.passwords.extend(logins.users.passwords.clone());
-                sasl.http_users.plain_with.extend(&logins.users.plain_with);
+                sasl.http_users.push(logins.users.clone());
             }
             sasl.listeners.insert(listener.name.clone(), Arc::new(logins));
         }

@@ -2,7 +2,8 @@
 //! TLS here, so passwords are accepted only from this machine, which includes `kubectl port-forward`.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request, State};
@@ -14,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_network::{Identity, Listener, Principal};
 use millrace_runtime::blocking;
-use millrace_security::sasl::{Cause, Failure, Step, check_basic};
+use millrace_security::sasl::{Cause, Failure, ListenerUsers, ScramUsers, Step, check_basic};
 use millrace_security::tls::ClientAuth;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -25,7 +26,7 @@ use crate::config::ServerConfig;
 
 /// The listener and the API in the audit log and in metrics.
 const HTTP: &str = "HTTP";
-/// In each window, a name can fail this often, and this many names can be tried. All clients have the same address.
+/// In each window, a name can fail this often, and this many names are kept. All clients have the same address.
 const FAILURES_MAX: u32 = 10;
 const NAMES_MAX: usize = 100;
 const WINDOW: Duration = Duration::from_secs(60);
@@ -50,6 +51,8 @@ pub(crate) fn needs_login(settings: &ServerConfig) -> bool {
 pub(crate) struct Attempts {
     since: Option<Instant>,
     by_name: HashMap<String, UserAttempts>,
+    /// Further names, by their hash. Refusing them would let made-up names lock all users out.
+    by_hash: HashMap<u16, UserAttempts>,
 }
 
 #[derive(Debug, Default)]
@@ -62,12 +65,15 @@ impl Attempts {
     /// `None` if this name cannot try again in this window.
     fn of(&mut self, name: &str, now: Instant) -> Option<&mut UserAttempts> {
         if self.since.is_none_or(|since| now >= since + WINDOW) {
-            *self = Self { since: Some(now), by_name: HashMap::new() };
+            *self = Self { since: Some(now), ..Self::default() };
         }
-        if self.by_name.len() >= NAMES_MAX && !self.by_name.contains_key(name) {
-            return None;
-        }
-        Some(self.by_name.entry(name.to_owned()).or_default()).filter(|user| user.failures < FAILURES_MAX)
+        let user = if self.by_name.len() < NAMES_MAX || self.by_name.contains_key(name) {
+            self.by_name.entry(name.to_owned()).or_default()
+        } else {
+            let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
+            self.by_hash.entry(hash as u16).or_default()
+        };
+        Some(user).filter(|user| user.failures < FAILURES_MAX)
     }
 }
 
@@ -130,12 +136,7 @@ async fn log_in(
     let mut attempts = state.attempts.lock().await;
     let image = std::sync::Arc::clone(&sources.metadata.load());
     // Without an await, so that a client cannot avoid the count by leaving.
-    let result =
-        blocking::in_place(|| match check_basic(header, &sources.config.sasl.http_users, &*image)? {
-            Step::Accepted { user, .. } => Ok(user),
-            Step::Check(check) => check.run(),
-            _ => Err(Failure { user: None, cause: Cause::Invalid("it is not a password") }),
-        });
+    let result = blocking::in_place(|| check_password(header, &sources.config.sasl.http_users, &*image));
     let name = result.as_deref().unwrap_or_else(|failure| failure.user.as_deref().unwrap_or_default());
     let Some(user) = attempts.of(name, Instant::now()) else {
         sources.metrics.observe_login(HTTP, Err("too_many"));
@@ -152,17 +153,42 @@ async fn log_in(
         return Ok(name.to_owned());
     };
     user.failures += 1;
+    let failures = user.failures;
     sources.metrics.observe_login(HTTP, Err("credentials"));
-    if [1, FAILURES_MAX].contains(&user.failures) {
+    // Made-up names must not fill the log.
+    let is_logged = failure.cause == Cause::WrongPassword || attempts.by_name.contains_key(name);
+    if is_logged && [1, FAILURES_MAX].contains(&failures) {
         let name = format!("{name:.100}");
         let cause = match failure.cause {
             Cause::UnknownUser => format!("there is no user {name:?}"),
             Cause::Invalid(description) => description.to_owned(),
             _ => format!("wrong password of user {name:?}"),
         };
-        warn!(target: "audit", %address, listener = %HTTP, failures = user.failures, "login failed: {cause}");
+        warn!(target: "audit", %address, listener = %HTTP, failures, "login failed: {cause}");
     }
     Err((StatusCode::UNAUTHORIZED, "The user name or the password is wrong.\n".to_owned()))
+}
+
+/// Returns the name of the user, if any of the listeners accepts its password.
+fn check_password(
+    header: &[u8],
+    listeners: &[ListenerUsers],
+    cluster: &dyn ScramUsers,
+) -> Result<String, Failure> {
+    let mut failure = Failure { user: None, cause: Cause::Invalid("no listener has users with passwords") };
+    for users in listeners {
+        let result = check_basic(header, users, cluster).and_then(|step| match step {
+            Step::Accepted { user, .. } => Ok(user),
+            Step::Check(check) => check.run(),
+            _ => Err(Failure { user: None, cause: Cause::Invalid("it is not a password") }),
+        });
+        match result {
+            Ok(user) => return Ok(user),
+            Err(other) if failure.cause != Cause::WrongPassword => failure = other,
+            Err(_) => {}
+        }
+    }
+    Err(failure)
 }
 
 /// As [`Access::check`]. The refusal is the same whether the resource exists or not.
@@ -185,7 +211,10 @@ pub(super) fn is_local(client: Client, headers: &HeaderMap) -> bool {
         let address = name.parse::<IpAddr>();
         name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
     });
-    is_local_name && client.0.ip().to_canonical().is_loopback()
+    // Not all of 127.0.0.0/8: Istio's sidecar forwards remote clients from 127.0.0.6.
+    let address = client.0.ip().to_canonical();
+    is_local_name
+        && (address == IpAddr::V4(Ipv4Addr::LOCALHOST) || address == IpAddr::V6(Ipv6Addr::LOCALHOST))
 }
 
 #[cfg(test)]
@@ -195,11 +224,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn failures_and_names_are_limited_in_each_window() {
+    fn failures_are_limited_for_each_name_and_window() {
         let (mut attempts, now) = (Attempts::default(), Instant::now());
         let mut fail = |name: &str, now| attempts.of(name, now).map(|user| user.failures += 1).is_some();
         assert_eq!((0..20).filter(|_| fail("admin", now)).count(), 10);
-        assert_eq!((0..200).filter(|number| fail(&number.to_string(), now)).count(), NAMES_MAX - 1);
+        assert_eq!((0..200).filter(|number| fail(&number.to_string(), now)).count(), 200);
+        assert_eq!((0..20).filter(|_| fail("late", now)).count(), 10);
         assert!(fail("0", now) && !fail("admin", now) && fail("admin", now + WINDOW));
     }
 
@@ -209,6 +239,7 @@ mod tests {
             ("127.0.0.1:1", "localhost:9644", true),
             ("[::1]:1", "[::1]:9644", true),
             ("[::ffff:127.0.0.1]:1", "127.0.0.1:9644", true),
+            ("127.0.0.6:1", "localhost:9644", false),
             ("192.0.2.1:1", "localhost:9644", false),
             ("127.0.0.1:1", "millrace.example.com", false),
         ];

@@ -173,7 +173,9 @@ async fn get_status(
         Ok(Some(access)) => access,
         Ok(None) => {
             let mut health = status::health(&sources);
-            health["can_log_in"] = is_local(client, &headers).into();
+            let has_passwords = !sources.config.sasl.http_users.is_empty();
+            health["has_passwords"] = has_passwords.into();
+            health["can_log_in"] = (has_passwords && is_local(client, &headers)).into();
             return Json(health).into_response();
         }
         Err(refusal) => return refusal.into_response(),

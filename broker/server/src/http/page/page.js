@@ -481,7 +481,8 @@ function health(status, reason) {
 
 function showLogin(status) {
   const how = status.can_log_in ? "log in" : "open this page at localhost, for example with kubectl port-forward, and log in";
-  show(health(status, `To see topics and groups, ${how}.`));
+  const missing = "Topics and groups need a login with a password, and this node has no listener for clients with SCRAM or PLAIN.";
+  show(health(status, status.has_passwords === false ? missing : `To see topics and groups, ${how}.`));
   document.getElementById("about").textContent = `broker ${status.node}`;
   document.title = "Millrace";
   loginForm.hidden = !status.can_log_in;
