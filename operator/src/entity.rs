@@ -12,6 +12,7 @@ use kube::Api;
 use kube::runtime::controller::Action;
 use millrace_client::{Admin, ClientError};
 use millrace_crds::BrokerCluster;
+use millrace_metadata::acls::ResourceKind;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -24,10 +25,11 @@ use crate::index::{Claim, Claims, ClusterEntry, KafkaEntity, ReconcileQueue, Res
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::problem::Problem;
 use crate::resource::{ManagedResource, ObjectKey, is_deleted, is_paused};
+use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
 
 /// How long data is kept after its resource was deleted. Argo CD, for example, deletes a renamed object
 /// moments before it creates the new one, which then takes over the topic or group.
-const SUCCESSOR_WAIT: Duration = Duration::from_secs(3);
+pub const SUCCESSOR_WAIT: Duration = Duration::from_secs(3);
 /// Requeue delay while a cluster has not responded yet. Its first response queues the resource earlier.
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_secs(60);
 
@@ -38,6 +40,7 @@ pub trait EntityResource: ManagedResource {
     type Validated: Send + Sync;
     /// The autoscaling state of a resource.
     type Scaling: Default + Send;
+    const ACL_KIND: ResourceKind;
 
     fn entity(&self) -> KafkaEntity;
     fn claims(index: &ResourceIndex) -> &Claims<KafkaEntity>;
@@ -51,7 +54,12 @@ pub trait EntityResource: ManagedResource {
     /// Whether the status says that the resource manages its entity.
     fn is_established(status: &Self::Status) -> bool;
 
-    /// Makes the entity match the resource.
+    /// Whether the status says that the resource's namespace has created the entity.
+    fn is_creator(_status: &Self::Status) -> bool {
+        false
+    }
+
+    /// Makes the entity match the resource, after `check_scope`.
     fn apply(
         reconciler: &mut EntityReconciler<'_, Self>,
         monitor: &ClusterMonitor,
@@ -222,11 +230,28 @@ impl<C: Controller> Reconciler<'_, C> {
 }
 
 impl<E: EntityResource> EntityReconciler<'_, E> {
+    /// In a secured cluster of another namespace, a resource manages only what a User next to it may name.
+    pub fn check_scope(&self, is_creator: bool) -> Result<(), Problem> {
+        let (entity, namespace) = (self.object.entity(), self.key.namespace.as_str());
+        let security = self.context.index.cluster(&entity.cluster).and_then(|cluster| cluster.security);
+        let Some(security) = security.filter(|_| namespace != entity.cluster.namespace) else {
+            return Ok(());
+        };
+        let (assigned, has_created) = (prefixes(&security), |_: &str| is_creator);
+        let scope = Scope { namespace, prefixes: &assigned, has_created: &has_created };
+        let Some(reason) = scope.refusal_of_name(E::ACL_KIND, &entity.name, true) else { return Ok(()) };
+        Err(Problem::new(
+            NOT_ALLOWED,
+            format!("{reason}; the cluster assigns prefixes in spec.security.users"),
+        ))
+    }
+
     /// Whether the entity has to be deleted before the resource.
     async fn deletes(&self, entity: &KafkaEntity) -> Result<bool, ReconcileError> {
         let index = &self.context.index;
         Ok(self.object.deletes_entity(&self.status)
             && !is_paused(self.object)
+            && self.check_scope(E::is_creator(&self.status)).is_ok()
             && index.owner(E::claims(index), entity).as_ref() == Some(&self.key)
             && self.cluster_remains(&entity.cluster).await?)
     }
@@ -288,7 +313,7 @@ fn accessible(
 }
 
 /// Whether the resource was deleted less than [`SUCCESSOR_WAIT`] ago. `false` if the clocks differ by more.
-fn may_have_successor(deleted: Timestamp, now: Timestamp) -> bool {
+pub fn may_have_successor(deleted: Timestamp, now: Timestamp) -> bool {
     now.duration_since(deleted).unsigned_abs() < SUCCESSOR_WAIT
 }
 

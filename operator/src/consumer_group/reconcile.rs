@@ -8,6 +8,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use millrace_client::{Admin, ClientError};
 use millrace_crds::{Condition, ConditionStatus, ConsumerGroup, ConsumerGroupStatus, DeletionPolicy};
+use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
 use super::autoscale::Recommendations;
@@ -30,6 +31,7 @@ const AUTOSCALING_PERIOD: Duration = Duration::from_secs(10);
 impl EntityResource for ConsumerGroup {
     type Validated = ValidatedGroup;
     type Scaling = Recommendations;
+    const ACL_KIND: ResourceKind = ResourceKind::GROUP;
 
     fn entity(&self) -> KafkaEntity {
         let key = ObjectKey::of(self);
@@ -76,6 +78,7 @@ impl EntityResource for ConsumerGroup {
         monitor: &ClusterMonitor,
         group: &ValidatedGroup,
     ) -> Result<Action, ReconcileError> {
+        reconciler.check_scope(false)?;
         let needs_finalizer = reconciler.object.deletes_entity(&reconciler.status);
         if !reconciler.set_finalizer(needs_finalizer).await? {
             return Ok(Action::await_change());

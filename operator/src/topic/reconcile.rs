@@ -7,6 +7,7 @@ use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use millrace_client::{Admin, ClientError};
 use millrace_crds::{DeletionPolicy, Topic, TopicOrigin, TopicSpec, TopicStatus};
+use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
 use super::apply::{ApplyOutcome, Creation, apply};
@@ -37,6 +38,7 @@ const CREATING_PERIOD: Duration = Duration::from_millis(500);
 impl EntityResource for Topic {
     type Validated = ValidatedTopic;
     type Scaling = Demand;
+    const ACL_KIND: ResourceKind = ResourceKind::TOPIC;
 
     fn entity(&self) -> KafkaEntity {
         let key = ObjectKey::of(self);
@@ -62,16 +64,16 @@ impl EntityResource for Topic {
 
     fn update_references(key: &ObjectKey, topic: Option<&Self>, index: &ResourceIndex) {
         let status = topic.filter(|topic| !is_deleted(*topic)).and_then(|topic| topic.status.as_ref());
-        let has_created = status.is_some_and(|status| {
-            status.origin == Some(TopicOrigin::Created)
-                && status.topic_id.is_some()
-                && status.origin_namespace.is_none()
-        });
+        let has_created = status.is_some_and(|status| Self::is_creator(status) && status.topic_id.is_some());
         index.set_topic_creator(key, has_created);
     }
 
     fn is_established(status: &TopicStatus) -> bool {
         status.origin.is_some()
+    }
+
+    fn is_creator(status: &TopicStatus) -> bool {
+        status.origin == Some(TopicOrigin::Created) && status.origin_namespace.is_none()
     }
 
     async fn apply(
@@ -84,6 +86,7 @@ impl EntityResource for Topic {
             reconciler.take_over(current).await?;
             reconciler.status.origin = origin_of_existing(&reconciler.status, &current.id);
         }
+        reconciler.check_scope(current.is_none() || Self::is_creator(&reconciler.status))?;
         let origin = match &current {
             Some(_) => reconciler.status.origin.unwrap_or(TopicOrigin::Adopted),
             None => TopicOrigin::Created,
@@ -230,6 +233,15 @@ impl EntityReconciler<'_, Topic> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_topic_that_was_adopted_or_came_from_another_namespace_has_another_creator() {
+        let created = TopicStatus { origin: Some(TopicOrigin::Created), ..TopicStatus::default() };
+        let adopted = TopicStatus { origin: Some(TopicOrigin::Adopted), ..TopicStatus::default() };
+        let moved = TopicStatus { origin_namespace: Some("bank".to_owned()), ..created.clone() };
+        let statuses = [created, adopted, moved, TopicStatus::default()];
+        assert_eq!(statuses.map(|status| Topic::is_creator(&status)), [true, false, false, false]);
+    }
 
     #[test]
     fn an_adopted_topic_is_deleted_only_if_the_spec_says_so() {

@@ -91,7 +91,7 @@ pub async fn apply(
     outcome
 }
 
-async fn execute(
+pub(super) async fn execute(
     admin: &Admin,
     name: &str,
     credential: &Credential,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use millrace_crds::UserLogin;
-use millrace_metadata::acls::Acl;
+use millrace_metadata::acls::{Acl, PermissionType};
 use millrace_security::sasl::ScramHash;
 
 use super::validate::{Quotas, ValidatedUser};
@@ -47,6 +47,20 @@ pub fn plan(user: &ValidatedUser, observed: &UserObservation) -> Vec<UserChange>
     changes.extend((!missing.is_empty()).then_some(UserChange::CreateAcls(missing)));
     let unlisted = Vec::from_iter(observed.acls.difference(&user.acls).cloned());
     changes.extend((!unlisted.is_empty()).then_some(UserChange::DeleteAcls(unlisted)));
+    changes
+}
+
+/// Only the changes of ACLs that take rights away.
+pub fn restrictions(wanted: &BTreeSet<Acl>, existing: &BTreeSet<Acl>) -> Vec<UserChange> {
+    let denials = Vec::from_iter(
+        wanted.difference(existing).filter(|acl| acl.permission == PermissionType::DENY).cloned(),
+    );
+    let grants = Vec::from_iter(
+        existing.difference(wanted).filter(|acl| acl.permission != PermissionType::DENY).cloned(),
+    );
+    let mut changes = Vec::new();
+    changes.extend((!denials.is_empty()).then_some(UserChange::CreateAcls(denials)));
+    changes.extend((!grants.is_empty()).then_some(UserChange::DeleteAcls(grants)));
     changes
 }
 
@@ -109,6 +123,17 @@ mod tests {
         for observed in [missing, wrong] {
             assert_eq!(plan(&user, &observed), [UserChange::SetPassword(ScramHash::Sha256)]);
         }
+    }
+
+    #[test]
+    fn restrictions_create_only_denials_and_delete_only_grants() {
+        let grant = |name: &str| Acl { name: name.into(), ..settled().acls.first().unwrap().clone() };
+        let denial = |name: &str| Acl { permission: PermissionType::DENY, ..grant(name) };
+        let wanted = BTreeSet::from([grant("kept"), grant("new"), denial("new")]);
+        let existing = BTreeSet::from([grant("kept"), grant("old"), denial("old")]);
+        let expected =
+            [UserChange::CreateAcls(vec![denial("new")]), UserChange::DeleteAcls(vec![grant("old")])];
+        assert_eq!(restrictions(&wanted, &existing), expected);
     }
 
     #[test]

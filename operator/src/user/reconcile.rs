@@ -1,6 +1,6 @@
 //! Reconciles Users.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,13 +13,14 @@ use kube::{Api, Resource, ResourceExt};
 use millrace_client::{Admin, QuotaMatch};
 use millrace_crds::{ConditionStatus, User, UserLogin, UserStatus};
 use millrace_metadata::acls::AclFilter;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::apply::{self, apply, observe};
-use super::plan::UserChange;
-use super::scope::Scope;
+use super::plan::{UserChange, restrictions};
+use super::scope::{Scope, prefixes};
 use super::secret::{ClientSettings, Credential, Files, secret_name};
-use super::validate::{Quotas, entity, principal, validate};
+use super::validate::{Quotas, ValidatedUser, entity, principal, validate};
 use crate::api::apply::{MANAGED_BY, ownership_conflict};
 use crate::api::error::{ReconcileError, ignore_not_found};
 use crate::api::finalizer;
@@ -27,11 +28,11 @@ use crate::certificates::ClientAccess;
 use crate::conditions::{CLUSTER_NOT_READY, READY, has, is_true, rfc3339, update_conditions};
 use crate::context::Context;
 use crate::controller::{Controller, RESYNC_PERIOD, Reconciler};
-use crate::entity::invalid_cluster;
+use crate::entity::{SUCCESSOR_WAIT, invalid_cluster, may_have_successor};
 use crate::index::{Claim, ClusterEntry, KafkaEntity, ReconcileQueue};
 use crate::kafka::acls;
 use crate::problem::Problem;
-use crate::resource::{FIELD_MANAGER, ManagedResource, ObjectKey};
+use crate::resource::{FIELD_MANAGER, ManagedResource, ObjectKey, is_deleted};
 
 /// How long after the start Users wait silently for the first reconcile of their cluster.
 const STARTUP_WAIT: Duration = Duration::from_secs(60);
@@ -41,11 +42,13 @@ type UserReconciler<'a> = Reconciler<'a, UserController>;
 pub struct UserController {
     context: Arc<Context>,
     started: Instant,
+    /// The Users that have set the rights of their principal, and will remove them.
+    applied: Mutex<HashSet<ObjectKey>>,
 }
 
 impl UserController {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, started: Instant::now() }
+        Self { context, started: Instant::now(), applied: Mutex::default() }
     }
 }
 
@@ -63,6 +66,12 @@ impl Controller for UserController {
 
     fn changed(&self, key: &ObjectKey, user: Option<&User>) {
         let Some(user) = user else { return };
+        let has_principal = user.status.as_ref().is_some_and(|status| status.principal.is_some());
+        if has_principal && finalizer::is_set(user) && !is_deleted(user) {
+            self.applied.lock().insert(key.clone());
+        } else {
+            self.applied.lock().remove(key);
+        }
         if let Ok(entity) = entity(user) {
             self.context.index.users.set(key, Claim::new(entity, user, finalizer::is_set(user)));
         }
@@ -74,6 +83,7 @@ impl Controller for UserController {
     }
 
     fn deleted(&self, key: &ObjectKey, _: Option<&User>) {
+        self.applied.lock().remove(key);
         self.context.index.users.remove(key);
     }
 
@@ -122,12 +132,16 @@ impl Controller for UserController {
 
 impl UserReconciler<'_> {
     /// The cluster, if the User may use it. If its namespace is no longer allowed, the user is removed from the brokers.
-    async fn secured_cluster(&self, entity: &KafkaEntity) -> Result<ClusterEntry, ReconcileError> {
-        let (index, key) = (&self.context.index, &entity.cluster);
-        if finalizer::is_set(self.object)
+    async fn secured_cluster(&mut self, entity: &KafkaEntity) -> Result<ClusterEntry, ReconcileError> {
+        let context = self.context;
+        let (index, key) = (&context.index, &entity.cluster);
+        // The namespace can remove the finalizer, but cannot change the status.
+        if (finalizer::is_set(self.object) || self.status.principal.is_some())
             && index.cluster(key).is_some_and(|cluster| !cluster.allows(key, &self.key.namespace))
         {
             self.remove_user(entity).await?;
+            let status = UserStatus { principal: None, ..self.status.clone() };
+            self.update_status(status).await?;
             self.set_finalizer(false).await?;
         }
         let cluster = self.cluster_of_owner(&index.users, entity)?;
@@ -164,17 +178,14 @@ impl UserReconciler<'_> {
         decide: impl FnOnce(&Scope<'_>) -> T,
     ) -> Option<T> {
         let namespace = &self.key.namespace;
-        let assigned = cluster.security.iter().flat_map(|security| security.users.iter().flatten());
-        let prefixes =
-            assigned.flat_map(|it| it.prefixes.iter().map(|prefix| (&*it.namespace, prefix.as_str())));
+        let assigned = cluster.security.as_ref().map(prefixes).unwrap_or_default();
         let has_created = |name: &str| {
             self.context
                 .index
                 .has_created(namespace, &KafkaEntity { cluster: key.clone(), name: name.to_owned() })
         };
-        (*namespace != key.namespace).then(|| {
-            decide(&Scope { namespace, prefixes: &Vec::from_iter(prefixes), has_created: &has_created })
-        })
+        (*namespace != key.namespace)
+            .then(|| decide(&Scope { namespace, prefixes: &assigned, has_created: &has_created }))
     }
 
     /// Deletes the ACLs that the namespace may not grant, whatever the spec says.
@@ -184,7 +195,7 @@ impl UserReconciler<'_> {
         entity: &KafkaEntity,
         cluster: &ClusterEntry,
     ) -> Result<(), ReconcileError> {
-        if self.key.namespace == entity.cluster.namespace || !finalizer::is_set(self.object) {
+        if self.key.namespace == entity.cluster.namespace {
             return Ok(());
         }
         let existing = acls::describe(admin, &acls::of_principal(principal(&entity.name))).await?;
@@ -194,6 +205,19 @@ impl UserReconciler<'_> {
         if let Some(refused) = refused.filter(|refused| !refused.is_empty()) {
             acls::delete(admin, &Vec::from_iter(refused.iter().cloned().map(AclFilter::from))).await?;
             self.warn("AclsRevoked", UserChange::DeleteAcls(refused).to_string()).await;
+        }
+        Ok(())
+    }
+
+    /// Takes away the rights that the spec no longer gives, for a User whose Secret prevents other changes.
+    async fn apply_restrictions(&self, admin: &Admin, user: &ValidatedUser) -> Result<(), ReconcileError> {
+        if self.status.principal.is_none() {
+            return Ok(());
+        }
+        let existing = acls::describe(admin, &acls::of_principal(principal(&user.name))).await?;
+        for change in restrictions(&user.acls, &existing) {
+            apply::execute(admin, &user.name, &Credential::External, &change).await?;
+            self.event(change.reason(), change.to_string()).await;
         }
         Ok(())
     }
@@ -220,15 +244,27 @@ impl UserReconciler<'_> {
         if secret.as_ref().is_some_and(|secret| ownership_conflict(&secret.metadata, &uid).is_some()) {
             let message =
                 format!("Secret {name} does not belong to this User; delete it, or rename the User");
+            self.apply_restrictions(admin, &user).await?;
             return self.wait_for(Problem::new("SecretConflict", message)).await;
         }
         let current = secret.as_ref().map(files).unwrap_or_default();
         let settings = match ClientSettings::new(&user, access, &current, now.as_second().unsigned_abs()) {
             Ok(settings) => settings,
-            Err(problem) => return self.wait_for(problem).await,
+            Err(problem) => {
+                self.apply_restrictions(admin, &user).await?;
+                return self.wait_for(problem).await;
+            }
         };
 
         let observed = observe(admin, &user.name).await?;
+        // A password that works is replaced only if the new one can be stored.
+        if settings.is_new && !observed.passwords.is_empty() {
+            let checked = self.write_secret(secret.clone(), &settings.files(), true).await;
+            if checked.is_err() {
+                self.apply_restrictions(admin, &user).await?;
+            }
+            checked?;
+        }
         let needs_defaults = self.key.namespace != entity.cluster.namespace && !user.quotas.is_empty();
         let defaults =
             if needs_defaults { apply::quotas(admin, QuotaMatch::Default).await? } else { Quotas::new() };
@@ -237,7 +273,7 @@ impl UserReconciler<'_> {
         });
         let outcome = apply(admin, &user, &settings, observed).await;
         // Last, so that a pod that waits for the Secret can log in at once.
-        let written = self.write_secret(secret, &settings.files()).await;
+        let written = self.write_secret(secret, &settings.files(), false).await;
         for change in &outcome.applied {
             self.event(change.reason(), change.to_string()).await;
         }
@@ -278,7 +314,7 @@ impl UserReconciler<'_> {
     }
 
     /// Fails with a conflict if the Secret is no longer `read`, so that one of another application is never overwritten.
-    async fn write_secret(&self, read: Option<Secret>, wanted: &Files) -> kube::Result<()> {
+    async fn write_secret(&self, read: Option<Secret>, wanted: &Files, dry_run: bool) -> kube::Result<()> {
         let owner = self.object.controller_owner_ref(&()).unwrap_or_default();
         let encode = |(name, text): (&String, &millrace_security::Secret)| {
             (name.clone(), ByteString(text.expose().into()))
@@ -293,11 +329,7 @@ impl UserReconciler<'_> {
                 ..ObjectMeta::default()
             };
             let secret = Secret { metadata, data: Some(data), ..Secret::default() };
-            return self
-                .secrets()
-                .create(&PostParams { field_manager, dry_run: false }, &secret)
-                .await
-                .map(drop);
+            return self.secrets().create(&PostParams { field_manager, dry_run }, &secret).await.map(drop);
         };
         let mut owners = read.owner_references().to_vec();
         if owners.iter().all(|other| other.uid != owner.uid) {
@@ -311,7 +343,7 @@ impl UserReconciler<'_> {
         }
         let metadata = json!({ "resourceVersion": read.resource_version(), "ownerReferences": owners });
         let patch = Patch::Merge(json!({ "metadata": metadata, "data": changes }));
-        let params = PatchParams { field_manager, ..PatchParams::default() };
+        let params = PatchParams { field_manager, dry_run, ..PatchParams::default() };
         self.secrets().patch(&read.name_any(), &params, &patch).await.map(drop)
     }
 
@@ -328,13 +360,18 @@ impl UserReconciler<'_> {
         Ok(())
     }
 
-    /// Removes the user from the brokers, unless another User continues with its principal, or the cluster is gone.
+    /// Removes the user from the brokers, unless another User has taken over its principal, or the cluster is gone.
     async fn remove_user(&self, entity: &KafkaEntity) -> Result<(), ReconcileError> {
         let (index, key) = (&self.context.index, &entity.cluster);
-        if index.owner(&index.users, entity).is_some_and(|owner| owner != self.key)
-            || !self.cluster_remains(key).await?
-        {
+        let successor = index.owner(&index.users, entity).filter(|owner| *owner != self.key);
+        let is_taken_over = successor.as_ref().is_some_and(|it| self.controller.applied.lock().contains(it));
+        if is_taken_over || !self.cluster_remains(key).await? {
             return Ok(());
+        }
+        // A successor that takes longer is queued when this User goes, and creates its ACLs then.
+        let deleted = self.object.meta().deletion_timestamp.as_ref();
+        if successor.is_some() && deleted.is_some_and(|it| may_have_successor(it.0, Timestamp::now())) {
+            return Err(ReconcileError::Postponed(SUCCESSOR_WAIT));
         }
         let cluster =
             index.cluster(key).ok_or_else(|| Problem::new("ClusterUnreadable", invalid_cluster(key)))?;

@@ -1,28 +1,45 @@
-//! What a User outside the namespace of its cluster may grant itself. Has no side effects.
+//! What a namespace may grant and manage in a secured cluster of another. Has no side effects.
 
 use std::collections::BTreeSet;
 
-use millrace_metadata::acls::{Acl, PatternType, ResourceKind, WILDCARD};
+use millrace_crds::SecuritySpec;
+use millrace_metadata::acls::{Acl, PatternType, PermissionType, ResourceKind, WILDCARD};
 
 use super::validate::{Quotas, ValidatedUser};
 use crate::problem::Problem;
 
 pub const NOT_ALLOWED: &str = "NotAllowed";
 
+/// The value of [`Scope::prefixes`].
+pub fn prefixes(security: &SecuritySpec) -> Vec<(&str, &str)> {
+    let assigned = security.users.iter().flatten();
+    assigned
+        .flat_map(|it| it.prefixes.iter().map(move |prefix| (it.namespace.as_str(), prefix.as_str())))
+        .collect()
+}
+
 /// The resources of one namespace in a cluster of another.
 pub struct Scope<'a> {
     pub namespace: &'a str,
     /// Each prefix in the cluster's `spec.security.users`, after its namespace.
     pub prefixes: &'a [(&'a str, &'a str)],
-    /// Whether a Topic in the namespace has created this topic. A Topic can adopt any topic, so that is not enough.
+    /// Whether a Topic in the namespace has created this topic. It is not enough that one names it.
     pub has_created: &'a dyn Fn(&str) -> bool,
 }
 
 impl Scope<'_> {
-    /// Why the namespace may not have this ACL.
+    /// Why the namespace may not have this ACL. A denial only restricts its own user, so it is never refused.
     pub fn refusal(&self, acl: &Acl) -> Option<String> {
-        let (namespace, name) = (self.namespace, &acl.name);
-        let noun = match acl.kind {
+        if acl.permission == PermissionType::DENY {
+            return None;
+        }
+        self.refusal_of_name(acl.kind, &acl.name, acl.pattern == PatternType::LITERAL)
+    }
+
+    /// Why a name or prefix does not belong to the namespace. If assigned prefixes overlap, the longest decides.
+    pub fn refusal_of_name(&self, kind: ResourceKind, name: &str, is_literal: bool) -> Option<String> {
+        let namespace = self.namespace;
+        let noun = match kind {
             ResourceKind::TOPIC => "topic",
             ResourceKind::GROUP => "group",
             ResourceKind::TRANSACTIONAL_ID => "transactional id",
@@ -31,14 +48,14 @@ impl Scope<'_> {
         if name == WILDCARD {
             return Some(format!("{noun} * is allowed only in the namespace of the cluster"));
         }
-        let mut assigned = self.prefixes.iter().filter(|(_, prefix)| name.starts_with(prefix)).peekable();
-        let is_assigned = assigned.peek().is_some();
-        if assigned.any(|(owner, _)| *owner == namespace) {
-            return None;
-        }
-        let is_literal = acl.pattern == PatternType::LITERAL;
-        let reason = match acl.kind {
-            _ if is_assigned => "has a prefix of another namespace".to_owned(),
+        let assigned = || self.prefixes.iter().map(|it| it.1);
+        let is_own = |prefix: &str| self.prefixes.iter().any(|it| it.0 == namespace && it.1 == prefix);
+        let longest = assigned().filter(|it| name.starts_with(*it)).max_by_key(|it| it.len());
+        let includes_foreign = !is_literal && assigned().any(|it| it.starts_with(name) && !is_own(it));
+        let reason = match kind {
+            _ if includes_foreign => "includes a prefix of another namespace".to_owned(),
+            _ if longest.is_some_and(is_own) => return None,
+            _ if longest.is_some() => "has a prefix of another namespace".to_owned(),
             ResourceKind::TOPIC if is_literal && (self.has_created)(name) => return None,
             ResourceKind::TOPIC if is_literal => {
                 format!("was not created by a Topic in namespace {namespace}")
@@ -50,8 +67,8 @@ impl Scope<'_> {
         Some(format!("{noun}{} {name:?} {reason}", if is_literal { "" } else { " prefix" }))
     }
 
-    /// Removes what the user may not have, and returns why. If anything is refused, the user gains no ACL: the rest may
-    /// rely on a refused denial. `defaults` are the cluster's quotas for all users.
+    /// Removes what the user may not have, and returns why. If anything is refused, the user gains only denials.
+    /// `defaults` are the cluster's quotas for all users.
     pub fn restrict(
         &self,
         user: &mut ValidatedUser,
@@ -62,7 +79,10 @@ impl Scope<'_> {
         let hint =
             if reasons.is_empty() { "" } else { "; the cluster assigns prefixes in spec.security.users" };
         if !reasons.is_empty() {
-            user.acls.retain(|acl| existing.contains(acl) && self.refusal(acl).is_none());
+            user.acls.retain(|acl| {
+                acl.permission == PermissionType::DENY
+                    || (existing.contains(acl) && self.refusal(acl).is_none())
+            });
         }
         user.quotas.retain(|key, value| {
             let exceeded = defaults.get(key).filter(|default| *value > **default);
@@ -121,6 +141,32 @@ mod tests {
             assert!(message.as_ref().is_some_and(|it| it.contains(reason)), "{spec}: {message:?}");
             assert!(user.acls.is_empty() && user.quotas.is_empty(), "{spec}: {user:?}");
         }
+    }
+
+    #[test]
+    fn the_longest_prefix_decides_who_has_a_name() {
+        let prefixes = [("shop", "shop-"), ("eu", "shop-eu-"), ("shop", "both-"), ("eu", "both-")];
+        let has_created = |_: &str| false;
+        let allows = |namespace: &'static str, name: &str, is_literal: bool| {
+            let scope = Scope { namespace, prefixes: &prefixes, has_created: &has_created };
+            scope.refusal_of_name(ResourceKind::TOPIC, name, is_literal).is_none()
+        };
+        assert!(allows("shop", "shop-e", true) && allows("shop", "shop-us-", false));
+        assert!(!allows("shop", "shop-eu-1", true) && !allows("shop", "shop-", false));
+        assert!(allows("eu", "shop-eu-", false) && !allows("eu", "shop-1", true));
+        assert!(allows("shop", "both-", false) && allows("eu", "both-", false));
+    }
+
+    #[test]
+    fn a_refused_user_gains_its_denials() {
+        let has_created = |_: &str| false;
+        let scope = Scope { namespace: "shop", prefixes: &[], has_created: &has_created };
+        let mut refused = user("shop", "consume: [{topic: orders}]").unwrap();
+        let denial = Acl { permission: PermissionType::DENY, ..refused.acls.first().unwrap().clone() };
+        refused.acls.insert(denial.clone());
+        assert_eq!(scope.refusal(&denial), None);
+        assert!(scope.restrict(&mut refused, &BTreeSet::new(), &Quotas::new()).is_some());
+        assert_eq!(refused.acls, BTreeSet::from([denial]));
     }
 
     #[test]

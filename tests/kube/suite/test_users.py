@@ -195,15 +195,21 @@ def test_a_cluster_without_security_is_named(secured):
 
 def test_another_namespace_gets_only_its_own_topics(secured, shop, millrace):
     output(millrace("topics create unmanaged"))
-    shop.apply("\n".join(topic(name, clusterRef=MAIN) for name in ["visits", "unmanaged", "other"]))
-    shop.wait_ready("topic/visits", "topic/unmanaged")
-    # Its Topic waits for the one in the cluster's namespace, and takes over from it.
+    shop.apply("\n".join(topic(name, clusterRef=MAIN, deletionPolicy="Delete") for name in ["visits", "unmanaged", "other"]))
+    shop.apply(resource("ConsumerGroup", "theirs", {"clusterRef": MAIN}))
+    shop.wait_ready("topic/visits")
+    shop.wait_condition("topic unmanaged", "Ready", "False", "NotAllowed")
+    shop.wait_condition("consumergroup theirs", "Ready", "False", "NotAllowed")
+    # Its Topic waits for the one in the cluster's namespace, and cannot take over from it.
     secured.kubectl("delete topic other --timeout=30s")
-    shop.wait_ready("topic/other")
+    shop.wait_condition("topic other", "Ready", "False", "NotAllowed")
     for number, name in enumerate(["*", "unmanaged", "other"]):
         shop.apply(user(f"greedy-{number}", clusterRef=MAIN, consume=[{"topic": "visits"}, {"topic": name}]))
         assert name in shop.wait_condition(f"user greedy-{number}", "Ready", "False", "NotAllowed")["message"]
         assert resources_with_acls(millrace, f"users-shop/greedy-{number}") == set()
+
+    shop.kubectl("delete topic unmanaged other --timeout=30s")
+    assert {"unmanaged", "other"} <= visible(millrace, secret(secured, "admin"))
 
     # It has the name of a User in the cluster's namespace.
     consume = [{"topic": "visits", "group": "users-shop/readers"}, {"topicPrefix": "shop-"}]
@@ -217,6 +223,7 @@ def test_another_namespace_gets_only_its_own_topics(secured, shop, millrace):
 
     shop.kubectl("annotate user password millrace.dev/pause=true")
     shop.wait_condition("user password", "Paused", "True", "Annotated")
+    shop.kubectl("""patch user password --type merge -p '{"metadata": {"finalizers": null}}'""")
     secured.kubectl("""patch brokercluster main --type merge -p '{"spec": {"security": {"users": []}}}'""")
     loses({"visits", "users-shop/readers"})
     shop.kubectl("delete topic visits --timeout=30s")
