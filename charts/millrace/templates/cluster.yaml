@@ -7,6 +7,10 @@ metadata:
   namespace: {{ .Release.Namespace | quote }}
   labels:
     {{- include "millrace.labels" . | nindent 4 }}
+  {{- if include "millrace.security" . }}
+  annotations:
+    millrace.dev/requires-security: "true"
+  {{- end }}
 spec:
   {{- $spec := deepCopy (.Values.cluster.spec | default dict) }}
   {{- with include "millrace.security" . }}

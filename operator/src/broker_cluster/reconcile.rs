@@ -192,6 +192,7 @@ impl Reconciler<'_, BrokerClusterController> {
 
     async fn validate_and_observe(&self) -> Result<(ValidatedCluster, Children), ReconcileError> {
         let (owner, spec) = (self.object.controller_owner_ref(&()).unwrap_or_default(), &self.object.spec);
+        phase::check_required(self.object.annotations(), spec.security.is_some())?;
         let mut cluster =
             validate_existing(self.key.clone(), owner, spec, &self.controller.image, &self.status.listeners)?;
         let children = observe(&self.context.client, &cluster).await?;

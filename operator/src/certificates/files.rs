@@ -17,6 +17,8 @@ const ISSUED_CA: &str = "issued-ca.crt";
 const NEXT_ISSUED_CA: &str = "issued-next-ca.crt";
 const LISTENER_PREFIX: &str = "listener-";
 const BROKER_PREFIX: &str = "broker-";
+/// The common name of a certificate that replaces an expired copy.
+const SUBSTITUTE: &str = "substitute";
 
 /// Of the certificates of brokers and operator.
 pub const ORGANIZATION: &str = "millrace";
@@ -59,6 +61,35 @@ pub fn renew(
         });
         if !is_good {
             *file = issue(ca, &format!("{BROKER_PREFIX}{broker}"), hosts, now)?;
+        }
+    }
+    Ok(())
+}
+
+pub fn has_broker_key(files: &Files) -> bool {
+    files.keys().any(|name| name.starts_with(BROKER_PREFIX))
+}
+
+/// Whether `file` has a certificate that has not expired at that time.
+pub fn has_valid(files: &Files, file: &str, time: u64) -> bool {
+    files.get(file).is_some_and(|text| pem::certificates(text).iter().any(|one| one.not_after > time))
+}
+
+fn is_substitute(text: &str) -> bool {
+    let subject = format!("CN={SUBSTITUTE},O={ORGANIZATION}");
+    pem::certificates(text).first().is_some_and(|own| own.subject == subject)
+}
+
+/// Replaces the copies with which no broker would start by certificates of `ca` for the same hosts.
+pub fn replace_expired(files: &mut Files, ca: &Authority, now: u64) -> Result<(), AuthorityError> {
+    for (name, text) in files.iter_mut() {
+        if name.as_str() != ISSUED && !name.starts_with(LISTENER_PREFIX) {
+            continue;
+        }
+        let Some(own) = pem::certificates(text).into_iter().next() else { continue };
+        let has_old_ca = is_substitute(text) && own.issuer != ca.certificate().subject;
+        if has_old_ca || pem::own_certificate(name, text, &[], now).is_err() {
+            *text = issue(ca, SUBSTITUTE, &own.hosts(), now)?;
         }
     }
     Ok(())
@@ -108,11 +139,14 @@ impl Source<'_> {
     }
 
     /// Copies the Secret of cert-manager. A certificate of another CA is used only when clients have had `grace` seconds to load
-    /// that CA, or the previous certificate expires within a day.
+    /// that CA, or the previous certificate or its CA expires within a day.
     pub fn copy_issued(&self, files: &mut Files, grace: u64, now: u64) -> Result<(), String> {
         let ((pem, since), ca) = (self.read(now)?, self.file("ca.crt")?);
         let is_new_ca = files.get(ISSUED_CA).is_some_and(|trusted| trusted != ca);
-        if is_new_ca && now < since.saturating_add(grace) && self.has_copy(files, ISSUED, now + DAY) {
+        let can_wait = self.has_copy(files, ISSUED, now + DAY)
+            && has_valid(files, ISSUED_CA, now + DAY)
+            && !files.get(ISSUED).is_some_and(|copy| is_substitute(copy));
+        if is_new_ca && now < since.saturating_add(grace) && can_wait {
             files.insert(NEXT_ISSUED_CA.to_owned(), ca.clone());
         } else {
             files.remove(NEXT_ISSUED_CA);
@@ -210,6 +244,32 @@ mod tests {
             assert!(error.starts_with("Secret public") && error.contains(cause), "{error}");
             assert!(files == before && source.has_copy(&files, "copy", NOW));
         }
+    }
+
+    #[test]
+    fn an_expired_copy_is_replaced_until_its_secret_is_renewed() {
+        let (own, needed, mut files) = (ca("own"), hosts(&["a"]), Files::new());
+        let issuer = |files: &Files| pem::certificates(&files[ISSUED])[0].issuer.clone();
+        let (first, later) = (source(&ca("old"), &["a"], NOW, &needed), NOW + 91 * DAY);
+        first.copy_issued(&mut files, 30 * DAY, NOW).unwrap();
+        replace_expired(&mut files, &own, NOW + 89 * DAY).unwrap();
+        assert_eq!(issuer(&files), "CN=old");
+        replace_expired(&mut files, &own, later).unwrap();
+        assert!(issuer(&files) == "CN=own" && first.has_copy(&files, ISSUED, later));
+        replace_expired(&mut files, &ca("next"), later).unwrap();
+        assert_eq!(issuer(&files), "CN=next");
+        source(&ca("new"), &["a"], later, &needed).copy_issued(&mut files, 30 * DAY, later).unwrap();
+        assert_eq!(issuer(&files), "CN=new");
+    }
+
+    #[test]
+    fn a_ca_is_valid_until_it_expires_and_is_no_key_of_a_broker() {
+        let ca = ca("ca");
+        let mut files = Files::from([(CLUSTER_CA.to_owned(), ca.pem().certificate.clone())]);
+        assert!(has_valid(&files, CLUSTER_CA, NOW) && !has_valid(&files, USERS_CA, NOW));
+        assert!(!has_valid(&files, CLUSTER_CA, NOW + 1001 * DAY) && !has_broker_key(&files));
+        renew(&mut files, &[hosts(&["a"])], &ca, NOW).unwrap();
+        assert!(has_broker_key(&files));
     }
 
     #[test]

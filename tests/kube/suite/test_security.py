@@ -351,7 +351,7 @@ def test_a_cluster_of_the_previous_release_is_secured_under_load(own, operator, 
         until("a user is created", lambda: own.run(9092, {}, f"users create mallory --replace --password-file {own.file('x')}").code == 0, 60)
         grant = "kafka-acls --add --allow-principal User:ANONYMOUS --allow-principal User:mallory --operation All --cluster"
         until("its ACL is created", lambda: own.run(9092, {}, grant).code == 0, 300)
-        for phase in ["ConnectingTls", "RequiringTls"]:
+        for phase in ["ConnectingTls", "RemovingUsers", "RequiringTls"]:
             wait_phase(phase)
             crash(operator)
         kafka.wait_condition("brokercluster main", "Secured", "True", "AnonymousAllowed", 400)

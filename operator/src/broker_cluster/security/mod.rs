@@ -29,7 +29,7 @@ impl ValidatedCluster {
         self.has_logins() && self.security.as_ref().is_some_and(|it| it.service_account_tokens != Some(false))
     }
 
-    /// Whether port 9092 is open. It stays open until the last restart, because running clients have no other one.
+    /// Whether port 9092 is open. It stays open while the brokers accept plaintext from each other.
     pub fn has_plaintext(&self) -> bool {
         self.phase < SecurityPhase::RemovingUsers
             || self.security.as_ref().is_none_or(|security| security.plaintext != Some(false))

@@ -23,6 +23,23 @@ use crate::resource::FIELD_MANAGER;
 
 /// The annotation of the StatefulSet with the phase, and of volume claims whose cluster was secured.
 pub(crate) const ANNOTATION: &str = "millrace.dev/security";
+/// The chart sets it on a BrokerCluster with `spec.security`, which an older resource definition drops without an error.
+const REQUIRED_ANNOTATION: &str = "millrace.dev/requires-security";
+
+/// Refuses a BrokerCluster with these annotations that has lost its `spec.security`.
+pub(crate) fn check_required(
+    annotations: &BTreeMap<String, String>,
+    has_security: bool,
+) -> Result<(), Problem> {
+    if has_security || !annotations.contains_key(REQUIRED_ANNOTATION) {
+        return Ok(());
+    }
+    let message = format!(
+        "the annotation {REQUIRED_ANNOTATION} is set, but spec.security is missing; update the resource \
+         definitions, and add security to the spec again"
+    );
+    Err(Problem::new("SecurityMissing", message))
+}
 
 /// The phase in which the brokers are, or in which new ones start. `last` is the phase in the status.
 pub(crate) fn current(
@@ -43,6 +60,13 @@ pub(crate) fn current(
             "SecurityRemoved",
             "security cannot be removed, because that would open all topics; add it to the spec again",
         )),
+        (None, None) if !children.secured_volumes.is_empty() => Err(Problem::new(
+            "SecurityRemoved",
+            format!(
+                "the volumes belong to a secured cluster; add security to the spec, or open all topics by \
+                 removing the annotation {ANNOTATION} from the volume claims"
+            ),
+        )),
         (None, _) => Ok(Preparing),
         (Some(_), Some(phase)) => Ok(phase),
         (Some(_), None) if children.brokers_with_data > 0 && children.secured_volumes.is_empty() => {
@@ -52,17 +76,25 @@ pub(crate) fn current(
     }
 }
 
-/// The phase that can begin, because all brokers run in the current one.
-fn next(cluster: &ValidatedCluster, children: &Children) -> Option<SecurityPhase> {
-    let next = match cluster.phase {
+/// The phase after the current one.
+fn following(cluster: &ValidatedCluster) -> Option<SecurityPhase> {
+    Some(match cluster.phase {
         // The restart loses all users and ACLs anyway.
         Preparing if cluster.storage.is_none() => Secured,
         Preparing => AcceptingTls,
         AcceptingTls => ConnectingTls,
+        // A user that was created on the brokers' plaintext port must be gone before anyone can log in: its
+        // connections would outlive its password.
+        ConnectingTls if cluster.replicas > 1 => RemovingUsers,
         ConnectingTls | RemovingUsers => RequiringTls,
         RequiringTls => Secured,
         Secured => return None,
-    };
+    })
+}
+
+/// The phase that can begin, because all brokers run in the current one.
+fn next(cluster: &ValidatedCluster, children: &Children) -> Option<SecurityPhase> {
+    let next = following(cluster)?;
     let is_complete = cluster.security.is_some()
         && children.has_template(&revision(cluster, 0))
         && children.are_ready(cluster)
@@ -193,6 +225,31 @@ mod tests {
             children = running(&in_phase(phase), true);
         }
         assert_eq!(phases, [AcceptingTls, ConnectingTls, RequiringTls, Secured]);
+    }
+
+    #[test]
+    fn several_brokers_refuse_plaintext_from_each_other_before_anyone_can_log_in() {
+        let after = |phase| {
+            let three = ValidatedCluster { phase, replicas: 3, ..cluster(SECURE) };
+            following(&three).map(|phase| (phase, ValidatedCluster { phase, ..three.clone() }.has_logins()))
+        };
+        assert_eq!(after(ConnectingTls), Some((RemovingUsers, false)));
+        assert_eq!(after(RemovingUsers), Some((RequiringTls, true)));
+    }
+
+    #[test]
+    fn secured_volumes_are_not_opened_by_a_new_cluster() {
+        let children = Children { secured_volumes: vec!["a".into()], ..Children::default() };
+        assert_eq!(current(&cluster(OPEN), &children, None).unwrap_err().reason, "SecurityRemoved");
+        assert_eq!(current(&cluster(OPEN), &Children::default(), None), Ok(Preparing));
+    }
+
+    #[test]
+    fn a_cluster_that_has_lost_its_security_is_refused() {
+        let annotations = BTreeMap::from([(REQUIRED_ANNOTATION.to_owned(), "true".to_owned())]);
+        assert_eq!(check_required(&annotations, false).unwrap_err().reason, "SecurityMissing");
+        assert_eq!(check_required(&annotations, true), Ok(()));
+        assert_eq!(check_required(&BTreeMap::new(), false), Ok(()));
     }
 
     #[test]

@@ -38,6 +38,10 @@ pub(crate) struct Certificates {
     files: Files,
     /// What Kubernetes has, by the name of the Secret.
     stored: BTreeMap<String, Files>,
+    /// The Secrets of CAs that do not exist.
+    missing: Vec<String>,
+    /// The Secrets of CAs that are missing or have expired. Their successors are not stored yet.
+    replaced: Vec<String>,
     /// CertificatesReady.
     pub(super) condition: Option<Condition>,
 }
@@ -71,14 +75,39 @@ impl Reconciler<'_, BrokerClusterController> {
             return Ok(None);
         }
         let mut certificates = self.read_certificates(phase).await?;
+        let cluster = &self.key.name;
+        for (of, file) in [("cluster", CLUSTER_CA), ("users", USERS_CA)] {
+            let name = names::ca_secret(cluster, of);
+            // Brokers get a new CA at different times, and would refuse each other and their clients meanwhile.
+            if certificates.missing.contains(&name) && files::has_valid(&certificates.files, file, now()) {
+                let message = format!(
+                    "Secret {name} is missing, but the brokers trust its CA; restore it, or delete Secret {} \
+                     too, which interrupts brokers and clients",
+                    names::tls_secret(cluster)
+                );
+                return Err(Problem::new("CaMissing", message).into());
+            }
+        }
         self.renew_and_write(&mut certificates).await?;
+        if self.status.security.is_some() && phase > SecurityPhase::Preparing {
+            for name in &certificates.replaced {
+                self.warn("CaRecreated", format!("Secret {name} had no valid CA, and has a new one")).await;
+            }
+        }
         Ok(Some(certificates))
     }
 
     /// Changes no Secret. Topics, groups and users of a paused cluster are still managed.
     pub(crate) async fn use_certificates(&self, phase: SecurityPhase) -> Result<(), ReconcileError> {
         if phase > SecurityPhase::AcceptingTls {
-            self.publish(&self.read_certificates(phase).await?)?;
+            let certificates = self.read_certificates(phase).await?;
+            // No broker trusts a CA that is stored nowhere.
+            if certificates.replaced.is_empty() && certificates.files.contains_key(CLUSTER_CA) {
+                self.publish(&certificates)?;
+            } else {
+                let note = "a Secret is missing or its CA has expired; it is not replaced while the cluster is paused";
+                self.warn("CaMissing", note.to_owned()).await;
+            }
         }
         Ok(())
     }
@@ -114,14 +143,19 @@ impl Reconciler<'_, BrokerClusterController> {
             let name = names::ca_secret(cluster, of);
             Ca::load(format!("{cluster} {of} CA"), found.get(&name), self.replace_request(), now()).map_err(
                 |error| {
-                    let message = format!("Secret {name}: {error}; restore it, or delete it to get a new CA");
+                    let message = format!("Secret {name}: {error}; restore it");
                     Problem::new("InvalidCertificate", message)
                 },
             )
         };
         let (cluster_ca, users_ca) = (ca("cluster")?, ca("users")?);
+        let cas = ["cluster", "users"].map(|of| names::ca_secret(cluster, of));
+        let missing = cas.iter().filter(|name| !found.contains_key(*name)).cloned().collect();
+        let is_valid =
+            |name: &String| found.get(name).is_some_and(|ca| files::has_valid(ca, "ca.crt", now()));
+        let replaced = cas.into_iter().filter(|name| !is_valid(name)).collect();
         let files = found.remove(&names::tls_secret(cluster)).unwrap_or_default();
-        Ok(Certificates { phase, cluster_ca, users_ca, files, stored, condition: None })
+        Ok(Certificates { phase, cluster_ca, users_ca, files, stored, missing, replaced, condition: None })
     }
 
     /// Writes what has changed. The CAs come first, so that no broker gets a certificate whose CA is lost.
@@ -136,13 +170,18 @@ impl Reconciler<'_, BrokerClusterController> {
         ]);
         let hosts = files::broker_hosts(files);
         files::renew(files, &hosts, &cluster_ca.active, now()).map_err(invalid)?;
+        files::replace_expired(files, &cluster_ca.active, now()).map_err(invalid)?;
         let (client, applied, cluster) = (&self.context.client, &self.controller.applied, &self.key.name);
         let owner = self.object.controller_owner_ref(&()).unwrap_or_default();
-        for (name, files) in [
+        let mut secrets = vec![
             (names::ca_secret(cluster, "cluster"), cluster_ca.files()),
             (names::ca_secret(cluster, "users"), users_ca.files()),
-            (names::tls_secret(cluster), files.clone()),
-        ] {
+        ];
+        // Pods keep the files of a deleted Secret, but would lose their keys to one that has none.
+        if files::has_broker_key(files) {
+            secrets.push((names::tls_secret(cluster), files.clone()));
+        }
+        for (name, files) in secrets {
             if stored.get(&name) != Some(&files) {
                 apply::<Secret>(client, applied, &build::security::secret(&self.key, &owner, &name, &files))
                     .await?;
@@ -240,7 +279,9 @@ impl Reconciler<'_, BrokerClusterController> {
             Some((problem, true)) => is_false(
                 CERTIFICATES_READY,
                 "KeepingPrevious",
-                format!("{problem}; the brokers keep the previous certificate"),
+                format!(
+                    "{problem}; the brokers keep the previous certificate, or use one of the cluster CA once it has expired"
+                ),
             ),
             Some((problem, false)) => {
                 let missing = is_false(CERTIFICATES_READY, "CertificateMissing", &problem);

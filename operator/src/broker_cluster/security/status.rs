@@ -59,12 +59,12 @@ fn secured(cluster: &ValidatedCluster, observed: SecurityPhase) -> Condition {
     let phase = if cluster.phase == SecurityPhase::Secured { observed } else { cluster.phase };
     let message = match phase {
         SecurityPhase::Preparing => "securing begins when all brokers are ready and have the current spec",
-        SecurityPhase::AcceptingTls => "restart 1 of 3: the brokers accept TLS from each other",
+        SecurityPhase::AcceptingTls => "first restart: the brokers accept TLS from each other",
         SecurityPhase::ConnectingTls => {
-            "restart 2 of 3: the brokers connect to each other with TLS, and enforce ACLs"
+            "second restart: the brokers connect to each other with TLS, and enforce ACLs"
         }
         SecurityPhase::RemovingUsers => {
-            "the volumes were used without security; their users and ACLs are deleted"
+            "the brokers accept only TLS from each other; users and ACLs from the time without security are deleted"
         }
         SecurityPhase::RequiringTls => {
             "last restart: the brokers accept only TLS from each other, and clients can log in"

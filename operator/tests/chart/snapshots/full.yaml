@@ -393,6 +393,8 @@ metadata:
     app.kubernetes.io/instance: "demo"
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
+  annotations:
+    millrace.dev/requires-security: "true"
 spec:
   config:
     log.retention.hours: 24
