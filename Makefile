@@ -10,7 +10,7 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive test test-all test-rest test-rust test-clients test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive test test-all test-rest test-long test-rust test-clients test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -74,8 +74,11 @@ test: ## run the Rust tests of broker and operator, and the tutorial with real c
 test-all: build ## run all tests that this machine supports: also Kubernetes, the client matrix and the comparisons with Kafka
 	tests/bin/test-all
 
-test-rest: build ## run the tests that `make test-all` adds to `make test`
+test-rest: build ## run the tests that CI adds to `make test`
 	tests/bin/test-all --only rest
+
+test-long: build ## run the tests that CI has no time for
+	tests/bin/test-all --only long
 
 test-rust: build ## run all Rust tests
 	tests/bin/test-all --only rust

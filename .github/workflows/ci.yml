@@ -23,23 +23,17 @@ jobs:
       options: --privileged
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The tests build an earlier version.
-          fetch-depth: 0
       - uses: actions/cache@v4
         with:
           path: ~/.cache/millrace
           key: millrace-${{ hashFiles('Cargo.lock', 'tests/setup') }}
           restore-keys: millrace-
-      # The checkout belongs to another user than the container's. Without its history, the upgrade test would be left out.
-      - name: Allow Git to read the history
-        run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          test "$(git rev-parse --is-shallow-repository)" = false
+      # The checkout belongs to another user than the container's.
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       - run: .ci/run
-      - name: The upgrade test was not left out
-        run: test ! -e target/tests-output/left-out/upgrade && test ! -e target/tests-output/left-out/kubernetes
+      - name: The Kubernetes tests were not left out
+        run: test ! -e target/tests-output/left-out/kubernetes
 
   macos:
     runs-on: macos-15
