@@ -106,6 +106,12 @@ impl Access {
         })
     }
 
+    /// Whether the client may act as some node. Not audited.
+    pub(crate) fn is_node(&self) -> bool {
+        let is_bound = |it: &Checker| it.authorization.authorizer.may_act_as(&it.source.requester.principal, -1);
+        self.allows(Operation::CLUSTER_ACTION, Resource::CLUSTER) && self.0.as_deref().is_none_or(is_bound)
+    }
+
     /// Checks that the client may send a request in the name of the node `id`. A negative one means any node.
     pub(crate) fn check_node(&self, id: i32) -> Result<(), ErrorCode> {
         self.check(Operation::CLUSTER_ACTION, Resource::CLUSTER)?;

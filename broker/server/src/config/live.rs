@@ -64,7 +64,7 @@ impl LiveConfig {
         let config = layers.resolve(&layers.settings, |values| listeners(values, &mut warnings));
         let config = config.map_err(|(key, reason)| layers.settings.error(key, &reason))?;
         warnings.extend(config.listener_warnings(config.properties.keys()));
-        warnings.extend(super::tls::warning(&config));
+        warnings.extend(super::tls::warnings(&config));
         if config.cluster.ignores_zookeeper {
             warnings.push(format!("{OWN_CLUSTER}. {OWN_CLUSTER_HELP}"));
         }

@@ -73,7 +73,7 @@ pub(super) fn node_access(
     let get = |key: &'static str| {
         let listeners = [
             (&cluster.inter_broker_listener, cluster.inter_broker_protocol, cluster.is_broker),
-            (&cluster.controller_listener, cluster.controller_protocol, !cluster.quorum.is_only_voter()),
+            (&cluster.controller_listener, cluster.controller_protocol, !cluster.controller_listener.is_empty()),
         ];
         let other = listeners
             .into_iter()
@@ -112,13 +112,14 @@ fn settings(
     TlsSettings::new(get).map_err(|error| (error.key, format!("listener {listener}: {}", error.reason)))
 }
 
-/// Names `ssl.*` settings that do not apply, or a migration that leaves a listener open.
-pub(super) fn warning(config: &ServerConfig) -> Option<String> {
-    if config.tls.iter().any(|tls| tls.nodes.migration.is_some()) {
-        return Some(format!(
-            "anyone who reaches a listener for nodes has all permissions until {MIGRATION} is removed"
-        ));
-    }
+/// Names a migration that leaves a listener open, and `ssl.*` settings that do not apply.
+pub(super) fn warnings(config: &ServerConfig) -> impl Iterator<Item = String> {
+    let is_open = config.tls.iter().any(|tls| tls.nodes.migration.is_some());
+    let open = format!("anyone who reaches a listener for nodes has all permissions until {MIGRATION} is removed");
+    is_open.then_some(open).into_iter().chain(without_effect(config))
+}
+
+fn without_effect(config: &ServerConfig) -> Option<String> {
     let has_own = |listener: &str| {
         let mut keys = config.properties.keys().filter_map(|name| listener_key(name));
         keys.any(|(of, key)| key == CLIENT_AUTH && simplified(of) == simplified(listener))

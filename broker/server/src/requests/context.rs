@@ -4,7 +4,6 @@ use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use millrace_metadata::acls::{Operation, Resource};
 use millrace_network::Identity;
 use millrace_protocol::ApiKey;
 
@@ -59,7 +58,7 @@ impl RequestContext {
 
     /// Whether the client may act as a node of the cluster.
     pub(super) fn is_from_node(&self) -> bool {
-        self.access.allows(Operation::CLUSTER_ACTION, Resource::CLUSTER)
+        self.access.is_node()
     }
 
     /// For requests to the controller on behalf of this client.
