@@ -107,7 +107,12 @@ impl Brokers {
     /// For clients that produce to [`TOPIC`], and do not consume.
     pub(super) fn target(&self) -> Target {
         let addresses: Vec<_> = self.ids().map(|id| address(id, PORT).to_string()).collect();
-        Target { bootstrap_servers: addresses.join(","), topic: TOPIC.to_owned(), group: String::new() }
+        Target {
+            bootstrap_servers: addresses.join(","),
+            topic: TOPIC.to_owned(),
+            group: String::new(),
+            login: None,
+        }
     }
 
     /// Creates a topic with these replicas for each partition, and waits until all brokers know it. The first replica leads.

@@ -18,6 +18,8 @@ use super::RECOVERY_MAX;
 use super::history::{ClientHistory, Event};
 
 pub(super) const SEND_INTERVAL: Duration = Duration::from_millis(5);
+pub(super) const USER: &str = "application";
+pub(super) const PASSWORD: &str = "application-secret";
 const POLL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Where clients connect, and what they read and write.
@@ -27,6 +29,41 @@ pub(super) struct Target {
     pub(super) topic: String,
     /// Empty if the clients only produce.
     pub(super) group: String,
+    /// Where the clients connect instead of `bootstrap_servers`, which then only the checks use.
+    pub(super) login: Option<Login>,
+}
+
+/// Listeners with `SASL_SSL`, at which [`USER`] logs in with SCRAM-SHA-512.
+#[derive(Debug, Clone)]
+pub(super) struct Login {
+    pub(super) bootstrap_servers: String,
+    /// The file with the trusted certificates.
+    pub(super) ca: PathBuf,
+}
+
+impl Login {
+    pub(super) fn properties(&self) -> Vec<(&str, &str)> {
+        vec![
+            ("bootstrap.servers", &self.bootstrap_servers),
+            ("security.protocol", "SASL_SSL"),
+            ("ssl.truststore.location", self.ca.to_str().unwrap()),
+            ("sasl.mechanism", "SCRAM-SHA-512"),
+            ("sasl.username", USER),
+            ("sasl.password", PASSWORD),
+        ]
+    }
+}
+
+impl Target {
+    fn properties(&self) -> Vec<(&str, &str)> {
+        self.login
+            .as_ref()
+            .map_or_else(|| vec![("bootstrap.servers", &*self.bootstrap_servers)], Login::properties)
+    }
+
+    pub(super) fn producer_config(&self) -> ProducerConfig {
+        ProducerConfig::from_properties(self.properties()).unwrap()
+    }
 }
 
 /// The library of a client program.
@@ -43,14 +80,7 @@ impl Library {
     pub(super) fn command(self) -> Option<Command> {
         let cache = paths::cache();
         match self {
-            Self::Java => {
-                let classes = cache.join("java");
-                let class_path = format!("{}:{}/*", classes.display(), cache.join("kafka-libs").display());
-                let mut java = Command::new("java");
-                java.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &class_path]);
-                java.arg("ContinuousClient");
-                installed(classes.join("ContinuousClient.class")).and(Some(java))
-            }
+            Self::Java => java("ContinuousClient"),
             Self::Sarama => {
                 let mut go = Command::new(installed(cache.join("bin/matrix-go"))?);
                 go.arg("continuous");
@@ -60,6 +90,15 @@ impl Library {
             Self::KafkaPython => python("kafka-python-3", "continuous_kafka_python.py"),
         }
     }
+}
+
+/// The command that runs a class of `tests/java`; `None` if it is not installed.
+pub(super) fn java(class: &str) -> Option<Command> {
+    let (classes, libs) = (paths::cache().join("java"), paths::cache().join("kafka-libs"));
+    let class_path = format!("{}:{}/*", classes.display(), libs.display());
+    let mut java = Command::new("java");
+    java.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &class_path, class]);
+    installed(classes.join(format!("{class}.class"))).and(Some(java))
 }
 
 /// The command that runs a script of `tests/python/clients`; `None` if its environment is not installed.
@@ -139,6 +178,10 @@ impl Client {
         let errors = std::fs::File::create(&log).unwrap();
         command.args([name, &target.topic]).args(Some(&target.group).filter(|group| !group.is_empty()));
         command.env("MATRIX_BOOTSTRAP", &target.bootstrap_servers);
+        if let Some(Login { bootstrap_servers, ca }) = &target.login {
+            command.env("MATRIX_BOOTSTRAP", bootstrap_servers).env("MATRIX_CA", ca);
+            command.env("MATRIX_USER", USER).env("MATRIX_PASSWORD", PASSWORD);
+        }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
         let mut process = command.spawn().unwrap();
         let lines = BufReader::new(process.stdout.take().unwrap()).lines();
@@ -264,7 +307,7 @@ impl Drop for Client {
 }
 
 async fn produce(name: &str, target: &Target, observed: &Mutex<Observed>, is_finishing: &AtomicBool) {
-    let producer = Producer::new(ProducerConfig::new(&target.bootstrap_servers)).await.unwrap();
+    let producer = Producer::new(target.producer_config()).await.unwrap();
     let (sender, mut deliveries) = mpsc::unbounded_channel();
     let send = async move {
         let mut count = 0;
@@ -296,12 +339,12 @@ async fn produce(name: &str, target: &Target, observed: &Mutex<Observed>, is_fin
 }
 
 async fn consume(target: &Target, observed: &Mutex<Observed>) {
-    let settings = [
-        ("bootstrap.servers", &*target.bootstrap_servers),
-        ("group.id", &target.group),
+    let mut settings = target.properties();
+    settings.extend([
+        ("group.id", &*target.group),
         ("enable.auto.commit", "false"),
         ("auto.offset.reset", "earliest"),
-    ];
+    ]);
     let mut consumer = Consumer::new(ConsumerConfig::from_properties(settings).unwrap()).await.unwrap();
     consumer.subscribe([&*target.topic]).unwrap();
     loop {

@@ -64,6 +64,7 @@ fn restart_broker_3(brokers: [SocketAddr; 3], directory: &Path, mut set_running:
         bootstrap_servers: brokers.map(|broker| broker.to_string()).join(","),
         topic: topic.to_owned(),
         group: group.to_owned(),
+        login: None,
     };
     let sarama = |setting: &str, topic: &str| {
         let mut command = Library::Sarama.command()?;

@@ -18,6 +18,7 @@ mod network;
 mod plan;
 mod random;
 mod replicas;
+mod secured;
 mod stale;
 mod topics;
 

@@ -34,6 +34,7 @@ fn migrate() {
         bootstrap_servers: kafka.each_ref().map(|broker| broker.address.to_string()).join(","),
         topic: TOPIC.to_owned(),
         group: GROUP.to_owned(),
+        login: None,
     };
     let directory = paths::repository().join("target/tests-output/faults/migration");
     std::fs::create_dir_all(&directory).unwrap();

@@ -22,6 +22,7 @@ use super::damage::{Damage, copy_directory};
 use super::network::{self, Host, address};
 use super::plan::{self, Fault, PlannedFault, Round};
 use super::replicas::{Copies, Values, compare_bytes, compare_values, latest_values, stored_batches};
+use super::secured::Security;
 use super::topics::{self, BULK, COMPACTED, KeyWriter, Settled};
 use super::{GROUP, PARTITIONS, RECOVERY_MAX, SETTINGS, TOPIC, check_clients, committed_offsets};
 
@@ -39,27 +40,39 @@ const INTERVALS: &[&str] = &[
 #[test]
 fn three_brokers_lose_nothing() {
     if network::isolate("random::three_brokers_lose_nothing") {
-        inject_faults(3);
+        inject_faults(3, None);
     }
 }
 
 #[test]
-fn five_brokers_lose_nothing() {
-    if network::isolate("random::five_brokers_lose_nothing") {
-        inject_faults(5);
+fn five_secured_brokers_lose_nothing() {
+    if network::isolate("random::five_secured_brokers_lose_nothing") {
+        inject_faults(5, Some(Security::new(5)));
     }
 }
 
-fn inject_faults(brokers: Host) {
+#[test]
+#[ignore = "the secured cluster has five brokers too; make soak runs it"]
+fn five_brokers_lose_nothing() {
+    if network::isolate("random::five_brokers_lose_nothing") {
+        inject_faults(5, None);
+    }
+}
+
+fn inject_faults(brokers: Host, security: Option<Security>) {
     let seed = setting("SEED").unwrap_or_else(|| fastrand::u64(..));
     let duration = Duration::from_secs(setting("SECONDS").unwrap_or(30));
     let mut rng = Rng::with_seed(seed);
     let is_synced = rng.u8(0..3) == 0;
     println!("{brokers} brokers, MILLRACE_FAULTS_SEED={seed}, each record is synced: {is_synced}");
 
-    let Some(mut test) = Test::start(brokers, is_synced) else { return };
+    let Some(mut test) = Test::start(brokers, is_synced, security) else { return };
     let started = Instant::now();
-    while started.elapsed() < duration {
+    while started.elapsed() < duration || test.security.as_ref().is_some_and(|it| !it.has_replaced_a_ca()) {
+        assert!(
+            started.elapsed() < duration + 4 * RECOVERY_MAX,
+            "the brokers do not load their certificates"
+        );
         match setting::<u8>("NONE") {
             Some(_) => std::thread::sleep(Duration::from_secs(1)),
             None => test.run_round(&plan::next_round(&mut rng, brokers, is_synced)),
@@ -78,6 +91,7 @@ struct Test {
     keys: KeyWriter,
     brokers: Brokers,
     target: Target,
+    security: Option<Security>,
     /// Pairs of hosts between which packets are lost. A pair is listed once for each fault.
     cuts: Vec<(Host, Host)>,
     /// The number of acknowledged records in each partition of [`BULK`].
@@ -85,7 +99,7 @@ struct Test {
 }
 
 impl Test {
-    fn start(count: Host, is_synced: bool) -> Option<Self> {
+    fn start(count: Host, is_synced: bool, security: Option<Security>) -> Option<Self> {
         let settings = |id: Host| {
             let mut settings: Vec<_> =
                 SETTINGS.iter().chain(INTERVALS).map(|each| (*each).to_owned()).collect();
@@ -95,10 +109,14 @@ impl Test {
                 "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector".to_owned(),
             );
             settings.extend(is_synced.then(|| "log.flush.interval.messages=1".to_owned()));
+            settings.extend(security.iter().flat_map(|security| security.settings(id)));
             settings
         };
         let layout = Layout { brokers: count, settings: &settings, ..Layout::default() };
-        let brokers = Brokers::start(&format!("{count}-brokers"), &layout)?;
+        let kind = if security.is_some() { "secured-brokers" } else { "brokers" };
+        let brokers = Brokers::start(&format!("{count}-{kind}"), &layout)?;
+        // A broker that knows the topics also knows these ACLs.
+        let login = security.as_ref().map(|security| security.admit_clients(&brokers));
         for (topic, partitions, configs) in [
             (TOPIC, PARTITIONS, &[("segment.ms", "3000")][..]),
             (COMPACTED, 1, topics::COMPACTED_CONFIGS),
@@ -107,10 +125,10 @@ impl Test {
             let replicas = (0..partitions).map(|first| [0, 1, 2].map(|next| (first + next) % count + 1));
             brokers.create_topic(topic, &replicas.collect::<Vec<_>>(), configs);
         }
-        let target = Target { group: GROUP.to_owned(), ..brokers.target() };
+        let target = Target { group: GROUP.to_owned(), login, ..brokers.target() };
         let clients = Client::start_all(&target, &brokers.directory);
-        let keys = KeyWriter::start(&target.bootstrap_servers);
-        let mut test = Self { clients, keys, brokers, target, cuts: Vec::new(), bulk_records: 0 };
+        let keys = KeyWriter::start(target.producer_config());
+        let mut test = Self { clients, keys, brokers, target, security, cuts: Vec::new(), bulk_records: 0 };
         test.wait_recovered();
         for id in test.brokers.ids() {
             // As a snapshot of the volume.
@@ -118,6 +136,7 @@ impl Test {
             copy_directory(&test.brokers.cluster.broker(id).data, &backup(id));
             test.brokers.disk(id).restore();
         }
+        test.security.iter_mut().for_each(Security::start_rotation);
         Some(test)
     }
 
@@ -177,7 +196,7 @@ impl Test {
             }
             Fault::Backlog => {
                 self.brokers.kill(id);
-                self.bulk_records += topics::write_backlog(&self.target.bootstrap_servers);
+                self.bulk_records += topics::write_backlog(self.target.producer_config());
             }
             Fault::Pause => self.brokers.signal(id, Signal::STOP),
             Fault::FillDisk => self.brokers.disk(id).fill(0),
@@ -252,7 +271,7 @@ impl Test {
     fn finish(mut self) {
         self.wait_recovered();
         wait_repaired(&mut self.brokers, self.keys.settled(), self.bulk_records);
-        let Self { clients, keys, mut brokers, target, bulk_records, .. } = self;
+        let Self { clients, keys, mut brokers, target, security, bulk_records, .. } = self;
         let settled = keys.settled();
         keys.stop();
         check_clients(clients, &target);
@@ -265,6 +284,9 @@ impl Test {
                 values.try_for_each(|values| compare_values(&values, &first))
             })
         });
+        if let Some(security) = security {
+            security.finish(&brokers);
+        }
         brokers.finish();
     }
 }

@@ -43,13 +43,9 @@ pub(super) struct KeyWriter {
 }
 
 impl KeyWriter {
-    pub(super) fn start(bootstrap_servers: &str) -> Self {
+    pub(super) fn start(config: ProducerConfig) -> Self {
         let (acknowledged, is_stopping) = (Arc::<AtomicU64>::default(), Arc::<AtomicBool>::default());
-        let writing = write_keys(
-            ProducerConfig::new(bootstrap_servers),
-            Arc::clone(&acknowledged),
-            Arc::clone(&is_stopping),
-        );
+        let writing = write_keys(config, Arc::clone(&acknowledged), Arc::clone(&is_stopping));
         let thread = std::thread::spawn(move || Runtime::new().unwrap().block_on(writing));
         Self { acknowledged, is_stopping, thread }
     }
@@ -117,9 +113,9 @@ async fn write_keys(config: ProducerConfig, acknowledged: Arc<AtomicU64>, is_sto
 }
 
 /// Writes more to [`BULK`] than a follower receives with one fetch. Returns the number of records in each partition.
-pub(super) fn write_backlog(bootstrap_servers: &str) -> i64 {
+pub(super) fn write_backlog(config: ProducerConfig) -> i64 {
     Runtime::new().unwrap().block_on(async {
-        let producer = Producer::new(ProducerConfig::new(bootstrap_servers)).await.unwrap();
+        let producer = Producer::new(config).await.unwrap();
         let mut value = vec![0; BACKLOG_RECORD_BYTES];
         let mut deliveries = Vec::new();
         for number in 0..BACKLOG_RECORDS * BULK_PARTITIONS {
