@@ -114,7 +114,11 @@ fn inter_broker_listener(values: &Values<'_>, listeners: &[Listener]) -> String 
 }
 
 fn inter_broker_protocol(values: &Values<'_>, listener: &str) -> Result<SecurityProtocol, InvalidSetting> {
-    let protocol = protocol_of(values, listener)?;
+    let protocol = match protocol_of(values, listener) {
+        // A node that is only a controller need not know the listener of brokers.
+        Err(_) if !is_broker(values) => return Ok(SecurityProtocol::Plaintext),
+        protocol => protocol?,
+    };
     match values.text(INTER_BROKER_PROTOCOL) {
         Some(wanted) if !wanted.eq_ignore_ascii_case(protocol.name()) => {
             let reason =
