@@ -17,6 +17,7 @@ use millrace_protocol::messages::create_topics::CreatableTopic;
 use millrace_security::Secret;
 use millrace_security::sasl::oauth;
 
+use super::bitnami;
 use super::environment::{self, variable_of};
 use super::listeners::derive_listeners;
 use super::memory::derive_budgets;
@@ -46,6 +47,8 @@ pub(super) enum Source {
     Variable(String),
     /// `--override`.
     Override,
+    /// What Bitnami's image adds to its variables.
+    Bitnami,
 }
 
 impl fmt::Display for Source {
@@ -54,6 +57,7 @@ impl fmt::Display for Source {
             Self::File(position) => f.write_str(position),
             Self::Variable(name) => write!(f, "environment variable {name}"),
             Self::Override => f.write_str("--override"),
+            Self::Bitnami => f.write_str("as in Bitnami's image"),
         }
     }
 }
@@ -110,6 +114,7 @@ impl Inputs {
                 None => errors.push(format!("--override: {text}: expected KEY=VALUE")),
             }
         }
+        errors.extend(bitnami::translate(&mut found, &bitnami::CERTIFICATES).err());
         let mut settings = Settings { memory_limit_bytes: self.memory_limit_bytes, ..Settings::default() };
         (settings.topics, settings.warnings) = environment::topics_to_create(&self.environment);
         settings.cluster_id = self.cluster_id.clone().or_else(|| environment::cluster_id(&self.environment));

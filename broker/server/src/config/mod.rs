@@ -2,6 +2,7 @@
 //! [`ServerConfig`] has the typed values, and [`LiveConfig`] applies changes at run time. All keys are defined in
 //! `millrace_metadata::config`.
 
+mod bitnami;
 mod environment;
 mod inputs;
 mod listeners;
