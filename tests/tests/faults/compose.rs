@@ -1,6 +1,8 @@
 //! Compose files for Apache Kafka: Millrace accepts the environment of each service, and the services form a cluster. Each
 //! service runs in its own network namespace, and finds the others by their names in the file.
 
+mod secured;
+
 use std::path::Path;
 use std::process::Command;
 
