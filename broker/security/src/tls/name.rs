@@ -4,6 +4,9 @@ use x509_parser::asn1_rs::{Any, Class, FromDer as _, Oid, Tag, ToDer as _};
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 const COMMON_NAME: &str = "2.5.4.3";
+const OID: u8 = 0x06;
+const SEQUENCE: u8 = 0x30;
+const SET: u8 = 0x31;
 
 /// Other attributes are printed as numbers, and their values in hexadecimal.
 const KEYWORDS: [(&str, &str); 9] = [
@@ -22,12 +25,16 @@ const KEYWORDS: [(&str, &str); 9] = [
 pub(super) fn read(name: &X509Name<'_>) -> Option<(String, Option<String>)> {
     let (mut parts, mut common_name) = (Vec::new(), None);
     // `X509Name::iter` ends silently before a part that it cannot parse, and the shorter name could be another user's.
+    // It also accepts other tags than these.
     let mut sets = Any::from_der(name.as_raw()).ok()?.1.data;
     while !sets.is_empty() {
         let set;
-        (sets, set) = Any::from_der(sets).ok().filter(|(_, set)| set.tag() == Tag::Set)?;
+        (sets, set) = Any::from_der(sets).ok().filter(|_| sets.starts_with(&[SET]))?;
         let (mut rest, mut attributes) = (set.data, Vec::new());
         while !rest.is_empty() {
+            if !rest.starts_with(&[SEQUENCE]) || !Any::from_der(rest).ok()?.1.data.starts_with(&[OID]) {
+                return None;
+            }
             let attribute;
             (rest, attribute) = AttributeTypeAndValue::from_der(rest).ok()?;
             let (oid, value) = (dotted(attribute.attr_type())?, attribute.attr_value());
@@ -54,6 +61,10 @@ pub(super) fn read(name: &X509Name<'_>) -> Option<(String, Option<String>)> {
 fn dotted(oid: &Oid<'_>) -> Option<String> {
     let mut text = String::new();
     for digits in oid.as_bytes().split_inclusive(|digit| digit & 0x80 == 0) {
+        // Otherwise, several encodings would have the same text.
+        if digits.first() == Some(&0x80) || digits.last()? & 0x80 != 0 {
+            return None;
+        }
         let arc = digits
             .iter()
             .try_fold(0_u128, |arc, digit| Some(arc.checked_mul(128)? | u128::from(digit & 0x7f)))?;

@@ -117,7 +117,8 @@ impl Store {
     /// Keys stay encrypted, because they may have another password than the file. p12-keystore, which is built on the same
     /// crate, needs one password for everything, and so cannot read a truststore without its password either.
     fn read_pkcs12(&mut self, bytes: &[u8], password: Option<&str>) -> Result<(), StoreError> {
-        let Pfx { auth_safe, mac_data, .. } = Pfx::from_der(bytes)?;
+        // Java ignores bytes after the end, such as a line feed.
+        let (Pfx { auth_safe, mac_data, .. }, _) = Pfx::from_der_partial(bytes)?;
         if auth_safe.content_type != ID_DATA {
             return Err(Malformed);
         }

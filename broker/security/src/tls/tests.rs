@@ -93,11 +93,7 @@ fn truststores_trust_their_entries_and_not_the_chains_of_keys() {
 fn errors_name_the_cause() {
     let (wrong_store, wrong_key) = ((STORE.0, "wrong"), (KEY.0, "wrong"));
     let cases: [(&[&str], &[_], &str); 8] = [
-        (
-            &["aes.p12", "unencrypted.p12", "key-password.jks"],
-            &[wrong_store],
-            "check ssl.keystore.password",
-        ),
+        (&["aes.p12", "unencrypted.p12", "key-password.jks"], &[wrong_store], "check ssl.keystore.password"),
         (&["aes.p12", "legacy.p12"], &[], "wrong or missing; check ssl.keystore.password"),
         (&["key-password.p12", "key-password.jks"], &[STORE], "wrong or missing; check ssl.key.password"),
         (&["aes.pem", "des.pem", "legacy.pem"], &[wrong_key], "wrong or missing; check ssl.key.password"),
@@ -173,4 +169,23 @@ fn a_subject_is_never_cut_short() {
     assert!(Certificate::parse(&der).unwrap().subject.starts_with("2.999.1=#0c046c656166,1.2.840."));
     der[at + 6] += 1;
     assert!(Certificate::parse(&der).is_none());
+}
+
+#[test]
+fn a_malformed_attribute_type_is_not_a_common_name() {
+    let der = leaf().der.to_vec();
+    let start = der.windows(5).rposition(|bytes| bytes == [0x06, 3, 0x55, 4, 3]).unwrap();
+    for (offset, byte) in [(0, 0x04), (4, 0x83)] {
+        let mut changed = der.clone();
+        changed[start + offset] = byte;
+        assert!(Certificate::parse(&changed).is_none(), "{byte:#x} at {offset}");
+    }
+}
+
+#[test]
+fn bytes_after_a_pkcs12_file_are_ignored() {
+    assert_eq!(
+        super::Store::parse(&[file("unencrypted.p12"), b"\n".to_vec()].concat(), None).unwrap().keys.len(),
+        1
+    );
 }

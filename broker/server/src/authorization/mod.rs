@@ -108,7 +108,8 @@ impl Access {
 
     /// Whether the client may act as some node. Not audited.
     pub(crate) fn is_node(&self) -> bool {
-        let is_bound = |it: &Checker| it.authorization.authorizer.may_act_as(&it.source.requester.principal, -1);
+        let is_bound =
+            |it: &Checker| it.authorization.authorizer.may_act_as(&it.source.requester.principal, -1);
         self.allows(Operation::CLUSTER_ACTION, Resource::CLUSTER) && self.0.as_deref().is_none_or(is_bound)
     }
 

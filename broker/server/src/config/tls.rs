@@ -73,7 +73,11 @@ pub(super) fn node_access(
     let get = |key: &'static str| {
         let listeners = [
             (&cluster.inter_broker_listener, cluster.inter_broker_protocol, cluster.is_broker),
-            (&cluster.controller_listener, cluster.controller_protocol, !cluster.controller_listener.is_empty()),
+            (
+                &cluster.controller_listener,
+                cluster.controller_protocol,
+                !cluster.controller_listener.is_empty(),
+            ),
         ];
         let other = listeners
             .into_iter()
@@ -115,7 +119,8 @@ fn settings(
 /// Names a migration that leaves a listener open, and `ssl.*` settings that do not apply.
 pub(super) fn warnings(config: &ServerConfig) -> impl Iterator<Item = String> {
     let is_open = config.tls.iter().any(|tls| tls.nodes.migration.is_some());
-    let open = format!("anyone who reaches a listener for nodes has all permissions until {MIGRATION} is removed");
+    let open =
+        format!("anyone who reaches a listener for nodes has all permissions until {MIGRATION} is removed");
     is_open.then_some(open).into_iter().chain(without_effect(config))
 }
 

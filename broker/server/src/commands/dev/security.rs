@@ -28,7 +28,7 @@ impl Security {
     }
 
     pub(super) fn exists(&self) -> bool {
-        self.0.exists()
+        self.0.join("ca.key").exists()
     }
 
     fn path(&self, name: &str) -> String {
@@ -59,6 +59,9 @@ impl Security {
             std::fs::rename(&new.0, &self.0)
                 .with_context(|| format!("cannot create {}", self.0.display()))?;
         }
+        // A copy of the directory may have lost its mode.
+        rustix::fs::chmod(&self.0, rustix::fs::Mode::RWXU)
+            .with_context(|| format!("cannot protect {}", self.0.display()))?;
         let pem =
             KeyAndCertificate { certificate: self.read("ca.crt")?, key: Secret::new(self.read("ca.key")?) };
         let authority = Authority::load(pem).with_context(|| self.0.display().to_string())?;
