@@ -135,7 +135,7 @@ impl Log {
         let count = segments.partition_point(|segment| segment.base_offset() < map_end);
         let rules = Filter { map, config: &config, now_ms, replicated_offset: self.replicated_offset() };
         let last_base = segments[..count].last().map_or(-1, |last| last.base_offset());
-        self.list_segments(|base_offset| base_offset > last_base)?;
+        self.list_segments_or_fail(|base_offset| base_offset > last_base)?;
         let mut transactions = CleanedTransactions::default();
         for group in groups(&segments[..count], range.end, &config)? {
             let base_offset = group[0].base_offset();

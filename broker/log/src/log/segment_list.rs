@@ -99,6 +99,15 @@ impl SegmentList {
         text
     }
 
+    /// Whether this list is safe to keep instead of `newer`. Its other lines only make a replica more careful.
+    fn is_implied_by(&self, newer: &Self) -> bool {
+        self.sizes.iter().all(|(base_offset, size)| newer.sizes.get(base_offset) == Some(size))
+            && self.start_offset == newer.start_offset
+            && self.dirty_from <= newer.dirty_from
+            && (self.led.is_none() || self.led == newer.led)
+            && (self.recovery_point.is_none() || self.recovery_point == newer.recovery_point)
+    }
+
     /// Changes with the contents, and is 0 for an empty list.
     pub(super) fn checksum(&self) -> u32 {
         crc32c(self.lines().as_bytes())
@@ -144,7 +153,28 @@ impl Log {
     }
 
     /// Writes the list with the segments whose base offset matches, if it has changed. The caller holds the maintenance lock.
+    ///
+    /// It must be possible to delete segments on a full disk. The old list then stays if it is still true, and is removed if not.
+    /// The new one is written when there is space.
     pub(super) fn list_segments(&self, is_listed: impl Fn(i64) -> bool) -> Result<(), LogError> {
+        let list = self.segment_list(is_listed);
+        match self.write_list(&list) {
+            Err(LogError::Storage { kind: ErrorKind::StorageFull | ErrorKind::QuotaExceeded, .. }) => {
+                if SegmentList::read(self.pool.disk(), &self.dir)?.is_implied_by(&list) {
+                    return Ok(());
+                }
+                self.write_list(&SegmentList::default())
+            }
+            written => written,
+        }
+    }
+
+    /// As [`Log::list_segments`], but fails on a full disk, for work that needs space anyway.
+    pub(super) fn list_segments_or_fail(&self, is_listed: impl Fn(i64) -> bool) -> Result<(), LogError> {
+        self.write_list(&self.segment_list(is_listed))
+    }
+
+    fn segment_list(&self, is_listed: impl Fn(i64) -> bool) -> SegmentList {
         let mut list = SegmentList::default();
         if self.is_replicated() {
             list.has_stale_transactions = self.replica.has_stale_transactions.load(Ordering::Acquire);
@@ -166,25 +196,24 @@ impl Log {
                 }
             }
         }
+        list
+    }
+
+    /// An empty list has no file.
+    fn write_list(&self, list: &SegmentList) -> Result<(), LogError> {
         let (lines, disk, path) = (list.lines(), self.pool.disk(), self.dir.join(FILE));
         let checksum = crc32c(lines.as_bytes());
         if self.replica.list_checksum.load(Ordering::Acquire) == checksum {
             return Ok(());
         }
-        let text = with_checksum(&lines);
-        let is_written = !lines.is_empty()
-            && match write_file(disk, &path, text.as_bytes(), true) {
-                // It must be possible to delete segments on a full disk. The list returns when there is space.
-                Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-                    false
-                }
-                written => written.map(|()| true).map_err(LogError::storage("write", &path))?,
-            };
-        if !is_written {
+        if lines.is_empty() {
             remove_if_exists(disk, &path)?;
             disk.sync_dir(&self.dir).map_err(LogError::storage(SYNC, &self.dir))?;
+        } else {
+            write_file(disk, &path, with_checksum(&lines).as_bytes(), true)
+                .map_err(LogError::storage("write", &path))?;
         }
-        self.replica.list_checksum.store(if is_written { checksum } else { 0 }, Ordering::Release);
+        self.replica.list_checksum.store(checksum, Ordering::Release);
         Ok(())
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, OpenMode, read_file, write_file};
 use crate::tests::*;
-use crate::{AppendOptions, Log, LogError, OpenLog, ReadRequest};
+use crate::{AppendOptions, Log, LogError, OffsetMap, OpenLog, ReadRequest};
 
 const BATCHES: i64 = 40;
 const LEADER_EPOCH: i32 = 3;
@@ -421,4 +421,40 @@ fn a_compacted_log_is_outdated_if_the_other_replica_has_removed_all_missing_reco
     assert!(repair.append(source.read_bytes(&read(&source, missing.end)), 2 * BATCHES).unwrap());
     repair.finish().unwrap();
     assert_eq!(restart(&mut fixture, false).outdated_to(), Some(2 * BATCHES));
+}
+
+#[test]
+fn a_full_disk_keeps_the_list_that_shows_a_shortened_compacted_segment() {
+    let mut fixture =
+        Fixture::with(|config| (config.segment.bytes, config.retention.policy.compact) = (1000, true));
+    let log = open(&fixture, false, 0);
+    let fill = |keys: std::ops::Range<i64>| {
+        for n in keys {
+            log.append(keyed_batch(NOW_MS, &[(&format!("{n:02}"), Some("value"))]), &CLIENT).unwrap();
+        }
+        log.advance_high_watermark(i64::MAX);
+        log.set_replicated_offset(log.end_offset());
+        log.flush(i64::MAX).unwrap();
+    };
+    let compact =
+        || log.compact(&log.cleanable(NOW_MS).unwrap().unwrap(), &mut OffsetMap::new(1 << 20), NOW_MS);
+    fill(0..20);
+    let first_dirty_offset = compact().unwrap().first_dirty_offset;
+    fill(20..80);
+    log.update_segment_list().unwrap();
+
+    fixture.disk.set_capacity(0);
+    log.raise_cleaned_elsewhere(20);
+    log.update_segment_list().unwrap();
+    compact().unwrap_err();
+    fixture.disk.clear_faults();
+    let batch_bytes = keyed_batch(NOW_MS, &[("00", Some("value"))]).len() as u64;
+    fixture.disk.open(&segments(&fixture)[0], OpenMode::ReadWrite).unwrap().set_len(batch_bytes).unwrap();
+
+    fixture.disk.kill();
+    fixture.restart();
+    let params =
+        OpenLog { recovery_point: 80, high_watermark: 80, first_dirty_offset, ..fixture.params.clone() };
+    let log = Log::open_replica(&fixture.pool, params, Some(LEADER_EPOCH)).unwrap();
+    assert_eq!(log.damaged_offsets().first().map(|offsets| offsets.start), Some(1));
 }
