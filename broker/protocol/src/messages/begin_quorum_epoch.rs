@@ -41,7 +41,7 @@ pub struct LeaderEndpoint {
 pub struct BeginQuorumEpochResponse {
     pub error_code: ErrorCode,
     pub topics: Vec<BeginQuorumEpochResponseTopic>,
-    #[field(versions = "1+", tag = 0)]
+    #[field(versions = "1+", tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 

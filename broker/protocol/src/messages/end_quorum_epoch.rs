@@ -47,7 +47,7 @@ pub struct LeaderEndpoint {
 pub struct EndQuorumEpochResponse {
     pub error_code: ErrorCode,
     pub topics: Vec<EndQuorumEpochResponseTopic>,
-    #[field(versions = "1+", tag = 0)]
+    #[field(versions = "1+", tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 

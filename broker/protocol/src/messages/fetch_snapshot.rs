@@ -43,7 +43,7 @@ pub struct FetchSnapshotResponse {
     pub throttle_time_ms: i32,
     pub error_code: ErrorCode,
     pub topics: Vec<FetchSnapshotResponseTopic>,
-    #[field(versions = "1+", tag = 0)]
+    #[field(versions = "1+", tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 

@@ -39,7 +39,7 @@ pub struct VoteRequestPartition {
 pub struct VoteResponse {
     pub error_code: ErrorCode,
     pub topics: Vec<VoteResponseTopic>,
-    #[field(versions = "1+", tag = 0)]
+    #[field(versions = "1+", tag = 0, ignorable)]
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 

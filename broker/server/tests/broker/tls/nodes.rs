@@ -98,7 +98,7 @@ fn running_nodes_change_to_certificates_with_which_each_acts_only_as_itself() {
         let topics = vec![VoteRequestTopic { topic_name: "__cluster_metadata".to_owned(), partitions }];
         let errors = [
             ask(&pki, user, controller, &fetch("__cluster_metadata", id), 12).error_code,
-            ask(&pki, user, controller, &VoteRequest { topics, ..Default::default() }, 1).error_code,
+            ask(&pki, user, controller, &VoteRequest { topics, ..Default::default() }, 0).error_code,
             ask(&pki, user, controller, &BrokerHeartbeatRequest { broker_id: id, ..Default::default() }, 0)
                 .error_code,
         ];
