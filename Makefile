@@ -102,12 +102,12 @@ SECONDS ?= 300
 soak: export CI = true
 soak: export MILLRACE_BIN = $(BIN)
 soak: export MILLRACE_FAULTS_SECONDS = $(SECONDS)
-soak: setup broker ## random faults for ten minutes (SEED=n, SECONDS=300 each with three and five brokers), then none
-	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture lose_nothing
+soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each with three, five and five secured brokers), then none
+	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture --include-ignored lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
 	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
 
-fuzz: ## fuzz the parsers of requests, batches, segments and properties (FUZZ_SECONDS=60 each)
+fuzz: ## fuzz the parsers of requests, batches, segments, properties, certificates and logins (FUZZ_SECONDS=60 each)
 	tests/bin/fuzz
 
 lint: setup ## check formatting, clippy, new files in other languages, licences and the Helm chart
