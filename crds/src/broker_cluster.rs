@@ -123,7 +123,7 @@ pub struct BrokerClusterSpec {
     pub listeners: Option<Vec<Listener>>,
     /// Encryption, logins and permissions; `security: {}` is enough (default: none). Clients then log in over
     /// TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User.
-    /// Port 9092 stays open. Adding it to a running cluster restarts the brokers three times, and deletes the
+    /// Port 9092 stays open. Adding it to a running cluster restarts the brokers three or four times, and deletes the
     /// existing users and ACLs. Cannot be removed afterwards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub security: Option<SecuritySpec>,

@@ -1729,7 +1729,7 @@ spec:
                     type: object
                 type: object
               security:
-                description: 'Encryption, logins and permissions; `security: {}` is enough (default: none). Clients then log in over TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User. Port 9092 stays open. Adding it to a running cluster restarts the brokers three times, and deletes the existing users and ACLs. Cannot be removed afterwards.'
+                description: 'Encryption, logins and permissions; `security: {}` is enough (default: none). Clients then log in over TLS, on port 9093 with a password or token and on port 9193 with a certificate: see the resource User. Port 9092 stays open. Adding it to a running cluster restarts the brokers three or four times, and deletes the existing users and ACLs. Cannot be removed afterwards.'
                 properties:
                   anonymous:
                     description: 'What clients may do without a login, on port 9092 and on listeners with insecure: true. Topics (the default): everything with topics, groups and transactions, but not change users, ACLs or brokers. None: nothing.'
