@@ -100,7 +100,7 @@ class Clients:
 
     def refused(self, address, settings, line, cause):
         done = self.run(address, settings, line)
-        assert done.code != 0 and re.search(cause, done.out + done.err, re.I), str(done)
+        assert done.code != 0 and re.search(cause, done.out + done.err, re.IGNORECASE), str(done)
 
     def admin(self, line):
         """Runs a tool with a certificate like the operator's."""
