@@ -7,6 +7,7 @@ async fn a_request_that_times_out_before_it_is_sent_does_not_close_the_connectio
     let (outgoing, _to_write) = mpsc::channel(1);
     let task = tokio::spawn(std::future::pending::<()>());
     let connection = Connection {
+        throttled_until: Mutex::default(),
         address: NodeAddress { id: None, host: "h".into(), port: 1 },
         client_id: String::new(),
         request_timeout: Duration::from_secs(1),
