@@ -111,7 +111,7 @@ pub enum SecurityPhase {
     AcceptingTls,
     /// The brokers connect to each other with TLS, and enforce ACLs.
     ConnectingTls,
-    /// Instead of the earlier phases, for a new cluster with the volumes of one without security: no client can log in yet.
+    /// Only TLS between brokers, and no client can log in yet. A new cluster with the volumes of one without security starts here.
     RemovingUsers,
     /// The brokers accept only TLS from each other, and clients can log in.
     RequiringTls,

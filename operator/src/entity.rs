@@ -261,7 +261,11 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
     async fn delete(&mut self, entity: &KafkaEntity) -> Result<(), ReconcileError> {
         let deleted = match self.context.index.cluster(&entity.cluster) {
             Some(cluster) => {
-                let monitor = self.context.monitors.get(&entity.cluster, &cluster)?;
+                let monitor = match self.context.monitors.get(&entity.cluster, &cluster) {
+                    // The operator has no certificate for a secured cluster.
+                    Err(ClientError::Closed) if self.is_namespace_deleted().await? => return Ok(()),
+                    monitor => monitor?,
+                };
                 if monitor.health() == Health::Unknown {
                     return Err(ReconcileError::Postponed(FIRST_RESPONSE_WAIT));
                 }

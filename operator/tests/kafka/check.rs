@@ -106,7 +106,7 @@ fn a_closed_pipe_is_not_an_error() {
 fn crds_prints_the_committed_files() {
     let printed = output(&binary().arg("crds").output().unwrap());
     let crds = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../crds");
-    let committed: Vec<String> = ["brokerclusters", "topics", "consumergroups"]
+    let committed: Vec<String> = ["brokerclusters", "topics", "consumergroups", "users"]
         .iter()
         .map(|name| format!("---\n{}", std::fs::read_to_string(crds.join(format!("{name}.yaml"))).unwrap()))
         .collect();

@@ -160,7 +160,11 @@ impl Log {
         let list = self.segment_list(is_listed);
         match self.write_list(&list) {
             Err(LogError::Storage { kind: ErrorKind::StorageFull | ErrorKind::QuotaExceeded, .. }) => {
-                if SegmentList::read(self.pool.disk(), &self.dir)?.is_implied_by(&list) {
+                // After a failed sync of the directory, the file is the new list, and not durable.
+                let old = SegmentList::read(self.pool.disk(), &self.dir)?;
+                if old.checksum() == self.replica.list_checksum.load(Ordering::Acquire)
+                    && old.is_implied_by(&list)
+                {
                     return Ok(());
                 }
                 self.write_list(&SegmentList::default())

@@ -30,11 +30,17 @@ pub(super) fn translate(found: &mut Vec<Setting>, directories: &[&str]) -> Resul
     };
     let get =
         |key: &str| found.iter().rfind(|it| simplified(&it.key) == simplified(key)).map(|it| it.value.trim());
+    let is_used = |name: &str| {
+        let lists = ["listeners", "controller.listener.names", "inter.broker.listener.name"].map(get);
+        let mut entries = lists.into_iter().flatten().flat_map(|list| list.split(','));
+        entries.any(|entry| simplified(entry.split(':').next().unwrap_or_default().trim()) == name)
+    };
     let pairs = protocols.value.split(',').filter_map(|pair| pair.split_once(':'));
     let listeners: Vec<_> = pairs
         .filter_map(|(name, protocol)| {
             Some((simplified(name.trim()), SecurityProtocol::from_name(protocol.trim())?))
         })
+        .filter(|(name, _)| get("listeners").is_none() || is_used(name))
         .collect();
     let (mut added, mut used) = (Vec::new(), Vec::new());
 
@@ -86,9 +92,11 @@ pub(super) fn translate(found: &mut Vec<Setting>, directories: &[&str]) -> Resul
         for store in ["key", "keystore", "truststore"] {
             add(&format!("{store}.password"), get(PASSWORD).map(str::to_owned));
         }
-        // The default of KAFKA_TLS_CLIENT_AUTH.
-        add("client.auth", has(SecurityProtocol::Ssl).then(|| "required".to_owned()));
         used.extend([PASSWORD, TRUSTSTORE, FORMAT].map(str::to_owned));
+    }
+    // The default of KAFKA_TLS_CLIENT_AUTH. Without these files, the image would not start.
+    if has(SecurityProtocol::Ssl) && file("keystore").is_some() {
+        added.push(("ssl.client.auth".to_owned(), "required".to_owned()));
     }
 
     added.retain(|(key, _)| get(key).is_none());
@@ -138,9 +146,10 @@ mod tests {
         ));
         assert_eq!(
             translated(&format!("{map}=A:SSL CFG_SSL_KEYSTORE_LOCATION=/k")),
-            "ssl.keystore.location=/k"
+            "ssl.keystore.location=/k ssl.client.auth=required"
         );
         assert_eq!(translated(&format!("{map}=A:PLAINTEXT")), "");
+        assert_eq!(translated(&format!("{map}=A:PLAINTEXT,B:SSL CFG_LISTENERS=A://:1")), "listeners=A://:1");
         assert_eq!(translated("LISTENER_SECURITY_PROTOCOL_MAP=A:SASL_SSL"), "");
     }
 }

@@ -116,7 +116,9 @@ pub(super) fn produce(
             let user = &context.client().principal.name;
             let reason =
                 format!("user {user:?} exceeds producer_byte_rate, and too many requests wait for it");
-            return Handled::Done(HandlerResult::Close(ErrorCode::THROTTLING_QUOTA_EXCEEDED, reason));
+            // After the responses to earlier requests, which their producer would send again.
+            let close = HandlerResult::Close(ErrorCode::THROTTLING_QUOTA_EXCEEDED, reason);
+            return Handled::Pending { result: Box::pin(std::future::ready(close)), pipelined: false };
         }
         FirstWait::NoRoom | FirstWait::None => None,
     };

@@ -67,7 +67,7 @@ impl Reconciler<'_, BrokerClusterController> {
     /// Renews the certificates, and connects the operator with one. Does not need a valid spec, nor brokers that respond.
     /// `None` for a cluster without security.
     pub(crate) async fn keep_certificates(
-        &self,
+        &mut self,
         phase: SecurityPhase,
     ) -> Result<Option<Certificates>, ReconcileError> {
         if self.object.spec.security.is_none() && phase <= SecurityPhase::AcceptingTls {
@@ -75,7 +75,7 @@ impl Reconciler<'_, BrokerClusterController> {
             return Ok(None);
         }
         let mut certificates = self.read_certificates(phase).await?;
-        let cluster = &self.key.name;
+        let cluster = &self.key.name.clone();
         for (of, file) in [("cluster", CLUSTER_CA), ("users", USERS_CA)] {
             let name = names::ca_secret(cluster, of);
             // Brokers get a new CA at different times, and would refuse each other and their clients meanwhile.
@@ -85,7 +85,9 @@ impl Reconciler<'_, BrokerClusterController> {
                      too, which interrupts brokers and clients",
                     names::tls_secret(cluster)
                 );
-                return Err(Problem::new("CaMissing", message).into());
+                // Secrets are not watched.
+                self.report(Problem::new("CaMissing", message.clone())).await?;
+                return Err(ReconcileError::Waiting(message));
             }
         }
         self.renew_and_write(&mut certificates).await?;
