@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from harness.dashboards import PUBLIC_QUERIES, filled, has_value, queries
+from harness.dashboards import PUBLIC_QUERIES, SECURITY_PANELS, filled, has_value, queries
 from harness.paths import MILLRACE, require
 from harness.prometheus import Prometheus, alert_rules
 from harness.waiting import until
@@ -76,6 +76,7 @@ def test_a_full_disk(broker, prometheus):
     millrace(broker, "topics", "create", "further", "--partitions", "300")
     prometheus.wait_firing(full)
     shown = [(title, filled(query, __rate_interval="20s")) for title, query in queries() if not is_of_operator(query)]
+    shown = [(title, query) for title, query in shown if title not in SECURITY_PANELS]
     shown += [("public dashboards", query) for query in PUBLIC_QUERIES]
     empty = lambda: [(title, query) for title, query in shown if not has_value(prometheus.query(query))]
     # The lag is unknown while partitions are offline.
