@@ -89,6 +89,7 @@ CHANGES = [
 def definitions(shell, namespace):
     """A namespace with the resource definitions, but without an operator."""
     shell.run("kubectl apply --server-side --force-conflicts -f crds")
+    shell.run("kubectl wait --for=condition=Established --timeout=60s -f crds")
     return namespace
 
 

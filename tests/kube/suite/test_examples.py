@@ -76,9 +76,10 @@ def test_outside_listener(kafka, local_node, tmp_path):
     assert bootstrap.startswith(f"{node}:")
     properties = tmp_path / "client.properties"
     kafka.kubectl(rf"get secret partner-kafka -o jsonpath='{{.data.client\.properties}}' | base64 -d > {properties}")
-    client = f"MILLRACE_BOOTSTRAP_SERVER={bootstrap} {MILLRACE} --command-config {properties}"
-    until("the port is open", lambda: kafka.shell.try_run(f"{client} topics list").code == 0, DEADLINE_S, 0.5)
-    assert kafka.shell.run(f"echo hello | {client} produce greetings && {client} consume greetings --from-beginning -n 1") == "hello\n"
+    client = f"-b {bootstrap} --command-config {properties}"
+    until("the port is open", lambda: kafka.shell.try_run(f"{MILLRACE} topics list {client}").code == 0, DEADLINE_S, 0.5)
+    kafka.shell.run(f"echo hello | {MILLRACE} produce greetings {client}")
+    assert kafka.shell.run(f"{MILLRACE} consume greetings --from-beginning -n 1 {client}") == "hello\n"
 
 
 def test_other_namespace(operator, shell):
