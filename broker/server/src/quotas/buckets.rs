@@ -9,7 +9,7 @@ use tokio::time::Instant;
 const BUCKETS_MAX: usize = 100_000;
 /// Further clients share this many buckets, which their users select.
 const SHARED_BUCKETS: u64 = 1024;
-/// How often full buckets are dropped, and how often at most if there is no room.
+/// How often full buckets are dropped, and how often at most when their number is at its limit.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The limit of `throttle_time_ms`.
@@ -19,7 +19,7 @@ const DEBT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Limit {
     pub(super) key: u64,
-    /// Selects a shared bucket if there is no room for `key`.
+    /// Selects a shared bucket if the number of buckets is at its limit.
     pub(super) shared_key: u64,
     /// Tokens per second; positive and finite.
     pub(super) rate: f64,
