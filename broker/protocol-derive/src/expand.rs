@@ -39,7 +39,8 @@ fn arbitrary_impl(declaration: &Declaration) -> TokenStream {
     }
 }
 
-/// A nested structure that may be null has a byte in front of it: -1 for null, 1 otherwise.
+/// A nested structure that may be null has a byte in front of it: -1 for null, 1 otherwise. In a tagged field,
+/// null is 0.
 fn nullable_impl(declaration: &Declaration) -> TokenStream {
     let name = &declaration.name;
     quote! {
@@ -59,6 +60,22 @@ fn nullable_impl(declaration: &Declaration) -> TokenStream {
                 version: crate::wire::Version,
             ) -> ::core::result::Result<Self, crate::wire::DecodeError> {
                 if reader.read_i8()? < 0 { Ok(None) } else { crate::wire::Value::read(reader, version).map(Some) }
+            }
+
+            fn write_tagged(
+                &self,
+                writer: &mut crate::wire::Writer,
+                version: crate::wire::Version,
+            ) -> ::core::result::Result<(), crate::wire::EncodeError> {
+                writer.write_uvarint(u32::from(self.is_some()));
+                self.as_ref().map_or(Ok(()), |value| value.write(writer, version))
+            }
+
+            fn read_tagged(
+                reader: &mut crate::wire::Reader,
+                version: crate::wire::Version,
+            ) -> ::core::result::Result<Self, crate::wire::DecodeError> {
+                if reader.read_uvarint()? == 0 { Ok(None) } else { crate::wire::Value::read(reader, version).map(Some) }
             }
 
             fn is_type_default(&self) -> bool {
@@ -238,10 +255,10 @@ fn presence_of(field: &Field) -> Ident {
     format_ident!("has_{}", field.name)
 }
 
-/// An expression that reads the field's value.
-fn read_value(field: &Field, reader: &TokenStream) -> TokenStream {
+/// An expression that reads the field's value with this function of `Value`.
+fn read_value(field: &Field, read: &TokenStream) -> TokenStream {
     let version = field_version(field);
-    null_where_allowed(field, &quote! { crate::wire::Value::read(#reader, #version)? })
+    null_where_allowed(field, &quote! { crate::wire::Value::#read(reader, #version)? })
 }
 
 /// Evaluates the generic expression `value` as an `Option` only in the versions in which the field may be null.
@@ -255,7 +272,7 @@ fn null_where_allowed(field: &Field, value: &TokenStream) -> TokenStream {
 
 fn read_field(field: &Field) -> TokenStream {
     let name = &field.name;
-    let value = read_value(field, &quote! { reader });
+    let value = read_value(field, &quote! { read });
     let present = match (field.tag.is_some(), field.tagged == field.versions) {
         (true, true) => return quote! {},
         (true, false) => {
@@ -271,7 +288,7 @@ fn read_tagged_section(fields: &[Field]) -> TokenStream {
     let arms = fields.iter().filter_map(|field| {
         let tag = field.tag?;
         let (name, tagged, value) =
-            (&field.name, within(field.tagged), read_value(field, &quote! { reader }));
+            (&field.name, within(field.tagged), read_value(field, &quote! { read_tagged }));
         Some(quote! { #tag if #tagged => { value.#name = #value; Ok(true) } })
     });
     quote! {

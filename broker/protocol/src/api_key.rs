@@ -29,6 +29,11 @@ macro_rules! for_each_api {
             DeleteRecords = 21, delete_records::DeleteRecordsRequest;
             InitProducerId = 22, init_producer_id::InitProducerIdRequest;
             OffsetForLeaderEpoch = 23, offset_for_leader_epoch::OffsetForLeaderEpochRequest;
+            AddPartitionsToTxn = 24, add_partitions_to_txn::AddPartitionsToTxnRequest;
+            AddOffsetsToTxn = 25, add_offsets_to_txn::AddOffsetsToTxnRequest;
+            EndTxn = 26, end_txn::EndTxnRequest;
+            WriteTxnMarkers = 27, write_txn_markers::WriteTxnMarkersRequest;
+            TxnOffsetCommit = 28, txn_offset_commit::TxnOffsetCommitRequest;
             DescribeAcls = 29, describe_acls::DescribeAclsRequest;
             CreateAcls = 30, create_acls::CreateAclsRequest;
             DeleteAcls = 31, delete_acls::DeleteAclsRequest;
@@ -64,8 +69,11 @@ macro_rules! for_each_api {
             BrokerRegistration = 62, broker_registration::BrokerRegistrationRequest;
             BrokerHeartbeat = 63, broker_heartbeat::BrokerHeartbeatRequest;
             UnregisterBroker = 64, unregister_broker::UnregisterBrokerRequest;
+            DescribeTransactions = 65, describe_transactions::DescribeTransactionsRequest;
             ListTransactions = 66, list_transactions::ListTransactionsRequest;
             AllocateProducerIds = 67, allocate_producer_ids::AllocateProducerIdsRequest;
+            ConsumerGroupHeartbeat = 68, consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+            ConsumerGroupDescribe = 69, consumer_group_describe::ConsumerGroupDescribeRequest;
             ControllerRegistration = 70, controller_registration::ControllerRegistrationRequest;
             GetTelemetrySubscriptions = 71, get_telemetry_subscriptions::GetTelemetrySubscriptionsRequest;
             PushTelemetry = 72, push_telemetry::PushTelemetryRequest;

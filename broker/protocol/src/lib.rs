@@ -1,4 +1,4 @@
-//! The messages of Kafka's protocol, the records of the metadata log and of `__consumer_offsets`, and record batches.
+//! The messages of Kafka's protocol, the records of the metadata log and of the coordinators, and record batches.
 //! Decoding allocates at most a small multiple of its input, whatever lengths the input contains.
 
 pub mod api_key;

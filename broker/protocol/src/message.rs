@@ -79,7 +79,7 @@ pub trait Request: Message {
     type Response: Message;
 }
 
-/// A record of the metadata log or of `__consumer_offsets`.
+/// A record of the metadata log, of `__consumer_offsets` or of `__transaction_state`.
 pub trait LogRecord: Message {
     /// Number of the record type.
     const RECORD_TYPE: i16;

@@ -21,12 +21,14 @@ use crate::wire::arbitrary::{Arbitrary, Entropy};
 const CASES: u32 = 128;
 const ENTROPY_BYTES_MAX: usize = 600;
 
-/// Versions that the crate does not have, because Kafka 4 removed them. The golden files cover them.
-const DROPPED: [(&str, VersionRange); 4] = [
+/// Versions that the crate does not have, because Kafka 4 removed them or 4.2 added them. The golden files cover them.
+const MISSING: [(&str, VersionRange); 6] = [
     ("ProduceRequest", VersionRange { first: 0, last: 2 }),
     ("ProduceResponse", VersionRange { first: 0, last: 2 }),
     ("FetchRequest", VersionRange { first: 0, last: 3 }),
     ("FetchResponse", VersionRange { first: 0, last: 3 }),
+    ("WriteTxnMarkersRequest", VersionRange { first: 2, last: 2 }),
+    ("WriteTxnMarkersResponse", VersionRange { first: 2, last: 2 }),
 ];
 
 /// Versions that are unstable in Kafka 4.1 (`latestVersionUnstable`). The crate has only their responses.
@@ -222,8 +224,8 @@ fn all_common_apis_and_versions_are_compared() {
 
     for pair in pairs.iter().flat_map(|(_, _, pairs)| pairs) {
         let missing: Vec<_> = pair.ours.iter().filter(|version| !pair.theirs.contains(*version)).collect();
-        let dropped = DROPPED.iter().find(|(name, _)| *name == pair.name);
-        assert_eq!(missing, dropped.map_or(Vec::new(), |(_, range)| range.iter().collect()), "{}", pair.name);
+        let known = MISSING.iter().find(|(name, _)| *name == pair.name);
+        assert_eq!(missing, known.map_or(Vec::new(), |(_, range)| range.iter().collect()), "{}", pair.name);
 
         let newer: Vec<_> = pair.theirs.iter().filter(|version| !pair.ours.contains(*version)).collect();
         let unstable = UNSTABLE.iter().find(|(name, _)| *name == pair.name);

@@ -60,6 +60,160 @@ pub struct MemberMetadata {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 3, versions = "0")]
+pub struct ConsumerGroupMetadataKey {
+    pub group_id: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 3, versions = "0", flexible = "0+")]
+pub struct ConsumerGroupMetadataValue {
+    pub epoch: i32,
+    #[field(tag = 0)]
+    pub metadata_hash: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 4, versions = "0")]
+pub struct ConsumerGroupPartitionMetadataKey {
+    pub group_id: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 4, versions = "0", flexible = "0+")]
+pub struct ConsumerGroupPartitionMetadataValue {
+    pub topics: Vec<TopicMetadata>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct TopicMetadata {
+    pub topic_id: Uuid,
+    pub topic_name: String,
+    pub num_partitions: i32,
+    pub partition_metadata: Vec<PartitionMetadata>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct PartitionMetadata {
+    pub partition: i32,
+    pub racks: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 5, versions = "0")]
+pub struct ConsumerGroupMemberMetadataKey {
+    pub group_id: String,
+    pub member_id: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 5, versions = "0", flexible = "0+")]
+pub struct ConsumerGroupMemberMetadataValue {
+    #[field(nullable = "0+")]
+    pub instance_id: Option<String>,
+    #[field(nullable = "0+")]
+    pub rack_id: Option<String>,
+    pub client_id: String,
+    pub client_host: String,
+    pub subscribed_topic_names: Vec<String>,
+    #[field(nullable = "0+")]
+    pub subscribed_topic_regex: Option<String>,
+    #[field(default = -1)]
+    pub rebalance_timeout_ms: i32,
+    #[field(nullable = "0+")]
+    pub server_assignor: Option<String>,
+    /// Null for a member with the consumer protocol. As in Kafka, that is not the default.
+    #[field(nullable = "0+", tag = 0, default = Some(ClassicMemberMetadata::default()))]
+    pub classic_member_metadata: Option<ClassicMemberMetadata>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct ClassicMemberMetadata {
+    pub session_timeout_ms: i32,
+    pub supported_protocols: Vec<ClassicProtocol>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct ClassicProtocol {
+    pub name: String,
+    pub metadata: Bytes,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 6, versions = "0")]
+pub struct ConsumerGroupTargetAssignmentMetadataKey {
+    pub group_id: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 6, versions = "0", flexible = "0+")]
+pub struct ConsumerGroupTargetAssignmentMetadataValue {
+    pub assignment_epoch: i32,
+    #[field(tag = 0, ignorable)]
+    pub assignment_timestamp: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 7, versions = "0")]
+pub struct ConsumerGroupTargetAssignmentMemberKey {
+    pub group_id: String,
+    pub member_id: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 7, versions = "0", flexible = "0+")]
+pub struct ConsumerGroupTargetAssignmentMemberValue {
+    pub topic_partitions: Vec<TopicPartition>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct TopicPartition {
+    pub topic_id: Uuid,
+    pub partitions: Vec<i32>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 8, versions = "0")]
+pub struct ConsumerGroupCurrentMemberAssignmentKey {
+    pub group_id: String,
+    pub member_id: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 8, versions = "0", flexible = "0+")]
+pub struct ConsumerGroupCurrentMemberAssignmentValue {
+    pub member_epoch: i32,
+    pub previous_member_epoch: i32,
+    pub state: i8,
+    pub assigned_partitions: Vec<TopicPartitions>,
+    pub partitions_pending_revocation: Vec<TopicPartitions>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+pub struct TopicPartitions {
+    pub topic_id: Uuid,
+    pub partitions: Vec<i32>,
+    /// One for each partition; empty in records of Kafka 4.1.
+    #[field(nullable = "0+", tag = 0, default = Some(Vec::new()))]
+    pub assignment_epochs: Option<Vec<i32>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 16, versions = "0")]
+pub struct ConsumerGroupRegularExpressionKey {
+    pub group_id: String,
+    pub regular_expression: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 16, versions = "0", flexible = "0+")]
+pub struct ConsumerGroupRegularExpressionValue {
+    pub topics: Vec<String>,
+    pub version: i64,
+    pub timestamp: i64,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0-3")]
 pub struct ConsumerProtocolSubscription {
     pub topics: Vec<String>,

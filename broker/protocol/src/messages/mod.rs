@@ -2,6 +2,8 @@
 //! those of the protocol guide (`clients/src/main/resources/common/message` in Kafka).
 #![allow(missing_docs, reason = "the protocol guide documents each field")]
 
+pub mod add_offsets_to_txn;
+pub mod add_partitions_to_txn;
 pub mod add_raft_voter;
 pub mod allocate_producer_ids;
 pub mod alter_client_quotas;
@@ -14,6 +16,8 @@ pub mod assign_replicas_to_dirs;
 pub mod begin_quorum_epoch;
 pub mod broker_heartbeat;
 pub mod broker_registration;
+pub mod consumer_group_describe;
+pub mod consumer_group_heartbeat;
 pub mod control_records;
 pub mod controller_registration;
 pub mod create_acls;
@@ -35,9 +39,11 @@ pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_replicas;
 pub mod describe_topic_partitions;
+pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub mod end_quorum_epoch;
+pub mod end_txn;
 pub mod envelope;
 pub mod expire_delegation_token;
 pub mod fetch;
@@ -69,10 +75,13 @@ pub mod resign_replicas;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod sync_group;
+pub mod transaction_records;
+pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
 pub mod update_raft_voter;
 pub mod vote;
+pub mod write_txn_markers;
 
 // The imports of all declarations.
 use bytes::Bytes;

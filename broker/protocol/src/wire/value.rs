@@ -26,6 +26,22 @@ pub trait Value: Sized {
     /// [`DecodeError`].
     fn read(reader: &mut Reader, version: Version) -> Result<Self, DecodeError>;
 
+    /// Encodes the value of a tagged field.
+    ///
+    /// # Errors
+    /// As [`Value::write`].
+    fn write_tagged(&self, writer: &mut Writer, version: Version) -> Result<(), EncodeError> {
+        self.write(writer, version)
+    }
+
+    /// Decodes the value of a tagged field.
+    ///
+    /// # Errors
+    /// [`DecodeError`].
+    fn read_tagged(reader: &mut Reader, version: Version) -> Result<Self, DecodeError> {
+        Self::read(reader, version)
+    }
+
     /// Whether the value is zero, empty or null. It can be left out in versions without the field, unless the field has
     /// another default.
     fn is_type_default(&self) -> bool;

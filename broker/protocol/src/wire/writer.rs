@@ -157,7 +157,7 @@ impl Writer {
         version: Version,
     ) -> Result<(), EncodeError> {
         let mut field = Writer::default();
-        value.write(&mut field, version)?;
+        value.write_tagged(&mut field, version)?;
         let field = field.finish_in_memory()?;
         self.write_uvarint(tag);
         self.write_uvarint(field.len() as u32);

@@ -92,8 +92,24 @@ others! {
     m::group_records::OffsetCommitValue
     m::group_records::GroupMetadataKey
     m::group_records::GroupMetadataValue
+    m::group_records::ConsumerGroupMetadataKey
+    m::group_records::ConsumerGroupMetadataValue
+    m::group_records::ConsumerGroupPartitionMetadataKey
+    m::group_records::ConsumerGroupPartitionMetadataValue
+    m::group_records::ConsumerGroupMemberMetadataKey
+    m::group_records::ConsumerGroupMemberMetadataValue
+    m::group_records::ConsumerGroupTargetAssignmentMetadataKey
+    m::group_records::ConsumerGroupTargetAssignmentMetadataValue
+    m::group_records::ConsumerGroupTargetAssignmentMemberKey
+    m::group_records::ConsumerGroupTargetAssignmentMemberValue
+    m::group_records::ConsumerGroupCurrentMemberAssignmentKey
+    m::group_records::ConsumerGroupCurrentMemberAssignmentValue
+    m::group_records::ConsumerGroupRegularExpressionKey
+    m::group_records::ConsumerGroupRegularExpressionValue
     m::group_records::ConsumerProtocolSubscription
     m::group_records::ConsumerProtocolAssignment
+    m::transaction_records::TransactionLogKey
+    m::transaction_records::TransactionLogValue
     m::metadata_records::RegisterBrokerRecord
     m::metadata_records::UnregisterBrokerRecord
     m::metadata_records::TopicRecord

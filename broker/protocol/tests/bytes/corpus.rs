@@ -2,8 +2,11 @@
 
 use bytes::Bytes;
 
-const FILES: [&str; 2] =
-    [include_str!("../golden/messages-4.1.1.txt"), include_str!("../golden/messages-3.9.1.txt")];
+const FILES: [&str; 3] = [
+    include_str!("../golden/messages-4.4.0.txt"),
+    include_str!("../golden/messages-4.1.1.txt"),
+    include_str!("../golden/messages-3.9.1.txt"),
+];
 
 /// A message written by Kafka.
 pub(crate) struct Sample {

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use crate::codecs::messages;
 
-const KAFKA: &str = include_str!("../golden/fields-4.1.1.txt");
+const KAFKA: &str =
+    concat!(include_str!("../golden/fields-4.1.1.txt"), include_str!("../golden/fields-4.4.0.txt"));
 
 /// Fields that exist only in versions that are unstable in Kafka 4.1.
 const UNSTABLE: [(&str, &str); 8] = [

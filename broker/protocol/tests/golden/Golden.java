@@ -28,19 +28,19 @@ import org.apache.kafka.common.protocol.types.CompactArrayOf;
 import org.apache.kafka.common.protocol.types.Schema;
 import org.apache.kafka.common.protocol.types.TaggedFields;
 import org.apache.kafka.common.protocol.types.Type;
-import org.apache.kafka.common.record.MemoryRecords;
-import org.apache.kafka.common.utils.ByteUtils;
 
 public final class Golden {
     private static final String[] PACKAGES = {
         "org.apache.kafka.common.message.",
         "org.apache.kafka.common.metadata.",
         "org.apache.kafka.coordinator.group.generated.",
+        "org.apache.kafka.coordinator.transaction.generated.",
+        "org.apache.kafka.common.record.",
     };
     private static final String[] WORDS = {"", "a", "logs", "events-0", "größe", "話題"};
 
     /** Fields with a byte in front that tells whether the structure is null. Schemas do not show it. */
-    private static final Set<String> NULLABLE_STRUCTURES = Set.of("cursor", "next_cursor");
+    private static final Set<String> NULLABLE_STRUCTURES = Set.of("cursor", "next_cursor", "classic_member_metadata");
 
     /** Of each version: the first is full, the others are sparse. */
     private static final int SAMPLES = 3;
@@ -48,8 +48,10 @@ public final class Golden {
     private final Random random;
     /** Everything that may be there is, against: as little as the schema allows, or nearly. */
     private final boolean full;
+    private final String message;
 
-    private Golden(long seed, boolean full) {
+    private Golden(String message, long seed, boolean full) {
+        this.message = message;
         this.random = new Random(seed);
         this.full = full;
     }
@@ -88,7 +90,7 @@ public final class Golden {
         Class<?> type = classOf(name);
         Schema schema = ((Schema[]) type.getField("SCHEMAS").get(null))[version];
         ByteBuffer made = ByteBuffer.allocate(1 << 20);
-        new Golden((name + version + " " + number).hashCode(), number == 0).write(schema, made);
+        new Golden(name, (name + version + " " + number).hashCode(), number == 0).write(schema, made);
         made.flip();
 
         Message message = (Message) type.getDeclaredConstructor().newInstance();
@@ -105,7 +107,8 @@ public final class Golden {
     private void write(Type type, ByteBuffer to) throws ReflectiveOperationException {
         if (type instanceof Schema) {
             for (BoundField field : ((Schema) type).fields()) {
-                if (NULLABLE_STRUCTURES.contains(field.def.name)) {
+                boolean isAssignment = message.equals("ConsumerGroupHeartbeatResponse") && field.def.name.equals("assignment");
+                if (NULLABLE_STRUCTURES.contains(field.def.name) || isAssignment) {
                     boolean present = full || random.nextBoolean();
                     to.put((byte) (present ? 1 : -1));
                     if (!present) {
@@ -132,7 +135,7 @@ public final class Golden {
         int length = full ? 1 + random.nextInt(2) : random.nextInt(2);
         boolean isNull = !full && type.isNullable() && random.nextInt(3) == 0;
         if (type instanceof CompactArrayOf) {
-            ByteUtils.writeUnsignedVarint(isNull ? 0 : length + 1, to);
+            new ByteBufferAccessor(to).writeUnsignedVarint(isNull ? 0 : length + 1);
         } else {
             to.putInt(isNull ? -1 : length);
         }
@@ -150,21 +153,28 @@ public final class Golden {
             (Map<Integer, org.apache.kafka.common.protocol.types.Field>) accessor.get(type);
         Map<Integer, ByteBuffer> present = new TreeMap<>();
         for (Map.Entry<Integer, org.apache.kafka.common.protocol.types.Field> field : fields.entrySet()) {
-            if (full || random.nextInt(3) == 0) {
+            if (full || NULLABLE_STRUCTURES.contains(field.getValue().name) || random.nextInt(3) == 0) {
                 ByteBuffer value = ByteBuffer.allocate(1 << 16);
-                write(field.getValue().type, value);
+                // Here, the byte for null is 0.
+                boolean isNullable = NULLABLE_STRUCTURES.contains(field.getValue().name);
+                if (isNullable) {
+                    value.put((byte) (full ? 1 : 0));
+                }
+                if (full || !isNullable) {
+                    write(field.getValue().type, value);
+                }
                 present.put(field.getKey(), value.flip());
             }
         }
-        ByteUtils.writeUnsignedVarint(present.size(), to);
+        new ByteBufferAccessor(to).writeUnsignedVarint(present.size());
         for (Map.Entry<Integer, ByteBuffer> field : present.entrySet()) {
-            ByteUtils.writeUnsignedVarint(field.getKey(), to);
-            ByteUtils.writeUnsignedVarint(field.getValue().remaining(), to);
+            new ByteBufferAccessor(to).writeUnsignedVarint(field.getKey());
+            new ByteBufferAccessor(to).writeUnsignedVarint(field.getValue().remaining());
             to.put(field.getValue());
         }
     }
 
-    private Object made(Type type) {
+    private Object made(Type type) throws ReflectiveOperationException {
         if (!full && type.isNullable() && random.nextBoolean()) {
             return null;
         }
@@ -186,8 +196,9 @@ public final class Golden {
         };
     }
 
-    private MemoryRecords records() {
-        return MemoryRecords.readableRecords(ByteBuffer.wrap(bytes()));
+    /** By reflection, because later versions of Kafka have the class in another package. */
+    private Object records() throws ReflectiveOperationException {
+        return classOf("MemoryRecords").getMethod("readableRecords", ByteBuffer.class).invoke(null, ByteBuffer.wrap(bytes()));
     }
 
     private long number() {
