@@ -1,5 +1,6 @@
 //! Helpers that produce and fetch records.
 
+use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopi
 use millrace_protocol::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
 };
-use millrace_protocol::records::{BatchBuilder, BatchOptions, Batches, ProducerState};
+use millrace_protocol::records::{Batch, BatchBuilder, BatchOptions, Batches, ProducerState};
 use millrace_protocol::wire::RecordSet;
 
 use crate::connection::Connection;
@@ -105,4 +106,28 @@ pub fn read_all(connection: &mut Connection, topic: &str) -> Vec<(i64, Bytes)> {
         offset = last + 1;
         all.extend(more);
     }
+}
+
+/// The batches of a log without its transaction markers and aborted batches.
+#[must_use]
+pub fn without_aborted(batches: &[Batch]) -> Vec<&Batch> {
+    // The producers whose next marker is an abort.
+    let mut aborting = BTreeSet::new();
+    let mut kept = Vec::new();
+    for batch in batches.iter().rev() {
+        let (attributes, producer) = (batch.header.attributes, batch.header.producer_id);
+        if !attributes.is_transactional() || !attributes.is_control() && !aborting.contains(&producer) {
+            kept.push(batch);
+        } else if attributes.is_control() {
+            // Compaction leaves an empty batch. The key of a marker ends with its type.
+            let marker = batch.records(1 << 10).unwrap().next();
+            if marker.is_some_and(|marker| marker.unwrap().key.unwrap().ends_with(&[0])) {
+                aborting.insert(producer);
+            } else {
+                aborting.remove(&producer);
+            }
+        }
+    }
+    kept.reverse();
+    kept
 }

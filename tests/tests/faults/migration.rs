@@ -25,7 +25,6 @@ fn migrate() {
         return paths::report_skipped("migration", "Kafka's jars are not installed");
     };
     let mut kafka = KAFKA.map(|id| cluster.start_kafka(id));
-    cluster.disable_features(kafka[0].address);
     let partitions = PARTITIONS.to_string();
     let topic = ["--create", "--topic", TOPIC, "--partitions", &partitions, "--replication-factor", "3"];
     let _output = cluster.run_tool("org.apache.kafka.tools.TopicCommand", kafka[0].address, &topic);

@@ -1,4 +1,5 @@
-//! Brokers lose nothing while random faults hit them and clients in four languages produce and consume.
+//! Brokers lose nothing while random faults hit them and clients in four languages produce and consume, and tellers
+//! make transfers in transactions.
 //!
 //! The plan of faults comes from a seed, which is printed. Settings: `MILLRACE_FAULTS_SEED`, `MILLRACE_FAULTS_SECONDS` (30), and
 //! `MILLRACE_FAULTS_NONE=1` for a run without faults, in which Jepsen once found lost records (Bufstream 0.1.0). `make soak` runs
@@ -13,8 +14,10 @@ use std::time::{Duration, Instant};
 use fastrand::Rng;
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::messages::metadata::MetadataResponsePartition;
+use millrace_tests::bank::{BALANCES, Bank, JOURNAL};
 use millrace_tests::{metric, until_within};
 use rustix::process::Signal;
+use tokio::runtime::Runtime;
 
 use super::brokers::{Brokers, HTTP_PORT, Layout};
 use super::clients::{Client, Target};
@@ -27,6 +30,9 @@ use super::topics::{self, BULK, COMPACTED, KeyWriter, Settled};
 use super::{GROUP, PARTITIONS, RECOVERY_MAX, SETTINGS, TOPIC, check_clients, committed_offsets};
 
 const OFFSETS: &str = "__consumer_offsets";
+const TRANSACTIONS: &str = "__transaction_state";
+/// Their records change all the time, and each replica compacts them on its own.
+const CHANGING: [&str; 3] = [OFFSETS, TRANSACTIONS, BALANCES];
 const RACKS: [&str; 3] = ["a", "b", "c"];
 
 /// Background tasks run often enough to meet the faults.
@@ -89,6 +95,9 @@ fn setting<T: FromStr>(name: &str) -> Option<T> {
 struct Test {
     clients: Vec<Client>,
     keys: KeyWriter,
+    bank: Bank,
+    /// Runs the bank.
+    runtime: Runtime,
     brokers: Brokers,
     target: Target,
     security: Option<Security>,
@@ -108,6 +117,7 @@ impl Test {
             settings.push(
                 "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector".to_owned(),
             );
+            settings.push("transaction.state.log.num.partitions=5".to_owned());
             settings.extend(is_synced.then(|| "log.flush.interval.messages=1".to_owned()));
             settings.extend(security.iter().flat_map(|security| security.settings(id)));
             settings
@@ -121,6 +131,8 @@ impl Test {
             (TOPIC, PARTITIONS, &[("segment.ms", "3000")][..]),
             (COMPACTED, 1, topics::COMPACTED_CONFIGS),
             (BULK, topics::BULK_PARTITIONS, topics::BULK_CONFIGS),
+            (JOURNAL, 2, &[("segment.ms", "3000")]),
+            (BALANCES, 1, topics::COMPACTED_CONFIGS),
         ] {
             let replicas = (0..partitions).map(|first| [0, 1, 2].map(|next| (first + next) % count + 1));
             brokers.create_topic(topic, &replicas.collect::<Vec<_>>(), configs);
@@ -128,7 +140,19 @@ impl Test {
         let target = Target { group: GROUP.to_owned(), login, ..brokers.target() };
         let clients = Client::start_all(&target, &brokers.directory);
         let keys = KeyWriter::start(target.producer_config());
-        let mut test = Self { clients, keys, brokers, target, security, cuts: Vec::new(), bulk_records: 0 };
+        let runtime = Runtime::new().unwrap();
+        let bank = runtime.block_on(async { Bank::open(|| target.producer_config().client, Rng::new()) });
+        let mut test = Self {
+            clients,
+            keys,
+            bank,
+            runtime,
+            brokers,
+            target,
+            security,
+            cuts: Vec::new(),
+            bulk_records: 0,
+        };
         test.wait_recovered();
         for id in test.brokers.ids() {
             // As a snapshot of the volume.
@@ -189,7 +213,7 @@ impl Test {
                     &mut Rng::with_seed(seed),
                     data,
                     &backup(id),
-                    &[TOPIC, COMPACTED, BULK, OFFSETS],
+                    &[TOPIC, COMPACTED, BULK, OFFSETS, TRANSACTIONS],
                 );
                 // The broker takes the files that it finds for durable, also in a later power loss.
                 self.brokers.disk(id).sync();
@@ -271,15 +295,19 @@ impl Test {
     fn finish(mut self) {
         self.wait_recovered();
         wait_repaired(&mut self.brokers, self.keys.settled(), self.bulk_records);
-        let Self { clients, keys, mut brokers, target, security, bulk_records, .. } = self;
+        let Self { clients, keys, bank, runtime, mut brokers, target, security, bulk_records, .. } = self;
         let settled = keys.settled();
         keys.stop();
+        bank.close();
         check_clients(clients, &target);
+        let audit = runtime.block_on(async { tokio::time::timeout(RECOVERY_MAX, bank.audit()).await });
+        println!("{} transfers, each whole and once", audit.expect("a transaction does not end"));
         wait_repaired(&mut brokers, settled, bulk_records);
-        // Without clients, the groups come to rest.
-        wait_for(&mut brokers, "the replicas agree on the groups", |brokers| {
+        // Without clients, they come to rest.
+        wait_for(&mut brokers, "the replicas agree on groups, transactions and balances", |brokers| {
             for_each_partition(brokers, |topic, _, copies| {
-                let mut values = copies.values().filter(|_| topic == OFFSETS).map(|copy| latest_values(copy));
+                let mut values =
+                    copies.values().filter(|_| CHANGING.contains(&topic)).map(|copy| latest_values(copy));
                 let first = values.next().unwrap_or_default();
                 values.try_for_each(|values| compare_values(&values, &first))
             })
@@ -302,8 +330,7 @@ fn wait_repaired(brokers: &mut Brokers, settled: Settled, bulk_records: i64) {
             }
         }
         for_each_partition(brokers, |topic, committed, copies| match topic {
-            // Its records change all the time, and each replica compacts them on its own.
-            OFFSETS => Ok(()),
+            _ if CHANGING.contains(&topic) => Ok(()),
             COMPACTED => copies.iter().try_for_each(|(id, copy)| {
                 let values: Values =
                     latest_values(copy).into_iter().filter(|(key, _)| settled.contains(key)).collect();

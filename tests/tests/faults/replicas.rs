@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use millrace_protocol::records::{Batch, BatchBuilder, BatchOptions, Batches, Record};
+use millrace_tests::records::without_aborted;
 
 use super::TOPIC;
 use super::brokers::Brokers;
@@ -54,7 +55,7 @@ pub(super) fn stored_values(brokers: &Brokers, id: Host) -> Vec<String> {
 }
 
 fn records(batches: &[Batch]) -> impl Iterator<Item = Record> {
-    batches.iter().flat_map(|batch| batch.records(1 << 30).unwrap()).map(Result::unwrap)
+    without_aborted(batches).into_iter().flat_map(|batch| batch.records(1 << 30).unwrap()).map(Result::unwrap)
 }
 
 /// Checks that all copies have every offset of `range`, with the same bytes. Not for compacted topics.

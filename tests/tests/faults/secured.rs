@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
+use millrace_tests::bank::PREFIX;
 use millrace_tests::{Pki, paths};
 
 use super::brokers::{Brokers, CONTROLLER_PORT, HTTP_PORT, Layout, PORT};
@@ -83,6 +84,12 @@ impl Security {
     pub(super) fn admit_clients(&self, brokers: &Brokers) -> Login {
         let produce = format!("--produce {TOPIC} --produce {COMPACTED} --produce {BULK}");
         brokers.run_command(1, &format!("users grant {USER} {produce} --consume {TOPIC} --group {GROUP}"));
+        let bank = format!(
+            "--topic {PREFIX} --group {PREFIX} --transactional-id {PREFIX} --resource-pattern-type prefixed"
+        );
+        let server = address(1, PORT);
+        let allow = format!("--add --allow-principal User:{USER} --operation All");
+        brokers.run_command(1, &format!("kafka-acls --bootstrap-server {server} {allow} {bank}"));
         let addresses: Vec<_> = brokers.ids().map(|id| address(id, CLIENTS_PORT).to_string()).collect();
         Login { bootstrap_servers: addresses.join(","), ca: self.certificates.pki.path("both.crt") }
     }

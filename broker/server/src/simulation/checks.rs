@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use millrace_protocol::records::{Batch, Batches};
+use millrace_tests::records::without_aborted;
 
 use super::cluster::Cluster;
 use super::network::HostId;
@@ -52,10 +53,10 @@ pub(super) struct Stored {
     pub(super) value: Option<Bytes>,
 }
 
-/// The records of valid batches, by offset.
+/// The records of valid batches, by offset, without markers and aborted records.
 pub(super) fn records(batches: &[Batch]) -> BTreeMap<i64, Stored> {
     let mut records = BTreeMap::new();
-    for batch in batches {
+    for batch in without_aborted(batches) {
         for record in batch.records(1 << 24).unwrap().map(Result::unwrap) {
             let leader_epoch = batch.header.leader_epoch;
             records.insert(record.offset, Stored { leader_epoch, key: record.key, value: record.value });

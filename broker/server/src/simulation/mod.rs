@@ -25,7 +25,8 @@ mod workload;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_client::{Admin, Client, NewTopic, TopicPartition};
+use millrace_client::{Admin, Client, FeatureChange, NewTopic, TopicPartition};
+use millrace_tests::bank::{self, Bank};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -55,11 +56,15 @@ const SETTINGS: [&str; 4] = [
 ];
 
 /// The partitions during random faults.
-const PARTITIONS: [(&str, Cleanup); 4] = [
+const PARTITIONS: [(&str, Cleanup); 8] = [
     ("t-0", Cleanup::Nothing),
     ("t-1", Cleanup::Nothing),
     ("keys-0", Cleanup::Compact),
     ("__consumer_offsets-0", Cleanup::Compact),
+    ("bank-journal-0", Cleanup::Nothing),
+    ("bank-journal-1", Cleanup::Nothing),
+    ("bank-balances-0", Cleanup::Compact),
+    ("__transaction_state-0", Cleanup::Compact),
 ];
 
 #[test]
@@ -73,6 +78,7 @@ async fn random_faults(seed: u64) {
     let (flushes, has_low_limits) = (random.u32(..4) == 0, random.bool());
     let mut settings =
         [&SETTINGS[..], &["log.scan.interval.ms=4000", "log.cleaner.backoff.ms=1000"]].concat();
+    settings.push("transaction.state.log.num.partitions=1");
     if flushes {
         settings.push("log.flush.interval.messages=1");
     }
@@ -103,7 +109,16 @@ async fn random_faults(seed: u64) {
         ..NewTopic::default()
     };
     create_with(&admin, topic("t", 2), &[&segments]).await;
-    create_with(&admin, topic("keys", 1), &[&topic::COMPACTED[1..], &[&segments]].concat()).await;
+    create_with(&admin, topic(bank::JOURNAL, 2), &[&segments]).await;
+    for name in ["keys", bank::BALANCES] {
+        create_with(&admin, topic(name, 1), &[&topic::COMPACTED[1..], &[&segments]].concat()).await;
+    }
+    if random.bool() {
+        eprintln!("seed {seed}: transaction.version=1");
+        let level = [("transaction.version".to_owned(), 1)];
+        admin.update_features(&level, FeatureChange::SafeDowngrade, false).await.unwrap();
+    }
+    let bank = Bank::open(|| cluster.client(), random.fork());
     let leaders = Arc::new(Mutex::new(Leaders::default()));
     let mut watchers = JoinSet::new();
     for id in cluster.brokers() {
@@ -126,6 +141,7 @@ async fn random_faults(seed: u64) {
     let consumer = tokio::spawn(consumer);
 
     Injector::new(&mut cluster, &leaders, &consumed, flushes).inject(&kinds, end).await;
+    bank.close();
 
     let mut waits_for = "the producers";
     let recovery = async {
@@ -139,6 +155,8 @@ async fn random_faults(seed: u64) {
         consumer.await.unwrap();
         waits_for = "the group coordinator";
         commits.await.unwrap();
+        waits_for = "the transactions";
+        bank.audit().await;
         waits_for = "the in-sync replicas";
         until(async || leaders.lock().are_in_sync(3, 3).then_some(())).await;
         (produced, table)
