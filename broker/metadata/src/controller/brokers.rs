@@ -19,9 +19,9 @@ use super::partition_change::{PartitionChange, can_lead};
 use super::{ControllerSettings, Decision};
 use crate::config::MIN_INSYNC_REPLICAS;
 use crate::image::{
-    BrokerImage, ClusterImage, ELR_VERSION, EndpointImage, METADATA_VERSION, METADATA_VERSION_LEVEL,
-    NO_LEADER, NO_LEADER_CHANGE, PartitionImage, ResourceType, SUPPORTED_FEATURES, SupportedFeature,
-    TopicImage, register_broker_record,
+    BrokerImage, ClusterImage, ELR_VERSION, EndpointImage, GROUP_VERSION, METADATA_VERSION,
+    METADATA_VERSION_LEVEL, NO_LEADER, NO_LEADER_CHANGE, PartitionImage, ResourceType, SUPPORTED_FEATURES,
+    SupportedFeature, TRANSACTION_VERSION, TopicImage, register_broker_record,
 };
 use crate::record::MetadataRecord;
 
@@ -125,7 +125,12 @@ pub fn bootstrap_records(image: &ClusterImage, settings: &ControllerSettings<'_>
     if image.features.contains_key(METADATA_VERSION) {
         return Vec::new();
     }
-    let features = [(METADATA_VERSION, METADATA_VERSION_LEVEL), (ELR_VERSION, 1)];
+    let features = [
+        (METADATA_VERSION, METADATA_VERSION_LEVEL),
+        (ELR_VERSION, 1),
+        (GROUP_VERSION, 1),
+        (TRANSACTION_VERSION, 2),
+    ];
     let levels = features
         .map(|(name, feature_level)| r::FeatureLevelRecord { name: name.to_owned(), feature_level }.into());
     levels.into_iter().chain(min_insync_replicas_records(image, settings)).collect()

@@ -46,12 +46,21 @@ pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
 /// The feature whose level 1 stores the voters in the metadata log (KIP-853).
 pub const KRAFT_VERSION: &str = "kraft.version";
 
+/// The feature whose level 1 adds tagged fields to the records of `__transaction_state`, and whose level 2 raises the
+/// producer's epoch with each transaction (KIP-890). Transactions also work at level 0.
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
+/// The feature whose level 1 turns the consumer group protocol on (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+
 /// The features that brokers register and list in ApiVersions, with their lowest and highest supported levels (KIP-584). A
 /// controller of Apache Kafka rejects a broker unless these include all finalized levels above 0.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 3] = [
+pub const SUPPORTED_FEATURES: [(&str, i16, i16); 5] = [
     (METADATA_VERSION, METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL),
     (ELR_VERSION, 0, 1),
     (KRAFT_VERSION, 0, 1),
+    (TRANSACTION_VERSION, 0, 2),
+    (GROUP_VERSION, 0, 1),
 ];
 
 /// Topic with the members and offsets of consumer groups.
@@ -130,6 +139,30 @@ impl ClusterImage {
     #[must_use]
     pub fn is_elr_enabled(&self) -> bool {
         self.features.contains_key(ELR_VERSION)
+    }
+
+    /// The finalized level of [`TRANSACTION_VERSION`].
+    #[must_use]
+    pub fn transaction_version(&self) -> i16 {
+        self.features.get(TRANSACTION_VERSION).copied().unwrap_or(0)
+    }
+
+    /// The finalized level of [`GROUP_VERSION`].
+    #[must_use]
+    pub fn group_version(&self) -> i16 {
+        self.features.get(GROUP_VERSION).copied().unwrap_or(0)
+    }
+
+    /// Whether all registered brokers can coordinate transactions and write their markers. Earlier versions of Millrace
+    /// cannot, and do not register [`TRANSACTION_VERSION`].
+    #[must_use]
+    pub fn supports_transactions(&self) -> bool {
+        // A broker cannot register without the features that are on.
+        self.transaction_version() > 0
+            || self
+                .brokers
+                .values()
+                .all(|broker| broker.features.iter().any(|it| it.name == TRANSACTION_VERSION))
     }
 
     /// Whether a broker is registered, not fenced and not stopping (Kafka's `ClusterControlManager.isActive`). Only its

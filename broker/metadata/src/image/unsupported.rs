@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{ClusterImage, METADATA_VERSION, SUPPORTED_FEATURES};
+use super::{ClusterImage, METADATA_VERSION, METADATA_VERSION_LEVEL, SUPPORTED_FEATURES};
 
 /// Something that a cluster uses and Millrace lacks. It is displayed with its consequence and its remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,9 +44,13 @@ fn supported_levels(feature: &str) -> Option<(i16, i16)> {
     SUPPORTED_FEATURES.iter().find(|(name, ..)| *name == feature).map(|(_, min, max)| (*min, *max))
 }
 
-/// Nodes of Apache Kafka register features that Millrace lacks, also if these are turned off.
-fn is_millrace<'a>(mut features: impl Iterator<Item = &'a String>) -> bool {
-    features.all(|name| supported_levels(name).is_some())
+/// `features` are the names and lowest levels that a node has registered. Nodes of Apache Kafka support older metadata than
+/// Millrace. Their names alone do not tell: Kafka 4.0 has the same features.
+fn is_millrace<'a>(mut features: impl Iterator<Item = (&'a str, i16)>) -> bool {
+    features.all(|(name, min)| match name {
+        METADATA_VERSION => min >= METADATA_VERSION_LEVEL,
+        _ => supported_levels(name).is_some(),
+    })
 }
 
 impl ClusterImage {
@@ -73,14 +77,20 @@ impl ClusterImage {
     /// Whether the last broker that registered with this id was one of Millrace.
     #[must_use]
     pub fn has_millrace_broker(&self, node_id: i32) -> bool {
-        self.broker(node_id).is_some_and(|broker| is_millrace(broker.features.iter().map(|each| &each.name)))
+        self.broker(node_id).is_some_and(|broker| {
+            is_millrace(broker.features.iter().map(|each| (each.name.as_str(), each.min_version)))
+        })
     }
 
     /// Whether the last controller that registered with this id was one of Millrace.
     #[must_use]
     pub fn has_millrace_controller(&self, node_id: i32) -> bool {
         let controller = self.unused.controller(node_id);
-        controller.is_some_and(|controller| is_millrace(controller.features.iter().map(|each| &each.name)))
+        controller.is_some_and(|controller| {
+            is_millrace(
+                controller.features.iter().map(|each| (each.name.as_str(), each.min_supported_version)),
+            )
+        })
     }
 }
 
@@ -102,7 +112,8 @@ mod tests {
     fn levels_outside_the_supported_range_have_a_remedy() {
         let level =
             |name: &str, feature_level| r::FeatureLevelRecord { name: name.to_owned(), feature_level }.into();
-        let supported = [level(METADATA_VERSION, 27), level("group.version", 1), level("group.version", 0)];
+        let supported =
+            [level(METADATA_VERSION, 27), level("group.version", 1), level("transaction.version", 2)];
         assert!(remedies(&supported).is_empty());
         assert_eq!(
             remedies(&[level(METADATA_VERSION, 25), level("share.version", 1)]),
@@ -112,6 +123,18 @@ mod tests {
             ]
         );
         assert!(remedies(&[level(METADATA_VERSION, 28)])[0].contains("a newer Millrace"));
+    }
+
+    #[test]
+    fn kafka_is_recognized_although_it_has_the_same_features() {
+        let node = |oldest_metadata| {
+            let lowest = |name, min| if name == METADATA_VERSION { oldest_metadata } else { min };
+            SUPPORTED_FEATURES.map(|(name, min, _)| (name, lowest(name, min))).into_iter()
+        };
+        assert!(is_millrace(node(27)));
+        assert!(is_millrace(node(27).take(3)), "an earlier version");
+        assert!(!is_millrace(node(7)));
+        assert!(!is_millrace(node(27).chain([("share.version", 0)])));
     }
 
     #[test]

@@ -449,7 +449,12 @@ fn a_leader_changes_the_in_sync_replicas() {
 fn a_broker_of_another_cluster_or_version_cannot_register() {
     let image = cluster(&[(1, None)]);
     let features = |metadata_version| {
-        let versions = [("metadata.version", metadata_version), ("eligible.leader.replicas.version", 1)];
+        let versions = [
+            ("metadata.version", metadata_version),
+            ("eligible.leader.replicas.version", 1),
+            ("group.version", 1),
+            ("transaction.version", 2),
+        ];
         let features = versions.map(|(name, max_supported_version)| Feature {
             name: name.to_owned(),
             min_supported_version: 0,

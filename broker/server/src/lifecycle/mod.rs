@@ -3,6 +3,7 @@
 
 mod bootstrap;
 mod broker;
+mod features;
 mod join;
 mod producer_ids;
 mod unsupported;
@@ -14,6 +15,7 @@ use tracing::warn;
 
 pub(crate) use self::bootstrap::find_cluster_id;
 pub(crate) use self::broker::{BrokerLifecycle, previous_epoch};
+pub(crate) use self::features::report_disabled_features;
 pub(crate) use self::join::join_voters;
 pub(crate) use self::producer_ids::ProducerIds;
 pub(crate) use self::unsupported::{check_cluster, report_unsupported};
