@@ -67,7 +67,7 @@ const CLUSTER_ID: &str = "MillraceTestsMixed000w";
 /// The id of Apache Kafka's controller in a [`MixedCluster`].
 pub const CONTROLLER_ID: i32 = 100;
 
-/// A controller of Apache Kafka, and nodes of Apache Kafka and Millrace that belong to its cluster. All are processes of
+/// A controller of Apache Kafka 4.1, and nodes of Apache Kafka and Millrace that belong to its cluster. All are processes of
 /// their own, which are killed when this is dropped.
 #[derive(Debug)]
 pub struct MixedCluster {
@@ -123,7 +123,7 @@ impl MixedCluster {
         settings: &[&str],
         format: impl FnOnce(&Path, &Path),
     ) -> Option<Self> {
-        let libs = paths::kafka_libs()?;
+        let libs = paths::kafka_4_1_libs()?;
         let directory = tempfile::Builder::new().prefix("millrace-tests-mixed-").tempdir().unwrap();
         let mut all = vec![quorum, "controller.listener.names=CONTROLLER".to_owned()];
         all.extend(settings.iter().map(|setting| (*setting).to_owned()));
@@ -163,7 +163,7 @@ impl MixedCluster {
         wait_ready(&mut broker.process, broker.address);
     }
 
-    /// Turns off the features that brokers of Millrace do not support yet, as the document about the migration describes.
+    /// Turns off the consumer group protocol, and returns to the older protocol of transactions.
     pub fn disable_features(&self, through: SocketAddr) {
         let features = ["--feature", "group.version=0", "--feature", "transaction.version=0"];
         let arguments = [&["downgrade"][..], &features].concat();
@@ -308,6 +308,8 @@ fn properties_text(address: SocketAddr, controller: u16, directory: &Path) -> St
          offsets.topic.replication.factor=1\n\
          transaction.state.log.replication.factor=1\n\
          transaction.state.log.min.isr=1\n\
+         transaction.state.log.num.partitions=5\n\
+         transaction.abort.timed.out.transaction.cleanup.interval.ms=200\n\
          group.initial.rebalance.delay.ms=0\n",
         directory.display()
     )

@@ -35,7 +35,17 @@ pub fn cache() -> PathBuf {
 pub fn kafka_libs() -> Option<PathBuf> {
     let directory =
         env::var_os("MILLRACE_KAFKA_LIBS").map_or_else(|| cache().join("kafka-libs"), PathBuf::from);
-    let there = directory.join("kafka_2.13-4.1.1.jar").exists();
+    installed(directory, "4.4.0")
+}
+
+/// Like [`kafka_libs`], for the version of Kafka that forms a cluster with Millrace.
+#[must_use]
+pub fn kafka_4_1_libs() -> Option<PathBuf> {
+    installed(cache().join("kafka-4.1-libs"), "4.1.1")
+}
+
+fn installed(directory: PathBuf, version: &str) -> Option<PathBuf> {
+    let there = directory.join(format!("kafka_2.13-{version}.jar")).exists();
     assert!(
         there || env::var_os("CI").is_none(),
         "CI is set and Kafka's jars are not in {}",

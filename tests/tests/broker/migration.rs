@@ -12,6 +12,8 @@ use millrace_tests::{Connection, MixedCluster, local_address, paths, until};
 
 use super::groups::committed;
 
+mod long;
+
 const SETTINGS: &[&str] = &[
     "log.segment.bytes=1048576",
     "log.cleaner.backoff.ms=500",
@@ -32,7 +34,7 @@ fn consumers_read_the_same_transactions_as_from_kafka() {
         return paths::report_skipped("mixed", "Kafka's jars are not installed");
     };
     let kafka = cluster.start_kafka(KAFKA);
-    let mut writer = Writer::start(kafka.address);
+    let mut writer = Client::start("TransactionalClient", &["write"], kafka.address);
     writer.wait_for("written");
     cluster.disable_features(kafka.address);
     writer.continue_to("open");
@@ -56,8 +58,6 @@ fn consumers_read_the_same_transactions_as_from_kafka() {
         starts.filter(|start| *start != "None").map(|start| format!("end events {start}")).collect();
     assert!(open.len() == 1 && expected.contains(&open[0]), "{producers}");
 
-    // Kafka's coordinator cannot write the markers to Millrace, so the transaction stays open.
-    writer.continue_to("committed");
     let arguments = ["--alter", "--topic", "table", "--delete-config", "min.compaction.lag.ms"];
     let _output = cluster.run_tool("kafka.admin.ConfigCommand", millrace.address, &arguments);
     until("the table is compacted", || millrace.process.output().contains("log compacted").then_some(()));
@@ -70,9 +70,11 @@ fn consumers_read_the_same_transactions_as_from_kafka() {
     assert_eq!(compacted.len(), 3000 + 100 + 2);
     assert_eq!(last_values(&compacted), last_values(&expected));
 
-    // The coordinator has kept trying.
+    // Kafka's coordinator writes the markers to Millrace.
+    writer.continue_to("committed");
+    until("the transaction ends", || (stable_offset(millrace.address, "pending") == Ok(3000)).then_some(()));
     TOPICS.iter().for_each(|topic| cluster.reassign(kafka.address, topic, &[KAFKA]));
-    until("the transaction ends", || (stable_offset(kafka.address, "pending") == Ok(3000)).then_some(()));
+    until("Kafka has loaded the offsets", || stable_offset(kafka.address, "pending").ok());
     check_offsets(kafka.address, Ok(3000));
     let (open, others): (Vec<_>, Vec<_>) =
         read_committed(kafka.address).into_iter().partition(|line| line.ends_with(" open"));
@@ -80,14 +82,15 @@ fn consumers_read_the_same_transactions_as_from_kafka() {
     assert!(others.iter().all(|line| line.starts_with("end ") || compacted.contains(line)));
 }
 
-/// `TransactionalClient.java`, which waits after each step. Killed when dropped.
-struct Writer(Child);
+/// A program of `tests/java` that prints a line after each step, and waits for the next line of input. Killed when dropped.
+struct Client(Child);
 
-impl Writer {
-    fn start(broker: SocketAddr) -> Self {
-        Self(java("write", broker).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
+impl Client {
+    fn start(class: &str, arguments: &[&str], broker: SocketAddr) -> Self {
+        Self(java(class, arguments, broker).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
     }
 
+    #[track_caller]
     fn wait_for(&mut self, step: &str) {
         let mut line = String::new();
         BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
@@ -95,23 +98,28 @@ impl Writer {
     }
 
     fn continue_to(&mut self, step: &str) {
-        writeln!(self.0.stdin.as_mut().unwrap()).unwrap();
-        self.wait_for(step);
+        self.expect("", step);
+    }
+
+    #[track_caller]
+    fn expect(&mut self, command: &str, reply: &str) {
+        writeln!(self.0.stdin.as_mut().unwrap(), "{command}").unwrap();
+        self.wait_for(reply);
     }
 }
 
-impl Drop for Writer {
+impl Drop for Client {
     fn drop(&mut self) {
         let _ended = self.0.kill().and_then(|()| self.0.wait());
     }
 }
 
-fn java(action: &str, broker: SocketAddr) -> Command {
+fn java(class: &str, arguments: &[&str], broker: SocketAddr) -> Command {
     let libs = paths::kafka_libs().unwrap();
     let class_path = format!("{}:{}/*", paths::cache().join("java").display(), libs.display());
     let mut command = Command::new("java");
     command.args(["-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", &class_path]);
-    command.args(["TransactionalClient", action, &broker.to_string()]);
+    command.arg(class).args(arguments).arg(broker.to_string());
     command
 }
 
@@ -119,7 +127,7 @@ fn java(action: &str, broker: SocketAddr) -> Command {
 fn read_committed(broker: SocketAddr) -> Vec<String> {
     let mut python = Command::new(paths::cache().join("venvs/confluent-kafka/bin/python"));
     python.arg(paths::repository().join("tests/python/clients/read_committed.py")).arg(broker.to_string());
-    let [java, librdkafka] = [java("read", broker), python].map(|mut command| {
+    let [java, librdkafka] = [java("TransactionalClient", &["read"], broker), python].map(|mut command| {
         let output = command.output().unwrap();
         assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap().lines().map(str::to_owned).collect::<Vec<_>>()

@@ -92,7 +92,6 @@ impl Brokers {
             return None;
         };
         let kafka = cluster.start_kafka(KAFKA);
-        cluster.disable_features(kafka.address);
         let millrace = cluster.start_millrace(MILLRACE);
         Some(Self { cluster, controller, kafka, millrace })
     }

@@ -5,8 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::api_versions::ApiVersionsRequest;
+use millrace_protocol::messages::find_coordinator::FindCoordinatorRequest;
+use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
 use millrace_tests::records::{batch, produce};
-use millrace_tests::{Cluster, Millrace, local_address, paths, wait_for_replicas};
+use millrace_tests::{Cluster, Millrace, local_address, paths, until, wait_for_replicas};
 
 use crate::contents::{contents, leader};
 use crate::recording::{IDEMPOTENT_BATCHES, idempotent_batch, new_producer};
@@ -88,6 +91,36 @@ fn opens_whole(name: &str, controllers: &[SocketAddr]) {
     assert_eq!(send(IDEMPOTENT_BATCHES), (ErrorCode::NONE, next));
     assert_eq!(produce(&mut connection, "idempotent", batch(&[b"new"])).base_offset, next + 1);
     assert!(new_producer(&cluster) > producer, "a producer id is used twice");
+    enable_features(&cluster);
+}
+
+/// Transactions work at once. The log names the command that turns the remaining features on.
+fn enable_features(cluster: &Cluster) {
+    let broker = cluster.broker(1);
+    until("a transactional producer starts", || {
+        let find = FindCoordinatorRequest { key: "t".to_owned(), key_type: 1, ..Default::default() };
+        let found = broker.connect().request(&find, 3);
+        let coordinator = found.error_code.is_ok().then(|| cluster.broker(found.node_id))?;
+        let transactional_id = Some("t".to_owned());
+        let init =
+            InitProducerIdRequest { transactional_id, transaction_timeout_ms: 60_000, ..Default::default() };
+        coordinator.connect().request(&init, 4).error_code.is_ok().then_some(())
+    });
+    let levels = || {
+        let request =
+            ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
+        let finalized = broker.connect().request(&request, 4).finalized_features;
+        ["group.version", "transaction.version"]
+            .map(|name| finalized.iter().find(|it| it.name == name).map_or(0, |it| it.max_version_level))
+    };
+    assert_eq!(levels(), [0, 0]);
+    let command = until("the log names a command", || {
+        let output = broker.process.output();
+        Some(output.split_once("run millrace ")?.1.split_once('\n')?.0.to_owned())
+    });
+    run(Command::new(paths::millrace())
+        .args(command.replace("HOST:PORT", &broker.address.to_string()).split(' ')));
+    until("the features are on", || (levels() == [1, 2]).then_some(()));
 }
 
 #[test]

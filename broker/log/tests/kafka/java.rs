@@ -76,7 +76,7 @@ impl Java {
         (clean.to_owned(), unclean.to_owned())
     }
 
-    /// Runs `kafka.tools.DumpLogSegments` on all files of a partition.
+    /// Runs `org.apache.kafka.tools.DumpLogSegments` on all files of a partition.
     pub(crate) fn dump(&self, dir: &Path, options: &[&str]) -> Dump {
         let mut files: Vec<PathBuf> = std::fs::read_dir(dir)
             .unwrap()
@@ -91,7 +91,8 @@ impl Java {
         assert!(files.len() > 3, "{files:?}");
         let files: Vec<&str> = files.iter().map(|path| path.to_str().unwrap()).collect();
         let files = files.join(",");
-        let output = self.run(&[&["kafka.tools.DumpLogSegments", "--files", &files], options].concat());
+        let output =
+            self.run(&[&["org.apache.kafka.tools.DumpLogSegments", "--files", &files], options].concat());
         let complaints = String::from_utf8(output.stderr).unwrap();
         let complaints =
             complaints.lines().filter(|line| !line.starts_with("SLF4J") && !line.trim().is_empty());

@@ -23,7 +23,7 @@ use crate::http::get;
 use crate::page::{column, get_json};
 
 /// With three partitions of `__consumer_offsets`, each of these groups has another coordinator.
-const GROUPS: [&str; 3] = ["a", "b", "c"];
+pub(crate) const GROUPS: [&str; 3] = ["a", "b", "c"];
 /// The topics that have their only replica on the brokers 1, 2 and 3.
 const TOPICS: [&str; 3] = ["on-1", "on-2", "on-3"];
 /// Records in each topic. The last 50 do not fit in one fetch of the page.
@@ -54,7 +54,7 @@ fn start() -> (Cluster, [SocketAddr; 3]) {
     (cluster, pages)
 }
 
-fn create(broker: SocketAddr, name: &str, replicas: &[i32]) {
+pub(crate) fn create(broker: SocketAddr, name: &str, replicas: &[i32]) {
     let topic = CreatableTopic {
         name: name.to_owned(),
         num_partitions: -1,
@@ -78,7 +78,7 @@ fn write(leader: SocketAddr, topic: &str, count: usize) {
     }
 }
 
-fn commit(brokers: &[SocketAddr], group: &str, topic: &str, offset: i64) {
+pub(crate) fn commit(brokers: &[SocketAddr], group: &str, topic: &str, offset: i64) {
     let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
     let request = OffsetCommitRequest {
         group_id: group.to_owned(),
@@ -96,7 +96,12 @@ fn commit(brokers: &[SocketAddr], group: &str, topic: &str, offset: i64) {
 }
 
 /// Waits for a response that meets a condition.
-fn wait_for(page: SocketAddr, path: &str, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn wait_for(
+    page: SocketAddr,
+    path: &str,
+    what: &str,
+    condition: impl Fn(&Value) -> bool,
+) -> Value {
     /// Prints the last response if the test fails.
     struct Last(Value);
     impl Drop for Last {
@@ -114,12 +119,12 @@ fn wait_for(page: SocketAddr, path: &str, what: &str, condition: impl Fn(&Value)
     last.0.take()
 }
 
-fn status_when(page: SocketAddr, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+pub(crate) fn status_when(page: SocketAddr, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
     wait_for(page, "/api/status", what, |status| status["problems"].is_array() && condition(status))
 }
 
 /// The row of a topic or group; null if there is none.
-fn row<'a>(status: &'a Value, table: &str, name: &str) -> &'a Value {
+pub(crate) fn row<'a>(status: &'a Value, table: &str, name: &str) -> &'a Value {
     status[table]["rows"].as_array().unwrap().iter().find(|row| row["name"] == name).unwrap_or(&Value::Null)
 }
 
@@ -280,7 +285,6 @@ fn a_page_shows_the_groups_and_records_of_apache_kafka() {
         return paths::report_skipped("page-kafka", "Kafka's jars are not installed: run tests/setup");
     };
     let kafka = cluster.start_kafka(1);
-    cluster.disable_features(kafka.address);
     create(kafka.address, "on-1", &[1]);
     write(kafka.address, "on-1", RECORDS);
     commit(&[kafka.address], "a", "on-1", 70);

@@ -49,6 +49,11 @@ fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
         return paths::report_skipped("unsupported", "Kafka's jars are not installed");
     };
     let kafka = cluster.start_kafka(1);
+    let set_share_version = |verb, level| {
+        let arguments = [verb, "--feature", &format!("share.version={level}")];
+        let _output = cluster.run_tool("org.apache.kafka.tools.FeatureCommand", kafka.address, &arguments);
+    };
+    set_share_version("upgrade", 1);
     let properties = std::fs::read_to_string(kafka.data.with_extension("properties")).unwrap();
     let servers = properties.lines().find(|line| line.starts_with("controller.quorum.")).unwrap();
     let spawn = |id: i32, roles: &str, own: &[&str]| {
@@ -60,11 +65,11 @@ fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
     let mut new_controller = spawn(21, "controller", &[&listener]);
     let mut broker = spawn(11, "broker", &[&format!("http.listen={http}")]);
     for node in [&mut new_controller, &mut broker] {
-        assert_refused(node, &["has group.version=1", "downgrade --feature transaction.version=0"]);
+        assert_refused(node, &["has share.version=1", "downgrade --feature share.version=0"]);
     }
     assert_eq!(members(kafka.address), (vec![1], vec![CONTROLLER_ID]));
 
-    cluster.disable_features(kafka.address);
+    set_share_version("downgrade", 0);
     broker.restart();
     assert_eq!((metric(http, ACLS), metric(http, FEATURES)), (Some(0.0), Some(0.0)));
     // Kafka's tool may send this to the broker of Millrace, which rejects it.
@@ -118,7 +123,7 @@ fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
 
     let (_, servers) = servers.split_once('=').unwrap();
     let mut remove = Command::new("java");
-    remove.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(paths::kafka_libs().unwrap().join("*"));
+    remove.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(paths::kafka_4_1_libs().unwrap().join("*"));
     remove.args(["org.apache.kafka.tools.AclCommand", "--remove", "--force", "--topic", "t"]);
     let removed =
         remove.args(["--bootstrap-controller", servers.split(',').next().unwrap()]).output().unwrap();
