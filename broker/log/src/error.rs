@@ -99,6 +99,28 @@ pub enum LogError {
         /// Producer epoch of the batch.
         found: i16,
     },
+    /// A transactional batch was not verified, or its transaction has ended since. INVALID_TXN_STATE.
+    #[error("producer {producer_id}: the batch is not part of an ongoing transaction")]
+    NotInTransaction {
+        /// Producer id.
+        producer_id: i64,
+    },
+    /// A batch is not transactional, but its producer has an ongoing transaction. INVALID_TXN_STATE.
+    #[error("producer {producer_id}: expected a transactional batch, because a transaction is ongoing")]
+    ExpectedTransactional {
+        /// Producer id.
+        producer_id: i64,
+    },
+    /// A marker has an older coordinator epoch than the log. TRANSACTION_COORDINATOR_FENCED.
+    #[error("producer {producer_id}: coordinator epoch {found} is older than {current}")]
+    CoordinatorFenced {
+        /// Producer id.
+        producer_id: i64,
+        /// Coordinator epoch of the producer's last marker.
+        current: i32,
+        /// Coordinator epoch of this marker.
+        found: i32,
+    },
     /// A file system operation failed. KAFKA_STORAGE_ERROR.
     #[error("cannot {action} {}: {reason}", path.display())]
     Storage {

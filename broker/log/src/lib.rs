@@ -34,5 +34,7 @@ pub use log::{
 pub use manager::{CheckedDirs, Intervals, LogDir, LogManager, LogSpec, ManagerConfig, Replication};
 pub use names::TopicPartition;
 pub use producers::ProducerSummary;
-pub use transactions::{AbortedTransaction, TransactionMarker};
+pub use transactions::{
+    AbortedTransaction, EndTransaction, OpenTransaction, TransactionMarker, VerificationGuard,
+};
 pub use validate::{AppendOptions, AppendOrigin, ValidatedBatch};

@@ -1,13 +1,16 @@
 //! The idempotent producers of a partition with their ongoing transactions (Kafka's `ProducerStateManager`), and their
 //! snapshot files.
 
-use std::collections::{BTreeSet, HashMap, VecDeque};
+mod transactions;
+
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::io::IoSlice;
 use std::path::Path;
 
 use bytes::{Buf, BufMut};
 use millrace_protocol::records::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE, add_sequence, crc32c};
 
+use self::transactions::FirstBatch;
 use crate::LogError;
 use crate::disk::{Disk, OpenMode, read_file, write_file};
 use crate::transactions::{AbortedTransaction, CompletedTransaction, TransactionMarker};
@@ -71,6 +74,8 @@ struct Producer {
     last_timestamp_ms: i64,
     /// First offset of the ongoing transaction.
     txn_first_offset: Option<i64>,
+    /// Offset of the last marker, or -1. It is not in snapshots.
+    last_marker_offset: i64,
     /// The log has, or had, all batches from this sequence number on.
     first_sequence: i32,
     /// The latest batches, oldest first. Only the first `count` elements are used.
@@ -86,6 +91,7 @@ impl Producer {
             coordinator_epoch: -1,
             last_timestamp_ms: -1,
             txn_first_offset: None,
+            last_marker_offset: -1,
             first_sequence: NO_SEQUENCE,
             batches,
             count: 0,
@@ -193,8 +199,12 @@ pub struct ProducerSummary {
 pub(crate) struct Producers {
     /// Boxed to save memory: the map allocates several entries, but many partitions have only one producer.
     by_id: HashMap<i64, Box<Producer>>,
-    /// First offset and producer id of the ongoing transactions.
-    ongoing: BTreeSet<(i64, i64)>,
+    /// The ongoing transactions by first offset and producer id, with the time of their first append if this process made it.
+    ongoing: BTreeMap<(i64, i64), Option<i64>>,
+    /// Markers before this offset may be missing from `by_id`, because their producers were removed or restored from a snapshot.
+    markers_known_from: i64,
+    /// Producers outside `by_id` that have tried to start a transaction, oldest first.
+    first_batches: VecDeque<FirstBatch>,
     /// The last [`EXPIRED_KEPT`] producers that left `by_id`, oldest first. Only [`Producers::lacks_earlier`] uses them.
     expired: VecDeque<ExpiredProducer>,
 }
@@ -211,7 +221,7 @@ impl Producers {
 
     /// First offset of the oldest ongoing transaction.
     pub(crate) fn first_ongoing_offset(&self) -> Option<i64> {
-        self.ongoing.first().map(|&(first_offset, _)| first_offset)
+        self.ongoing.keys().next().map(|&(first_offset, _)| first_offset)
     }
 
     /// The same producers without their ongoing transactions.
@@ -271,6 +281,7 @@ impl Producers {
         }
         if !self.by_id.contains_key(&header.producer_id) {
             self.expired.retain(|expired| expired.id != header.producer_id);
+            self.first_batches.retain(|first| first.id != header.producer_id);
             if self.len() >= count_max.max(1) as usize {
                 self.evict_idle();
             }
@@ -291,7 +302,7 @@ impl Producers {
         let is_transactional_data = header.attributes.is_transactional() && !header.attributes.is_control();
         if is_transactional_data && producer.txn_first_offset.is_none() {
             producer.txn_first_offset = Some(header.base_offset);
-            self.ongoing.insert((header.base_offset, header.producer_id));
+            self.ongoing.insert((header.base_offset, header.producer_id), None);
         }
     }
 
@@ -306,6 +317,7 @@ impl Producers {
         let producer = self.by_id.get_mut(&producer_id)?;
         // A marker that an operator wrote may have no coordinator epoch. Here -1 means that there was no marker.
         producer.coordinator_epoch = marker.coordinator_epoch.max(producer.coordinator_epoch).max(0);
+        producer.last_marker_offset = marker_offset;
         let first_offset = producer.txn_first_offset.take()?;
         self.ongoing.remove(&(first_offset, producer_id));
         let aborted = (!marker.is_commit).then(|| AbortedTransaction {
@@ -343,6 +355,9 @@ impl Producers {
         self.by_id.retain(|&id, producer| {
             let keep = producer.txn_first_offset.is_some() || !matches(producer);
             let (epoch, last_sequence) = (producer.epoch, producer.last_sequence());
+            if !keep {
+                self.markers_known_from = self.markers_known_from.max(producer.last_marker_offset + 1);
+            }
             if !keep && last_sequence >= 0 {
                 removed.push((producer.last_timestamp_ms, ExpiredProducer { id, epoch, last_sequence }));
             }
@@ -471,7 +486,7 @@ impl Producers {
                 continue;
             }
             producer.txn_first_offset = Some(fields.get_i64()).filter(|offset| *offset >= 0);
-            producers.ongoing.extend(producer.txn_first_offset.map(|offset| (offset, producer_id)));
+            producers.ongoing.extend(producer.txn_first_offset.map(|offset| ((offset, producer_id), None)));
             if last_sequence >= 0 {
                 producer.push(BatchMetadata { last_sequence, last_offset, offset_delta, timestamp_ms });
             }

@@ -3,7 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut};
-use millrace_protocol::records::{Batch, BatchHeader};
+use millrace_protocol::records::{
+    Batch, BatchBuilder, BatchHeader, BatchOptions, NO_SEQUENCE, ProducerState, RecordsError, TimestampType,
+};
 
 use crate::index::Entry;
 use crate::validate::ValidatedBatch;
@@ -64,6 +66,65 @@ impl TransactionMarker {
     }
 }
 
+/// A coordinator's request to end a transaction in one partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EndTransaction {
+    /// Producer id.
+    pub producer_id: i64,
+    /// Producer epoch of the marker.
+    pub producer_epoch: i16,
+    /// The content of the marker.
+    pub marker: TransactionMarker,
+    /// From version 2 on, the marker has a higher epoch than the records (KIP-890). 0 if the coordinator does not send it.
+    pub transaction_version: i8,
+}
+
+impl EndTransaction {
+    /// The control batch. As in Kafka, it is never compressed.
+    pub(crate) fn batch(&self, now_ms: i64, timestamp_type: TimestampType) -> Result<Batch, RecordsError> {
+        let (id, epoch) = (self.producer_id, self.producer_epoch);
+        let mut builder = BatchBuilder::new(BatchOptions {
+            producer: Some(ProducerState { id, epoch, base_sequence: NO_SEQUENCE }),
+            transactional: true,
+            control: true,
+            log_append_time_ms: (timestamp_type == TimestampType::LogAppendTime).then_some(now_ms),
+            ..BatchOptions::default()
+        });
+        let (key, mut value) = ([0, 0, 0, self.marker.is_commit.into()], [0; 6]);
+        value[2..].copy_from_slice(&self.marker.coordinator_epoch.to_be_bytes());
+        builder.append(now_ms, Some(&key), Some(&value), &[]);
+        builder.build_batch()
+    }
+}
+
+/// The state of a log before its leader asks the coordinator whether the partition is part of a transaction. The answer is outdated
+/// if a marker has ended the transaction since then (KIP-890).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VerificationGuard {
+    /// The guard is valid as long as the broker has led the partition since this epoch.
+    pub leader_epoch: i32,
+    /// Whether the transaction has records here already, so that there is nothing to ask.
+    pub is_ongoing: bool,
+    pub(crate) end_offset: i64,
+    /// Whether the producer gets a new epoch for each transaction.
+    pub(crate) bumps_epoch: bool,
+}
+
+/// A transaction without a marker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct OpenTransaction {
+    /// Producer id.
+    pub producer_id: i64,
+    /// Latest producer epoch.
+    pub producer_epoch: i16,
+    /// Offset of the first record.
+    pub first_offset: i64,
+    /// When this broker appended the first record, in milliseconds since 1970. After a restart it is `last_timestamp_ms`.
+    pub started_ms: i64,
+    /// Timestamp of the producer's last batch, or -1.
+    pub last_timestamp_ms: i64,
+}
+
 /// An aborted transaction: an entry of the `.txnindex` of the segment that contains its marker (Kafka's `AbortedTxn`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTransaction {
@@ -111,8 +172,7 @@ pub(crate) struct CompletedTransaction {
 /// The transactions that hold back the last stable offset.
 #[derive(Debug, Default)]
 pub(crate) struct UnstableOffsets {
-    /// First offset of the oldest ongoing transaction.
-    pub(crate) first_ongoing: Option<i64>,
+    pub(crate) oldest_ongoing: Option<OpenTransaction>,
     /// First offset and marker offset of the transactions whose marker may not be committed. Both are ascending.
     unreplicated: VecDeque<(i64, i64)>,
 }
@@ -130,7 +190,8 @@ impl UnstableOffsets {
     /// The smallest of the high watermark and the first offsets of ongoing and unreplicated transactions.
     pub(crate) fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         let unreplicated = self.unreplicated.get(self.count_replicated(high_watermark));
-        let first_offsets = self.first_ongoing.into_iter().chain(unreplicated.map(|&(first, _)| first));
+        let ongoing = self.oldest_ongoing.map(|transaction| transaction.first_offset);
+        let first_offsets = ongoing.into_iter().chain(unreplicated.map(|&(first, _)| first));
         first_offsets.fold(high_watermark, i64::min)
     }
 

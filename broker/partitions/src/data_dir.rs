@@ -189,7 +189,7 @@ impl DataDir {
     }
 
     /// Fails if a write would block another thread.
-    fn check_not_hung(&self) -> Result<(), Failure> {
+    pub(crate) fn check_not_hung(&self) -> Result<(), Failure> {
         self.hung_error().map_or(Ok(()), |error| Err(self.storage_failure(&error)))
     }
 

@@ -61,6 +61,10 @@ fn error_code(error: &LogError) -> ErrorCode {
         LogError::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
         LogError::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
         LogError::InvalidProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
+        LogError::NotInTransaction { .. } | LogError::ExpectedTransactional { .. } => {
+            ErrorCode::INVALID_TXN_STATE
+        }
+        LogError::CoordinatorFenced { .. } => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
         LogError::Storage { .. }
         | LogError::Offline(_)
         | LogError::BadFile { .. }

@@ -24,6 +24,7 @@ pub(crate) use fetch_session::{FetchContext, Session, SessionPartition, TopicKey
 pub use fetcher::Fetchers;
 pub use isr::{IsrProposals, Racks};
 pub use metrics::{PartitionMetrics, TopicMetrics};
+pub use millrace_log::OpenTransaction;
 pub(crate) use partition::FetchOutcome;
 pub use partition::{AppendResult, FetchIsolation, Leadership, OffsetAndEpoch, Partition, Throttled};
 pub(crate) use table::FetchRegistration;

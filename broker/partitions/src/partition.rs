@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
 use millrace_log::{
-    AppendOptions, AppendOrigin, EpochEnd, FileRange, Log, LogError, OffsetAndTimestamp, ReadRequest,
+    AppendInfo, AppendOptions, AppendOrigin, EpochEnd, FileRange, Log, LogError, OffsetAndTimestamp,
+    ReadRequest, VerificationGuard,
 };
 use millrace_metadata::image::is_internal_topic;
 use millrace_protocol::messages::describe_producers::ProducerState;
@@ -30,6 +31,7 @@ mod damage;
 mod replicas;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 pub use millrace_replication::leader::OffsetAndEpoch;
 
@@ -275,20 +277,40 @@ impl Partition {
 
     /// Appends a client's batch. `decompression_budget` is the memory left for records that must be decompressed.
     pub fn append(&self, batch: Batch, decompression_budget: &mut usize) -> Result<AppendResult, Failure> {
-        let appended = self.append_with_origin(batch, AppendOrigin::Client, decompression_budget);
+        self.append_verified(batch, None, decompression_budget)
+    }
+
+    /// As [`Partition::append`]. A batch that starts a transaction needs a guard from [`Partition::start_verification`].
+    pub fn append_verified(
+        &self,
+        batch: Batch,
+        guard: Option<VerificationGuard>,
+        decompression_budget: &mut usize,
+    ) -> Result<AppendResult, Failure> {
+        let appended = self.append_with_origin(batch, AppendOrigin::Client, guard, decompression_budget);
         self.metrics.observe_produce(appended.is_err());
         appended
     }
 
-    /// Appends records of this broker's group coordinator.
+    /// Appends records of a coordinator of this broker.
     pub fn append_internal(&self, batch: Batch) -> Result<AppendResult, Failure> {
-        self.append_with_origin(batch, AppendOrigin::Coordinator, &mut { usize::MAX })
+        self.append_internal_verified(batch, None)
+    }
+
+    /// As [`Partition::append_internal`], with a guard as for [`Partition::append_verified`].
+    pub fn append_internal_verified(
+        &self,
+        batch: Batch,
+        guard: Option<VerificationGuard>,
+    ) -> Result<AppendResult, Failure> {
+        self.append_with_origin(batch, AppendOrigin::Coordinator, guard, &mut { usize::MAX })
     }
 
     fn append_with_origin(
         &self,
         batch: Batch,
         origin: AppendOrigin,
+        guard: Option<VerificationGuard>,
         decompression_budget: &mut usize,
     ) -> Result<AppendResult, Failure> {
         let bytes = batch.bytes.len();
@@ -297,24 +319,31 @@ impl Partition {
             AppendOrigin::Coordinator => self.data_dir.allocate_internal()?,
         }
         let leadership = self.leadership.read();
-        if !leadership.is_leader {
+        // Another leader may have replaced the end of the log, to which the guard refers.
+        if !leadership.is_leader || guard.is_some_and(|it| !self.has_led_since(&leadership, it.leader_epoch))
+        {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
         }
         let is_new_leader =
             || steady_ms() < self.elected_at_ms.load(Ordering::Acquire).saturating_add(IN_FLIGHT_MAX_MS);
         if leadership.is_replicated
+            && origin == AppendOrigin::Client
             && is_new_leader()
             && (self.log.lacks_earlier_batches(&batch.header) || self.log.may_hide_duplicate(&batch.header))
         {
             let message = "earlier batches of the producer are missing or damaged";
             return Err(Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, message));
         }
-        let epoch = leadership.leader_epoch;
-        let options = AppendOptions { origin, leader_epoch: epoch, now_ms: now_ms() };
+        let options = AppendOptions { origin, leader_epoch: leadership.leader_epoch, now_ms: now_ms() };
         let validated = self.log.validate(batch, &options, decompression_budget);
-        let appended = validated.and_then(|batch| self.log.append_as_leader(batch, &options));
+        let appended = validated.and_then(|batch| self.log.append_verified(batch, &options, guard));
         let info = appended.map_err(|error| self.log_failure(error))?;
-        let end = OffsetAndEpoch { offset: info.last_offset + 1, epoch };
+        Ok(self.appended(&leadership, &info, bytes))
+    }
+
+    /// Tells followers and consumers about an append. The caller holds the lock of `leadership`.
+    fn appended(&self, leadership: &Leadership, info: &AppendInfo, bytes: usize) -> AppendResult {
+        let end = OffsetAndEpoch { offset: info.last_offset + 1, epoch: leadership.leader_epoch };
         if !info.duplicate {
             if leadership.is_replicated {
                 self.appended_with_followers(info.base_offset, bytes);
@@ -327,12 +356,12 @@ impl Partition {
             self.flushes.schedule(&self.scheduled_log, info.flush_within_ms);
             self.metrics.observe_append(end.offset - info.base_offset, bytes);
         }
-        Ok(AppendResult {
+        AppendResult {
             base_offset: info.base_offset,
             log_append_time_ms: info.log_append_time_ms,
             log_start_offset: info.log_start_offset,
             end,
-        })
+        }
     }
 
     /// Makes the records before `offset` visible to consumers, and wakes fetches that wait for them.
@@ -435,7 +464,7 @@ impl Partition {
 
     /// As [`Partition::read`] up to the last stable offset. Also returns the aborted transactions, whose records the consumer
     /// skips.
-    pub(crate) fn read_committed(
+    pub fn read_committed(
         &self,
         offset: i64,
         max_bytes: usize,
@@ -514,11 +543,7 @@ impl Partition {
     pub fn timestamp_at(&self, offset: i64) -> Result<Option<i64>, Failure> {
         let mut from = offset;
         while let Some(range) = self.read(from, 1, true, FetchIsolation::HighWatermark)? {
-            let mut bytes = [0; BATCH_HEADER_BYTES];
-            range
-                .read_at(&mut bytes, 0)
-                .map_err(|error| Failure::new(ErrorCode::KAFKA_STORAGE_ERROR, error.to_string()))?;
-            let header = BatchHeader::parse(&bytes).map_err(|error| Failure::from_records(&error))?;
+            let header = first_header(&range)?;
             if let Some(timestamp_ms) = timestamp_in_header(&header, offset) {
                 return Ok(Some(timestamp_ms));
             }
@@ -559,6 +584,14 @@ impl Partition {
     pub(crate) fn waiters(&self) -> &Waiters {
         &self.waiters
     }
+}
+
+fn first_header(range: &FileRange) -> Result<BatchHeader, Failure> {
+    let mut bytes = [0; BATCH_HEADER_BYTES];
+    range
+        .read_at(&mut bytes, 0)
+        .map_err(|error| Failure::new(ErrorCode::KAFKA_STORAGE_ERROR, error.to_string()))?;
+    BatchHeader::parse(&bytes).map_err(|error| Failure::from_records(&error))
 }
 
 /// The timestamp of the first record at or after `offset`, if the batch header alone determines it.

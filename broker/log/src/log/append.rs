@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_protocol::records::{Batch, BatchHeader, Batches, TimestampType};
+use millrace_protocol::records::{Batch, BatchHeader, Batches, ProducerState, TimestampType};
 
 use super::view::CachedPosition;
 use super::{Log, Writer};
@@ -13,8 +13,8 @@ use crate::config::LogConfig;
 use crate::names::Stage;
 use crate::producers::Duplicate;
 use crate::segment::{Segment, remove_segment};
-use crate::transactions::{AbortedTransaction, TransactionMarker};
-use crate::validate::{self, AppendOptions, ValidatedBatch};
+use crate::transactions::{AbortedTransaction, EndTransaction, TransactionMarker, VerificationGuard};
+use crate::validate::{self, AppendOptions, AppendOrigin, ValidatedBatch};
 
 /// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,25 +73,97 @@ impl Log {
     /// [`LogError::Storage`], [`LogError::Offline`], [`LogError::Closed`].
     pub fn append_as_leader(
         &self,
-        mut batch: ValidatedBatch,
+        batch: ValidatedBatch,
         options: &AppendOptions,
     ) -> Result<AppendInfo, LogError> {
+        self.append_verified(batch, options, None)
+    }
+
+    /// Call this before asking the coordinator about the transaction of a batch. `bumps_epoch` is whether the
+    /// producer gets a new epoch for each transaction.
+    ///
+    /// # Errors
+    /// [`LogError::InvalidProducerEpoch`]; [`LogError::InvalidRecord`] without a producer id.
+    pub fn start_verification(
+        &self,
+        batch: ProducerState,
+        bumps_epoch: bool,
+        leader_epoch: i32,
+    ) -> Result<VerificationGuard, LogError> {
+        let mut writer = self.writer.lock();
+        let is_ongoing = !writer.producers.start_verification(batch)?;
+        // Any marker ends an ongoing transaction.
+        let bumps_epoch = bumps_epoch && !is_ongoing;
+        Ok(VerificationGuard { leader_epoch, is_ongoing, end_offset: writer.end_offset, bumps_epoch })
+    }
+
+    /// As [`Log::append_as_leader`]. A client's batch that starts a transaction needs the `guard` of a successful verification.
+    ///
+    /// # Errors
+    /// [`LogError::NotInTransaction`], [`LogError::ExpectedTransactional`], and as [`Log::append_as_leader`].
+    pub fn append_verified(
+        &self,
+        batch: ValidatedBatch,
+        options: &AppendOptions,
+        guard: Option<VerificationGuard>,
+    ) -> Result<AppendInfo, LogError> {
+        let header = &batch.header;
         let mut writer = self.writer.lock();
         writer.check_running()?;
-        if let Some(first) = writer.producers.check(&batch.header).transpose() {
+        let is_transactional = header.attributes.is_transactional();
+        let is_from_client = options.origin == AppendOrigin::Client;
+        // A coordinator does not number its batches.
+        let has_sequence = is_from_client || !is_transactional;
+        let first = if has_sequence { writer.producers.check(header).transpose() } else { None };
+        if is_transactional && (is_from_client || guard.is_some()) && !matches!(first, Some(Ok(_))) {
+            writer.producers.check_verified(header, guard)?;
+        }
+        if let Some(first) = first {
             drop(writer);
             let first = match first {
                 // After a restart, the broker remembers only the last batches.
                 Ok(Duplicate { base_offset: -1, .. }) | Err(LogError::OutOfOrderSequence { .. }) => {
-                    self.find_duplicate(&batch.header).map_or(first, Ok)
+                    self.find_duplicate(header).map_or(first, Ok)
                 }
                 _ => first,
             };
-            return Ok(self.duplicate(&batch.header, &first?));
+            return Ok(self.duplicate(header, &first?));
         }
+        if !is_transactional {
+            writer.producers.check_no_transaction(header.producer_id)?;
+        } else if has_sequence {
+            writer.producers.check_first_sequence(header, guard.is_some_and(|guard| guard.bumps_epoch))?;
+        }
+        self.write_at_end(&mut writer, batch, options)
+    }
+
+    /// Appends the marker that ends a transaction, also if the producer has no records here: the marker then rejects a late batch.
+    /// The topic's limits do not apply, because the transaction would stay open.
+    ///
+    /// # Errors
+    /// [`LogError::InvalidProducerEpoch`], [`LogError::CoordinatorFenced`], [`LogError::InvalidRecord`] without a producer;
+    /// [`LogError::Storage`], [`LogError::Offline`], [`LogError::Closed`].
+    pub fn append_marker(
+        &self,
+        end: &EndTransaction,
+        options: &AppendOptions,
+    ) -> Result<AppendInfo, LogError> {
+        let batch = end.batch(options.now_ms, self.config().message.timestamp_type)?;
+        let mut writer = self.writer.lock();
+        writer.check_running()?;
+        writer.producers.check_marker(end)?;
+        self.write_at_end(&mut writer, batch.into(), options)
+    }
+
+    fn write_at_end(
+        &self,
+        writer: &mut Writer,
+        mut batch: ValidatedBatch,
+        options: &AppendOptions,
+    ) -> Result<AppendInfo, LogError> {
         batch.header.base_offset = writer.end_offset;
         batch.header.leader_epoch = options.leader_epoch;
-        self.write(&mut writer, &[batch], options.now_ms)
+        self.write(writer, &[batch], options.now_ms)
     }
 
     /// Appends batches fetched from the leader. They keep their offsets and leader epochs, and only their
@@ -197,6 +269,9 @@ impl Log {
                 tracing::warn!(partition = %self.partition, %error, "index entry not written");
             }
             writer.producers.update(header, config.producers.count_max);
+            if header.attributes.is_transactional() {
+                writer.producers.set_start_time(header, now_ms);
+            }
             let marker = TransactionMarker::parse_validated(batch);
             completed.extend(marker.and_then(|marker| writer.producers.end_transaction(header, marker)));
             position += header.size_bytes() as u64;
@@ -211,7 +286,7 @@ impl Log {
             view.end_offset = writer.end_offset;
             let high_watermark = self.high_watermark();
             view.assert_offsets(high_watermark);
-            view.unstable.first_ongoing = writer.producers.first_ongoing_offset();
+            view.unstable.oldest_ongoing = writer.producers.oldest_transaction();
             completed.iter().for_each(|transaction| view.unstable.complete(transaction, high_watermark));
             let segment_base = writer.active.base_offset();
             view.recent_appends

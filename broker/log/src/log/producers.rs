@@ -64,8 +64,9 @@ impl Restored {
 impl Log {
     /// Replaces the producers, and the transactions that readers see.
     pub(super) fn set_producers(&self, writer: &mut Writer, restored: Restored) {
-        let Restored { producers, snapshot_offset, mut unstable, .. } = restored;
-        unstable.first_ongoing = producers.first_ongoing_offset();
+        let Restored { mut producers, snapshot_offset, mut unstable, .. } = restored;
+        producers.forget_markers_before(snapshot_offset);
+        unstable.oldest_ongoing = producers.oldest_transaction();
         (writer.producers, writer.snapshot_offset) = (producers, snapshot_offset);
         self.view.write().unstable = unstable;
     }

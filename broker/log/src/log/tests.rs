@@ -9,3 +9,4 @@ mod flushes;
 mod maintenance;
 mod timestamps;
 mod transactions;
+mod verification;

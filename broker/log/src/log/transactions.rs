@@ -13,7 +13,7 @@ use crate::names::{FileKind, Stage, segment_file};
 use crate::producers::{read_snapshot, write_snapshot};
 use crate::scan::{FULL_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::Segment;
-use crate::transactions::AbortedTransaction;
+use crate::transactions::{AbortedTransaction, OpenTransaction};
 
 /// How often a read is repeated because its segment was replaced or deleted in the meantime.
 const READ_ATTEMPTS: usize = 4;
@@ -26,6 +26,12 @@ impl Log {
         let view = self.view.read();
         // Retention may have removed the start of a transaction.
         view.unstable.last_stable_offset(self.high_watermark()).max(view.start_offset)
+    }
+
+    /// The ongoing transaction with the lowest first offset. Does not wait for appends.
+    #[must_use]
+    pub fn oldest_open_transaction(&self) -> Option<OpenTransaction> {
+        self.view.read().unstable.oldest_ongoing
     }
 
     /// As [`Log::read`], with the aborted transactions that may have records in the result. `request.upper_bound` must

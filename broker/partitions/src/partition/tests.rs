@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use millrace_log::disk::sim::{Call, SimDisk};
 use millrace_log::disk::{Disk as _, OpenMode};
-use millrace_log::{FilePool, LogConfig, OpenLog, TopicPartition};
+use millrace_log::{EndTransaction, FilePool, LogConfig, OpenLog, TopicPartition, TransactionMarker};
 use millrace_protocol::messages::fetch::{EpochEndOffset, PartitionData};
 use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_replication::leader::ReplicaFetch;
@@ -482,4 +482,69 @@ fn a_follower_behind_the_log_start_of_its_leader_begins_there() {
     let sent = partition.fetch_position().unwrap();
     partition.handle_fetched(&sent, &data, builder.build().unwrap()).unwrap();
     assert_eq!((log.start_offset(), log.end_offset(), partition.replica_lag()), (4, 7, 2));
+}
+
+/// Starts a transaction of producer `id`, in the first protocol. The result appends its batch.
+fn verify(partition: &Partition, id: i64) -> impl Fn() -> Result<AppendResult, ErrorCode> {
+    let producer = millrace_protocol::records::ProducerState { id, epoch: 0, base_sequence: 0 };
+    let guard = partition.start_verification(producer, false).unwrap();
+    move || {
+        let options = BatchOptions { producer: Some(producer), transactional: true, ..Default::default() };
+        let batch = Batch::parse(&millrace_tests::records::build(options, &[b"x", b"y"])).unwrap();
+        partition.append_verified(batch, Some(guard), &mut { usize::MAX }).map_err(|failure| failure.code)
+    }
+}
+
+fn end_transaction(
+    partition: &Partition,
+    producer_id: i64,
+    is_commit: bool,
+) -> Result<OffsetAndEpoch, ErrorCode> {
+    let marker = TransactionMarker { is_commit, coordinator_epoch: 0 };
+    let end = EndTransaction { producer_id, producer_epoch: 0, marker, transaction_version: 1 };
+    partition.append_marker(&end).map_err(|failure| failure.code)
+}
+
+#[test]
+fn a_verification_is_void_after_another_leader() {
+    let partition = partition();
+    elect(&partition, 1, 1, &[1, 2]);
+    let (early, late) = (verify(&partition, 1), verify(&partition, 2));
+    elect(&partition, 1, 2, &[1, 2]);
+    early().unwrap();
+    elect(&partition, 2, 3, &[1, 2]);
+    assert_eq!(end_transaction(&partition, 1, true), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    elect(&partition, 1, 4, &[1, 2]);
+    assert_eq!(late().unwrap_err(), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+}
+
+#[test]
+fn consumers_wait_until_a_marker_is_replicated() {
+    let partition = partition();
+    elect(&partition, 1, 1, &[1, 2]);
+    verify(&partition, 1)().unwrap();
+    replica_fetched(&partition, 1, 2);
+    let fetch = FetchWaiter::with_isolation(1, true);
+    partition.waiters().register(&fetch);
+    let end = end_transaction(&partition, 1, true).unwrap();
+    assert!(!partition.is_committed(end) && fetch.woken().now_or_never().is_none());
+    assert_eq!(partition.upper_bound(FetchIsolation::LastStable), 0);
+    replica_fetched(&partition, 1, 3);
+    assert!(partition.is_committed(end) && fetch.woken().now_or_never().is_some());
+    assert_eq!(partition.upper_bound(FetchIsolation::LastStable), 3);
+}
+
+#[test]
+fn markers_and_aborted_batches_are_no_lag() {
+    let partition = partition();
+    let skipped =
+        || (0..=partition.high_watermark()).map(|it| partition.skip_markers(it)).collect::<Vec<_>>();
+    verify(&partition, 1)().unwrap();
+    verify(&partition, 2)().unwrap();
+    end_transaction(&partition, 2, false).unwrap();
+    assert_eq!(skipped(), [0, 1, 2, 3, 4, 5], "a consumer does not get past an open transaction");
+    end_transaction(&partition, 1, true).unwrap();
+    assert_eq!(skipped(), [0, 1, 6, 6, 6, 6, 6]);
+    append(&partition);
+    assert_eq!(skipped(), [0, 1, 6, 6, 6, 6, 6, 7]);
 }
