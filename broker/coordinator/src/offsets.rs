@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetFetch, OffsetDelete, and the expiry of offsets (Kafka's `OffsetMetadataManager`).
+//! OffsetCommit, TxnOffsetCommit, OffsetFetch, OffsetDelete, and the expiry of offsets (Kafka's `OffsetMetadataManager`).
 
 use std::sync::Arc;
 
@@ -16,16 +16,15 @@ use millrace_protocol::messages::offset_fetch::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 
+use crate::any_group::{AnyGroup, Committer};
 use crate::committed_state::Offsets;
-use crate::group::{Context, Group, GroupState};
-use crate::outcome::Outcome;
+use crate::group::{CONSUMER_PROTOCOL_TYPE, Context, Group, GroupState};
+use crate::outcome::{Outcome, Reply, Token};
 use crate::record::GroupRecord;
 use crate::shard::{Now, Shard};
 
 /// The protocol's value for "no committed offset".
 const NO_OFFSET: i64 = -1;
-/// The first OffsetCommit version that supports GROUP_ID_NOT_FOUND (KIP-848).
-const FIRST_WITH_GROUP_ID_NOT_FOUND: i16 = 9;
 /// Maximum size of an offset record without its strings.
 const OFFSET_RECORD_BYTES: usize = 72;
 
@@ -42,7 +41,8 @@ pub struct Commit {
 
 impl Shard {
     pub(crate) fn commit(&mut self, commit: Commit, now: Now, outcome: &mut Outcome) -> OffsetCommitResponse {
-        let checked = self.check_commit(&commit).and_then(|()| self.check_commit_size(&commit.request));
+        let checked =
+            self.check_commit(&commit, false).and_then(|()| self.check_commit_size(&commit.request));
         if let Err(code) = checked {
             return commit_error(commit.request, code);
         }
@@ -53,6 +53,25 @@ impl Shard {
         {
             group.keep_alive(&mut cx, &request.member_id);
         }
+        self.write_offsets(Commit { request, ..commit }, now, outcome)
+    }
+
+    /// TxnOffsetCommit. Append the records in the transaction, and pass them to [`Shard::replay_transactional`]. Changes nothing,
+    /// because the append may be rejected.
+    #[must_use]
+    pub fn commit_transactional(&self, token: Token, commit: Commit, now: Now) -> Outcome {
+        let mut outcome = Outcome::default();
+        let response =
+            match self.check_commit(&commit, true).and_then(|()| self.check_commit_size(&commit.request)) {
+                Ok(()) => self.write_offsets(commit, now, &mut outcome),
+                Err(code) => commit_error(commit.request, code),
+            };
+        outcome.reply(token, Reply::Commit(response));
+        outcome
+    }
+
+    fn write_offsets(&self, commit: Commit, now: Now, outcome: &mut Outcome) -> OffsetCommitResponse {
+        let request = commit.request;
         let expire_timestamp = if request.retention_time_ms < 0 {
             -1
         } else {
@@ -88,18 +107,22 @@ impl Shard {
         OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
     }
 
-    fn check_commit(&self, commit: &Commit) -> Result<(), ErrorCode> {
+    fn check_commit(&self, commit: &Commit, is_transactional: bool) -> Result<(), ErrorCode> {
         let request = &commit.request;
-        let generation = request.generation_id_or_member_epoch;
-        match self.groups.get(request.group_id.as_str()) {
-            Some(group) => {
-                group.check_commit(&request.member_id, request.group_instance_id.as_deref(), generation)
-            }
-            // Consumers without group management and admin tools create the group by committing.
-            None if generation < 0 => Ok(()),
-            None if commit.api_version >= FIRST_WITH_GROUP_ID_NOT_FOUND => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-            None => Err(ErrorCode::ILLEGAL_GENERATION),
-        }
+        let committer = Committer {
+            group_id: &request.group_id,
+            member_id: &request.member_id,
+            instance_id: request.group_instance_id.as_deref(),
+            epoch: request.generation_id_or_member_epoch,
+            api_version: commit.api_version,
+            is_transactional,
+        };
+        let ids = commit.topic_ids.iter().copied().chain(std::iter::repeat(Uuid::ZERO));
+        let topics = request.topics.iter().zip(ids);
+        self.check_committer(
+            committer,
+            topics.flat_map(|(topic, id)| topic.partitions.iter().map(move |it| (id, it.partition_index))),
+        )
     }
 
     /// The offsets of one request are committed atomically, so they must fit into one batch.
@@ -122,6 +145,15 @@ impl Shard {
     /// offsets; this is not an error.
     #[must_use]
     pub fn fetch_offsets(&self, request: &OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
+        if let Err(error_code) =
+            self.check_fetcher(&request.group_id, request.member_id.as_deref(), request.member_epoch)
+        {
+            return OffsetFetchResponseGroup {
+                group_id: request.group_id.clone(),
+                error_code,
+                ..Default::default()
+            };
+        }
         let none = Offsets::new();
         let offsets = self.committed.offsets(&request.group_id).unwrap_or(&none);
         let topics = match &request.topics {
@@ -173,10 +205,9 @@ impl Shard {
         if let Err(error_code) = self.check_delete_offsets(&request.group_id) {
             return OffsetDeleteResponse { error_code, ..OffsetDeleteResponse::default() };
         }
-        let group = self.groups.get(request.group_id.as_str());
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
-            let subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name));
+            let subscribed = self.is_subscribed_to(&request.group_id, &topic.name);
             let error_code = if subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
@@ -198,9 +229,13 @@ impl Shard {
         if group_id.is_empty() {
             return Err(ErrorCode::INVALID_GROUP_ID);
         }
-        let group = self.groups.get(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
+        let group = self.any_group(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
         // Subscriptions are only known for consumers.
-        if group.is_empty() || group.is_consumer() { Ok(()) } else { Err(ErrorCode::NON_EMPTY_GROUP) }
+        if group.is_empty() || group.protocol_type() == CONSUMER_PROTOCOL_TYPE {
+            Ok(())
+        } else {
+            Err(ErrorCode::NON_EMPTY_GROUP)
+        }
     }
 
     /// Deletes the offsets of topics that no longer exist. `exists` receives the topic's name, and its id at the
@@ -216,7 +251,7 @@ impl Shard {
                 }
             }
             for (topic, partition) in self.committed.only_pending(id) {
-                if !exists(topic, Uuid::default()) {
+                if !exists(topic, self.committed.pending.topic_id(id, topic, partition)) {
                     outcome.records.push(GroupRecord::offset_tombstone(id, topic, partition));
                 }
             }
@@ -227,7 +262,8 @@ impl Shard {
     /// Deletes expired offsets, and empty groups without offsets.
     pub(crate) fn expire_offsets(&self, wall_ms: i64, outcome: &mut Outcome) {
         let none = Offsets::new();
-        for (id, group) in &self.groups {
+        for group in self.all_groups() {
+            let id = group.id();
             let offsets = self.committed.offsets(id).unwrap_or(&none);
             let mut remaining = self.committed.only_pending(id).count();
             for (topic, partitions) in offsets {
@@ -242,12 +278,18 @@ impl Shard {
                 }
             }
             if remaining == 0 && group.is_empty() {
-                outcome.records.push(GroupRecord::group_tombstone(id));
+                outcome.records.extend(group.tombstones());
             }
         }
     }
 
-    fn is_expired(&self, group: &Group, topic: &Arc<str>, offset: &OffsetCommitValue, wall_ms: i64) -> bool {
+    fn is_expired(
+        &self,
+        group: AnyGroup<'_>,
+        topic: &Arc<str>,
+        offset: &OffsetCommitValue,
+        wall_ms: i64,
+    ) -> bool {
         let Some(start_ms) = group.retention_start_ms(offset.commit_timestamp) else { return false };
         if group.is_subscribed_to(topic) {
             return false;

@@ -1,8 +1,8 @@
-//! Offsets that transactions have committed, until their markers (Kafka's `pendingTransactionalOffsets`). Only brokers of
-//! Kafka write them.
+//! Offsets that transactions have committed, until their markers (Kafka's `pendingTransactionalOffsets`).
 
 use std::collections::BTreeMap;
 
+use millrace_protocol::Uuid;
 use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
 
 /// Group, topic and partition.
@@ -76,6 +76,12 @@ impl PendingOffsets {
 
     pub(crate) fn contains(&self, group: &str, topic: &str, partition: i32) -> bool {
         !self.by_key.is_empty() && self.by_key.contains_key(&(group.to_owned(), topic.to_owned(), partition))
+    }
+
+    /// The topic id of the last pending offset of a partition; zero if it is unknown.
+    pub(crate) fn topic_id(&self, group: &str, topic: &str, partition: i32) -> Uuid {
+        let all = self.by_key.get(&(group.to_owned(), topic.to_owned(), partition));
+        all.and_then(|all| all.last()?.value.as_ref()).map(|value| value.topic_id).unwrap_or_default()
     }
 
     /// The topics and partitions in which a group has pending offsets.

@@ -1,9 +1,12 @@
-//! Loading records that only Kafka writes: offsets in transactions, and groups that change their type.
+//! Offsets in transactions, and offsets of groups that change their type.
 
-use millrace_coordinator::{GroupRecord, Input, Now, Settings, Shard, Token};
-use millrace_protocol::ErrorCode;
+use millrace_coordinator::{Commit, GroupRecord, Input, Now, Reply, Settings, Shard, Token};
 use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
+use millrace_protocol::messages::offset_commit::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
 use millrace_protocol::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+use millrace_protocol::{ErrorCode, Uuid};
 
 const UNSTABLE: Result<i64, ErrorCode> = Err(ErrorCode::UNSTABLE_OFFSET_COMMIT);
 const START: Now = Now { wall_ms: 0, steady_ms: 0 };
@@ -63,6 +66,50 @@ fn pending_offsets_do_not_expire_but_are_deleted_with_their_group() {
     deleted.records.iter().for_each(|record| shard.replay(record));
     shard.replay_end_transaction(1, true);
     assert_eq!((fetch(&shard), shard.committed_state().iter().count()), ((-1, Ok(-1)), 0));
+}
+
+/// A loaded shard in which producer 1 has sent offset 9 of a topic with this id.
+fn commit_in_transaction(generation: i32, topic_id: Uuid) -> (Shard, ErrorCode) {
+    let mut shard = Shard::new(Settings::default(), 0);
+    let _loaded = shard.on_loaded(START);
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset: 9, ..Default::default() }];
+    let request = OffsetCommitRequest {
+        group_id: "g".into(),
+        generation_id_or_member_epoch: generation,
+        topics: vec![OffsetCommitRequestTopic { name: "t".into(), partitions }],
+        ..Default::default()
+    };
+    let outcome = shard.commit_transactional(
+        Token(0),
+        Commit { api_version: 5, request, topic_ids: vec![topic_id] },
+        START,
+    );
+    outcome.records.iter().for_each(|record| shard.replay_transactional(1, record));
+    let Reply::Commit(response) = &outcome.replies[0].1 else { panic!("{outcome:?}") };
+    (shard, response.topics[0].partitions[0].error_code)
+}
+
+#[test]
+fn a_transaction_creates_its_group_unless_it_names_a_generation() {
+    let (shard, code) = commit_in_transaction(3, Uuid::ZERO);
+    assert_eq!(
+        (code, fetch(&shard), shard.summaries().count()),
+        (ErrorCode::ILLEGAL_GENERATION, (-1, Ok(-1)), 0)
+    );
+    let (mut shard, code) = commit_in_transaction(-1, Uuid::ZERO);
+    assert_eq!((code, fetch(&shard), shard.summaries().count()), (ErrorCode::NONE, (-1, UNSTABLE), 1));
+    shard.replay_end_transaction(1, false);
+    let expired = shard.tick(Now { wall_ms: 1 << 40, steady_ms: 1 << 40 });
+    assert_eq!(expired.records, [GroupRecord::group_tombstone("g")]);
+}
+
+#[test]
+fn a_pending_offset_is_deleted_with_its_topic_although_the_name_exists_again() {
+    let (mut shard, _) = commit_in_transaction(-1, Uuid([1; 16]));
+    let deleted = shard.delete_topic_offsets(|_, id| id.is_zero() || id == Uuid([2; 16]));
+    deleted.records.iter().for_each(|record| shard.replay(record));
+    shard.replay_end_transaction(1, true);
+    assert_eq!(fetch(&shard), (-1, Ok(-1)));
 }
 
 #[test]

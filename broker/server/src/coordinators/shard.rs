@@ -1,9 +1,11 @@
 //! What the runtime requires of a coordinator (Kafka's `CoordinatorShard` and `CoordinatorResult`).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_coordinator::{Now, Token};
+use millrace_log::VerificationGuard;
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::Compression;
@@ -42,7 +44,7 @@ pub(super) trait CoordinatorShard: Sized + Send + 'static {
     /// transaction.
     fn replay(&mut self, offset: i64, producer: Option<Producer>, record: &Self::Record);
 
-    /// Applies a transaction marker of the log while loading.
+    /// Applies a transaction marker: those of the log while loading, later each one that is appended.
     fn replay_end_transaction(&mut self, producer: Producer, is_commit: bool);
 
     /// All `records` of the log were replayed and are committed.
@@ -55,6 +57,9 @@ pub(super) trait CoordinatorShard: Sized + Send + 'static {
 
     /// Sets the maximum size of the keys and values in one batch, which can change at any time.
     fn set_record_bytes_max(&mut self, _bytes: usize) {}
+
+    /// Sets the newest metadata, before every call that can change the shard.
+    fn set_image(&mut self, _image: Arc<ClusterImage>) {}
 
     /// Handles a request. The reply with this `token` is in this result or in a later one.
     fn handle(&mut self, token: Token, input: Self::Input, now: Now) -> CoordinatorResult<Self>;
@@ -109,6 +114,13 @@ impl<S: CoordinatorShard> Default for CoordinatorResult<S> {
 pub(super) struct Producer {
     pub(super) id: i64,
     pub(super) epoch: i16,
+}
+
+/// The transaction to which the records of a result belong.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct VerifiedTransaction {
+    pub(super) producer: Producer,
+    pub(super) guard: VerificationGuard,
 }
 
 /// The settings that Kafka has for each kind of coordinator.

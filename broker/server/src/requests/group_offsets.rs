@@ -1,5 +1,7 @@
 //! Committed offsets of consumer groups: commit, fetch and delete.
 
+pub(super) mod transactional;
+
 use std::collections::{HashMap, HashSet};
 
 use millrace_coordinator::{Commit, Input, Reply};
@@ -30,13 +32,23 @@ const FIRST_WITH_ERROR: i16 = 2;
 /// The first version of OffsetFetch with several groups (KIP-709).
 const FIRST_WITH_GROUPS: i16 = 8;
 
-/// OffsetCommit. Partitions that do not exist or that the client may not read are rejected here; the coordinator receives
-/// the others (`KafkaApis.handleOffsetCommitRequest`).
+/// OffsetCommit (`KafkaApis.handleOffsetCommitRequest`).
 pub(super) async fn offset_commit(
     groups: &Groups,
     metadata: &MetadataView,
     context: &RequestContext,
+    request: OffsetCommitRequest,
+) -> OffsetCommitResponse {
+    let group = request.group_id.clone();
+    commit_known(metadata, context, request, |commit| groups.handle(&group, Input::Commit(commit))).await
+}
+
+/// Rejects the partitions that do not exist or that the client may not read. `send` takes the others to the coordinator.
+async fn commit_known<F: Future<Output = Result<Reply, ErrorCode>>>(
+    metadata: &MetadataView,
+    context: &RequestContext,
     mut request: OffsetCommitRequest,
+    send: impl FnOnce(Commit) -> F,
 ) -> OffsetCommitResponse {
     let image = metadata.load();
     let (mut known, mut topic_ids, mut topics) = (Vec::new(), Vec::new(), Vec::new());
@@ -61,11 +73,11 @@ pub(super) async fn offset_commit(
     if !known.is_empty() {
         request.topics = known;
         let mut failed = commit_response(&request, ErrorCode::NONE);
-        let group = request.group_id.clone();
         let commit = Commit { api_version: context.api_version, request, topic_ids };
-        let committed = match coordinate!(groups, &group, Input::Commit(commit), Commit) {
-            Ok(response) => response.topics,
-            Err(code) => {
+        let committed = match send(commit).await {
+            Ok(Reply::Commit(response)) => response.topics,
+            other => {
+                let code = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
                 let partitions = failed.iter_mut().flat_map(|topic| &mut topic.partitions);
                 partitions.for_each(|partition| partition.error_code = code);
                 failed
@@ -152,7 +164,7 @@ fn merge<T, P>(
     }
 }
 
-/// OffsetFetch. Without transactions, every committed offset is stable.
+/// OffsetFetch. With `require_stable`, an offset that an open transaction will change is an error (KIP-447).
 pub(super) async fn offset_fetch(
     groups: &Groups,
     context: &RequestContext,

@@ -305,7 +305,7 @@ pub(super) fn describe_log_dirs(
     DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }
 }
 
-/// DescribeProducers: the active idempotent producers of a partition (KIP-664).
+/// DescribeProducers: the idempotent producers of a partition, with their open transactions (KIP-664). Followers answer, too.
 pub(super) fn describe_producers(
     partitions: &Partitions,
     access: &Access,
@@ -320,7 +320,7 @@ pub(super) fn describe_producers(
         let describe = |partition_index| {
             let found = validate_topic_name(&topic.name).and_then(|()| {
                 allowed.map_err(|code| ApiError::new(code, code.message()))?;
-                partitions.leader(&topic.name, partition_index).map_err(ApiError::without_message)
+                partitions.replica(&topic.name, partition_index).map_err(ApiError::without_message)
             });
             match found {
                 Ok(partition) => PartitionResponse {

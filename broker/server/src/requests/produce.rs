@@ -1,18 +1,18 @@
-//! Produce and InitProducerId. Batches are appended without decoding, if the topic's settings allow it
+//! Produce. Batches are appended without decoding, if the topic's settings allow it
 //! (`KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_log::VerificationGuard;
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_partitions::{AppendResult, Failure, OffsetAndEpoch, Partition, Partitions, TopicRef};
-use millrace_protocol::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
 use millrace_protocol::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
     ProduceResponse, TopicProduceResponse,
 };
-use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, legacy};
+use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, ProducerState, legacy};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::blocking::CpuPool;
 use tokio::time::Instant;
@@ -21,8 +21,8 @@ use super::context::{RequestContext, Session};
 use super::execute::{Handled, HandlerResult};
 use super::refused_batches::Sequence;
 use super::turned_away::{self, TurnedAway};
-use crate::authorization::Access;
-use crate::lifecycle::ProducerIds;
+use super::verification::{Protocol, Verification};
+use crate::coordinators::Transactions;
 
 /// The first version with record batches (magic 2).
 const FIRST_WITH_BATCHES: i16 = 3;
@@ -40,8 +40,6 @@ const LEGACY_OVERHEAD_BYTES: i32 = 14;
 /// In Kafka, clients with this id can write to internal topics. Any client can choose this id, so it also needs ALTER on
 /// the cluster or, without an authorizer, a connection from the broker's own machine.
 const ADMIN_CLIENT: &str = "__admin_client";
-/// The error for requests that start a transaction. Producers do not retry it.
-pub(super) const TRANSACTIONS_UNSUPPORTED: ErrorCode = ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED;
 
 /// The appends of a request to one topic.
 struct TopicAppends {
@@ -54,6 +52,16 @@ struct PartitionAppend {
     index: i32,
     sequence: Option<Sequence>,
     input: Result<(Arc<Partition>, Records), Failure>,
+    /// Set for a transactional batch.
+    guard: Option<VerificationGuard>,
+}
+
+impl PartitionAppend {
+    /// The partition, if the batch starts a transaction in it.
+    fn unverified(&self) -> Option<&Arc<Partition>> {
+        let (partition, _) = self.input.as_ref().ok()?;
+        self.guard.is_some_and(|guard| !guard.is_ongoing).then_some(partition)
+    }
 }
 
 enum Records {
@@ -71,9 +79,10 @@ struct Uncommitted {
 }
 
 /// Appends the batches in the connection's task. Requests with records that must be decompressed or converted run on the
-/// CPU pool.
+/// CPU pool. Those that start a transaction in a partition first wait for its coordinator.
 pub(super) fn produce(
     partitions: &Partitions,
+    transactions: &Arc<Transactions>,
     cpu_pool: &CpuPool,
     turned_away: &TurnedAway,
     decompressed_bytes_max: usize,
@@ -82,7 +91,7 @@ pub(super) fn produce(
 ) -> Handled<ProduceResponse> {
     let acks = request.acks;
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let topics = validate_request(partitions, context, request);
+    let (mut topics, transaction) = validate_request(partitions, context, request);
     let appends =
         || topics.iter().flat_map(|topic| &topic.partitions).filter_map(|it| it.input.as_ref().ok());
     // If other partitions still replicate, the stranded ones only get an error.
@@ -97,11 +106,23 @@ pub(super) fn produce(
         Records::Batch(batch) => partition.needs_decoding(&batch.header),
         Records::Legacy(_) => true,
     });
-    if needs_decoding {
+    let verification = transaction.and_then(|(transactional_id, producer)| {
+        let protocol = Protocol::of_produce(context.api_version);
+        start_verification(&mut topics, protocol).then(|| Verification {
+            transactions: Arc::clone(transactions),
+            transactional_id,
+            producer,
+            protocol,
+        })
+    });
+    if needs_decoding || verification.is_some() {
         let (cpu_pool, session) = (cpu_pool.clone(), Arc::clone(&context.session));
         let result = Box::pin(async move {
-            let (response, uncommitted) =
-                cpu_pool.run(move || append_all(topics, acks, &session, decompressed_bytes_max)).await;
+            if let Some(verification) = verification {
+                verify(&mut topics, &verification).await;
+            }
+            let append = move || append_all(topics, acks, &session, decompressed_bytes_max);
+            let (response, uncommitted) = if needs_decoding { cpu_pool.run(append).await } else { append() };
             wait_until_committed(response, uncommitted, acks, Instant::now() + timeout).await
         });
         // The next request must wait, so that its batches are appended after these.
@@ -115,12 +136,13 @@ pub(super) fn produce(
     Handled::Pending { result, pipelined: true }
 }
 
-/// Finds the partitions and validates the batches, without decoding records.
+/// Finds the partitions and validates the batches, without decoding records. If batches are transactional, also returns their
+/// transactional id and producer.
 fn validate_request(
     partitions: &Partitions,
     context: &RequestContext,
     request: ProduceRequest,
-) -> Vec<TopicAppends> {
+) -> (Vec<TopicAppends>, Option<(String, ProducerState)>) {
     let version = context.api_version;
     let access = &context.access;
     let is_admin = || {
@@ -136,7 +158,7 @@ fn validate_request(
         }
         Ok(partition)
     };
-    let mut has_transactional_records = false;
+    let (mut producer, mut has_several_producers) = (None, false);
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
         let (name, id) = (topic.name, topic.topic_id);
@@ -146,8 +168,10 @@ fn validate_request(
             let records = records.unwrap_or_default();
             let records = if version >= FIRST_WITH_BATCHES {
                 let batch = validate(&records, version);
-                let is_transactional = |batch: &Batch| batch.header.attributes.is_transactional();
-                has_transactional_records |= batch.as_ref().is_ok_and(is_transactional);
+                if let Some(next) = batch.as_ref().ok().and_then(transactional_producer) {
+                    let first = producer.get_or_insert(next);
+                    has_several_producers |= (first.id, first.epoch) != (next.id, next.epoch);
+                }
                 batch.map(Records::Batch)
             } else {
                 Ok(Records::Legacy(records))
@@ -158,26 +182,60 @@ fn validate_request(
             };
             let found = allowed.map_err(Failure::from).and_then(|()| find(topic_ref, index));
             let input = found.and_then(|partition| Ok((partition, records?)));
-            PartitionAppend { index, sequence, input }
+            PartitionAppend { index, sequence, input, guard: None }
         });
         let partitions = appends.collect();
         topics.push(TopicAppends { name, id, partitions });
     }
-    let is_transactional = request.transactional_id.is_some();
     let may_write = |id: &String| access.check(Operation::WRITE, Resource::transactional_id(id)).is_ok();
-    let error = if has_transactional_records && !request.transactional_id.as_ref().is_some_and(may_write) {
+    let error = if producer.is_some() && !request.transactional_id.as_ref().is_some_and(may_write) {
         Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
     } else if !(-1..=1).contains(&request.acks) {
         Some(ErrorCode::INVALID_REQUIRED_ACKS)
     } else {
-        // Transactions are not supported yet, so the transactional id is unknown.
-        is_transactional.then_some(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
+        has_several_producers.then_some(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
     };
     if let Some(code) = error {
         let appends = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         appends.for_each(|append| append.input = Err(code.into()));
     }
-    topics
+    (topics, request.transactional_id.zip(producer))
+}
+
+fn transactional_producer(Batch { header, .. }: &Batch) -> Option<ProducerState> {
+    let (id, epoch, base_sequence) = (header.producer_id, header.producer_epoch, header.base_sequence);
+    header.attributes.is_transactional().then_some(ProducerState { id, epoch, base_sequence })
+}
+
+/// Gives each transactional batch its guard. Returns whether any of them starts a transaction.
+fn start_verification(topics: &mut [TopicAppends], protocol: Protocol) -> bool {
+    let mut is_needed = false;
+    for append in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let Ok((partition, Records::Batch(batch))) = &append.input else { continue };
+        // The log rejects a control batch, which must not add its partition to the transaction.
+        let producer = transactional_producer(batch).filter(|_| !batch.header.attributes.is_control());
+        match producer.map(|producer| protocol.start(partition, producer)).transpose() {
+            Ok(guard) => append.guard = guard,
+            Err(failure) => append.input = Err(failure),
+        }
+        is_needed |= append.unverified().is_some();
+    }
+    is_needed
+}
+
+/// Asks the coordinator about the batches that start a transaction, and rejects those that it does not confirm.
+async fn verify(topics: &mut [TopicAppends], verification: &Verification) {
+    let (mut appends, mut partitions) = (Vec::new(), Vec::new());
+    for append in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if let Some(partition) = append.unverified() {
+            partitions.push(Arc::clone(partition));
+            appends.push(append);
+        }
+    }
+    let codes = verification.ask(&partitions).await;
+    for (append, code) in appends.into_iter().zip(codes).filter(|(_, code)| code.is_err()) {
+        append.input = Err(verification.protocol.produce_failure(code));
+    }
 }
 
 fn append_all(
@@ -189,7 +247,7 @@ fn append_all(
     let mut uncommitted = Vec::new();
     let responses = topics.into_iter().enumerate().map(|(topic_position, topic)| {
         let responses = topic.partitions.into_iter().enumerate().map(|(partition_position, append_to)| {
-            let PartitionAppend { index, sequence, input } = append_to;
+            let PartitionAppend { index, sequence, input, guard } = append_to;
             let appended = input.and_then(|(partition, records)| {
                 if partition.is_stranded(acks == ACKS_ALL) {
                     return Err(Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, turned_away::REASON));
@@ -202,7 +260,7 @@ fn append_all(
                 {
                     return Err(Failure::new(code, "an earlier batch of the producer was refused"));
                 }
-                let Some(appended) = append(&partition, records, &mut decompression_budget)? else {
+                let Some(appended) = append(&partition, records, guard, &mut decompression_budget)? else {
                     return Ok(PartitionProduceResponse {
                         base_offset: -1,
                         log_append_time_ms: -1,
@@ -252,6 +310,7 @@ fn append_all(
 fn append(
     partition: &Partition,
     records: Records,
+    guard: Option<VerificationGuard>,
     decompression_budget: &mut usize,
 ) -> Result<Option<AppendResult>, Failure> {
     let batch = match records {
@@ -260,7 +319,7 @@ fn append(
             legacy::to_batch(&records, decompression_budget).map_err(|error| Failure::from_records(&error))?
         }
     };
-    batch.map(|batch| partition.append(batch, decompression_budget)).transpose()
+    batch.map(|batch| partition.append_verified(batch, guard, decompression_budget)).transpose()
 }
 
 /// With `acks=1`, only a flush can delay the response.
@@ -360,35 +419,4 @@ fn first_magic(records: &[u8]) -> Result<Option<u8>, Failure> {
     }
     let is_complete = records.len() - LOG_OVERHEAD_BYTES >= length.unsigned_abs() as usize;
     Ok(is_complete.then_some(magic))
-}
-
-/// InitProducerId: an id for an idempotent producer (KIP-98, KIP-730; `TransactionCoordinator.handleInitProducerId`).
-pub(super) async fn init_producer_id(
-    producer_ids: &ProducerIds,
-    access: &Access,
-    request: InitProducerIdRequest,
-) -> InitProducerIdResponse {
-    let allowed = match &request.transactional_id {
-        Some(id) => access.check(Operation::WRITE, Resource::transactional_id(id)),
-        // Producers are idempotent by default, and need no further ACL for that (KIP-679).
-        None if access.allows_any_topic(Operation::WRITE) => Ok(()),
-        None => access.check(Operation::IDEMPOTENT_WRITE, Resource::CLUSTER),
-    };
-    let producer_id = if let Err(code) = allowed {
-        Err(code)
-    } else if (request.producer_id == -1) != (request.producer_epoch == -1) {
-        Err(ErrorCode::INVALID_REQUEST)
-    } else {
-        match request.transactional_id.as_deref() {
-            // Without transactions, epochs are never incremented: the producer always gets a new id.
-            None => producer_ids.next().await,
-            Some("") => Err(ErrorCode::INVALID_REQUEST),
-            Some(_) => Err(TRANSACTIONS_UNSUPPORTED),
-        }
-    };
-    let (producer_id, producer_epoch, error_code) = match producer_id {
-        Ok(producer_id) => (producer_id, 0, ErrorCode::NONE),
-        Err(error_code) => (-1, -1, error_code),
-    };
-    InitProducerIdResponse { producer_id, producer_epoch, error_code, ..InitProducerIdResponse::default() }
 }

@@ -6,11 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use millrace_partitions::{Failure, OffsetAndEpoch, Partition};
 use millrace_protocol::ErrorCode;
-use millrace_protocol::records::{BATCH_HEADER_BYTES, BatchBuilder, BatchOptions, Compression};
+use millrace_protocol::records::{
+    BATCH_HEADER_BYTES, BatchBuilder, BatchOptions, Compression, ProducerState,
+};
 use millrace_runtime::clock::now_ms;
 
 use super::CoordinatorShard;
 use super::coordinator::Coordinator;
+use crate::coordinators::shard::{Producer, VerifiedTransaction};
 
 /// Maximum size of a record without key and value: lengths, deltas and attributes.
 const RECORD_OVERHEAD_BYTES: usize = 32;
@@ -31,12 +34,23 @@ pub(super) fn append_and_replay<S: CoordinatorShard>(
     records: &[S::Record],
     is_atomic: bool,
     compression: Compression,
+    transaction: Option<VerifiedTransaction>,
 ) -> Result<OffsetAndEpoch, Failure> {
-    let new_batch = || BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+    let (producer, guard) = transaction.map(|it| (it.producer, it.guard)).unzip();
+    let options = BatchOptions {
+        compression,
+        // Kafka's compaction requires a sequence number, and its coordinators always write 0.
+        producer: producer.map(|Producer { id, epoch }| ProducerState { id, epoch, base_sequence: 0 }),
+        transactional: producer.is_some(),
+        ..BatchOptions::default()
+    };
+    let new_batch = || BatchBuilder::new(options.clone());
     let mut append = |batch: BatchBuilder, records: &[S::Record]| {
         let batch = batch.build_batch().map_err(|error| Failure::from_records(&error))?;
-        let appended = partition.append_internal(batch)?;
-        (appended.base_offset..).zip(records).for_each(|(offset, record)| shard.replay(offset, None, record));
+        let appended = partition.append_internal_verified(batch, guard)?;
+        (appended.base_offset..)
+            .zip(records)
+            .for_each(|(offset, record)| shard.replay(offset, producer, record));
         Ok::<_, Failure>(appended.end)
     };
     let (limit, now_ms) = (record_bytes_max(partition), now_ms());

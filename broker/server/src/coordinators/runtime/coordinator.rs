@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_coordinator::{Now, Token, append_error};
+use millrace_log::EndTransaction;
 use millrace_partitions::{OffsetAndEpoch, Partition};
 use millrace_protocol::ErrorCode;
 use millrace_runtime::clock::{now_ms, steady_ms};
@@ -18,7 +19,7 @@ use super::append::{append_and_replay, record_bytes_max};
 use super::commands::CommandQueue;
 use super::load::{Loaded, reload};
 use super::{CoordinatorShard, Shared};
-use crate::coordinators::shard::CoordinatorResult;
+use crate::coordinators::shard::{CoordinatorResult, Producer, VerifiedTransaction};
 
 /// Maximum number of timers that run in a row while the lock is held.
 const TIMERS_MAX: usize = 256;
@@ -163,6 +164,15 @@ impl<S: CoordinatorShard> Coordinator<S> {
         self: &Arc<Self>,
         input: S::Input,
     ) -> Result<oneshot::Receiver<S::Reply>, ErrorCode> {
+        self.handle_with(None, |shard, token, now| shard.handle(token, input, now))
+    }
+
+    /// As [`Coordinator::handle`], with another function of the shard. Its records belong to `transaction`.
+    pub(super) fn handle_with(
+        self: &Arc<Self>,
+        transaction: Option<VerifiedTransaction>,
+        handle: impl FnOnce(&mut S, Token, Now) -> CoordinatorResult<S>,
+    ) -> Result<oneshot::Receiver<S::Reply>, ErrorCode> {
         let mut state = self.state.lock();
         self.active(&mut state)?;
         let (sender, receiver) = oneshot::channel();
@@ -170,12 +180,26 @@ impl<S: CoordinatorShard> Coordinator<S> {
             let token = Token(active.next_token);
             active.next_token += 1;
             active.pending.insert(token, sender);
-            let result = active.shard.handle(token, input, now());
-            self.apply(active, result, replies)?;
+            let result = handle(&mut active.shard, token, now());
+            self.apply_in(transaction, active, result, replies)?;
             // The request may have set a timer that is due at once.
             self.run_timers(active, replies)
         });
         Ok(receiver)
+    }
+
+    /// Appends a marker and applies it. Returns the end of the log, which is not committed yet.
+    pub(super) fn end_transaction(
+        self: &Arc<Self>,
+        end: &EndTransaction,
+    ) -> Result<OffsetAndEpoch, ErrorCode> {
+        let mut state = self.state.lock();
+        let active = self.active(&mut state)?;
+        let appended_to = active.partition.append_marker(end).map_err(|failure| failure.code)?;
+        active.appended_to = Some(appended_to);
+        let producer = Producer { id: end.producer_id, epoch: end.producer_epoch };
+        active.shard.replay_end_transaction(producer, end.marker.is_commit);
+        Ok(appended_to)
     }
 
     /// Runs the timers that are due, or loads a shard that has failed.
@@ -275,6 +299,7 @@ impl<S: CoordinatorShard> Coordinator<S> {
     ) {
         let State::Active(active) = &mut *state else { return };
         active.shard.set_record_bytes_max(record_bytes_max(&active.partition));
+        active.shard.set_image((self.shared.image)());
         let mut replies = Replies { ready: Vec::new(), end: None };
         match change(active, &mut replies) {
             Ok(()) => self.set_deadline(active.shard.next_deadline_ms().unwrap_or(NO_DEADLINE_MS)),
@@ -300,9 +325,19 @@ impl<S: CoordinatorShard> Coordinator<S> {
         Ok(())
     }
 
-    /// Appends and replays the records of a result, collects its replies, and queues its commands.
     fn apply(
         self: &Arc<Self>,
+        active: &mut ActiveShard<S>,
+        result: CoordinatorResult<S>,
+        replies: &mut Replies<S::Reply>,
+    ) -> Result<(), MustReload> {
+        self.apply_in(None, active, result, replies)
+    }
+
+    /// Appends and replays the records of a result, collects its replies, and queues its commands.
+    fn apply_in(
+        self: &Arc<Self>,
+        transaction: Option<VerifiedTransaction>,
         active: &mut ActiveShard<S>,
         result: CoordinatorResult<S>,
         replies: &mut Replies<S::Reply>,
@@ -310,18 +345,28 @@ impl<S: CoordinatorShard> Coordinator<S> {
         let CoordinatorResult { records, is_atomic, replies: mut new_replies, commands } = result;
         if !records.is_empty() {
             let compression = S::settings(self.context()).compression;
-            match append_and_replay(&active.partition, &mut active.shard, &records, is_atomic, compression) {
+            match append_and_replay(
+                &active.partition,
+                &mut active.shard,
+                &records,
+                is_atomic,
+                compression,
+                transaction,
+            ) {
                 Ok(end) => active.appended_to = Some(end),
                 Err(failure) => {
                     let (code, is_reported) = (append_error(failure.code), !new_replies.is_empty());
                     new_replies.iter_mut().for_each(|(_, reply)| S::set_error(reply, code));
                     replies.ready.extend(active.take_senders(new_replies));
-                    // The log rejects a batch that is too large before it writes anything.
-                    let is_too_large = matches!(
+                    // The log rejects these batches before it writes anything.
+                    let is_rejected = matches!(
                         failure.code,
-                        ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE
+                        ErrorCode::MESSAGE_TOO_LARGE
+                            | ErrorCode::RECORD_LIST_TOO_LARGE
+                            | ErrorCode::INVALID_PRODUCER_EPOCH
+                            | ErrorCode::INVALID_TXN_STATE
                     );
-                    return if is_atomic && is_too_large && is_reported { Ok(()) } else { Err(MustReload) };
+                    return if is_atomic && is_rejected && is_reported { Ok(()) } else { Err(MustReload) };
                 }
             }
         }

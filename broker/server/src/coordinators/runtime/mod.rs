@@ -13,14 +13,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
+use millrace_coordinator::{Now, Token};
+use millrace_log::EndTransaction;
 use millrace_metadata::image::ClusterImage;
-use millrace_partitions::Partitions;
+use millrace_partitions::{OffsetAndEpoch, Partitions};
 use millrace_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
 
 use self::coordinator::Coordinator;
 use self::timers::Wakeup;
-use super::shard::CoordinatorShard;
+use super::shard::{CoordinatorResult, CoordinatorShard, VerifiedTransaction};
 
 pub(super) struct Runtime<S: CoordinatorShard> {
     shared: Arc<Shared<S>>,
@@ -70,6 +72,35 @@ impl<S: CoordinatorShard> Runtime<S> {
         let reply = self.coordinator(key)?.handle(input)?;
         // The sender is dropped only if the shard is unloaded.
         reply.await.map_err(|_| ErrorCode::NOT_COORDINATOR)
+    }
+
+    /// As [`Runtime::handle`], for a function of the shard whose records belong to a transaction. They must be atomic: if the
+    /// transaction has ended, the reply becomes an error.
+    ///
+    /// # Errors
+    /// As [`Runtime::handle`].
+    pub(super) async fn handle_in_transaction(
+        &self,
+        key: &str,
+        transaction: VerifiedTransaction,
+        handle: impl FnOnce(&mut S, Token, Now) -> CoordinatorResult<S>,
+    ) -> Result<S::Reply, ErrorCode> {
+        let reply = self.coordinator(key)?.handle_with(Some(transaction), handle)?;
+        reply.await.map_err(|_| ErrorCode::NOT_COORDINATOR)
+    }
+
+    /// Appends a marker to partition `index`, and applies it under the same lock (KAFKA-17507). Does not wait for the commit.
+    ///
+    /// # Errors
+    /// As [`Runtime::handle`] and [`millrace_partitions::Partition::append_marker`].
+    pub(super) fn end_transaction(
+        &self,
+        index: i32,
+        end: &EndTransaction,
+    ) -> Result<OffsetAndEpoch, ErrorCode> {
+        let table = self.table.load_full().ok_or(ErrorCode::NOT_COORDINATOR)?;
+        let coordinator = usize::try_from(index).ok().and_then(|index| table.coordinators.get(index));
+        coordinator.ok_or(ErrorCode::NOT_COORDINATOR)?.end_transaction(end)
     }
 
     /// Reads the shard of `key`, with changes that are not committed yet.

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use millrace_coordinator::{Now, Token};
+use millrace_log::TransactionMarker;
 use millrace_log::disk::sim::Call;
 use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression, ProducerState};
 use millrace_protocol::wire::EncodeError;
@@ -324,6 +325,38 @@ async fn loading_replays_producers_and_markers() {
         fixture.runtime.read("key", |list| list.markers.clone()),
         Ok(vec![(second, false), (first, true)])
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_marker_is_applied_with_its_append_and_rejects_late_records() {
+    let (mut fixture, _) = start().await;
+    let producer = Producer { id: 8, epoch: 3 };
+    let guard =
+        fixture.partition().start_verification(ProducerState { id: 8, epoch: 3, base_sequence: -1 }, false);
+    let transaction = VerifiedTransaction { producer, guard: guard.unwrap() };
+    let runtime = Arc::clone(&fixture.runtime);
+    let append = |value: &'static str| {
+        let append = Append { values: vec![value.into()], is_atomic: true, ..Append::default() };
+        runtime.handle_in_transaction("key", transaction, |list, token, _| list.append(token, append))
+    };
+    let replicate = async {
+        settle().await;
+        fixture.replicate().await;
+    };
+    assert_eq!(tokio::join!(append("a"), append("b"), replicate), (Ok(Ok(1)), Ok(Ok(2)), ()));
+
+    let marker = TransactionMarker { is_commit: true, coordinator_epoch: 0 };
+    let end = EndTransaction { producer_id: 8, producer_epoch: 3, marker, transaction_version: 1 };
+    assert_eq!(runtime.end_transaction(0, &end).unwrap().offset, 3);
+    assert_eq!(append("late").await, Ok(Err(ErrorCode::INVALID_TXN_STATE)));
+    let markers = || runtime.read_committed("key", |list| list.markers.clone());
+    assert_eq!(markers().await, Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), "the marker is not replicated");
+    fixture.replicate().await;
+    assert_eq!(markers().await, Ok(vec![(producer, true)]));
+    assert_eq!(values(&fixture), Ok(vec![(0, Some(producer), "a".into()), (1, Some(producer), "b".into())]));
+    assert_eq!(fixture.batches()[1].header.base_sequence, 0);
+    fixture.elect(2).await;
+    assert_eq!(runtime.end_transaction(0, &end), Err(ErrorCode::NOT_COORDINATOR));
 }
 
 #[tokio::test(start_paused = true)]
