@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use millrace_protocol::messages::group_records::{GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
 
+use crate::consumer::{ConsumerGroup, ConsumerRecord};
 use crate::pending_offsets::PendingOffsets;
 use crate::record::GroupRecord;
 
@@ -15,7 +16,7 @@ pub type Offsets = BTreeMap<Arc<str>, BTreeMap<i32, OffsetCommitValue>>;
 /// A group.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CommittedGroup {
-    /// The last GroupMetadata record; `None` for a group that only commits offsets.
+    /// The last GroupMetadata record; `None` for a consumer group, and for one that only commits offsets.
     pub metadata: Option<GroupMetadataValue>,
     /// The committed offsets.
     pub offsets: Offsets,
@@ -25,6 +26,8 @@ pub struct CommittedGroup {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CommittedState {
     groups: BTreeMap<Arc<str>, CommittedGroup>,
+    /// Their offsets are in `groups`.
+    pub(crate) consumer_groups: BTreeMap<Arc<str>, ConsumerGroup>,
     pub(crate) pending: PendingOffsets,
 }
 
@@ -62,14 +65,37 @@ impl CommittedState {
             GroupRecord::OffsetCommit(key, None) => self.remove_offset(key),
             GroupRecord::GroupMetadata(key, Some(value)) => {
                 self.group_mut(&key.group).metadata = Some(value.clone());
+                self.consumer_groups.remove(key.group.as_str());
             }
-            GroupRecord::GroupMetadata(key, None) => {
-                // Offsets have their own tombstones. Kafka keeps them when it converts the group to another type (KIP-848).
-                let has_pending = self.pending.of_group(&key.group).next().is_some();
-                match self.groups.get_mut(key.group.as_str()) {
-                    Some(group) if has_pending || !group.offsets.is_empty() => group.metadata = None,
-                    _ => drop(self.groups.remove(key.group.as_str())),
-                }
+            GroupRecord::GroupMetadata(key, None) => self.remove_metadata(&key.group),
+            GroupRecord::Consumer(record) => self.replay_consumer(record),
+        }
+    }
+
+    /// Offsets have their own tombstones, and stay when a group changes its protocol.
+    fn remove_metadata(&mut self, id: &str) {
+        let has_pending = self.pending.of_group(id).next().is_some();
+        match self.groups.get_mut(id) {
+            Some(group) if has_pending || !group.offsets.is_empty() => group.metadata = None,
+            _ => drop(self.groups.remove(id)),
+        }
+    }
+
+    fn replay_consumer(&mut self, record: &ConsumerRecord) {
+        let id = record.group_id();
+        match (self.consumer_groups.get_mut(id), record) {
+            (Some(_), ConsumerRecord::Group(_, None)) => {
+                self.consumer_groups.remove(id);
+                self.remove_metadata(id);
+            }
+            (Some(group), _) => group.replay(record),
+            // Compaction has removed the earlier records.
+            (None, _) if record.is_tombstone() => {}
+            (None, _) => {
+                self.remove_metadata(id);
+                let mut group = ConsumerGroup::new(id.into());
+                group.replay(record);
+                self.consumer_groups.insert(Arc::clone(&group.id), group);
             }
         }
     }

@@ -8,14 +8,13 @@ use millrace_protocol::messages::delete_groups::DeletableGroupResult;
 use millrace_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 
+use crate::any_group::{AnyGroup, GroupKind};
 use crate::committed_state::Offsets;
-use crate::group::{Group, GroupState};
+use crate::group::GroupState;
 use crate::outcome::Outcome;
 use crate::record::GroupRecord;
 use crate::shard::Shard;
 
-/// Kafka's name of this group type.
-const CLASSIC: &str = "classic";
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
 /// The first version in which a group that does not exist is an error (KIP-1043).
@@ -26,6 +25,8 @@ const FIRST_WITH_GROUP_ID_NOT_FOUND: i16 = 6;
 pub struct GroupSummary {
     /// The group id.
     pub group: Arc<str>,
+    /// Its protocol.
+    pub kind: GroupKind,
     /// Its state.
     pub state: GroupState,
     /// `consumer`, `connect` or another protocol type; empty before the first member joins.
@@ -44,24 +45,28 @@ impl Shard {
             names.iter().map(|name| name.trim().to_lowercase()).collect()
         };
         let (states, types) = (normalized(&request.states_filter), normalized(&request.types_filter));
-        if !types.is_empty() && !types.contains(CLASSIC) {
-            return Vec::new();
-        }
-        let is_selected =
-            |group: &&Group| states.is_empty() || states.contains(&group.state().name().to_lowercase());
-        let listed = self.groups.values().filter(is_selected).map(|group| ListedGroup {
-            group_id: group.id.to_string(),
-            protocol_type: group.generation.protocol_type.clone().unwrap_or_default(),
-            group_state: group.state().name().to_owned(),
-            group_type: CLASSIC.to_owned(),
+        let listed = self.all_groups().filter_map(|group| {
+            let (state, kind) = (group.state().name(), group.kind().name());
+            let is_selected = (states.is_empty() || states.contains(&state.to_lowercase()))
+                && (types.is_empty() || types.contains(kind));
+            is_selected.then(|| ListedGroup {
+                group_id: group.id().to_string(),
+                protocol_type: group.protocol_type().to_owned(),
+                group_state: state.to_owned(),
+                group_type: kind.to_owned(),
+            })
         });
         listed.collect()
     }
 
-    /// Describes a group with its members.
+    /// Describes a classic group with its members. As in Kafka, a consumer group counts as not found.
     #[must_use]
     pub fn describe_group(&self, id: &str, api_version: i16) -> DescribedGroup {
-        let Some(group) = self.groups.get(id) else { return dead_group(id, api_version) };
+        let group = match self.any_group(id) {
+            Some(AnyGroup::Classic(group)) => group,
+            Some(AnyGroup::Consumer(_)) => return dead_group(id, api_version, "is not a classic group"),
+            None => return dead_group(id, api_version, "not found"),
+        };
         let protocol = group.generation.protocol.as_deref().filter(|_| group.state() == GroupState::Stable);
         let members = group.members.values().map(|member| DescribedGroupMember {
             member_id: member.id.to_string(),
@@ -83,22 +88,23 @@ impl Shard {
 
     /// All groups with their offsets.
     pub fn summaries(&self) -> impl Iterator<Item = GroupSummary> {
-        self.groups.values().map(|group| GroupSummary {
-            group: Arc::clone(&group.id),
+        self.all_groups().map(|group| GroupSummary {
+            group: Arc::clone(group.id()),
+            kind: group.kind(),
             state: group.state(),
-            protocol_type: group.generation.protocol_type.clone().unwrap_or_default(),
-            members: group.members.len(),
-            offsets: self.committed.offsets(&group.id).cloned().unwrap_or_default(),
+            protocol_type: group.protocol_type().to_owned(),
+            members: group.member_count(),
+            offsets: self.committed.offsets(group.id()).cloned().unwrap_or_default(),
         })
     }
 
     pub(crate) fn delete_groups(&self, ids: Vec<String>, outcome: &mut Outcome) -> Vec<DeletableGroupResult> {
         let results = ids.into_iter().map(|group_id| {
-            let error_code = match self.groups.get(group_id.as_str()) {
+            let error_code = match self.any_group(&group_id) {
                 None => ErrorCode::GROUP_ID_NOT_FOUND,
                 Some(group) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
-                Some(_) => {
-                    self.delete_group(&group_id, outcome);
+                Some(group) => {
+                    self.delete_group(group, outcome);
                     ErrorCode::NONE
                 }
             };
@@ -107,23 +113,24 @@ impl Shard {
         results.collect()
     }
 
-    fn delete_group(&self, id: &str, outcome: &mut Outcome) {
+    fn delete_group(&self, group: AnyGroup<'_>, outcome: &mut Outcome) {
+        let id = group.id();
         for (topic, partitions) in self.committed.offsets(id).into_iter().flatten() {
             let tombstones = partitions.keys().map(|index| GroupRecord::offset_tombstone(id, topic, *index));
             outcome.records.extend(tombstones);
         }
         let pending = self.committed.only_pending(id);
         outcome.records.extend(pending.map(|(topic, index)| GroupRecord::offset_tombstone(id, topic, index)));
-        outcome.records.push(GroupRecord::group_tombstone(id));
+        outcome.records.extend(group.tombstones());
     }
 }
 
-fn dead_group(id: &str, api_version: i16) -> DescribedGroup {
+fn dead_group(id: &str, api_version: i16, problem: &str) -> DescribedGroup {
     let mut group =
         DescribedGroup { group_id: id.to_owned(), group_state: DEAD.to_owned(), ..DescribedGroup::default() };
     if api_version >= FIRST_WITH_GROUP_ID_NOT_FOUND {
         group.error_code = ErrorCode::GROUP_ID_NOT_FOUND;
-        group.error_message = Some(format!("Group {id} not found."));
+        group.error_message = Some(format!("Group {id} {problem}."));
     }
     group
 }

@@ -21,7 +21,7 @@ use crate::timers::{TimerKey, Timers};
 /// The protocol type of consumers. Connect and other applications have their own.
 pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// State of a group (Kafka's `ClassicGroupState`). Dead groups are not stored.
+/// State of a group (Kafka's `ClassicGroupState` and `ConsumerGroupState`). Dead groups are not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum GroupState {
     /// No members, possibly offsets.
@@ -32,6 +32,10 @@ pub enum GroupState {
     CompletingRebalance,
     /// All members have their assignments.
     Stable,
+    /// A consumer group needs a new target assignment.
+    Assigning,
+    /// Members of a consumer group are on their way to the target assignment.
+    Reconciling,
 }
 
 impl GroupState {
@@ -43,6 +47,8 @@ impl GroupState {
             Self::PreparingRebalance => "PreparingRebalance",
             Self::CompletingRebalance => "CompletingRebalance",
             Self::Stable => "Stable",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
         }
     }
 }
@@ -77,6 +83,7 @@ pub(crate) struct InitialDelay {
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: Arc<str>,
+    /// Never `Assigning` or `Reconciling`.
     pub(crate) state: GroupState,
     /// When the group entered its state; `None` if only its offsets are known.
     pub(crate) state_since_ms: Option<i64>,

@@ -25,7 +25,7 @@ pub(crate) const PROTOCOLS_MAX: usize = 100;
 /// because the record of a generation contains only one protocol per member.
 const METADATA_RECORDS_MAX: usize = 32;
 /// The first version in which a new member must rejoin with the id that it gets (KIP-394).
-const FIRST_WITH_MEMBER_ID_REQUIRED: i16 = 4;
+pub(crate) const FIRST_WITH_MEMBER_ID_REQUIRED: i16 = 4;
 /// The first version with `skip_assignment` (KIP-814).
 const FIRST_WITH_SKIP_ASSIGNMENT: i16 = 9;
 
@@ -132,7 +132,7 @@ impl Group {
             + attempt.parameters.metadata_bytes()
             - known.map_or(0, |member| member.parameters.metadata_bytes());
         let accepted = match self.state() {
-            GroupState::Empty => true,
+            GroupState::Empty | GroupState::Assigning | GroupState::Reconciling => true,
             // Counts the members that have rejoined. After the limit was lowered, the last ones are rejected.
             GroupState::PreparingRebalance => {
                 known.is_some_and(|member| member.awaiting_join.is_some()) || awaiting_join < size_max
@@ -186,7 +186,7 @@ impl Group {
                 let reason = attempt.rebalance_reason(format!("member {id} rejoined with new metadata"));
                 self.update_and_rebalance(cx, attempt, reason);
             }
-            GroupState::Empty => {
+            GroupState::Empty | GroupState::Assigning | GroupState::Reconciling => {
                 cx.outcome.reply(attempt.token, Reply::join_error(ErrorCode::UNKNOWN_MEMBER_ID, &id));
             }
         }
@@ -266,7 +266,7 @@ impl Group {
                 self.set_awaiting_join(cx, &new_id, token);
                 self.prepare_rebalance(cx, reason);
             }
-            GroupState::Empty | GroupState::PreparingRebalance => {
+            _ => {
                 self.set_awaiting_join(cx, &new_id, token);
                 self.maybe_complete_join(cx);
             }

@@ -1,4 +1,4 @@
-//! The group coordinator as an event-sourced state machine: classic consumer groups, their members and their
+//! The group coordinator as an event-sourced state machine: groups of both protocols, their members and their
 //! committed offsets. One [`Shard`] holds the groups of one partition of `__consumer_offsets`. The crate has
 //! no clock, files or sockets. Each call takes the time and returns an [`Outcome`] with records and replies.
 //! The caller appends the records, passes each to [`Shard::replay`], and then sends the replies. The rules
@@ -7,15 +7,19 @@
 //! | file | content |
 //! |---|---|
 //! | `shard.rs` | entry points and configuration |
-//! | `group.rs`, `member.rs` | a group with its generation; a member |
-//! | `join.rs`, `rebalance.rs`, `sync.rs` | the group protocol |
+//! | `group.rs`, `member.rs` | a classic group with its generation; a member |
+//! | `join.rs`, `rebalance.rs`, `sync.rs` | the classic protocol |
+//! | `consumer/` | groups of the consumer protocol (KIP-848), and the conversion of groups |
+//! | `any_group.rs` | what both kinds of group have in common |
 //! | `offsets.rs` | commit, fetch, delete, expire |
 //! | `describe.rs` | list, describe, delete groups; metrics |
 //! | `committed_state.rs`, `record.rs` | the replayed state; the records |
 //! | `timers.rs` | deadlines |
 //! | `outcome.rs` | results of a call |
 
+mod any_group;
 mod committed_state;
+mod consumer;
 mod describe;
 mod group;
 mod join;
@@ -28,8 +32,11 @@ mod record;
 mod shard;
 mod sync;
 mod timers;
+pub mod transactions;
 
+pub use self::any_group::GroupKind;
 pub use self::committed_state::{CommittedGroup, CommittedState, Offsets};
+pub use self::consumer::{Assignor, ConsumerHeartbeat, ConsumerRecord, ConsumerSettings, TopicFilter};
 pub use self::describe::GroupSummary;
 pub use self::group::GroupState;
 pub use self::member::Client;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
 use millrace_protocol::messages::delete_groups::DeletableGroupResult;
 use millrace_protocol::messages::heartbeat::HeartbeatResponse;
 use millrace_protocol::messages::join_group::JoinGroupResponse;
@@ -30,6 +31,8 @@ pub enum Reply {
     Sync(SyncGroupResponse),
     /// To Heartbeat.
     Heartbeat(HeartbeatResponse),
+    /// To ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     /// To LeaveGroup.
     Leave(LeaveGroupResponse),
     /// To OffsetCommit.
@@ -65,6 +68,9 @@ impl Reply {
                 *response = SyncGroupResponse { error_code: code, ..SyncGroupResponse::default() };
             }
             Self::Heartbeat(response) => response.error_code = code,
+            Self::ConsumerHeartbeat(response) => {
+                *response = ConsumerGroupHeartbeatResponse { error_code: code, ..Default::default() };
+            }
             Self::Leave(response) => {
                 *response = LeaveGroupResponse { error_code: code, ..LeaveGroupResponse::default() };
             }
@@ -107,7 +113,7 @@ pub enum GroupEvent {
         /// What started it.
         reason: String,
     },
-    /// All members have joined a new generation.
+    /// All members have joined a new generation, or a consumer group has a new target assignment.
     Joined {
         /// The group.
         group: Arc<str>,
@@ -124,6 +130,13 @@ pub enum GroupEvent {
         member: Arc<str>,
         /// The timeout.
         reason: &'static str,
+    },
+    /// A group with members has changed its protocol.
+    Converted {
+        /// The group.
+        group: Arc<str>,
+        /// `classic` or `consumer`.
+        protocol: &'static str,
     },
     /// The group's metadata is larger than the maximum record size.
     TooLarge {
@@ -146,6 +159,9 @@ impl fmt::Display for GroupEvent {
             }
             Self::MemberLost { group, member, reason } => {
                 write!(f, "group {} removed member {}: {reason}", printable(group), printable(member))
+            }
+            Self::Converted { group, protocol } => {
+                write!(f, "group {} has changed to the {protocol} protocol", printable(group))
             }
             Self::TooLarge { group } => {
                 write!(
@@ -176,6 +192,18 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// Whether the records change a consumer group, and must therefore be in one batch. Those that only delete may be split.
+    #[must_use]
+    pub fn changes_consumer_group(&self) -> bool {
+        let has_value = |record: &GroupRecord| match record {
+            GroupRecord::Consumer(record) => !record.is_tombstone(),
+            GroupRecord::GroupMetadata(_, value) => value.is_some(),
+            GroupRecord::OffsetCommit(..) => false,
+        };
+        self.records.iter().any(|record| matches!(record, GroupRecord::Consumer(_)))
+            && self.records.iter().any(has_value)
+    }
+
     pub(crate) fn reply(&mut self, token: Token, reply: Reply) {
         self.replies.push((token, reply));
     }

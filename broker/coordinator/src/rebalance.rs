@@ -167,7 +167,7 @@ impl Group {
         match self.state() {
             GroupState::Stable | GroupState::CompletingRebalance => self.prepare_rebalance(cx, reason),
             GroupState::PreparingRebalance => self.maybe_complete_join(cx),
-            GroupState::Empty => {}
+            GroupState::Empty | GroupState::Assigning | GroupState::Reconciling => {}
         }
     }
 

@@ -7,10 +7,12 @@ use millrace_protocol::messages::group_records::{
 use millrace_protocol::wire::{DecodeError, EncodeError, Reader, Writer};
 use millrace_protocol::{LogRecord, Message};
 
+use crate::consumer::ConsumerRecord;
+
 /// The type of offset records before Kafka 0.8.2.
 const OLD_OFFSET_COMMIT_TYPE: i16 = 0;
 /// Keys have only one version. The number in front of them is the record type.
-const KEY_VERSION: i16 = 0;
+pub(crate) const KEY_VERSION: i16 = 0;
 /// The version of offset records in Kafka 4.1.
 const OFFSET_COMMIT_VERSION: i16 = 4;
 /// The only version with an expiry timestamp.
@@ -36,6 +38,8 @@ pub enum GroupRecord {
     OffsetCommit(OffsetCommitKey, Option<OffsetCommitValue>),
     /// A new generation of a group, or its deletion.
     GroupMetadata(GroupMetadataKey, Option<GroupMetadataValue>),
+    /// A change of a group of the consumer protocol.
+    Consumer(ConsumerRecord),
 }
 
 impl GroupRecord {
@@ -45,7 +49,7 @@ impl GroupRecord {
         Self::OffsetCommit(OffsetCommitKey { group: group.into(), topic: topic.into(), partition }, None)
     }
 
-    /// Deletes a group.
+    /// Deletes a classic group.
     #[must_use]
     pub fn group_tombstone(group: &str) -> Self {
         Self::GroupMetadata(GroupMetadataKey { group: group.into() }, None)
@@ -67,10 +71,11 @@ impl GroupRecord {
             Self::GroupMetadata(key, value) => {
                 Ok((encode_key(key)?, encode_value(value.as_ref(), GROUP_METADATA_VERSION)?))
             }
+            Self::Consumer(record) => record.encode(),
         }
     }
 
-    /// Decodes a record; `None` for record types of other group types. The result does not share memory with
+    /// Decodes a record; `None` for those of share and streams groups. The result does not share memory with
     /// `key` and `value`.
     ///
     /// # Errors
@@ -91,7 +96,7 @@ impl GroupRecord {
             }
             return Ok(Some(Self::GroupMetadata(key, value)));
         }
-        Ok(None)
+        Ok(ConsumerRecord::decode(kind, &mut reader, value)?.map(Self::Consumer))
     }
 
     /// The size of key and value; `None` if they cannot be encoded.
@@ -101,14 +106,17 @@ impl GroupRecord {
     }
 }
 
-fn encode_key<K: LogRecord>(key: &K) -> Result<Bytes, EncodeError> {
+pub(crate) fn encode_key<K: LogRecord>(key: &K) -> Result<Bytes, EncodeError> {
     let mut writer = Writer::default();
     writer.write_i16(K::RECORD_TYPE);
     key.encode(&mut writer, KEY_VERSION)?;
     writer.finish_in_memory()
 }
 
-fn encode_value<V: Message>(value: Option<&V>, version: i16) -> Result<Option<Bytes>, EncodeError> {
+pub(crate) fn encode_value<V: Message>(
+    value: Option<&V>,
+    version: i16,
+) -> Result<Option<Bytes>, EncodeError> {
     let Some(value) = value else { return Ok(None) };
     let mut writer = Writer::default();
     writer.write_i16(version);
@@ -116,7 +124,7 @@ fn encode_value<V: Message>(value: Option<&V>, version: i16) -> Result<Option<By
     writer.finish_in_memory().map(Some)
 }
 
-fn decode_value<V: Message>(value: Option<Bytes>) -> Result<Option<V>, RecordDecodeError> {
+pub(crate) fn decode_value<V: Message>(value: Option<Bytes>) -> Result<Option<V>, RecordDecodeError> {
     let Some(value) = value else { return Ok(None) };
     let mut reader = Reader::new(value);
     let version = reader.read_i16().map_err(RecordDecodeError::Value)?;
@@ -177,7 +185,7 @@ mod tests {
 
     #[test]
     fn skips_other_types_and_rejects_invalid_records() {
-        assert_eq!(GroupRecord::decode(Bytes::from_static(&[0, 3, 0, 1, b'g']), None), Ok(None));
+        assert_eq!(GroupRecord::decode(Bytes::from_static(&[0, 11, 0, 1, b'g']), None), Ok(None));
         let cut = GroupRecord::decode(Bytes::from_static(&[0, 2, 0, 9]), None);
         assert!(matches!(cut, Err(RecordDecodeError::Key(_))), "{cut:?}");
         let newer = GroupRecord::decode(Bytes::from_static(&[0, 2, 0, 0]), Some(Bytes::from_static(&[0, 9])));

@@ -15,6 +15,7 @@ use millrace_protocol::messages::offset_delete::OffsetDeleteRequest;
 use millrace_protocol::messages::sync_group::SyncGroupRequest;
 
 use crate::committed_state::CommittedState;
+use crate::consumer::{ConsumerHeartbeat, ConsumerSettings, Metadata};
 use crate::group::{Context, Group};
 use crate::join::{JoinAttempt, PROTOCOLS_MAX};
 use crate::member::Client;
@@ -57,6 +58,8 @@ pub struct Settings {
     /// Maximum size of the records of one request: `max.message.bytes` of `__consumer_offsets` without the
     /// batch overhead.
     pub record_bytes_max: usize,
+    /// The settings of the consumer protocol.
+    pub consumer: ConsumerSettings,
 }
 
 impl Default for Settings {
@@ -71,6 +74,7 @@ impl Default for Settings {
             offsets_retention_ms: 7 * 24 * 3_600_000,
             offsets_retention_check_interval_ms: 600_000,
             record_bytes_max: 1_000_000,
+            consumer: ConsumerSettings::default(),
         }
     }
 }
@@ -98,6 +102,8 @@ pub enum Input {
     Heartbeat(HeartbeatRequest),
     /// LeaveGroup. For old versions the caller moves the single member into the list.
     Leave(LeaveGroupRequest),
+    /// ConsumerGroupHeartbeat.
+    ConsumerHeartbeat(Box<ConsumerHeartbeat>),
     /// OffsetCommit.
     Commit(Commit),
     /// OffsetDelete for partitions that exist.
@@ -111,9 +117,11 @@ pub enum Input {
 pub struct Shard {
     pub(crate) settings: Settings,
     pub(crate) committed: CommittedState,
+    /// The classic groups.
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     pub(crate) timers: Timers,
-    rng: Rng,
+    pub(crate) metadata: Metadata,
+    pub(crate) rng: Rng,
     is_loaded: bool,
 }
 
@@ -127,6 +135,7 @@ impl Shard {
             committed: CommittedState::default(),
             groups: BTreeMap::new(),
             timers: Timers::default(),
+            metadata: Metadata::default(),
             rng: Rng::with_seed(seed),
             is_loaded: false,
         }
@@ -152,21 +161,24 @@ impl Shard {
         match record {
             GroupRecord::GroupMetadata(key, None) => self.remove_group(&key.group),
             // The first commit of a group without members creates it.
-            GroupRecord::OffsetCommit(key, Some(_)) if !self.groups.contains_key(key.group.as_str()) => {
-                let id: Arc<str> = key.group.as_str().into();
-                self.groups.insert(Arc::clone(&id), Group::new(id, None));
-            }
+            GroupRecord::OffsetCommit(key, Some(_)) => self.ensure_group(&key.group),
+            GroupRecord::Consumer(record) => self.forget_deleted(record),
             _ => {}
         }
     }
 
-    /// Applies a record of a transactional batch while loading. An offset is pending until
+    /// Applies a record of a transactional batch. An offset is pending until
     /// [`Shard::replay_end_transaction`].
     pub fn replay_transactional(&mut self, producer_id: i64, record: &GroupRecord) {
         self.committed.replay_transactional(producer_id, record);
+        if self.is_loaded
+            && let GroupRecord::OffsetCommit(key, Some(_)) = record
+        {
+            self.ensure_group(&key.group);
+        }
     }
 
-    /// Applies a transaction marker while loading. A committed offset replaces none that is later in the log.
+    /// Applies a transaction marker. A committed offset replaces none that is later in the log.
     pub fn replay_end_transaction(&mut self, producer_id: i64, is_commit: bool) {
         self.committed.replay_end_transaction(producer_id, is_commit);
     }
@@ -186,9 +198,13 @@ impl Shard {
         for (id, committed) in self.committed.iter() {
             let group = match &committed.metadata {
                 Some(value) => Group::from_record(Arc::clone(id), value),
+                None if self.committed.consumer_groups.contains_key(id) => continue,
                 None => Group::new(Arc::clone(id), None),
             };
             self.groups.insert(Arc::clone(id), group);
+        }
+        for group in self.committed.consumer_groups.clone().values() {
+            self.start_timeouts(group, now);
         }
         let mut cx =
             Context { settings: &self.settings, timers: &mut self.timers, outcome: &mut outcome, now };
@@ -231,6 +247,9 @@ impl Shard {
         let Some(key) = self.timers.pop_due(now.steady_ms) else { return outcome };
         let id = match &key {
             TimerKey::Join(group) | TimerKey::Sync(group) | TimerKey::Session(group, _) => group,
+            TimerKey::Consumer(group, member, timeout) => {
+                return self.consumer_timed_out(Arc::clone(group), Arc::clone(member), *timeout, now);
+            }
             TimerKey::Expiry => {
                 self.expire_offsets(now.wall_ms, &mut outcome);
                 let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);
@@ -243,7 +262,7 @@ impl Shard {
             TimerKey::Join(_) => group.join_expired(&mut cx),
             TimerKey::Sync(_) => group.sync_expired(&mut cx),
             TimerKey::Session(_, member) => group.session_expired(&mut cx, member),
-            TimerKey::Expiry => {}
+            TimerKey::Consumer(..) | TimerKey::Expiry => {}
         }
         outcome
     }
@@ -263,6 +282,9 @@ impl Shard {
             }
             Input::Heartbeat(request) => self.heartbeat(&request, now, &mut outcome),
             Input::Leave(request) => self.leave(request, now, &mut outcome),
+            Input::ConsumerHeartbeat(heartbeat) => {
+                Reply::ConsumerHeartbeat(self.consumer_heartbeat(*heartbeat, now, &mut outcome))
+            }
             Input::Commit(commit) => Reply::Commit(self.commit(commit, now, &mut outcome)),
             Input::DeleteOffsets(request) => Reply::DeleteOffsets(self.delete_offsets(request, &mut outcome)),
             Input::DeleteGroups(ids) => Reply::DeleteGroups(self.delete_groups(ids, &mut outcome)),
@@ -281,9 +303,19 @@ impl Shard {
         outcome: &mut Outcome,
     ) {
         let known = self.groups.contains_key(request.group_id.as_str());
-        if let Err(code) = self.check_join(&request, known) {
+        let consumer_group = self.committed.consumer_groups.get(request.group_id.as_str());
+        let has_consumers = consumer_group.is_some_and(|group| group.member_count() > 0);
+        if let Err(code) = self.check_join(&request, known || has_consumers) {
             return outcome.reply(token, Reply::join_error(code, &request.member_id));
         }
+        if has_consumers {
+            let member_id = request.member_id.clone();
+            let joined = self.join_consumer_group(client, api_version, request, now, outcome);
+            return outcome
+                .reply(token, joined.map_or_else(|code| Reply::join_error(code, &member_id), Reply::Join));
+        }
+        // The classic group replaces an empty consumer group.
+        let tombstones = consumer_group.map(|group| group.tombstones()).unwrap_or_default();
         let id: Arc<str> = request.group_id.as_str().into();
         let new_id = self.new_member_id(request.group_instance_id.as_deref().unwrap_or(&client.id));
         let attempt = JoinAttempt::new(token, client, api_version, request);
@@ -298,7 +330,7 @@ impl Shard {
         if !known && group.members.is_empty() && group.pending_members.is_empty() {
             self.groups.remove(&id);
         } else {
-            outcome.records.splice(0..0, record);
+            outcome.records.splice(0..0, tombstones.into_iter().chain(record));
         }
     }
 
@@ -345,6 +377,10 @@ impl Shard {
         if request.group_id.is_empty() {
             return outcome.reply(token, Reply::sync_error(ErrorCode::INVALID_GROUP_ID));
         }
+        if self.committed.consumer_groups.contains_key(request.group_id.as_str()) {
+            let synced = self.sync_consumer_group(request, now);
+            return outcome.reply(token, synced.map_or_else(Reply::sync_error, Reply::Sync));
+        }
         let (group, mut cx) = self.group_and_context(&request.group_id, now, outcome);
         match group {
             Some(group) => group.sync(&mut cx, token, request),
@@ -353,6 +389,10 @@ impl Shard {
     }
 
     fn heartbeat(&mut self, request: &HeartbeatRequest, now: Now, outcome: &mut Outcome) -> Reply {
+        if self.committed.consumer_groups.contains_key(request.group_id.as_str()) {
+            let checked = self.heartbeat_consumer_group(request, now, outcome);
+            return Reply::heartbeat(checked.err().unwrap_or(ErrorCode::NONE));
+        }
         let (group, mut cx) = self.group_and_context(&request.group_id, now, outcome);
         Reply::heartbeat(match group {
             _ if request.group_id.is_empty() => ErrorCode::INVALID_GROUP_ID,
@@ -362,6 +402,9 @@ impl Shard {
     }
 
     fn leave(&mut self, request: LeaveGroupRequest, now: Now, outcome: &mut Outcome) -> Reply {
+        if self.committed.consumer_groups.contains_key(request.group_id.as_str()) {
+            return Reply::Leave(self.leave_consumer_group(request, now, outcome));
+        }
         let (group, mut cx) = self.group_and_context(&request.group_id, now, outcome);
         Reply::Leave(match group {
             _ if request.group_id.is_empty() => {

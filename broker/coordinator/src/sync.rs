@@ -21,7 +21,9 @@ impl Group {
         }
         let member_id = request.member_id;
         match self.state() {
-            GroupState::Empty => cx.outcome.reply(token, Reply::sync_error(ErrorCode::UNKNOWN_MEMBER_ID)),
+            GroupState::Empty | GroupState::Assigning | GroupState::Reconciling => {
+                cx.outcome.reply(token, Reply::sync_error(ErrorCode::UNKNOWN_MEMBER_ID))
+            }
             GroupState::PreparingRebalance => {
                 cx.outcome.reply(token, Reply::sync_error(ErrorCode::REBALANCE_IN_PROGRESS));
             }
@@ -101,7 +103,9 @@ impl Group {
             return ErrorCode::ILLEGAL_GENERATION;
         }
         match self.state() {
-            GroupState::Empty => ErrorCode::UNKNOWN_MEMBER_ID,
+            GroupState::Empty | GroupState::Assigning | GroupState::Reconciling => {
+                ErrorCode::UNKNOWN_MEMBER_ID
+            }
             GroupState::PreparingRebalance => {
                 self.keep_alive(cx, &request.member_id);
                 ErrorCode::REBALANCE_IN_PROGRESS

@@ -3,6 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
+use crate::consumer::Timeout;
+
 /// The purpose of a timer.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum TimerKey {
@@ -12,6 +14,8 @@ pub(crate) enum TimerKey {
     Sync(Arc<str>),
     /// Session timeout of a member.
     Session(Arc<str>, Arc<str>),
+    /// A timeout of a member of a consumer group.
+    Consumer(Arc<str>, Arc<str>, Timeout),
     /// Next check for expired offsets.
     Expiry,
 }
@@ -35,6 +39,10 @@ impl Timers {
         if let Some((key, deadline_ms)) = self.deadlines_ms.remove_entry(key) {
             self.queue.remove(&(deadline_ms, key));
         }
+    }
+
+    pub(crate) fn contains(&self, key: &TimerKey) -> bool {
+        self.deadlines_ms.contains_key(key)
     }
 
     /// The earliest deadline.

@@ -1,31 +1,32 @@
 //! The group coordinator: runs the state machine of `millrace-coordinator` on the partitions of `__consumer_offsets`, and
 //! creates that topic.
 
+mod transactions;
+
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_coordinator::{
-    GroupEvent, GroupRecord, GroupSummary, Input, Now, Outcome, Reply, Settings, Shard, Token,
+    Assignor, ConsumerSettings, GroupEvent, GroupRecord, GroupSummary, Input, Now, Outcome, Reply, Settings,
+    Shard, Token,
 };
-use millrace_metadata::controller::auto_created_topic;
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC};
 use millrace_partitions::Partitions;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::create_topics::CreateTopicsRequest;
 use millrace_protocol::records::Compression;
 use millrace_protocol::wire::EncodeError;
 use millrace_runtime::rate_limit::RateLimited;
 use tracing::{error, info, warn};
 
+use super::internal_topic;
 use super::runtime::Runtime;
 use super::shard::{CoordinatorResult, CoordinatorShard, Producer, RuntimeSettings};
 use crate::config::{GroupsConfig, LiveConfig};
-use crate::controller::{ControllerChannel, Origin};
+use crate::controller::ControllerChannel;
 use crate::metadata::MetadataView;
 
-static CREATE_ERRORS: RateLimited = RateLimited::new(Duration::from_secs(5));
 static REBALANCE_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_millis(20));
 static GENERATION_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_millis(20));
 static MEMBER_LOST_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_millis(20));
@@ -87,11 +88,23 @@ impl Groups {
         self.runtime.read_all(|shard| read(&shard.groups)).collect()
     }
 
-    /// All loaded groups with their members and committed offsets, for metrics.
-    pub(crate) fn snapshot(&self) -> Vec<GroupSummary> {
-        let mut summaries = Vec::new();
-        self.runtime.read_all(|shard| summaries.extend(shard.groups.summaries())).for_each(drop);
-        summaries
+    /// Visits all loaded groups with their committed offsets, for metrics. `visit` runs while a shard is locked.
+    pub(crate) fn for_each_summary(&self, mut visit: impl FnMut(GroupSummary)) {
+        self.runtime.read_all(|shard| shard.groups.summaries().for_each(&mut visit)).for_each(drop);
+    }
+
+    /// Whether the cluster and this broker allow the consumer protocol. The error says how to enable it.
+    pub(crate) fn check_consumer_protocol(&self) -> Result<(), &'static str> {
+        if !self.config.load().groups.consumer.is_enabled {
+            Err("The consumer group protocol is not in group.coordinator.rebalance.protocols.")
+        } else if self.metadata.load().group_version() < 1 {
+            Err(
+                "The consumer group protocol is not enabled. Enable it with: millrace kafka-features --bootstrap-server \
+                 HOST:PORT upgrade --feature group.version=1",
+            )
+        } else {
+            Ok(())
+        }
     }
 
     /// The partition of `__consumer_offsets` that contains a group. `None` if the topic does not exist.
@@ -104,44 +117,9 @@ impl Groups {
         self.runtime.close();
     }
 
-    /// Creates `__consumer_offsets` if necessary. Returns an image that contains the topic, unless it cannot be created. The
-    /// reason is logged, because clients only receive COORDINATOR_NOT_AVAILABLE.
+    /// Creates `__consumer_offsets` if necessary. See [`internal_topic::ensure`].
     pub(crate) async fn ensure_topic(&self) -> Arc<ClusterImage> {
-        let image = self.metadata.load();
-        if image.topics.by_name(GROUP_METADATA_TOPIC).is_some() {
-            if !self.runtime.has_topic() {
-                self.runtime.update_table();
-            }
-            return image;
-        }
-        let topic = {
-            let config = self.config.load();
-            let settings = config.controller_settings();
-            auto_created_topic(&image, GROUP_METADATA_TOPIC, &settings)
-        };
-        let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-        let error = match self.controller.forward(Origin::Broker, &request).await {
-            Ok(response) => response.topics.into_iter().find_map(|topic| match topic.error_code {
-                ErrorCode::NONE => {
-                    info!(partitions = topic.num_partitions, "created topic {GROUP_METADATA_TOPIC}");
-                    None
-                }
-                // Another request was faster.
-                ErrorCode::TOPIC_ALREADY_EXISTS => None,
-                code => Some(topic.error_message.unwrap_or_else(|| code.message().to_owned())),
-            }),
-            Err(error) => Some(error.to_string()),
-        };
-        if let Some(reason) = error
-            && let Some(suppressed) = CREATE_ERRORS.admit()
-        {
-            error!(
-                suppressed,
-                "consumer groups are not available: cannot create {GROUP_METADATA_TOPIC}: {reason}"
-            );
-        }
-        self.runtime.update_table();
-        self.metadata.load()
+        internal_topic::ensure(&self.runtime, &self.metadata, &self.controller, &self.config).await
     }
 }
 
@@ -215,9 +193,14 @@ impl CoordinatorShard for GroupShard {
         self.groups.set_record_bytes_max(bytes);
     }
 
+    fn set_image(&mut self, image: Arc<ClusterImage>) {
+        self.groups.set_image(image);
+    }
+
     fn handle(&mut self, token: Token, input: Input, now: Now) -> CoordinatorResult<Self> {
-        let is_atomic = matches!(input, Input::Commit(_));
-        CoordinatorResult { is_atomic, ..result(self.groups.handle(token, input, now)) }
+        let is_commit = matches!(input, Input::Commit(_));
+        let result = result(self.groups.handle(token, input, now));
+        CoordinatorResult { is_atomic: is_commit || result.is_atomic, ..result }
     }
 
     fn next_deadline_ms(&self) -> Option<i64> {
@@ -237,12 +220,13 @@ impl CoordinatorShard for GroupShard {
     }
 
     /// Members stay in their groups while followers are missing, and learn at once that they are fenced. In Kafka, a successful
-    /// heartbeat waits; this one promises nothing that the next coordinator must know.
+    /// classic heartbeat waits; this one promises nothing that the next coordinator must know.
     fn waits_for_earlier_appends(reply: &Reply) -> bool {
         match reply {
             // A commit without records was rejected.
             Reply::Join(_) | Reply::Heartbeat(_) | Reply::Leave(_) | Reply::Commit(_) => false,
             Reply::Sync(response) => response.error_code == ErrorCode::NONE,
+            Reply::ConsumerHeartbeat(response) => response.error_code == ErrorCode::NONE,
             Reply::DeleteOffsets(_) | Reply::DeleteGroups(_) => true,
         }
     }
@@ -252,16 +236,18 @@ impl CoordinatorShard for GroupShard {
     }
 }
 
-/// Logs the events. The records are not atomic, so that a group can be deleted or expire however many offsets it has.
-fn result(Outcome { records, replies, events }: Outcome) -> CoordinatorResult<GroupShard> {
+/// Logs the events. Tombstones are not atomic, so that a group can be deleted or expire however many offsets it has.
+fn result(outcome: Outcome) -> CoordinatorResult<GroupShard> {
+    let is_atomic = outcome.changes_consumer_group();
+    let Outcome { records, replies, events } = outcome;
     events.iter().for_each(log_event);
-    CoordinatorResult { records, is_atomic: false, replies, commands: Vec::new() }
+    CoordinatorResult { records, is_atomic, replies, commands: Vec::new() }
 }
 
 fn log_event(event: &GroupEvent) {
     let limit = match event {
         GroupEvent::Rebalancing { .. } => &REBALANCE_LOG_LIMIT,
-        GroupEvent::Joined { .. } => &GENERATION_LOG_LIMIT,
+        GroupEvent::Joined { .. } | GroupEvent::Converted { .. } => &GENERATION_LOG_LIMIT,
         GroupEvent::MemberLost { .. } => &MEMBER_LOST_LOG_LIMIT,
         GroupEvent::TooLarge { .. } => &TOO_LARGE_LOG_LIMIT,
     };
@@ -270,7 +256,9 @@ fn log_event(event: &GroupEvent) {
     match event {
         GroupEvent::TooLarge { .. } => error!(suppressed, "{event}"),
         GroupEvent::MemberLost { .. } => warn!(suppressed, "{event}"),
-        GroupEvent::Rebalancing { .. } | GroupEvent::Joined { .. } => info!(suppressed, "{event}"),
+        GroupEvent::Rebalancing { .. } | GroupEvent::Joined { .. } | GroupEvent::Converted { .. } => {
+            info!(suppressed, "{event}")
+        }
     }
 }
 
@@ -284,6 +272,19 @@ fn settings(config: &GroupsConfig) -> Settings {
         offset_metadata_max: config.offset_metadata_bytes_max,
         offsets_retention_ms: config.offsets_retention_ms,
         offsets_retention_check_interval_ms: i64::try_from(interval.as_millis()).unwrap_or(i64::MAX),
+        consumer: ConsumerSettings {
+            size_max: config.consumer.size_max,
+            assignors: config
+                .consumer
+                .assignors
+                .iter()
+                .filter_map(|name| Assignor::from_name(name))
+                .collect(),
+            allows_upgrade: config.consumer.allows_upgrade,
+            allows_downgrade: config.consumer.allows_downgrade,
+            regex_refresh_interval_ms: config.consumer.regex_refresh_interval_ms,
+            defaults: config.consumer.defaults,
+        },
         ..Settings::default()
     }
 }

@@ -1,21 +1,16 @@
-//! FindCoordinator, and the requests of the classic group protocol. The state machine in `millrace-coordinator` handles
+//! The requests of the classic group protocol. The state machine in `millrace-coordinator` handles
 //! them; this file adapts the versions of the requests.
 
 use std::collections::HashSet;
 
 use millrace_coordinator::{Client, Input, Reply};
 use millrace_metadata::acls::{Operation, Resource};
-use millrace_metadata::image::{EndpointImage, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
-use millrace_partitions::Fetchers;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::delete_groups::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 use millrace_protocol::messages::describe_groups::{
     DescribeGroupsRequest, DescribeGroupsResponse, DescribedGroup,
-};
-use millrace_protocol::messages::find_coordinator::{
-    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use millrace_protocol::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupResponse};
@@ -24,20 +19,9 @@ use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResp
 use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
 use super::context::RequestContext;
-use super::current_leader::wait_for_elections;
-use super::listener_view::ListenerView;
-use super::produce::TRANSACTIONS_UNSUPPORTED;
 use crate::authorization::Access;
-use crate::coordinators::{Groups, partition_for};
-use crate::metadata::MetadataView;
+use crate::coordinators::Groups;
 
-/// Key types of FindCoordinator.
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
-/// The feature of brokers that support transactions.
-const TRANSACTION_VERSION: &str = "transaction.version";
-/// The first version of FindCoordinator with several keys (KIP-699).
-const FIRST_WITH_KEYS: i16 = 4;
 /// The first version of JoinGroup in which a missing protocol is null instead of empty.
 pub(super) const FIRST_WITH_NULL_PROTOCOL: i16 = 7;
 /// The first version of LeaveGroup with several members.
@@ -54,88 +38,6 @@ macro_rules! coordinate {
     };
 }
 pub(super) use coordinate;
-
-/// FindCoordinator: the broker that leads the group's partition of `__consumer_offsets`. The first request creates the
-/// topic (`KafkaApis.getCoordinator`).
-pub(super) async fn find_coordinator(
-    groups: &Groups,
-    metadata: &MetadataView,
-    fetchers: &Fetchers,
-    context: &RequestContext,
-    request: FindCoordinatorRequest,
-) -> FindCoordinatorResponse {
-    wait_for_elections(fetchers, metadata).await;
-    let has_keys = context.api_version >= FIRST_WITH_KEYS;
-    let keys = if has_keys { request.coordinator_keys } else { vec![request.key] };
-    let check = |key: &String| match request.key_type {
-        GROUP => context.access.check(Operation::DESCRIBE, Resource::group(key)),
-        TRANSACTION => context.access.check(Operation::DESCRIBE, Resource::transactional_id(key)),
-        _ => Ok(()),
-    };
-    let allowed: Vec<_> = keys.iter().map(check).collect();
-    let needs_topic = request.key_type == GROUP && allowed.iter().any(Result::is_ok);
-    let image = if needs_topic { groups.ensure_topic().await } else { metadata.load() };
-    let view = ListenerView::new(&image, context);
-    let coordinators = keys.into_iter().zip(allowed).map(|(key, allowed)| {
-        let found = allowed.and_then(|()| match request.key_type {
-            GROUP => leader(view, GROUP_METADATA_TOPIC, |_| groups.partition_of(&key)),
-            TRANSACTION => transaction_coordinator(view, &key),
-            _ => Err(ErrorCode::INVALID_REQUEST),
-        });
-        match found {
-            Ok((node_id, endpoint)) => Coordinator {
-                key,
-                node_id,
-                host: endpoint.host.clone(),
-                port: endpoint.port.into(),
-                ..Coordinator::default()
-            },
-            Err(error_code) => {
-                Coordinator { key, node_id: -1, port: -1, error_code, ..Coordinator::default() }
-            }
-        }
-    });
-    let mut coordinators: Vec<_> = coordinators.collect();
-    if !has_keys && let Some(Coordinator { node_id, host, port, error_code, .. }) = coordinators.pop() {
-        return FindCoordinatorResponse {
-            error_code,
-            error_message: Some(error_code.message().to_owned()),
-            node_id,
-            host,
-            port,
-            ..FindCoordinatorResponse::default()
-        };
-    }
-    FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() }
-}
-
-/// The leader of the partition that `partition_of` returns for the number of partitions.
-fn leader<'a>(
-    view: ListenerView<'a>,
-    topic: &str,
-    partition_of: impl FnOnce(usize) -> Option<i32>,
-) -> Result<(i32, &'a EndpointImage), ErrorCode> {
-    let find = || {
-        let topic = view.image.topics.by_name(topic)?;
-        let leader = topic.partition(partition_of(topic.partitions.len())?)?.leader;
-        let endpoint = if view.is_reachable(leader) { view.endpoint(leader)? } else { return None };
-        Some((leader, endpoint))
-    };
-    find().ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
-}
-
-/// Brokers of Apache Kafka in the same cluster can coordinate transactions. They create the topic when a client asks one of
-/// them.
-fn transaction_coordinator<'a>(
-    view: ListenerView<'a>,
-    transactional_id: &str,
-) -> Result<(i32, &'a EndpointImage), ErrorCode> {
-    let mut features = view.image.brokers.values().flat_map(|broker| &broker.features);
-    if !features.any(|feature| feature.name == TRANSACTION_VERSION) {
-        return Err(TRANSACTIONS_UNSUPPORTED);
-    }
-    leader(view, TRANSACTION_STATE_TOPIC, |count| i32::try_from(partition_for(transactional_id, count)).ok())
-}
 
 /// JoinGroup. The response is sent when the rebalance is complete.
 pub(super) async fn join_group(
@@ -258,7 +160,7 @@ pub(super) async fn delete_groups(
 }
 
 /// Removes duplicates, which could make a response much larger than its request.
-fn distinct(ids: Vec<String>) -> impl Iterator<Item = String> {
+pub(super) fn distinct(ids: Vec<String>) -> impl Iterator<Item = String> {
     let mut seen = HashSet::new();
     ids.into_iter().filter(move |id| seen.insert(id.clone()))
 }

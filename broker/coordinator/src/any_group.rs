@@ -1,0 +1,184 @@
+//! What offsets and administration need from a group of either protocol (Kafka's `Group`).
+
+use std::sync::Arc;
+
+use millrace_protocol::{ErrorCode, Uuid};
+
+use crate::consumer::ConsumerGroup;
+use crate::group::{CONSUMER_PROTOCOL_TYPE, Group, GroupState};
+use crate::record::GroupRecord;
+use crate::shard::Shard;
+
+/// The first OffsetCommit version that supports GROUP_ID_NOT_FOUND (KIP-848).
+const FIRST_WITH_GROUP_ID_NOT_FOUND: i16 = 9;
+
+/// The protocol of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum GroupKind {
+    /// JoinGroup and SyncGroup; a member computes the assignment.
+    Classic,
+    /// ConsumerGroupHeartbeat (KIP-848); the coordinator computes the assignment.
+    Consumer,
+}
+
+impl GroupKind {
+    /// Kafka's name of the group type.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum AnyGroup<'a> {
+    Classic(&'a Group),
+    Consumer(&'a ConsumerGroup),
+}
+
+impl<'a> AnyGroup<'a> {
+    pub(crate) fn id(self) -> &'a Arc<str> {
+        match self {
+            Self::Classic(group) => &group.id,
+            Self::Consumer(group) => &group.id,
+        }
+    }
+
+    pub(crate) fn kind(self) -> GroupKind {
+        match self {
+            Self::Classic(_) => GroupKind::Classic,
+            Self::Consumer(_) => GroupKind::Consumer,
+        }
+    }
+
+    pub(crate) fn state(self) -> GroupState {
+        match self {
+            Self::Classic(group) => group.state(),
+            Self::Consumer(group) => group.state(),
+        }
+    }
+
+    pub(crate) fn is_empty(self) -> bool {
+        self.state() == GroupState::Empty
+    }
+
+    /// Empty before the first member joins a classic group.
+    pub(crate) fn protocol_type(self) -> &'a str {
+        match self {
+            Self::Classic(group) => group.generation.protocol_type.as_deref().unwrap_or_default(),
+            Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
+        }
+    }
+
+    pub(crate) fn member_count(self) -> usize {
+        match self {
+            Self::Classic(group) => group.members.len(),
+            Self::Consumer(group) => group.member_count(),
+        }
+    }
+
+    pub(crate) fn is_subscribed_to(self, topic: &str) -> bool {
+        match self {
+            Self::Classic(group) => group.is_subscribed_to(topic),
+            Self::Consumer(group) => group.is_subscribed_to(topic),
+        }
+    }
+
+    /// The start of an offset's retention time; `None` while the offset cannot expire.
+    pub(crate) fn retention_start_ms(self, commit_timestamp_ms: i64) -> Option<i64> {
+        match self {
+            Self::Classic(group) => group.retention_start_ms(commit_timestamp_ms),
+            Self::Consumer(_) => Some(commit_timestamp_ms),
+        }
+    }
+
+    /// The records that delete the group, but not its offsets.
+    pub(crate) fn tombstones(self) -> Vec<GroupRecord> {
+        match self {
+            Self::Classic(group) => vec![GroupRecord::group_tombstone(&group.id)],
+            Self::Consumer(group) => group.tombstones(),
+        }
+    }
+}
+
+/// The sender of an OffsetCommit or TxnOffsetCommit.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Committer<'a> {
+    pub(crate) group_id: &'a str,
+    pub(crate) member_id: &'a str,
+    pub(crate) instance_id: Option<&'a str>,
+    /// The generation or member epoch.
+    pub(crate) epoch: i32,
+    pub(crate) api_version: i16,
+    pub(crate) is_transactional: bool,
+}
+
+impl Committer<'_> {
+    /// Producers that know only the group id may commit at any time (KIP-447).
+    pub(crate) fn is_anonymous_transaction(&self) -> bool {
+        self.is_transactional && self.epoch < 0 && self.member_id.is_empty() && self.instance_id.is_none()
+    }
+}
+
+impl Shard {
+    pub(crate) fn any_group(&self, id: &str) -> Option<AnyGroup<'_>> {
+        let classic = self.groups.get(id).map(AnyGroup::Classic);
+        classic.or_else(|| self.committed.consumer_groups.get(id).map(AnyGroup::Consumer))
+    }
+
+    pub(crate) fn all_groups(&self) -> impl Iterator<Item = AnyGroup<'_>> {
+        let consumer = self.committed.consumer_groups.values().map(AnyGroup::Consumer);
+        self.groups.values().map(AnyGroup::Classic).chain(consumer)
+    }
+
+    /// Creates a classic group without members, unless a group of either kind has this id.
+    pub(crate) fn ensure_group(&mut self, id: &str) {
+        if self.any_group(id).is_none() {
+            let id: Arc<str> = id.into();
+            self.groups.insert(Arc::clone(&id), Group::new(id, None));
+        }
+    }
+
+    /// Checks that the sender may commit offsets of these topic ids and partitions.
+    pub(crate) fn check_committer(
+        &self,
+        committer: Committer<'_>,
+        partitions: impl Iterator<Item = (Uuid, i32)>,
+    ) -> Result<(), ErrorCode> {
+        let Committer { member_id, instance_id, epoch, is_transactional, .. } = committer;
+        match self.any_group(committer.group_id) {
+            Some(AnyGroup::Consumer(group)) => group.check_commit(&committer, partitions),
+            Some(AnyGroup::Classic(_)) if committer.is_anonymous_transaction() => Ok(()),
+            Some(AnyGroup::Classic(group)) => match group.check_commit(member_id, instance_id, epoch) {
+                // A producer cannot wait for the assignment.
+                Err(ErrorCode::REBALANCE_IN_PROGRESS) if is_transactional => Ok(()),
+                checked => checked,
+            },
+            // Consumers without group management and admin tools create the group by committing.
+            None if epoch < 0 => Ok(()),
+            None if !is_transactional && committer.api_version >= FIRST_WITH_GROUP_ID_NOT_FOUND => {
+                Err(ErrorCode::GROUP_ID_NOT_FOUND)
+            }
+            None => Err(ErrorCode::ILLEGAL_GENERATION),
+        }
+    }
+
+    /// Checks the member of an OffsetFetch. Only consumer groups do this.
+    pub(crate) fn check_fetcher(
+        &self,
+        group_id: &str,
+        member_id: Option<&str>,
+        epoch: i32,
+    ) -> Result<(), ErrorCode> {
+        self.committed
+            .consumer_groups
+            .get(group_id)
+            .map_or(Ok(()), |group| group.check_fetch(member_id, epoch))
+    }
+
+    pub(crate) fn is_subscribed_to(&self, group_id: &str, topic: &str) -> bool {
+        self.any_group(group_id).is_some_and(|group| group.is_subscribed_to(topic))
+    }
+}
