@@ -39,7 +39,24 @@ pub enum Target {
     Leader(TopicPartition),
 }
 
-/// Maximum number of groups in one FindCoordinator request.
+/// What a coordinator is responsible for: the key type of FindCoordinator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) enum CoordinatorType {
+    Group = 0,
+    Transaction = 1,
+}
+
+impl CoordinatorType {
+    /// The name of a key in messages.
+    pub(crate) fn subject(self, key: &str) -> String {
+        match self {
+            Self::Group => format!("group {key}"),
+            Self::Transaction => format!("transactional id {key}"),
+        }
+    }
+}
+
+/// Maximum number of keys in one FindCoordinator request.
 const COORDINATORS_PER_REQUEST: usize = 500;
 /// Maximum number of cached coordinators. When it is reached, the cache is cleared.
 const COORDINATORS_MAX: usize = 10_000;
@@ -60,7 +77,7 @@ struct Inner {
     bootstrap: Vec<NodeAddress>,
     pool: Pool,
     cluster: watch::Sender<Arc<ClusterView>>,
-    coordinators: Mutex<HashMap<String, i32>>,
+    coordinators: Mutex<HashMap<(CoordinatorType, String), i32>>,
     /// The lock allows one metadata request at a time.
     last_refresh: Arc<tokio::sync::Mutex<Option<Refresh>>>,
 }
@@ -201,7 +218,7 @@ impl Client {
                 Target::Any => return self.any_connection(kind).await,
                 Target::Broker(id) => *id,
                 Target::Controller => self.controller().await?,
-                Target::Coordinator(group) => self.coordinator(group).await?,
+                Target::Coordinator(group) => self.coordinator(CoordinatorType::Group, group).await?,
                 Target::Leader(partition) => self.leader(partition).await?,
             };
             if self.skips(node) {
@@ -231,9 +248,13 @@ impl Client {
             Target::Any => {}
             Target::Controller => change(&|cluster| cluster.controller = None),
             Target::Broker(id) => change(&|cluster| drop(cluster.brokers.remove(id))),
-            Target::Coordinator(group) => drop(self.inner.coordinators.lock().remove(group)),
+            Target::Coordinator(group) => self.forget_coordinator(CoordinatorType::Group, group),
             Target::Leader(partition) => change(&|cluster| drop(cluster.topics.remove(&partition.topic))),
         }
+    }
+
+    pub(crate) fn forget_coordinator(&self, kind: CoordinatorType, key: &str) {
+        self.inner.coordinators.lock().remove(&(kind, key.to_owned()));
     }
 
     /// Connects to any reachable broker. Also tries bootstrap servers, as all known brokers may have been replaced.
@@ -288,46 +309,53 @@ impl Client {
         leader_in(&cluster, partition)
     }
 
-    async fn coordinator(&self, group: &str) -> Result<i32, ClientError> {
-        let results = self.coordinators(&[group.to_owned()]).await;
+    pub(crate) async fn coordinator(&self, kind: CoordinatorType, key: &str) -> Result<i32, ClientError> {
+        let results = self.coordinators(kind, &[key.to_owned()]).await;
         results.into_iter().next().unwrap_or(Err(ClientError::Closed))
     }
 
-    /// The coordinators of groups, in the order of `groups`. One request looks up several groups (KIP-699).
-    pub(crate) async fn coordinators(&self, groups: &[String]) -> Vec<Result<i32, ClientError>> {
+    /// The coordinators in the order of `keys`. One request looks up several (KIP-699).
+    pub(crate) async fn coordinators(
+        &self,
+        kind: CoordinatorType,
+        keys: &[String],
+    ) -> Vec<Result<i32, ClientError>> {
         let mut results: HashMap<String, Result<i32, ClientError>> = {
             let cached = self.inner.coordinators.lock();
-            let hits = groups.iter().filter_map(|group| Some((group.clone(), Ok(*cached.get(group)?))));
+            let hits =
+                keys.iter().filter_map(|key| Some((key.clone(), Ok(*cached.get(&(kind, key.clone()))?))));
             hits.collect()
         };
         loop {
-            let unknown = groups.iter().filter(|group| !results.contains_key(*group));
+            let unknown = keys.iter().filter(|key| !results.contains_key(*key));
             let unknown: Vec<String> = unknown.take(COORDINATORS_PER_REQUEST).cloned().collect();
             let Some(first) = unknown.first() else { break };
-            match self.find_coordinators(&unknown).await {
+            match self.find_coordinators(kind, &unknown).await {
                 Ok(coordinators) => results.extend(coordinators),
-                Err(error) => results.extend(unknown.iter().map(|group| (group.clone(), Err(error.clone())))),
+                Err(error) => results.extend(unknown.iter().map(|key| (key.clone(), Err(error.clone())))),
             }
             results.entry(first.clone()).or_insert_with(|| {
-                Err(ClientError::Unknown { what: format!("the coordinator of group {first}") })
+                Err(ClientError::Unknown { what: format!("the coordinator of {}", kind.subject(first)) })
             });
         }
-        groups.iter().map(|group| results.get(group).cloned().unwrap_or(Err(ClientError::Closed))).collect()
+        keys.iter().map(|key| results.get(key).cloned().unwrap_or(Err(ClientError::Closed))).collect()
     }
 
-    /// Requests and caches the coordinators of groups. Old brokers return only the first one.
+    /// Requests and caches coordinators. Old brokers return only the first one.
     async fn find_coordinators(
         &self,
-        groups: &[String],
+        kind: CoordinatorType,
+        keys: &[String],
     ) -> Result<Vec<(String, Result<i32, ClientError>)>, ClientError> {
+        let key_type = kind as i8;
         let build_request = |version: i16| match version {
-            ..4 => FindCoordinatorRequest { key: groups[0].clone(), ..Default::default() },
-            _ => FindCoordinatorRequest { coordinator_keys: groups.to_vec(), ..Default::default() },
+            ..4 => FindCoordinatorRequest { key: keys[0].clone(), key_type, ..Default::default() },
+            _ => FindCoordinatorRequest { coordinator_keys: keys.to_vec(), key_type, ..Default::default() },
         };
         let mut response = self.send_to_any(build_request).await?;
         if response.coordinators.is_empty() {
             response.coordinators.push(Coordinator {
-                key: groups[0].clone(),
+                key: keys[0].clone(),
                 node_id: response.node_id,
                 error_code: response.error_code,
                 error_message: response.error_message,
@@ -339,11 +367,11 @@ impl Client {
             cached.clear();
         }
         let coordinators = response.coordinators.into_iter().map(|coordinator| {
-            let (api, subject) = (ApiKey::FindCoordinator, format!("group {}", coordinator.key));
+            let (api, subject) = (ApiKey::FindCoordinator, kind.subject(&coordinator.key));
             let checked =
                 ClientError::check_with(api, coordinator.error_code, coordinator.error_message, subject);
             if checked.is_ok() {
-                cached.insert(coordinator.key.clone(), coordinator.node_id);
+                cached.insert((kind, coordinator.key.clone()), coordinator.node_id);
             }
             (coordinator.key, checked.map(|()| coordinator.node_id))
         });

@@ -187,6 +187,17 @@ impl ClientError {
         }
     }
 
+    /// Whether a transactional producer has lost its id to another producer, or its transaction to the timeout.
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        matches!(self.code(), Some(ErrorCode::PRODUCER_FENCED | ErrorCode::INVALID_PRODUCER_EPOCH))
+    }
+
+    /// Whether the broker does not have the API, or has not enabled it.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Unsupported { .. } | Self::Api { code: ErrorCode::UNSUPPORTED_VERSION, .. })
+    }
+
     /// What the user can do about the error, if that is known.
     #[must_use]
     pub fn hint(&self) -> Option<String> {
@@ -277,6 +288,12 @@ fn hint_for_code(code: ErrorCode) -> Option<&'static str> {
         }
         ErrorCode::UNSUPPORTED_SASL_MECHANISM => "set sasl.mechanism to a mechanism of the listener",
         ErrorCode::FENCED_INSTANCE_ID => "another consumer uses the same group.instance.id",
+        ErrorCode::PRODUCER_FENCED => {
+            "give each producer its own transactional.id, or raise transaction.timeout.ms"
+        }
+        ErrorCode::INVALID_TRANSACTION_TIMEOUT => {
+            "transaction.timeout.ms must not exceed the broker's transaction.max.timeout.ms"
+        }
         ErrorCode::KAFKA_STORAGE_ERROR => {
             "a disk of the broker is full or broken; `millrace cluster log-dirs` shows which"
         }

@@ -1,5 +1,5 @@
-//! Async Kafka client: [`Client`], [`Admin`], [`Producer`] and [`Consumer`]. Connects
-//! to any Kafka-compatible broker. Brokers use only [`net`].
+//! Async Kafka client: [`Client`], [`Admin`], [`Producer`], [`TransactionalProducer`] and [`Consumer`].
+//! Connects to any Kafka-compatible broker. Brokers use only [`net`].
 
 mod admin;
 mod backoff;
@@ -17,8 +17,9 @@ pub mod text;
 mod topic_partition;
 
 pub use admin::{
-    Admin, Assignment, Feature, FeatureChange, Move, Placement, QuotaEntity, QuotaMatch, Sizes, plan_drain,
-    plan_moves, plan_rebalance, types::*,
+    ActiveProducer, Admin, Assignment, Feature, FeatureChange, Lag, LagCache, ListTransactionsOptions, Move,
+    OpenTransaction, Placement, QuotaEntity, QuotaMatch, Sizes, TransactionDescription, TransactionListing,
+    plan_drain, plan_moves, plan_rebalance, types::*,
 };
 pub use backoff::Backoff;
 pub use client::{Client, Target};
@@ -29,5 +30,5 @@ pub use consumer::{Consumer, ConsumerRecord, FetchedBatch, Rebalance, TopicFilte
 pub use error::ClientError;
 pub use millrace_protocol::records::{Header, TimestampType};
 pub use net::ApiVersionTable;
-pub use producer::{Delivery, Producer, Record, RecordMetadata, partition_for_key};
+pub use producer::{Delivery, Producer, Record, RecordMetadata, TransactionalProducer, partition_for_key};
 pub use topic_partition::{CommittedOffset, IsolationLevel, TopicPartition};

@@ -5,12 +5,15 @@ mod balance;
 mod cluster;
 mod features;
 mod groups;
+mod lag;
 mod offsets;
+mod open_transactions;
 mod placement;
 mod quotas;
 mod rebalance;
 mod replicas;
 mod topics;
+mod transactions;
 pub(crate) mod types;
 mod users;
 
@@ -29,9 +32,12 @@ use crate::cluster::{ClusterView, TopicScope};
 use crate::error::ClientError;
 pub use balance::{Move, plan_moves};
 pub use features::{Feature, FeatureChange};
+pub use lag::{Lag, LagCache};
+pub use open_transactions::OpenTransaction;
 pub use placement::{Assignment, Placement, plan_drain, plan_rebalance};
 pub use quotas::{QuotaEntity, QuotaMatch};
 pub use rebalance::Sizes;
+pub use transactions::{ActiveProducer, ListTransactionsOptions, TransactionDescription, TransactionListing};
 use types::ResultsByKey;
 
 /// Maximum number of groups or partitions in one request.

@@ -6,7 +6,9 @@ use futures_util::StreamExt;
 use millrace_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
+use millrace_protocol::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
+};
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -24,7 +26,7 @@ use millrace_protocol::{ApiKey, ErrorCode, Request};
 
 use super::types::{GroupOffsets, ListedOffset, OffsetSpec, ResultsByKey};
 use super::{Admin, check_and_sort, missing_result};
-use crate::client::{Target, leader_in};
+use crate::client::{CoordinatorType, Target, leader_in};
 use crate::cluster::{LAST_WITH_NAMES, TopicScope};
 use crate::consumer::completed_fetch::CompletedFetch;
 use crate::error::ClientError;
@@ -33,8 +35,8 @@ use crate::topic_partition::{CommittedOffset, IsolationLevel, TopicPartition, by
 
 /// The first OffsetFetch version with several groups per request (KIP-709).
 const FIRST_WITH_SEVERAL_GROUPS: i16 = 8;
-/// Maximum number of concurrent requests to coordinators that support only one group per request.
-const CONCURRENT_REQUESTS: usize = 8;
+/// Maximum number of concurrent requests if each group or partition needs its own.
+pub(super) const CONCURRENT_REQUESTS: usize = 8;
 
 impl Admin {
     /// Looks up offsets. With [`IsolationLevel::ReadCommitted`] the latest offset is the last stable offset.
@@ -103,31 +105,10 @@ impl Admin {
         partition: &TopicPartition,
         mut offset: i64,
     ) -> Result<Option<i64>, ClientError> {
-        let mut call = self.client.call(Target::Leader(partition.clone()));
-        call.options.version_max = LAST_WITH_NAMES;
         loop {
-            let build_request = |_| {
-                // A response always contains the first batch, whatever its size is (KIP-74).
-                let fetch_partition = FetchPartition {
-                    partition: partition.partition,
-                    fetch_offset: offset,
-                    partition_max_bytes: 1,
-                    ..Default::default()
-                };
-                let topic = FetchTopic {
-                    topic: partition.topic.to_string(),
-                    partitions: vec![fetch_partition],
-                    ..Default::default()
-                };
-                FetchRequest { topics: vec![topic], ..Default::default() }
-            };
-            let read = |response: FetchResponse| {
-                let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
-                let data = partitions.next().unwrap_or_default();
-                ClientError::check(ApiKey::Fetch, data.error_code, partition.to_string())?;
-                Ok(data.records.and_then(|records| records.in_memory().cloned()).unwrap_or_default())
-            };
-            let bytes = match self.send_call(&call, build_request, read).await {
+            let fetched = self.fetch_at(partition, offset, IsolationLevel::ReadUncommitted, 1).await;
+            let fetched = fetched.map(|data| data.records.and_then(|records| records.in_memory().cloned()));
+            let bytes = match fetched.map(Option::unwrap_or_default) {
                 Ok(bytes) if bytes.is_empty() => return Ok(None),
                 Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
                     let first = self.earliest_offset(partition).await?;
@@ -151,7 +132,40 @@ impl Admin {
         }
     }
 
-    async fn earliest_offset(&self, partition: &TopicPartition) -> Result<i64, ClientError> {
+    /// Reads from the leader without waiting. The response contains the first batch, whatever its size is (KIP-74).
+    pub(super) async fn fetch_at(
+        &self,
+        partition: &TopicPartition,
+        fetch_offset: i64,
+        isolation: IsolationLevel,
+        partition_max_bytes: i32,
+    ) -> Result<PartitionData, ClientError> {
+        let mut call = self.client.call(Target::Leader(partition.clone()));
+        call.options.version_max = LAST_WITH_NAMES;
+        let build_request = |_| {
+            let fetch_partition = FetchPartition {
+                partition: partition.partition,
+                fetch_offset,
+                partition_max_bytes,
+                ..Default::default()
+            };
+            let topic = FetchTopic {
+                topic: partition.topic.to_string(),
+                partitions: vec![fetch_partition],
+                ..Default::default()
+            };
+            FetchRequest { isolation_level: isolation.code(), topics: vec![topic], ..Default::default() }
+        };
+        let read = |response: FetchResponse| {
+            let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+            let data = partitions.next().unwrap_or_default();
+            ClientError::check(ApiKey::Fetch, data.error_code, partition.to_string())?;
+            Ok(data)
+        };
+        self.send_call(&call, build_request, read).await
+    }
+
+    pub(super) async fn earliest_offset(&self, partition: &TopicPartition) -> Result<i64, ClientError> {
         let partitions = vec![(partition.clone(), OffsetSpec::Earliest)];
         let listed = self.list_offsets(partitions, IsolationLevel::ReadUncommitted).await?;
         let listed = listed.into_iter().next().map(|(_, listed)| listed);
@@ -186,7 +200,7 @@ impl Admin {
     }
 
     /// Sends requests about partitions to their leaders.
-    async fn send_to_leaders<I: Clone, R: Request, T>(
+    pub(super) async fn send_to_leaders<I: Clone, R: Request, T>(
         &self,
         partitions: Vec<(TopicPartition, I)>,
         version_min: i16,
@@ -261,7 +275,15 @@ impl Admin {
             response.groups.into_iter().map(|group| (group.group_id.clone(), group_offsets(group))).collect()
         };
         let call = &self.with_deadline();
-        let fetched = call.send_to_coordinators(groups, FIRST_WITH_SEVERAL_GROUPS, build_request, read).await;
+        let fetched = call
+            .send_to_coordinators(
+                CoordinatorType::Group,
+                groups,
+                FIRST_WITH_SEVERAL_GROUPS,
+                build_request,
+                read,
+            )
+            .await;
         let one_by_one = futures_util::stream::iter(fetched).map(|(group, result)| async move {
             let result = match result {
                 Err(ClientError::Unsupported { .. }) => call.list_group_offsets(&group, None).await,
@@ -409,7 +431,7 @@ fn group_offsets(group: OffsetFetchResponseGroup) -> Result<GroupOffsets, Client
 }
 
 /// Converts the partitions of a response. `read` returns the number, error code and value of each.
-fn partition_results<E, T>(
+pub(super) fn partition_results<E, T>(
     api: ApiKey,
     topics: impl Iterator<Item = (String, Vec<E>)>,
     read: impl Fn(E) -> (i32, ErrorCode, T),

@@ -286,6 +286,47 @@ pub struct GroupDescription {
     pub members: Vec<GroupMember>,
 }
 
+/// A group with what only the consumer protocol has (KIP-848).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupDetails {
+    /// What both protocols have.
+    pub description: GroupDescription,
+    /// `None` for a classic group.
+    pub epochs: Option<GroupEpochs>,
+}
+
+impl GroupDetails {
+    /// The type of the group: `classic` or `consumer`.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        if self.epochs.is_some() { "consumer" } else { "classic" }
+    }
+}
+
+/// The epochs of a group with the consumer protocol. They are all equal in a stable group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupEpochs {
+    /// Increases when members or subscriptions change.
+    pub group: i32,
+    /// The group epoch for which the target assignment was computed.
+    pub assignment: i32,
+    /// The members by id.
+    pub members: BTreeMap<String, MemberEpoch>,
+}
+
+/// The progress of a member towards its target assignment.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MemberEpoch {
+    /// The member epoch.
+    pub epoch: i32,
+    /// The partitions that the member has after the rebalance.
+    pub target_assignment: Vec<TopicPartition>,
+    /// False if the member still uses the classic protocol; `None` if the broker does not say (KIP-1099).
+    pub is_upgraded: Option<bool>,
+    /// The regular expression for the topics of the member.
+    pub subscribed_regex: Option<String>,
+}
+
 /// A member of a group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupMember {

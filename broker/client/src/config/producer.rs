@@ -179,7 +179,7 @@ impl ProducerConfig {
         let in_flight_max = &mut config.client.in_flight_max;
         properties.number("max.in.flight.requests.per.connection", 1..=i64::from(i32::MAX), in_flight_max)?;
         if properties.get("transactional.id").is_some() {
-            let message = "transactional.id is not supported: this client has no transactions";
+            let message = "transactional.id is not supported: this producer does not use transactions";
             return Err(rejected("transactional.id", message));
         }
         let acks = [("all", Acks::All), ("-1", Acks::All), ("0", Acks::None), ("1", Acks::Leader)];

@@ -206,6 +206,12 @@ impl Accumulator {
         partitions.flat_map(|partition| partition.queue.lock().results().collect::<Vec<_>>()).collect()
     }
 
+    /// See [`Queue::reset_sequence`].
+    pub(super) fn reset_sequences(&self) {
+        let topics = self.topics.read();
+        topics.values().flat_map(|topic| &topic.partitions).for_each(|it| it.queue.lock().reset_sequence());
+    }
+
     /// Rejects new records and returns the batches that were not sent.
     pub(super) fn close(&self) -> Vec<Batch> {
         self.enter(Phase::Closing);

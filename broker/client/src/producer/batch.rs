@@ -95,7 +95,8 @@ impl Batch {
         capacity_bytes: usize,
         memory: OwnedSemaphorePermit,
     ) -> Self {
-        let options = BatchOptions { compression: settings.compression, ..BatchOptions::default() };
+        let BatchSettings { compression, transactional, .. } = *settings;
+        let options = BatchOptions { compression, transactional, ..BatchOptions::default() };
         let capacity_bytes = capacity_bytes.saturating_sub(BATCH_HEADER_BYTES);
         let now = Instant::now();
         Self {
@@ -222,7 +223,8 @@ impl Batch {
         }
         let batch = RecordBatch::parse(bytes).ok()?;
         let compression = batch.header.attributes.compression().ok()?;
-        let options = || BatchOptions { compression, ..BatchOptions::default() };
+        let transactional = batch.header.attributes.is_transactional();
+        let options = || BatchOptions { compression, transactional, ..BatchOptions::default() };
         let mut builders = [BatchBuilder::new(options()), BatchBuilder::new(options())];
         for (index, record) in batch.records(DECOMPRESSED_BYTES_MAX).ok()?.enumerate() {
             let record = record.ok()?;
@@ -270,6 +272,7 @@ pub(super) mod tests {
             compression: Compression::None,
             linger: Duration::from_millis(5),
             idempotent: true,
+            transactional: false,
             in_flight_max: 5,
             retries: 10,
             backoff: crate::Backoff::from_ms(0, 0),

@@ -6,6 +6,7 @@
 //! | `partitioner.rs` | selection of the partition |
 //! | `sender.rs` | the background task that sends batches |
 //! | `delivery.rs` | results of batches and records |
+//! | `transactional.rs`, `transaction.rs` | the transactional producer, and the state that it shares with the background task |
 
 mod accumulator;
 mod batch;
@@ -13,6 +14,8 @@ mod delivery;
 mod partitioner;
 mod queue;
 mod sender;
+mod transaction;
+mod transactional;
 
 use std::fmt;
 use std::sync::Arc;
@@ -26,11 +29,13 @@ use tokio::time::{Instant, timeout_at};
 
 pub use delivery::Delivery;
 pub use partitioner::partition_for_key;
+pub use transactional::TransactionalProducer;
 
 use accumulator::{Accumulator, Phase};
 use batch::NewRecord;
 use queue::{BatchSettings, Blocked};
 use sender::Sender;
+use transaction::Transaction;
 
 use crate::backoff::after;
 use crate::client::{Client, Retry};
@@ -119,13 +124,17 @@ impl Producer {
     /// # Errors
     /// [`ClientError::Config`] if a bootstrap server is not `host:port`.
     pub async fn new(config: ProducerConfig) -> Result<Self, ClientError> {
-        let client = Client::new(config.client.clone())?;
+        Ok(Self::start(Client::new(config.client.clone())?, config, None))
+    }
+
+    fn start(client: Client, config: ProducerConfig, transaction: Option<Arc<Transaction>>) -> Self {
+        let settings = BatchSettings { transactional: transaction.is_some(), ..settings(&config) };
         let memory_bytes = config.batching.buffer_bytes;
-        let accumulator = Arc::new(Accumulator::new(settings(&config), config.partitioning, memory_bytes));
+        let accumulator = Arc::new(Accumulator::new(settings, config.partitioning, memory_bytes));
         let config = Arc::new(config);
-        let sender = Sender::new(client.clone(), Arc::clone(&config), Arc::clone(&accumulator));
+        let sender = Sender::new(client.clone(), Arc::clone(&config), Arc::clone(&accumulator), transaction);
         let task = Mutex::new(Some(tokio::spawn(sender.run())));
-        Ok(Self { client, config, accumulator, task })
+        Self { client, config, accumulator, task }
     }
 
     /// The underlying client, which shares connections and metadata with this producer.
@@ -284,6 +293,7 @@ fn settings(config: &ProducerConfig) -> BatchSettings {
         compression: batching.compression,
         linger: batching.linger,
         idempotent: config.idempotence,
+        transactional: false,
         in_flight_max,
         retries: if config.acks == Acks::None { 0 } else { config.retries },
         backoff: config.client.retry,

@@ -24,6 +24,7 @@ pub(super) struct BatchSettings {
     pub(super) compression: Compression,
     pub(super) linger: Duration,
     pub(super) idempotent: bool,
+    pub(super) transactional: bool,
     /// Maximum number of batches in flight per partition.
     pub(super) in_flight_max: usize,
     pub(super) retries: u32,
@@ -242,6 +243,11 @@ impl Queue {
         Some(())
     }
 
+    /// Starts the sequence numbers again for a new epoch from the coordinator. No batch may be pending.
+    pub(super) fn reset_sequence(&mut self) {
+        (self.numbering, self.sequence_state) = (None, SequenceState::Consecutive);
+    }
+
     /// Starts a new epoch and renumbers all pending batches.
     fn bump_epoch(&mut self) {
         self.sequence_state = SequenceState::Consecutive;
@@ -279,6 +285,10 @@ impl Queue {
                 Some(if is_expired { timed_out(batch, settings) } else { (batch, Ok(written)) })
             }
             BatchOutcome::Retry(error) => self.retry(batch, error, settings),
+            // Only the coordinator can give a transactional producer a new epoch.
+            BatchOutcome::OutOfSequence(error) if is_first && settings.transactional => {
+                Some(self.fail(batch, error))
+            }
             BatchOutcome::OutOfSequence(error) => {
                 if is_first {
                     self.sequence_state = SequenceState::Broken;

@@ -20,6 +20,7 @@ use super::accumulator::{Accumulator, Partition, Phase};
 use super::batch::Batch;
 use super::delivery::Written;
 use super::queue::{BatchOutcome, Finished, ProducerIdAndEpoch};
+use super::transaction::Transaction;
 use crate::backoff::{Failures, RepeatedRequest, after, millis};
 use crate::client::{Client, Target};
 use crate::cluster::{ClusterView, TopicIds, TopicScope};
@@ -45,6 +46,8 @@ pub(super) struct Sender {
     requests: FuturesUnordered<BoxFuture<'static, Completion>>,
     producer: Option<ProducerIdAndEpoch>,
     producer_id_request: RepeatedRequest,
+    /// It has the producer id of a transactional producer.
+    transaction: Option<Arc<Transaction>>,
     refresh: RepeatedRequest,
     refreshed_at: Instant,
 }
@@ -81,7 +84,12 @@ struct Round {
 }
 
 impl Sender {
-    pub(super) fn new(client: Client, config: Arc<ProducerConfig>, accumulator: Arc<Accumulator>) -> Self {
+    pub(super) fn new(
+        client: Client,
+        config: Arc<ProducerConfig>,
+        accumulator: Arc<Accumulator>,
+        transaction: Option<Arc<Transaction>>,
+    ) -> Self {
         Self {
             client,
             config,
@@ -91,6 +99,7 @@ impl Sender {
             requests: FuturesUnordered::new(),
             producer: None,
             producer_id_request: RepeatedRequest::default(),
+            transaction,
             refresh: RepeatedRequest::default(),
             refreshed_at: Instant::now(),
         }
@@ -135,12 +144,16 @@ impl Sender {
         self.requests.push(request.boxed());
     }
 
+    fn producer(&self) -> Option<ProducerIdAndEpoch> {
+        self.transaction.as_ref().map_or(self.producer, |transaction| Some(transaction.producer()))
+    }
+
     /// Sends everything that is ready. Returns when to check again.
     fn send_ready_batches(&mut self) -> Instant {
         let now = Instant::now();
         self.accumulator.take_new_partitions(&mut self.active);
         self.producer_id_request.is_needed |=
-            self.config.idempotence && self.producer.is_none() && !self.active.is_empty();
+            self.config.idempotence && self.producer().is_none() && !self.active.is_empty();
         loop {
             let is_flushing = self.accumulator.is_flushing();
             let mut round = Round { now, is_flushing, drafts: HashMap::new(), wake_at: now + IDLE };
@@ -166,9 +179,20 @@ impl Sender {
         let expired = partition.queue.lock().expire(&settings, round.now);
         expired.into_iter().for_each(|finished| self.report(finished));
         let mut queue = partition.queue.lock();
+        // Under the lock, so that no record of the next transaction is dropped.
+        if let Some(error) = self.transaction.as_ref().and_then(|transaction| transaction.failure()) {
+            let dropped = queue.drain();
+            queue.is_active = !queue.is_idle();
+            let is_active = queue.is_active;
+            drop(queue);
+            dropped.into_iter().for_each(|batch| self.report((batch, Err(error.clone()))));
+            return is_active;
+        }
         queue.is_active = !queue.is_idle();
+        let is_admitted = || self.transaction.as_ref().is_none_or(|it| it.admit(&partition.name));
+        let is_admitted = queue.is_active && is_admitted();
         let mut wake_at = queue.expires_at(&settings).unwrap_or(round.wake_at);
-        if let Some(ready_at) = queue.ready_at(&settings, round.is_flushing) {
+        if let Some(ready_at) = queue.ready_at(&settings, round.is_flushing).filter(|_| is_admitted) {
             if ready_at > round.now {
                 wake_at = wake_at.min(ready_at);
             } else if let Some((leader, connection)) = self.ready_leader(partition, round.now) {
@@ -177,7 +201,7 @@ impl Sender {
                 let bytes_max = self.config.batching.request_bytes_max;
                 if bytes_before.is_some_and(|before| before + bytes > bytes_max) {
                     // It is sent in the next round.
-                } else if let Some(batch) = queue.take(&settings, self.producer) {
+                } else if let Some(batch) = queue.take(&settings, self.producer()) {
                     let new = || Draft { connection, batches: Vec::new(), bytes: 0 };
                     let draft = round.drafts.entry(leader).or_insert_with(new);
                     draft.bytes += bytes;
@@ -267,13 +291,14 @@ impl Sender {
         });
         let timeout = self.config.client.timeouts.request;
         let request = ProduceRequest {
-            transactional_id: None,
+            transactional_id: self.transaction.as_ref().map(|transaction| transaction.id.clone()),
             acks: self.config.acks.code(),
             timeout_ms: millis(timeout),
             topic_data: topics.collect(),
         };
+        let version_max = self.transaction.as_ref().map_or(i16::MAX, |it| it.produce_version_max());
         let options = RequestOptions {
-            version_max: ids.version_max(),
+            version_max: ids.version_max().min(version_max),
             size_hint: size_hint + 256,
             has_response: self.config.acks != Acks::None,
             ..RequestOptions::with_timeout(timeout)
@@ -358,6 +383,13 @@ impl Sender {
                 result: result.clone().map(|written| written.base_offset),
             });
         }
+        if let Some(transaction) = &self.transaction {
+            transaction.finish(batch.count, result.as_ref().err());
+            if result.is_err() {
+                // The next round drops the batches of all partitions.
+                self.accumulator.wake.notify_one();
+            }
+        }
         batch.finish(result);
     }
 
@@ -374,6 +406,9 @@ impl Sender {
     fn start_requests(&mut self, now: Instant) -> Instant {
         if self.producer_id_request.start(now) {
             self.start(request_producer_id(self.client.clone()), Self::handle_producer_id);
+        }
+        if let Some(request) = self.transaction.as_ref().and_then(Transaction::add_partitions) {
+            self.start(request, |_, ()| {});
         }
         let max_age = self.config.client.timeouts.metadata_max_age;
         self.refresh.is_needed |= after(self.refreshed_at, max_age) <= now;

@@ -1,0 +1,127 @@
+//! The lag of groups. Transaction markers and aborted records have offsets, but consumers never commit past
+//! them while no record follows. The difference of two offsets would therefore never reach zero.
+
+use std::collections::HashMap;
+use std::ops::Range;
+
+use futures_util::StreamExt;
+use millrace_protocol::{ErrorCode, Uuid};
+
+use super::Admin;
+use super::offsets::CONCURRENT_REQUESTS;
+use crate::consumer::completed_fetch::CompletedFetch;
+use crate::error::ClientError;
+use crate::topic_partition::{IsolationLevel, TopicPartition};
+
+/// The size of the first read. It usually ends the search: with a record, or with a few markers.
+const FIRST_READ_BYTES: i32 = 1024;
+/// The size of further reads.
+const READ_BYTES: i32 = 1 << 20;
+/// Maximum number of reads for one partition in one call. The next call continues the search.
+const READS_MAX: usize = 16;
+
+/// The lag of a group in one partition.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Lag {
+    /// The end offset minus the committed offset; 0 if only markers and aborted records lie between them. The
+    /// records of an open transaction count.
+    pub records: i64,
+    /// The timestamp of the first unread record in milliseconds since 1970; `None` if none was found.
+    pub timestamp_ms: Option<i64>,
+}
+
+/// What [`Admin::lags`] has read. It has one entry for each partition and committed offset of the last call.
+#[derive(Debug, Clone, Default)]
+pub struct LagCache(HashMap<(TopicPartition, i64), Search>);
+
+/// The search for the first record after a committed offset.
+#[derive(Debug, Clone, Copy)]
+struct Search {
+    topic_id: Uuid,
+    /// Only markers and aborted records lie between the committed offset and this one.
+    offset: i64,
+    /// The timestamp of the record at `offset`, if it was found and cannot be aborted any more.
+    timestamp_ms: Option<i64>,
+}
+
+impl Admin {
+    /// The lag for each partition and range `committed offset..end offset`, in the order of `unread`. A partition
+    /// may be listed several times. Needs the permission to read the topics; after an error, the length of the
+    /// range is an upper bound.
+    ///
+    /// An empty range costs no request, and neither does a range that `cache` knows from the last call. Other
+    /// ranges usually cost one Fetch request for one batch.
+    pub async fn lags(
+        &self,
+        unread: Vec<(TopicPartition, Range<i64>)>,
+        cache: &mut LagCache,
+    ) -> Vec<Result<Lag, ClientError>> {
+        let (call, cluster, known) = (&self.with_deadline(), &self.client.cluster(), &cache.0);
+        let searches = futures_util::stream::iter(unread).map(|(partition, range)| async move {
+            let topic_id = cluster.topic(&partition.topic).map_or(Uuid::ZERO, |topic| topic.id);
+            let key = (partition, range.start);
+            // A recreated topic has other records at the same offsets.
+            let search = known.get(&key).filter(|it| it.topic_id == topic_id && it.offset <= range.end);
+            let new = Search { topic_id, offset: range.start, timestamp_ms: None };
+            let mut search = search.copied().unwrap_or(new);
+            let lag = call.lag(&key.0, range, &mut search).await;
+            ((key, search), lag)
+        });
+        let (searches, lags) = searches.buffered(CONCURRENT_REQUESTS).unzip().await;
+        cache.0 = searches;
+        lags
+    }
+
+    async fn lag(
+        &self,
+        partition: &TopicPartition,
+        unread: Range<i64>,
+        search: &mut Search,
+    ) -> Result<Lag, ClientError> {
+        let behind = |timestamp_ms| Lag { records: unread.end - unread.start, timestamp_ms };
+        let failed = |error| ClientError::Records { partition: partition.clone(), error };
+        let (mut isolation, mut bytes_max) = (IsolationLevel::ReadCommitted, FIRST_READ_BYTES);
+        for _ in 0..READS_MAX {
+            if search.offset >= unread.end || search.timestamp_ms.is_some() {
+                break;
+            }
+            let data = match self.fetch_at(partition, search.offset, isolation, bytes_max).await {
+                Err(error) if error.code() == Some(ErrorCode::OFFSET_OUT_OF_RANGE) => {
+                    // Retention has deleted the records.
+                    let first = self.earliest_offset(partition).await?;
+                    if first <= search.offset {
+                        return Err(error);
+                    }
+                    search.offset = first;
+                    continue;
+                }
+                fetched => fetched?,
+            };
+            let bytes = data.records.and_then(|records| records.in_memory().cloned()).unwrap_or_default();
+            if bytes.is_empty() && isolation == IsolationLevel::ReadUncommitted {
+                break;
+            } else if bytes.is_empty() {
+                // The offset is at or after the start of an open transaction.
+                isolation = IsolationLevel::ReadUncommitted;
+                continue;
+            }
+            let aborted = data.aborted_transactions.unwrap_or_default();
+            let mut fetch = CompletedFetch::new(partition.clone(), 0, bytes, aborted, true);
+            while let Some(batch) = fetch.next_batch(&mut search.offset).map_err(failed)? {
+                let Some(record) = batch.records().next().transpose().map_err(failed)? else {
+                    search.offset = batch.next_offset();
+                    continue;
+                };
+                search.offset = record.offset;
+                if isolation == IsolationLevel::ReadCommitted {
+                    search.timestamp_ms = Some(record.timestamp_ms);
+                } else if record.offset < unread.end {
+                    return Ok(behind(Some(record.timestamp_ms)));
+                }
+                break;
+            }
+            bytes_max = READ_BYTES;
+        }
+        Ok(if search.offset >= unread.end { Lag::default() } else { behind(search.timestamp_ms) })
+    }
+}
