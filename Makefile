@@ -5,15 +5,15 @@ BIN := target/release/millrace
 PREFIX ?= /usr/local
 INSTALLED = $(DESTDIR)$(PREFIX)
 KAFKA_TOOLS := topics console-producer console-consumer consumer-groups configs get-offsets delete-records \
-	broker-api-versions producer-perf-test consumer-perf-test reassign-partitions leader-election metadata-quorum cluster features acls
+	broker-api-versions producer-perf-test consumer-perf-test reassign-partitions leader-election metadata-quorum cluster features acls transactions
 TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive test test-all test-rest test-long test-rust test-clients test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive test test-all test-rest test-long test-rust test-clients test-frameworks test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
-	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-13s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 run: broker ## build and start a broker on 127.0.0.1:9092, data in ./millrace-data
 	exec $(BIN) serve
@@ -86,6 +86,9 @@ test-rust: build ## run all Rust tests
 test-clients: setup build ## run the tests with client programs
 	tests/bin/test-all --only clients
 
+test-frameworks: setup broker ## kill Kafka Connect and Flink while they write exactly once (downloads their jars)
+	tests/run --no-setup --jobs 1 -- frameworks
+
 test-kube: setup image ## run the Kubernetes tests (KUBECONFIG, kind or a local node)
 	tests/bin/test-all --only kube
 
@@ -102,10 +105,11 @@ SECONDS ?= 300
 soak: export CI = true
 soak: export MILLRACE_BIN = $(BIN)
 soak: export MILLRACE_FAULTS_SECONDS = $(SECONDS)
-soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each with three, five and five secured brokers), then none
+soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each with three, five and five secured brokers), then none, then 50 kills under Kafka Streams
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture --include-ignored lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
 	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
+	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) MILLRACE_STREAMS_KILLS=50 tests/run --no-setup --jobs 0 -- -s streams
 
 fuzz: ## fuzz the parsers of requests, batches, segments, properties, certificates and logins (FUZZ_SECONDS=60 each)
 	tests/bin/fuzz

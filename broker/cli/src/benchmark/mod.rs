@@ -18,7 +18,7 @@ use tokio::sync::watch;
 pub(crate) use consumer::{ConsumerLoad, start_consumers};
 pub(crate) use histogram::Histogram;
 pub(crate) use payload::{TIMESTAMP_BYTES, Timestamps, Values};
-pub(crate) use producer::{BURST_INTERVAL, ProducerLoad, start_producers};
+pub(crate) use producer::{BURST_INTERVAL, ProducerLoad, Transactions, start_producers};
 
 use crate::commands::failure::Failure;
 use crate::io::STOP_TIMEOUT;

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use millrace_client::config::{BatchCallback, BatchReport};
-use millrace_client::{ClientError, Producer, ProducerConfig, Record};
+use millrace_client::{ClientError, Producer, ProducerConfig, Record, TransactionalProducer};
 use tokio::runtime::Builder;
 
 use super::payload::{Timestamps, ValueGenerator, Values};
@@ -41,6 +41,45 @@ pub(crate) struct ProducerLoad {
     pub(crate) warmup: u64,
     /// Written into the values.
     pub(crate) timestamps: Option<Timestamps>,
+    /// Only for one connection, and without a warm-up.
+    pub(crate) transactions: Option<Transactions>,
+}
+
+/// The transactions of a producer.
+#[derive(Debug, Clone)]
+pub(crate) struct Transactions {
+    pub(crate) id: String,
+    /// A transaction is committed when it is this old.
+    pub(crate) duration: Duration,
+    /// `transaction.timeout.ms`.
+    pub(crate) timeout: Duration,
+}
+
+enum Sink {
+    Plain(Producer),
+    /// With the time at which the open transaction is due.
+    Transactional(TransactionalProducer, Option<Instant>),
+}
+
+impl Sink {
+    /// Commits the open transaction, if it is due at `now`; `None` means in any case.
+    async fn commit(&mut self, now: Option<Instant>) -> Result<(), ClientError> {
+        if let Self::Transactional(producer, due) = self
+            && due.take_if(|due| now.is_none_or(|now| *due <= now)).is_some()
+        {
+            producer.commit().await?;
+        }
+        Ok(())
+    }
+
+    /// Aborts a transaction that has failed, so that it does not block consumers until its timeout.
+    async fn close(self, has_failed: bool, timeout: Duration) -> Result<(), ClientError> {
+        match self {
+            Self::Plain(producer) => producer.close(timeout).await,
+            Self::Transactional(mut producer, _) if has_failed => producer.abort().await,
+            Self::Transactional(producer, _) => producer.close(timeout).await,
+        }
+    }
 }
 
 /// Starts the producers and returns when all of them are connected and warmed up.
@@ -57,7 +96,8 @@ pub(crate) fn start_producers(load: &ProducerLoad) -> Result<Benchmark, Failure>
                 Ok(mut generator) => {
                     let sent = generator.generate(start).await;
                     let close_timeout = load.config.delivery_timeout + CLOSE_MARGIN;
-                    sent.and(generator.producer.close(close_timeout).await)
+                    let closed = generator.producer.close(sent.is_err(), close_timeout).await;
+                    sent.and(closed)
                 }
                 Err(error) => Err(error),
             };
@@ -71,7 +111,7 @@ struct LoadGenerator<'a> {
     load: &'a ProducerLoad,
     index: u64,
     shared: &'a Shared,
-    producer: Producer,
+    producer: Sink,
     values: ValueGenerator,
     random: fastrand::Rng,
 }
@@ -91,20 +131,30 @@ impl<'a> LoadGenerator<'a> {
             }))),
             ..load.config.clone()
         };
+        let producer = if let Some(Transactions { id, timeout, .. }) = &load.transactions {
+            let producer = TransactionalProducer::init(config, id, *timeout).await?;
+            producer.partitions_for(&load.topic).await?;
+            Sink::Transactional(producer, None)
+        } else {
+            let producer = Producer::new(config).await?;
+            producer.partitions_for(&load.topic).await?;
+            Sink::Plain(producer)
+        };
         let mut generator = Self {
             load,
             index: index as u64,
             shared,
-            producer: Producer::new(config).await?,
+            producer,
             values: ValueGenerator::new(load.values.clone()),
             random: fastrand::Rng::with_seed(index as u64),
         };
-        generator.producer.partitions_for(&load.topic).await?;
         for number in 0..generator.share(load.warmup) {
             // Consumers ignore records without a timestamp.
             generator.append(number, None, None).await?;
         }
-        generator.producer.flush().await?;
+        if let Sink::Plain(producer) = &generator.producer {
+            producer.flush().await?;
+        }
         *shared.stats(index) = Stats::default();
         Ok(generator)
     }
@@ -132,6 +182,7 @@ impl<'a> LoadGenerator<'a> {
                 // Blocks only the generator: the producer's tasks run on another thread.
                 std::thread::sleep(scheduled.saturating_duration_since(now));
             }
+            self.producer.commit(Some(now)).await?;
             let due = rate
                 .map_or(sent + CHUNK, |rate| records_within(burst_interval * (burst + 1), rate))
                 .min(records);
@@ -145,7 +196,7 @@ impl<'a> LoadGenerator<'a> {
             stats.bytes += bytes as u64;
             stats.delay_max = stats.delay_max.max(now.saturating_duration_since(scheduled.unwrap_or(now)));
         }
-        Ok(())
+        self.producer.commit(None).await
     }
 
     /// Appends a record and returns the size of its key and value.
@@ -163,7 +214,16 @@ impl<'a> LoadGenerator<'a> {
         let key = key.as_ref().map(|key| &key[..]);
         let bytes = value.len() + key.map_or(0, <[u8]>::len);
         let record = Record { key, value: Some(value), due_at: scheduled, ..Record::to(&self.load.topic) };
-        self.producer.append(record).await?;
+        match &mut self.producer {
+            Sink::Plain(producer) => producer.append(record).await?,
+            Sink::Transactional(producer, due) => {
+                if due.is_none() {
+                    producer.begin()?;
+                    *due = self.load.transactions.as_ref().map(|it| Instant::now() + it.duration);
+                }
+                producer.send(record).await?;
+            }
+        }
         Ok(bytes)
     }
 }

@@ -38,6 +38,7 @@ pub(crate) mod session;
 pub(crate) mod table;
 pub(crate) mod throttle;
 mod topics;
+mod transactions;
 pub(crate) mod units;
 mod users;
 
@@ -81,6 +82,10 @@ pub enum CliCommand {
     #[command(aliases = ["group", "consumer-groups"])]
     #[command(after_help = examples!["millrace groups list", "millrace groups describe billing --watch"])]
     Groups(Connected<groups::GroupsArgs>),
+    /// Show which transactions block consumers, and abort them
+    #[command(alias = "transaction")]
+    #[command(after_help = examples!["millrace transactions", "millrace transactions abort orders:3"])]
+    Transactions(Connected<transactions::TransactionsArgs>),
     /// Explain, show and change the settings of topics and brokers
     #[command(alias = "configs")]
     #[command(after_help = examples![
@@ -190,6 +195,9 @@ impl CliCommand {
             Self::Produce(command) => command.run(io, |_| RetryLimit::Delivery, produce::run),
             Self::Consume(command) => command.run(io, |_| RetryLimit::Unlimited, consume::run),
             Self::Groups(command) => command.run(io, groups::GroupsArgs::retry_limit, groups::run),
+            Self::Transactions(command) => {
+                command.run(io, transactions::TransactionsArgs::retry_limit, transactions::run)
+            }
             Self::Config(command) if command.args.is_offline() => {
                 report(io, &command.output, |screen| config::run_offline(&command.args, screen))
             }

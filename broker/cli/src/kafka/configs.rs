@@ -1,17 +1,18 @@
 //! `kafka-configs`: describes and alters settings of topics, brokers and groups, quotas, and SCRAM credentials.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{Args, Parser, ValueEnum};
 use millrace_client::{
-    AlterConfigOp, AlterOp, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
+    AlterConfigOp, AlterOp, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ListGroupsOptions, QuotaEntity, QuotaMatch, ResourceKind, Target,
 };
 use millrace_metadata::config::NO_EFFECT;
 use millrace_metadata::image::QuotaKind;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_user_scram_credentials as scram;
+use millrace_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use millrace_security::sasl::{ScramHash, parse_credential};
 
 use super::ClientArgs;
@@ -414,7 +415,8 @@ async fn names(session: &Session, kind: EntityType) -> Result<Vec<String>, Failu
         EntityType::Topics => session.cluster().await?.topics.keys().map(ToString::to_string).collect(),
         EntityType::Groups => {
             let listings = session.admin().list_groups(ListGroupsOptions::default()).await?;
-            listings.groups.into_iter().map(|group| group.group).collect()
+            let groups = listings.groups.into_iter().map(|group| group.group);
+            Vec::from_iter(groups.chain(groups_with_settings(session).await?).collect::<BTreeSet<_>>())
         }
         EntityType::Brokers | EntityType::BrokerLoggers => {
             let brokers = session.admin().describe_cluster().await?.brokers;
@@ -422,6 +424,22 @@ async fn names(session: &Session, kind: EntityType) -> Result<Vec<String>, Failu
         }
         _ => return Err(Failure::new(format!("{} cannot be listed: choose one by name", value_name(&kind)))),
     })
+}
+
+/// As in Kafka's tool, the list is empty if the broker is too old for it (KIP-1142) or the user may not read it.
+async fn groups_with_settings(session: &Session) -> Result<Vec<String>, Failure> {
+    const GROUP: i8 = 32;
+    let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
+    let response = match session.client().send(Target::Any, request).await {
+        Err(ClientError::Unsupported { .. }) => return Ok(Vec::new()),
+        response => response?,
+    };
+    if ![ErrorCode::CLUSTER_AUTHORIZATION_FAILED, ErrorCode::UNSUPPORTED_VERSION]
+        .contains(&response.error_code)
+    {
+        check(response.error_code, None).map_err(Failure::new)?;
+    }
+    Ok(response.config_resources.into_iter().map(|resource| resource.resource_name).collect())
 }
 
 async fn exists(session: &Session, kind: EntityType, name: &str) -> Result<bool, Failure> {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use jiff::Timestamp;
 use millrace_client::{
-    ClientError, GroupDescription, GroupListing, GroupMember, ListGroupsOptions, TopicPartition,
+    ClientError, GroupDescription, GroupDetails, GroupListing, ListGroupsOptions, TopicPartition,
 };
 
 use super::{ClientArgs, offsets_csv, report};
@@ -234,22 +234,23 @@ async fn list(session: &Session, view: &View, io: &mut Io) -> Result<(), Failure
 }
 
 async fn describe(session: &Session, view: &View, groups: &[String], io: &mut Io) -> Result<(), Failure> {
-    for group in group_descriptions(session, groups).await? {
+    for details in group_descriptions(session, groups).await? {
+        let group = &details.description;
         match group.state.as_str() {
             "Empty" => io.error_line(format!("Consumer group '{}' has no active members.", group.group)),
             "Stable" => {}
             _ => io.error_line(format!("Warning: Consumer group '{}' is rebalancing.", group.group)),
         }
         let table = if view.members {
-            member_table(&group, view.verbose)
+            member_table(&details, view.verbose)
         } else if view.state.is_some() {
-            state_table(&group, view.verbose)
+            state_table(&details, view.verbose)
         } else {
-            let lags = partition_lags(session, &group).await?;
+            let lags = partition_lags(session, group).await?;
             if lags.is_empty() {
                 continue;
             }
-            offset_table(&group, lags, view.verbose)
+            offset_table(group, lags, view.verbose)
         };
         io.print(format!("\n{}", table.render(false)));
     }
@@ -275,57 +276,81 @@ fn offset_table(group: &GroupDescription, lags: Vec<PartitionLag>, verbose: bool
     )
 }
 
-fn member_table(group: &GroupDescription, verbose: bool) -> Table {
-    let has_static_members = group.members.iter().any(|member| member.group_instance_id.is_some());
-    let rows: Vec<(&str, &GroupMember)> =
-        group.members.iter().map(|member| (group.group.as_str(), member)).collect();
+fn member_table(details: &GroupDetails, verbose: bool) -> Table {
+    let members = &details.description.members;
+    let has_static_members = members.iter().any(|member| member.group_instance_id.is_some());
+    let epoch = |id| details.epochs.as_ref().and_then(|epochs| epochs.members.get(id));
+    let rows: Vec<_> = members.iter().map(|member| (details, member, epoch(&member.member_id))).collect();
+    let has = |is_upgraded| {
+        rows.iter().any(|(.., epoch)| epoch.is_some_and(|it| it.is_upgraded == Some(is_upgraded)))
+    };
     Table::new(
         &rows,
         &[
-            left("GROUP", |(group, _)| Cell::from(group)),
-            left("CONSUMER-ID", |(_, member)| Cell::from(&member.member_id)),
+            left("GROUP", |(group, ..)| Cell::from(&group.description.group)),
+            left("CONSUMER-ID", |(_, member, _)| Cell::from(&member.member_id)),
             shown_if(
                 has_static_members,
-                left("GROUP-INSTANCE-ID", |(_, member)| {
+                left("GROUP-INSTANCE-ID", |(_, member, _)| {
                     member.group_instance_id.as_deref().unwrap_or("").into()
                 }),
             ),
-            left("HOST", |(_, member)| Cell::from(&member.host)),
-            left("CLIENT-ID", |(_, member)| Cell::from(&member.client_id)),
-            left("#PARTITIONS", |(_, member)| member.assignment.len().into()),
-            // Groups of this protocol have no epochs.
-            shown_if(verbose, left("CURRENT-EPOCH", |_| "-".into())),
-            shown_if(verbose, left("CURRENT-ASSIGNMENT", |(_, member)| assignment(member).into())),
-            shown_if(verbose, left("TARGET-EPOCH", |_| "-".into())),
-            shown_if(verbose, left("TARGET-ASSIGNMENT", |_| "-".into())),
+            left("HOST", |(_, member, _)| Cell::from(&member.host)),
+            left("CLIENT-ID", |(_, member, _)| Cell::from(&member.client_id)),
+            left("#PARTITIONS", |(_, member, _)| member.assignment.len().into()),
+            shown_if(verbose, left("CURRENT-EPOCH", |(.., epoch)| Cell::optional(epoch.map(|it| it.epoch)))),
+            shown_if(
+                verbose,
+                left("CURRENT-ASSIGNMENT", |(_, member, _)| assignment(&member.assignment).into()),
+            ),
+            shown_if(
+                verbose,
+                left("TARGET-EPOCH", |(group, ..)| {
+                    Cell::optional(group.epochs.as_ref().map(|it| it.assignment))
+                }),
+            ),
+            shown_if(
+                verbose,
+                left("TARGET-ASSIGNMENT", |(.., epoch)| {
+                    Cell::optional(epoch.map(|it| assignment(&it.target_assignment)))
+                }),
+            ),
+            // Only while the group changes its protocol.
+            shown_if(
+                verbose && has(true) && has(false),
+                left("UPGRADED", |(.., epoch)| Cell::optional(epoch.and_then(|it| it.is_upgraded))),
+            ),
         ],
     )
 }
 
-fn state_table(group: &GroupDescription, verbose: bool) -> Table {
+fn state_table(details: &GroupDetails, verbose: bool) -> Table {
     Table::new(
-        std::slice::from_ref(group),
+        &[(&details.description, details.epochs.as_ref())],
         &[
-            left("GROUP", |group| Cell::from(&group.group)),
-            left("COORDINATOR (ID)", |group| {
+            left("GROUP", |(group, _)| Cell::from(&group.group)),
+            left("COORDINATOR (ID)", |(group, _)| {
                 let node = &group.coordinator;
                 format!("{}:{}  ({})", node.host, node.port, node.id).into()
             }),
-            left("ASSIGNMENT-STRATEGY", |group| {
+            left("ASSIGNMENT-STRATEGY", |(group, _)| {
                 Cell::optional(Some(&group.protocol).filter(|assignor| !assignor.is_empty()))
             }),
-            left("STATE", |group| Cell::from(&group.state)),
-            shown_if(verbose, left("GROUP-EPOCH", |_| "-".into())),
-            shown_if(verbose, left("TARGET-ASSIGNMENT-EPOCH", |_| "-".into())),
-            left("#MEMBERS", |group| group.members.len().into()),
+            left("STATE", |(group, _)| Cell::from(&group.state)),
+            shown_if(verbose, left("GROUP-EPOCH", |(_, epochs)| Cell::optional(epochs.map(|it| it.group)))),
+            shown_if(
+                verbose,
+                left("TARGET-ASSIGNMENT-EPOCH", |(_, epochs)| Cell::optional(epochs.map(|it| it.assignment))),
+            ),
+            left("#MEMBERS", |(group, _)| group.members.len().into()),
         ],
     )
 }
 
 /// `orders:0,1;payments:2`, or `-`.
-fn assignment(member: &GroupMember) -> String {
+fn assignment(partitions: &[TopicPartition]) -> String {
     let mut topics = BTreeMap::<&str, Vec<i32>>::new();
-    for partition in &member.assignment {
+    for partition in partitions {
         topics.entry(&partition.topic).or_default().push(partition.partition);
     }
     let topics = topics.into_iter().map(|(topic, mut partitions)| {

@@ -16,6 +16,7 @@ mod offsets_csv;
 mod perf;
 mod reassign_partitions;
 mod topics;
+mod transactions;
 
 use std::path::PathBuf;
 
@@ -67,6 +68,8 @@ pub enum Tool {
     Features,
     /// `kafka-acls`
     Acls,
+    /// `kafka-transactions`
+    Transactions,
 }
 
 impl Tool {
@@ -91,6 +94,7 @@ impl Tool {
             "kafka-cluster" => Self::Cluster,
             "kafka-features" => Self::Features,
             "kafka-acls" => Self::Acls,
+            "kafka-transactions" => Self::Transactions,
             _ => return None,
         })
     }
@@ -125,6 +129,7 @@ async fn dispatch(tool: Tool, arguments: &[String], io: &mut Io) -> Result<(), F
         Tool::MetadataQuorum => metadata_quorum::run(parse(arguments, io)?, io).await,
         Tool::Cluster => cluster::run(parse(arguments, io)?, io).await,
         Tool::Acls => acls::run(parse(arguments, io)?, io).await,
+        Tool::Transactions => transactions::run(parse(arguments, io)?, io).await,
         Tool::Features => features::run(parse(arguments, io)?, io).await,
     }
 }

@@ -10,7 +10,8 @@ use millrace_client::{ConsumerConfig, ProducerConfig, check_one_cluster};
 
 use super::{ClientArgs, report};
 use crate::benchmark::{
-    BURST_INTERVAL, Benchmark, ConsumerLoad, ProducerLoad, Stats, Values, start_consumers, start_producers,
+    BURST_INTERVAL, Benchmark, ConsumerLoad, ProducerLoad, Stats, Transactions, Values, start_consumers,
+    start_producers,
 };
 use crate::commands::failure::Failure;
 use crate::commands::produce::delivery::check_delivery;
@@ -51,10 +52,10 @@ pub(super) struct ProducerPerfArgs {
     /// Print metrics at the end
     #[arg(long)]
     print_metrics: bool,
-    /// Transactional id
+    /// Send in transactions with this id (default with --transaction-duration-ms: a random one)
     #[arg(long, value_name = "ID")]
     transactional_id: Option<String>,
-    /// Duration of a transaction in milliseconds
+    /// Commit each transaction after this time (default with a transactional id: 3000)
     #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
     transaction_duration_ms: Option<u64>,
 }
@@ -79,11 +80,26 @@ impl ProducerPerfArgs {
         let mut properties = self.client.properties()?;
         properties.extend(self.producer_props.iter().cloned());
         properties.entry("client.id".to_owned()).or_insert_with(|| "perf-producer-client".to_owned());
-        if self.transactional_id.is_some() || self.transaction_duration_ms.is_some() {
-            let id = self.transactional_id.clone().unwrap_or_else(|| "performance-producer-1".to_owned());
-            properties.insert("transactional.id".to_owned(), id);
-        }
         Ok(properties)
+    }
+
+    /// Takes the settings of transactions out of the properties.
+    fn transactions(&self, properties: &mut Properties) -> Result<Option<Transactions>, Failure> {
+        let id = self.transactional_id.clone().or(properties.remove("transactional.id"));
+        if id.is_none() && self.transaction_duration_ms.is_none() {
+            return Ok(None);
+        }
+        let timeout = properties.get("transaction.timeout.ms").map_or("60000", |text| text.trim());
+        let timeout_ms = timeout.parse().map_err(|_| {
+            Failure::usage(format!(
+                "transaction.timeout.ms must be a number of milliseconds, not '{timeout}'"
+            ))
+        })?;
+        Ok(Some(Transactions {
+            id: id.unwrap_or_else(|| format!("performance-producer-{:016x}", fastrand::u64(..))),
+            duration: Duration::from_millis(self.transaction_duration_ms.unwrap_or(3000)),
+            timeout: Duration::from_millis(timeout_ms),
+        }))
     }
 
     fn load(&self, io: &mut Io) -> Result<ProducerLoad, Failure> {
@@ -92,9 +108,11 @@ impl ProducerPerfArgs {
             (None, Some(path)) => read_values(path, &self.payload_delimiter, io)?,
             (None, None) => Values::Number,
         };
+        let mut properties = self.properties()?;
         Ok(ProducerLoad {
+            transactions: self.transactions(&mut properties)?,
             topic: self.topic.clone(),
-            config: ProducerConfig::from_properties(self.properties()?)?,
+            config: ProducerConfig::from_properties(properties)?,
             records: self.num_records,
             duration: None,
             rate: Some(self.throughput).filter(|rate| *rate > 0.0),
@@ -137,11 +155,14 @@ pub(super) async fn produce(args: ProducerPerfArgs, io: &mut Io) -> Result<(), F
         format!("{}.", produce_summary(interval, elapsed, 1))
     })
     .await?;
-    // Like Kafka's tool, this one exits with 0 if records were not delivered.
-    let stats = benchmark.finish().unwrap_or_else(|failure| {
-        report(&failure, io);
-        Stats::default()
-    });
+    // Like Kafka's tool, this one exits with 0 if records were not delivered, unless a transaction has failed.
+    let stats = match benchmark.finish() {
+        Err(failure) if load.transactions.is_none() => {
+            report(&failure, io);
+            Stats::default()
+        }
+        finished => finished?,
+    };
     let percentile = |fraction| stats.latencies.quantile(fraction).as_millis();
     io.line(format!(
         "{}, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use millrace_client::{ClientError, GroupDescription, GroupMember, ListGroupsOptions};
+use millrace_client::{ClientError, GroupDetails, GroupMember, ListGroupsOptions, MemberEpoch};
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::screen::{Screen, Tone};
 use crate::commands::session::Session;
-use crate::commands::table::{Cell, Table, left, right};
+use crate::commands::table::{Cell, Table, left, right, shown_if};
 use crate::commands::units;
 
 #[derive(Debug, Clone, Args)]
@@ -73,7 +73,7 @@ type Described = Result<GroupLag, Failure>;
 /// Fails for a group that does not exist.
 async fn read(session: &Session, names: &[String]) -> Result<Vec<Described>, Failure> {
     let mut groups = Vec::with_capacity(names.len());
-    for (name, group) in session.admin().describe_groups(names.to_vec()).await? {
+    for (name, group) in session.admin().describe_group_details(names.to_vec()).await {
         groups.push(match group {
             Err(error) if error.is_retriable() => {
                 Err(Failure::with_context(format!("group '{name}'"), error)
@@ -116,7 +116,7 @@ fn show(groups: &[Described], history: &[Vec<i64>], args: &DescribeArgs, screen:
         }
         if args.members && !lag.group.members.is_empty() {
             screen.line("");
-            screen.table(&member_table(&lag.group.members));
+            screen.table(&member_table(lag));
         }
     }
 }
@@ -136,9 +136,9 @@ fn trend(lags: &[i64]) -> Option<String> {
 pub(crate) async fn group_descriptions(
     session: &Session,
     names: &[String],
-) -> Result<Vec<GroupDescription>, Failure> {
+) -> Result<Vec<GroupDetails>, Failure> {
     let mut groups = Vec::with_capacity(names.len());
-    for (name, group) in session.admin().describe_groups(names.to_vec()).await? {
+    for (name, group) in session.admin().describe_group_details(names.to_vec()).await {
         groups.push(existing(session, &name, group).await?);
     }
     Ok(groups)
@@ -147,10 +147,10 @@ pub(crate) async fn group_descriptions(
 async fn existing(
     session: &Session,
     name: &str,
-    group: Result<GroupDescription, ClientError>,
-) -> Result<GroupDescription, Failure> {
+    group: Result<GroupDetails, ClientError>,
+) -> Result<GroupDetails, Failure> {
     match group {
-        Ok(group) if group.state != "Dead" => Ok(group),
+        Ok(group) if group.description.state != "Dead" => Ok(group),
         Err(error) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => {
             Err(Failure::with_context(format!("group '{name}'"), error))
         }
@@ -166,16 +166,24 @@ async fn existing(
 fn json(lag: &GroupLag) -> Value {
     let group = &lag.group;
     let member = |member: &GroupMember| {
-        json!({
+        let mut json = json!({
             "member_id": member.member_id,
             "instance_id": member.group_instance_id,
             "client_id": member.client_id,
             "host": member.host.trim_start_matches('/'),
             "partitions": member.assignment.len(),
             "topics": member.subscription,
-        })
+        });
+        if let Some(epoch) = member_epoch(lag, member) {
+            json["epoch"] = json!(epoch.epoch);
+            json["target_partitions"] = json!(epoch.target_assignment.len());
+            json["topic_regex"] = json!(epoch.subscribed_regex);
+            json["upgraded"] = json!(epoch.is_upgraded);
+        }
+        json
     };
-    json!({
+    let mut json = json!({
+        "type": lag.kind,
         "group": group.group,
         "state": group.state,
         "protocol_type": group.protocol_type,
@@ -185,7 +193,16 @@ fn json(lag: &GroupLag) -> Value {
         "max_lag_seconds": lag.seconds(),
         "members": group.members.iter().map(member).collect::<Value>(),
         "partitions": lag.partitions,
-    })
+    });
+    if let Some(epochs) = &lag.epochs {
+        json["group_epoch"] = json!(epochs.group);
+        json["assignment_epoch"] = json!(epochs.assignment);
+    }
+    json
+}
+
+fn member_epoch<'a>(lag: &'a GroupLag, member: &GroupMember) -> Option<&'a MemberEpoch> {
+    lag.epochs.as_ref()?.members.get(&member.member_id)
 }
 
 fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
@@ -193,12 +210,16 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
     let node = &group.coordinator;
     let mut fields = vec![
         ("group", group.group.clone()),
+        ("type", lag.kind.to_owned()),
         ("state", group.state.clone()),
         ("members", group.members.len().to_string()),
         ("coordinator", format!("{} ({}:{})", node.id, node.host, node.port)),
     ];
     if !group.protocol.is_empty() {
         fields.push(("assignor", group.protocol.clone()));
+    }
+    if let Some(epochs) = &lag.epochs {
+        fields.push(("epoch", format!("{} (target assignment: {})", epochs.group, epochs.assignment)));
     }
     let age = lag.seconds().filter(|seconds| *seconds > 0.0);
     let age = age.map_or(String::new(), |seconds| format!(", the oldest {} ago", duration(seconds)));
@@ -222,16 +243,37 @@ fn lag_table(partitions: &[PartitionLag]) -> Table {
     )
 }
 
-fn member_table(members: &[GroupMember]) -> Table {
+fn member_table(lag: &GroupLag) -> Table {
+    let rows: Vec<_> = lag.group.members.iter().map(|member| (member, member_epoch(lag, member))).collect();
+    let has_epochs = lag.epochs.is_some();
     Table::new(
-        members,
+        &rows,
         &[
-            left("CLIENT", |member| Cell::name(&member.client_id)),
-            left("MEMBER", |member| Cell::toned(&member.member_id, Tone::Faint)),
-            left("INSTANCE", |member| Cell::optional(member.group_instance_id.as_ref())),
-            left("HOST", |member| member.host.trim_start_matches('/').into()),
-            right("PARTITIONS", |member| member.assignment.len().into()),
-            left("SUBSCRIBED TO", |member| member.subscription.join(",").into()),
+            left("CLIENT", |(member, _)| Cell::name(&member.client_id)),
+            left("MEMBER", |(member, _)| Cell::toned(&member.member_id, Tone::Faint)),
+            left("INSTANCE", |(member, _)| Cell::optional(member.group_instance_id.as_ref())),
+            left("HOST", |(member, _)| member.host.trim_start_matches('/').into()),
+            shown_if(
+                has_epochs,
+                left("TYPE", |(_, epoch)| {
+                    Cell::known(
+                        epoch
+                            .and_then(|it| it.is_upgraded)
+                            .map(|is_upgraded| if is_upgraded { "consumer" } else { "classic" }),
+                    )
+                }),
+            ),
+            shown_if(has_epochs, right("EPOCH", |(_, epoch)| Cell::optional(epoch.map(|it| it.epoch)))),
+            right("PARTITIONS", |(member, _)| member.assignment.len().into()),
+            shown_if(
+                has_epochs,
+                right("TARGET", |(_, epoch)| Cell::optional(epoch.map(|it| it.target_assignment.len()))),
+            ),
+            left("SUBSCRIBED TO", |(member, epoch)| {
+                let regex =
+                    epoch.and_then(|it| it.subscribed_regex.as_ref()).map(|regex| format!("/{regex}/"));
+                Vec::from_iter(member.subscription.iter().cloned().chain(regex)).join(",").into()
+            }),
         ],
     )
 }
@@ -265,7 +307,7 @@ pub(super) mod tests {
     use crate::commands::screen::OutputArgs;
     use crate::io::Io;
     use expect_test::expect;
-    use millrace_client::{BrokerNode, TopicPartition};
+    use millrace_client::{BrokerNode, GroupDescription, TopicPartition};
 
     pub(in super::super) fn sample() -> GroupLag {
         let partition = |partition, committed, lag, lag_seconds, client_id: Option<&str>| PartitionLag {
@@ -301,7 +343,7 @@ pub(super) mod tests {
             partition(1, Some(20), 100, Some(12.5), Some("app")),
             partition(2, None, 120, None, None),
         ];
-        GroupLag { group, partitions }
+        GroupLag { group, kind: "classic", epochs: None, partitions }
     }
 
     #[test]
@@ -319,9 +361,10 @@ pub(super) mod tests {
         let mut screen = Screen::new(&mut io, &OutputArgs::default());
         screen.fields(&fields(&lag));
         screen.table(&lag_table(&lag.partitions));
-        screen.table(&member_table(&lag.group.members));
+        screen.table(&member_table(&lag));
         expect![[r#"
             group        billing
+            type         classic
             state        Stable
             members      1
             coordinator  1 (127.0.0.1:9092)
@@ -341,7 +384,7 @@ pub(super) mod tests {
     fn describes_a_group_as_json() {
         let mut lag = sample();
         lag.partitions.truncate(1);
-        expect![[r#"{"assignor":"range","coordinator":1,"group":"billing","lag":0,"max_lag_seconds":0.0,"members":[{"client_id":"app","host":"127.0.0.1","instance_id":null,"member_id":"app-7","partitions":2,"topics":["orders"]}],"partitions":[{"client_id":"app","committed":120,"end":120,"host":"127.0.0.1","lag":0,"lag_seconds":0.0,"member_id":"app-7","partition":0,"topic":"orders"}],"protocol_type":"consumer","state":"Stable"}"#]]
+        expect![[r#"{"assignor":"range","coordinator":1,"group":"billing","lag":0,"max_lag_seconds":0.0,"members":[{"client_id":"app","host":"127.0.0.1","instance_id":null,"member_id":"app-7","partitions":2,"topics":["orders"]}],"partitions":[{"client_id":"app","committed":120,"end":120,"host":"127.0.0.1","lag":0,"lag_seconds":0.0,"member_id":"app-7","partition":0,"topic":"orders"}],"protocol_type":"consumer","state":"Stable","type":"classic"}"#]]
             .assert_eq(&json(&lag).to_string());
     }
 }

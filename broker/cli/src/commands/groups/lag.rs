@@ -1,8 +1,12 @@
 //! Consumer lag: the records between the committed offset and the end, and the age of the first of them.
+//! The lag is 0 if only transaction markers and aborted records are left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use millrace_client::{CommittedOffset, GroupDescription, OffsetSpec, TopicPartition};
+use millrace_client::{
+    ClientError, CommittedOffset, GroupDescription, GroupDetails, GroupEpochs, LagCache, OffsetSpec,
+    TopicPartition,
+};
 use millrace_protocol::ErrorCode;
 use serde::Serialize;
 
@@ -35,6 +39,10 @@ pub(crate) struct PartitionLag {
 }
 
 impl PartitionLag {
+    fn name(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.as_str(), self.partition)
+    }
+
     /// The lag; `None` if it is unknown.
     pub(super) fn records(&self) -> Option<i64> {
         self.lag.or(self.is_deleted.then_some(0))
@@ -45,6 +53,9 @@ impl PartitionLag {
 #[derive(Debug, Clone)]
 pub(super) struct GroupLag {
     pub(super) group: GroupDescription,
+    /// The type: `classic` or `consumer`.
+    pub(super) kind: &'static str,
+    pub(super) epochs: Option<GroupEpochs>,
     pub(super) partitions: Vec<PartitionLag>,
 }
 
@@ -85,6 +96,16 @@ pub(crate) async fn partition_lags(
     session: &Session,
     group: &GroupDescription,
 ) -> Result<Vec<PartitionLag>, Failure> {
+    let mut lags = offset_differences(session, group).await?;
+    // Kafka's tool needs no permission to read, so the differences stay after an error.
+    read_lags(session, &mut lags).await;
+    Ok(lags)
+}
+
+async fn offset_differences(
+    session: &Session,
+    group: &GroupDescription,
+) -> Result<Vec<PartitionLag>, Failure> {
     let committed = committed_offsets(session, &group.group).await?;
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
     let partitions: BTreeSet<TopicPartition> = committed.keys().chain(assigned).cloned().collect();
@@ -113,35 +134,39 @@ pub(crate) async fn partition_lags(
 }
 
 /// Like [`partition_lags`], with the lag in seconds. Without a committed offset, all records count.
-pub(super) async fn group_lag(session: &Session, group: GroupDescription) -> Result<GroupLag, Failure> {
-    let mut lags = partition_lags(session, &group).await?;
-    let name = |lag: &PartitionLag| TopicPartition::new(lag.topic.as_str(), lag.partition);
-    let behind: Vec<TopicPartition> = lags.iter().filter(|lag| lag.lag != Some(0)).map(name).collect();
+pub(super) async fn group_lag(session: &Session, group: GroupDetails) -> Result<GroupLag, Failure> {
+    let mut lags = offset_differences(session, &group.description).await?;
+    let behind: Vec<_> = lags.iter().filter(|lag| lag.lag != Some(0)).map(PartitionLag::name).collect();
     let first = session.offsets(&behind, OffsetSpec::Earliest).await?;
-    let mut unread = Vec::new();
     for lag in &mut lags {
-        if let (Some(first), Some(end)) = (first.get(&name(lag)), lag.end) {
+        if let (Some(first), Some(end)) = (first.get(&lag.name()), lag.end) {
             // Retention may have deleted records after the committed offset.
-            let next = lag.committed.unwrap_or(*first).max(*first);
-            lag.lag = Some((end - next).max(0));
-            if next < end {
-                unread.push((name(lag), next));
-            }
+            lag.lag = Some((end - lag.committed.unwrap_or(*first).max(*first)).max(0));
         }
     }
-    let mut times = BTreeMap::new();
-    for (partition, time_ms) in session.admin().record_timestamps(unread).await {
-        // The age is unknown if the leader does not answer.
-        times.insert(
-            partition,
-            time_ms.or_else(|error| if error.is_retriable() { Ok(None) } else { Err(error) })?,
-        );
+    // The age is unknown if the leader does not answer.
+    if let Some(error) = read_lags(session, &mut lags).await.into_iter().find(|error| !error.is_retriable()) {
+        return Err(error.into());
     }
-    let now_ms = units::now_ms();
-    for lag in &mut lags {
-        lag.lag_seconds = lag_seconds(lag.lag, times.get(&name(lag)).copied().flatten(), now_ms);
+    Ok(GroupLag { kind: group.kind(), group: group.description, epochs: group.epochs, partitions: lags })
+}
+
+/// Looks for the first unread record of each partition, and sets the lag in records and in time. Returns the errors.
+async fn read_lags(session: &Session, lags: &mut [PartitionLag]) -> Vec<ClientError> {
+    let range = |lag: &PartitionLag| lag.end.zip(lag.lag).map_or(0..0, |(end, records)| end - records..end);
+    let unread = lags.iter().map(|lag| (lag.name(), range(lag))).collect();
+    let results = session.admin().lags(unread, &mut LagCache::default()).await;
+    let (now_ms, mut errors) = (units::now_ms(), Vec::new());
+    for (lag, result) in lags.iter_mut().zip(results) {
+        match result {
+            Ok(read) => {
+                lag.lag = lag.lag.and(Some(read.records));
+                lag.lag_seconds = lag_seconds(lag.lag, read.timestamp_ms, now_ms);
+            }
+            Err(error) => errors.push(error),
+        }
     }
-    Ok(GroupLag { group, partitions: lags })
+    errors
 }
 
 /// Zero without a lag; `None` if the record has no timestamp.

@@ -120,7 +120,7 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
     }
     let names = listings.groups.iter().map(|group| group.group.clone()).collect();
     let mut rows: Vec<Row> = listings.groups.into_iter().map(|group| (group, None)).collect();
-    for ((_, lag), (_, group)) in rows.iter_mut().zip(session.admin().describe_groups(names).await?) {
+    for ((_, lag), (_, group)) in rows.iter_mut().zip(session.admin().describe_group_details(names).await) {
         let Ok(group) = group else { continue };
         match group_lag(session, group).await {
             Ok(known) => *lag = Some(known),
@@ -164,6 +164,7 @@ fn table(rows: &[Row]) -> Table {
             left("PROTOCOL", |(group, _)| {
                 Cell::optional(Some(&group.protocol_type).filter(|name| !name.is_empty()))
             }),
+            left("TYPE", |(group, _)| Cell::optional(Some(&group.kind).filter(|name| !name.is_empty()))),
             right("MEMBERS", |(_, lag)| Cell::known(lag.as_ref().map(|lag| lag.group.members.len()))),
             right("TOPICS", |(_, lag)| Cell::known(lag.as_ref().map(topics))),
             right("LAG", |(_, lag)| match lag {
@@ -213,9 +214,9 @@ mod tests {
             row("old", "Empty", "", None),
         ];
         expect![[r#"
-            GROUP    STATE   PROTOCOL  MEMBERS  TOPICS  LAG  LAG TIME
-            billing  Stable  consumer        1       1  220    12.5 s
-            old      Empty   -               ?       ?    ?         ?
+            GROUP    STATE   PROTOCOL  TYPE     MEMBERS  TOPICS  LAG  LAG TIME
+            billing  Stable  consumer  classic        1       1  220    12.5 s
+            old      Empty   -         classic        ?       ?    ?         ?
         "#]]
         .assert_eq(&table(&rows).render(false));
         expect![[r#"{"group":"billing","lag":220,"max_lag_seconds":12.5,"members":1,"protocol_type":"consumer","state":"Stable","topics":1,"type":"classic"}"#]]

@@ -1,5 +1,5 @@
-//! Decodes the records of `__consumer_offsets` and `__cluster_metadata`, and control records, into JSON.
-//! Unknown record types are printed by number and in hexadecimal.
+//! Decodes the records of `__consumer_offsets`, `__transaction_state` and `__cluster_metadata`, and control
+//! records, into JSON. Unknown record types are printed by number and in hexadecimal.
 
 use std::path::Path;
 
@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use millrace_protocol::messages::group_records as g;
 use millrace_protocol::messages::metadata_records as m;
+use millrace_protocol::messages::transaction_records as t;
 use millrace_protocol::wire::{DecodeError, Reader};
 use millrace_protocol::{LogRecord, Message, Uuid, decode_from_bytes};
 use serde_json::{Value, json};
@@ -24,6 +25,8 @@ pub(super) enum Decoder {
     None,
     /// Records of __consumer_offsets
     Offsets,
+    /// Records of __transaction_state
+    Transactions,
     /// Records of __cluster_metadata
     Metadata,
 }
@@ -37,6 +40,7 @@ impl Decoder {
         }
         match topic_of(path).as_deref() {
             Some("__consumer_offsets") => Self::Offsets,
+            Some("__transaction_state") => Self::Transactions,
             Some("__cluster_metadata") => Self::Metadata,
             _ => Self::None,
         }
@@ -50,6 +54,7 @@ impl Decoder {
         match self {
             Self::None => None,
             Self::Offsets => Some(offsets(key, value)),
+            Self::Transactions => Some(transactions(key, value)),
             Self::Metadata => Some(metadata(value)),
         }
     }
@@ -84,28 +89,110 @@ fn or_hex(decoded: Result<Value, DecodeError>, bytes: &[u8]) -> Value {
 }
 
 /// The first two bytes of a key are the record type.
+fn record_type(key: &[u8]) -> Option<i16> {
+    key.first_chunk().map(|number| i16::from_be_bytes(*number))
+}
+
 fn offsets(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
     let Some(key) = key else { return json!({ "key": null, "value": value.map(payload::hex) }) };
-    let number = key.get(..2).map(|number| i16::from_be_bytes([number[0], number[1]]));
-    match number {
+    match record_type(key) {
         // 0 and 1 are both versions of the offset key.
-        Some(0 | 1) => json!({
-            "type": "OffsetCommit",
-            "key": or_hex(decode_key::<g::OffsetCommitKey>(key), key),
-            "value": value.map(|value| or_hex(decode_value::<g::OffsetCommitValue>(value), value)),
-        }),
-        Some(2) => json!({
-            "type": "GroupMetadata",
-            "key": or_hex(decode_key::<g::GroupMetadataKey>(key), key),
-            "value": value.map(|value| or_hex(group_metadata(value), value)),
-        }),
-        _ => json!({
-            "type": number.map_or("unknown", group_record_name),
-            "number": number,
-            "key_hex": payload::hex(key),
-            "value_hex": value.map(payload::hex),
-        }),
+        Some(0 | 1) => {
+            record::<g::OffsetCommitKey>("OffsetCommit", key, value, decode_value::<g::OffsetCommitValue>)
+        }
+        Some(2) => record::<g::GroupMetadataKey>("GroupMetadata", key, value, group_metadata),
+        Some(3) => record::<g::ConsumerGroupMetadataKey>(
+            "ConsumerGroupMetadata",
+            key,
+            value,
+            decode_value::<g::ConsumerGroupMetadataValue>,
+        ),
+        Some(4) => record::<g::ConsumerGroupPartitionMetadataKey>(
+            "ConsumerGroupPartitionMetadata",
+            key,
+            value,
+            decode_value::<g::ConsumerGroupPartitionMetadataValue>,
+        ),
+        Some(5) => record::<g::ConsumerGroupMemberMetadataKey>(
+            "ConsumerGroupMemberMetadata",
+            key,
+            value,
+            decode_value::<g::ConsumerGroupMemberMetadataValue>,
+        ),
+        Some(6) => record::<g::ConsumerGroupTargetAssignmentMetadataKey>(
+            "ConsumerGroupTargetAssignmentMetadata",
+            key,
+            value,
+            decode_value::<g::ConsumerGroupTargetAssignmentMetadataValue>,
+        ),
+        Some(7) => record::<g::ConsumerGroupTargetAssignmentMemberKey>(
+            "ConsumerGroupTargetAssignmentMember",
+            key,
+            value,
+            decode_value::<g::ConsumerGroupTargetAssignmentMemberValue>,
+        ),
+        Some(8) => record::<g::ConsumerGroupCurrentMemberAssignmentKey>(
+            "ConsumerGroupCurrentMemberAssignment",
+            key,
+            value,
+            decode_value::<g::ConsumerGroupCurrentMemberAssignmentValue>,
+        ),
+        Some(16) => record::<g::ConsumerGroupRegularExpressionKey>(
+            "ConsumerGroupRegularExpression",
+            key,
+            value,
+            decode_value::<g::ConsumerGroupRegularExpressionValue>,
+        ),
+        number => undecoded(number.map_or("unknown", group_record_name), key, value),
     }
+}
+
+fn transactions(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
+    let Some(key) = key else { return json!({ "key": null, "value": value.map(payload::hex) }) };
+    match record_type(key) {
+        Some(0) => record::<t::TransactionLogKey>("TransactionLog", key, value, transaction),
+        _ => undecoded("unknown", key, value),
+    }
+}
+
+/// Adds the name of the state (`org.apache.kafka.coordinator.transaction.TransactionState`).
+fn transaction(value: &[u8]) -> Result<Value, DecodeError> {
+    const STATES: [&str; 8] = [
+        "Empty",
+        "Ongoing",
+        "PrepareCommit",
+        "PrepareAbort",
+        "CompleteCommit",
+        "CompleteAbort",
+        "Dead",
+        "PrepareEpochFence",
+    ];
+    let mut json = decode_value::<t::TransactionLogValue>(value)?;
+    json["state"] = json!(json["transaction_status"].as_u64().and_then(|status| STATES.get(status as usize)));
+    Ok(json)
+}
+
+/// A record of a coordinator with a key of type `K`.
+fn record<K: LogRecord + ToJson>(
+    name: &str,
+    key: &[u8],
+    value: Option<&[u8]>,
+    decode: fn(&[u8]) -> Result<Value, DecodeError>,
+) -> Value {
+    json!({
+        "type": name,
+        "key": or_hex(decode_key::<K>(key), key),
+        "value": value.map(|value| or_hex(decode(value), value)),
+    })
+}
+
+fn undecoded(name: &str, key: &[u8], value: Option<&[u8]>) -> Value {
+    json!({
+        "type": name,
+        "number": record_type(key),
+        "key_hex": payload::hex(key),
+        "value_hex": value.map(payload::hex),
+    })
 }
 
 /// Keys have only one version.
@@ -152,12 +239,6 @@ fn member(member: &g::MemberMetadata, consumers: bool) -> Value {
 /// (`org.apache.kafka.coordinator.group.generated.CoordinatorRecordType`).
 fn group_record_name(number: i16) -> &'static str {
     match number {
-        3 => "ConsumerGroupMetadata",
-        4 => "ConsumerGroupPartitionMetadata",
-        5 => "ConsumerGroupMemberMetadata",
-        6 => "ConsumerGroupTargetAssignmentMetadata",
-        7 => "ConsumerGroupTargetAssignmentMember",
-        8 => "ConsumerGroupCurrentMemberAssignment",
         9 => "ShareGroupPartitionMetadata",
         10 => "ShareGroupMemberMetadata",
         11 => "ShareGroupMetadata",
@@ -165,7 +246,6 @@ fn group_record_name(number: i16) -> &'static str {
         13 => "ShareGroupTargetAssignmentMember",
         14 => "ShareGroupCurrentMemberAssignment",
         15 => "ShareGroupStatePartitionMetadata",
-        16 => "ConsumerGroupRegularExpression",
         17..=23 => "StreamsGroup",
         _ => "unknown",
     }
@@ -235,6 +315,38 @@ messages! {
     g::SubscriptionTopicPartition { topic, partitions }
     g::ConsumerProtocolAssignment { assigned_partitions, user_data }
     g::AssignmentTopicPartition { topic, partitions }
+    g::ConsumerGroupMetadataKey { group_id }
+    g::ConsumerGroupMetadataValue { epoch, metadata_hash }
+    g::ConsumerGroupPartitionMetadataKey { group_id }
+    g::ConsumerGroupPartitionMetadataValue { topics }
+    g::TopicMetadata { topic_id, topic_name, num_partitions, partition_metadata }
+    g::PartitionMetadata { partition, racks }
+    g::ConsumerGroupMemberMetadataKey { group_id, member_id }
+    g::ConsumerGroupMemberMetadataValue {
+        instance_id, rack_id, client_id, client_host, subscribed_topic_names, subscribed_topic_regex,
+        rebalance_timeout_ms, server_assignor, classic_member_metadata
+    }
+    g::ClassicMemberMetadata { session_timeout_ms, supported_protocols }
+    g::ClassicProtocol { name, metadata }
+    g::ConsumerGroupTargetAssignmentMetadataKey { group_id }
+    g::ConsumerGroupTargetAssignmentMetadataValue { assignment_epoch, assignment_timestamp }
+    g::ConsumerGroupTargetAssignmentMemberKey { group_id, member_id }
+    g::ConsumerGroupTargetAssignmentMemberValue { topic_partitions }
+    g::TopicPartition { topic_id, partitions }
+    g::ConsumerGroupCurrentMemberAssignmentKey { group_id, member_id }
+    g::ConsumerGroupCurrentMemberAssignmentValue {
+        member_epoch, previous_member_epoch, state, assigned_partitions, partitions_pending_revocation
+    }
+    g::TopicPartitions { topic_id, partitions, assignment_epochs }
+    g::ConsumerGroupRegularExpressionKey { group_id, regular_expression }
+    g::ConsumerGroupRegularExpressionValue { topics, version, timestamp }
+    t::TransactionLogKey { transactional_id }
+    t::TransactionLogValue {
+        producer_id, previous_producer_id, next_producer_id, producer_epoch, next_producer_epoch,
+        transaction_timeout_ms, transaction_status, transaction_partitions,
+        transaction_last_update_timestamp_ms, transaction_start_timestamp_ms, client_transaction_version
+    }
+    t::PartitionsSchema { topic, partition_ids }
     m::BrokerEndpoint { name, host, port, security_protocol }
     m::BrokerFeature { name, min_supported_version, max_supported_version }
 }
@@ -408,8 +520,8 @@ mod tests {
         assert_eq!((&quota["type"], &quota["hex"]), (&json!("ClientQuotaRecord"), &json!("ab")));
         let cut = Decoder::Metadata.decode(None, Some(&value[..5]), false).unwrap();
         assert!(cut["undecodable"].is_string(), "{cut}");
-        let later = Decoder::Offsets.decode(Some(&[0, 5, 1]), Some(&[2]), false).unwrap();
-        assert_eq!(later["type"], "ConsumerGroupMemberMetadata");
+        let later = Decoder::Offsets.decode(Some(&[0, 10, 1]), Some(&[2]), false).unwrap();
+        assert_eq!(later["type"], "ShareGroupMemberMetadata");
     }
 
     #[test]

@@ -50,6 +50,7 @@ pub(super) async fn run(
     let load = ProducerLoad {
         // Applications do not send in bursts, and the latency depends on how evenly the records arrive.
         burst_interval: Duration::from_micros(100),
+        transactions: None,
         timestamps,
         ..args.load.load(session, Some(args.rate), screen)?
     };

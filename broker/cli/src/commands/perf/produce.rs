@@ -114,6 +114,7 @@ impl LoadArgs {
             keys: self.keys.unwrap_or(0),
             connections: self.connections,
             warmup: self.warmup.unwrap_or(0),
+            transactions: None,
             timestamps: None,
         })
     }

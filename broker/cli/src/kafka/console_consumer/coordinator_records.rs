@@ -1,5 +1,5 @@
-//! Records of `__consumer_offsets` as JSON, like `OffsetsMessageFormatter` and
-//! `GroupMetadataMessageFormatter`.
+//! Records of `__consumer_offsets` and `__transaction_state` as JSON, like `OffsetsMessageFormatter`,
+//! `GroupMetadataMessageFormatter` and `TransactionLogMessageFormatter`.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::{Buf, Bytes};
@@ -7,6 +7,7 @@ use millrace_client::ConsumerRecord;
 use millrace_protocol::messages::group_records::{
     GroupMetadataKey, GroupMetadataValue, MemberMetadata, OffsetCommitKey, OffsetCommitValue,
 };
+use millrace_protocol::messages::transaction_records::{TransactionLogKey, TransactionLogValue};
 use millrace_protocol::wire::DecodeError;
 use millrace_protocol::{LogRecord, decode_from_bytes};
 use serde_json::{Map, Value, json};
@@ -16,6 +17,7 @@ use serde_json::{Map, Value, json};
 pub(super) enum RecordKind {
     Offsets,
     GroupMetadata,
+    Transactions,
 }
 
 /// Appends the JSON of a record, without a newline. Records of other kinds are skipped.
@@ -38,6 +40,10 @@ fn to_json(kind: RecordKind, mut key: Bytes, value: Option<Bytes>) -> Result<Opt
             let key: GroupMetadataKey = decode_from_bytes(key, 0)?;
             json!({ "group": key.group })
         }
+        (RecordKind::Transactions, TransactionLogValue::RECORD_TYPE) => {
+            let key: TransactionLogKey = decode_from_bytes(key, 0)?;
+            json!({ "transactionalId": key.transactional_id })
+        }
         _ => return Ok(None),
     };
     let value = match value {
@@ -46,6 +52,7 @@ fn to_json(kind: RecordKind, mut key: Bytes, value: Option<Bytes>) -> Result<Opt
             let version = read_i16(&mut value)?;
             let data = match kind {
                 RecordKind::Offsets => offset(decode_from_bytes(value, version)?, version),
+                RecordKind::Transactions => transaction(decode_from_bytes(value, version)?),
                 RecordKind::GroupMetadata => group(decode_from_bytes(value, version)?, version),
             };
             json!({ "version": version, "data": data })
@@ -97,6 +104,33 @@ fn member(member: &MemberMetadata, version: i16) -> Value {
         ("sessionTimeout", true, json!(member.session_timeout)),
         ("subscription", true, json!(BASE64_STANDARD.encode(&member.subscription))),
         ("assignment", true, json!(BASE64_STANDARD.encode(&member.assignment))),
+    ])
+}
+
+/// Tagged fields with their default value are left out.
+fn transaction(value: TransactionLogValue) -> Value {
+    let topics = value.transaction_partitions.map(|topics| {
+        topics
+            .iter()
+            .map(|it| json!({ "topic": it.topic, "partitionIds": it.partition_ids }))
+            .collect::<Value>()
+    });
+    fields([
+        ("producerId", true, json!(value.producer_id)),
+        ("previousProducerId", value.previous_producer_id != -1, json!(value.previous_producer_id)),
+        ("nextProducerId", value.next_producer_id != -1, json!(value.next_producer_id)),
+        ("producerEpoch", true, json!(value.producer_epoch)),
+        ("nextProducerEpoch", value.next_producer_epoch != -1, json!(value.next_producer_epoch)),
+        ("transactionTimeoutMs", true, json!(value.transaction_timeout_ms)),
+        ("transactionStatus", true, json!(value.transaction_status)),
+        ("transactionPartitions", true, json!(topics)),
+        ("transactionLastUpdateTimestampMs", true, json!(value.transaction_last_update_timestamp_ms)),
+        ("transactionStartTimestampMs", true, json!(value.transaction_start_timestamp_ms)),
+        (
+            "clientTransactionVersion",
+            value.client_transaction_version != 0,
+            json!(value.client_transaction_version),
+        ),
     ])
 }
 

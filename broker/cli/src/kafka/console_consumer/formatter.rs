@@ -16,8 +16,8 @@ const PACKAGE: &str = "org.apache.kafka.tools.consumer.";
 #[derive(Debug, Args)]
 pub(super) struct FormatterArgs {
     /// Formatter class: DefaultMessageFormatter, LoggingMessageFormatter, NoOpMessageFormatter,
-    /// OffsetsMessageFormatter or GroupMetadataMessageFormatter, with the package
-    /// org.apache.kafka.tools.consumer
+    /// OffsetsMessageFormatter, GroupMetadataMessageFormatter or TransactionLogMessageFormatter, with the
+    /// package org.apache.kafka.tools.consumer
     #[arg(
         long,
         value_name = "CLASS",
@@ -58,7 +58,7 @@ impl FormatterArgs {
 pub(super) enum Formatter {
     Fields(Box<Fields>),
     Nothing,
-    /// Records of `__consumer_offsets` as JSON.
+    /// Records of `__consumer_offsets` or `__transaction_state` as JSON.
     Coordinator(RecordKind),
 }
 
@@ -71,6 +71,7 @@ impl Formatter {
             "NoOpMessageFormatter" => Self::Nothing,
             "OffsetsMessageFormatter" => Self::Coordinator(RecordKind::Offsets),
             "GroupMetadataMessageFormatter" => Self::Coordinator(RecordKind::GroupMetadata),
+            "TransactionLogMessageFormatter" => Self::Coordinator(RecordKind::Transactions),
             _ => return Err(Failure::usage(format!("unknown formatter '{}'", args.formatter))),
         })
     }
