@@ -3,31 +3,37 @@
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
 use super::ControllerSettings;
-use crate::image::{ClusterImage, GROUP_METADATA_TOPIC};
+use crate::image::{ClusterImage, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 
-const OFFSETS_REPLICATION_FACTOR: &str = "offsets.topic.replication.factor";
+const TRANSACTION_MIN_ISR: &str = "transaction.state.log.min.isr";
 
-/// The CreateTopics entry for a topic that does not exist yet: the broker's defaults, or the `offsets.topic.*`
-/// settings for `__consumer_offsets`.
+/// The CreateTopics entry for a topic that does not exist yet: the broker's defaults, the `offsets.topic.*` settings for
+/// `__consumer_offsets`, or the `transaction.state.log.*` settings for `__transaction_state`.
 #[must_use]
 pub fn auto_created_topic(
     image: &ClusterImage,
     name: &str,
     settings: &ControllerSettings<'_>,
 ) -> CreatableTopic {
-    let name = name.to_owned();
-    if name != GROUP_METADATA_TOPIC {
-        return CreatableTopic {
-            name,
-            num_partitions: -1,
-            replication_factor: -1,
-            ..CreatableTopic::default()
-        };
-    }
+    let (prefix, compression) = match name {
+        GROUP_METADATA_TOPIC => ("offsets.topic", "producer"),
+        TRANSACTION_STATE_TOPIC => ("transaction.state.log", "uncompressed"),
+        _ => {
+            let name = name.to_owned();
+            return CreatableTopic {
+                name,
+                num_partitions: -1,
+                replication_factor: -1,
+                ..CreatableTopic::default()
+            };
+        }
+    };
     let number = |key: &str| settings.number(image, key);
-    let wanted = number(OFFSETS_REPLICATION_FACTOR);
+    let is_set = |key: &str| settings.static_configs.contains_key(key);
+    let replication_key = format!("{prefix}.replication.factor");
+    let wanted = number(&replication_key);
     // The default is 3. A cluster with fewer brokers uses fewer replicas, unless the setting is explicit.
-    let replication_factor = if settings.static_configs.contains_key(OFFSETS_REPLICATION_FACTOR) {
+    let replication_factor = if is_set(&replication_key) {
         wanted
     } else {
         wanted.min(i64::try_from(image.brokers.len()).unwrap_or(i64::MAX)).max(1)
@@ -35,16 +41,25 @@ pub fn auto_created_topic(
     let config =
         |name: &str, value: String| CreatableTopicConfig { name: name.to_owned(), value: Some(value) };
     // A topic's segment.bytes has a minimum that the broker setting lacks.
-    let segment_bytes = number("offsets.topic.segment.bytes").max(1_048_576);
+    let segment_bytes = number(&format!("{prefix}.segment.bytes")).max(1_048_576);
+    let mut configs = vec![
+        config("cleanup.policy", "compact".to_owned()),
+        config("compression.type", compression.to_owned()),
+        config("segment.bytes", segment_bytes.to_string()),
+    ];
+    if name == TRANSACTION_STATE_TOPIC {
+        configs.push(config("unclean.leader.election.enable", "false".to_owned()));
+        // With fewer replicas, the default would stop all transactions whenever a broker restarts.
+        let min_isr = number(TRANSACTION_MIN_ISR);
+        if is_set(TRANSACTION_MIN_ISR) || replication_factor > min_isr {
+            configs.push(config("min.insync.replicas", min_isr.to_string()));
+        }
+    }
     CreatableTopic {
-        name,
-        num_partitions: i32::try_from(number("offsets.topic.num.partitions")).unwrap_or(i32::MAX),
+        name: name.to_owned(),
+        num_partitions: i32::try_from(number(&format!("{prefix}.num.partitions"))).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(replication_factor).unwrap_or(i16::MAX),
         assignments: Vec::new(),
-        configs: vec![
-            config("cleanup.policy", "compact".to_owned()),
-            config("compression.type", "producer".to_owned()),
-            config("segment.bytes", segment_bytes.to_string()),
-        ],
+        configs,
     }
 }

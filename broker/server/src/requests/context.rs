@@ -2,7 +2,7 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use millrace_network::Identity;
 use millrace_protocol::ApiKey;
@@ -19,7 +19,19 @@ pub(crate) type Session = millrace_network::Session<SessionState>;
 pub(crate) struct SessionState {
     pub(super) refused_batches: RefusedBatches,
     pub(super) quotas: ConnectionQuotas,
+    pub(super) number: ConnectionNumber,
     is_forwarded: AtomicBool,
+}
+
+/// Higher for a connection that was accepted later.
+#[derive(Debug)]
+pub(super) struct ConnectionNumber(pub(super) u64);
+
+impl Default for ConnectionNumber {
+    fn default() -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(0);
+        Self(NEXT.fetch_add(1, Ordering::Relaxed))
+    }
 }
 
 impl SessionState {

@@ -1,4 +1,4 @@
-//! APIs of features that Millrace does not have yet: delegation tokens, transactions and
+//! APIs of features that Millrace does not have yet: delegation tokens and
 //! client telemetry. The responses are those of an Apache Kafka in which these features are not configured (`KafkaApis`).
 
 use millrace_protocol::ErrorCode;
@@ -15,7 +15,6 @@ use millrace_protocol::messages::expire_delegation_token::{
 use millrace_protocol::messages::get_telemetry_subscriptions::{
     GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse,
 };
-use millrace_protocol::messages::list_transactions::{ListTransactionsRequest, ListTransactionsResponse};
 use millrace_protocol::messages::push_telemetry::{PushTelemetryRequest, PushTelemetryResponse};
 use millrace_protocol::messages::renew_delegation_token::{
     RenewDelegationTokenRequest, RenewDelegationTokenResponse,
@@ -30,17 +29,6 @@ const TOKENS_NOT_ALLOWED: ErrorCode = ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_AL
 const NO_TIMESTAMP: i64 = -1;
 /// The first version of CreateDelegationToken with the requester (KIP-373).
 const FIRST_WITH_REQUESTER: i16 = 3;
-/// States that ListTransactions can filter by (`TransactionState`).
-const TRANSACTION_STATES: [&str; 8] = [
-    "Empty",
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "CompleteCommit",
-    "CompleteAbort",
-    "Dead",
-    "PrepareEpochFence",
-];
 
 /// Connections handle their logins themselves. This request arrives after the login, or on a listener without SASL.
 pub(super) fn sasl_handshake(_: &SaslHandshakeRequest) -> SaslHandshakeResponse {
@@ -104,12 +92,6 @@ pub(super) fn describe_delegation_token(
         error_code: TOKENS_NOT_ALLOWED,
         ..DescribeDelegationTokenResponse::default()
     }
-}
-
-pub(super) fn list_transactions(request: ListTransactionsRequest) -> ListTransactionsResponse {
-    let mut unknown_state_filters = request.state_filters;
-    unknown_state_filters.retain(|state| !TRANSACTION_STATES.contains(&state.as_str()));
-    ListTransactionsResponse { unknown_state_filters, ..ListTransactionsResponse::default() }
 }
 
 /// Java clients repeat this request after the interval (KIP-714; default of `ClientMetricsConfigs`).

@@ -12,8 +12,8 @@ use super::TurnedAway;
 use crate::authorization::Authorization;
 use crate::config::LiveConfig;
 use crate::controller::ControllerChannel;
-use crate::coordinators::Groups;
-use crate::lifecycle::{BrokerLifecycle, ProducerIds};
+use crate::coordinators::{Groups, Transactions};
+use crate::lifecycle::BrokerLifecycle;
 use crate::logging::LogLevels;
 use crate::metadata::{MetadataLoader, MetadataView};
 use crate::metrics::Metrics;
@@ -36,8 +36,8 @@ pub(crate) struct Services {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
-    pub(crate) producer_ids: ProducerIds,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) transactions: Arc<Transactions>,
     pub(crate) levels: LogLevels,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) connections: Arc<Connections>,

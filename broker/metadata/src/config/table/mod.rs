@@ -12,6 +12,7 @@ mod replication;
 mod sasl;
 mod tls;
 mod topic;
+mod transactions;
 
 use super::def::ConfigDef;
 
@@ -38,5 +39,6 @@ pub(super) static BROKER: &[&[ConfigDef]] = &[
     log::LOG,
     topic::TOPIC_DEFAULTS,
     groups::GROUPS,
+    transactions::TRANSACTIONS,
     replication::REPLICATION,
 ];

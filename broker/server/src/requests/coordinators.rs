@@ -1,0 +1,122 @@
+//! FindCoordinator, for groups and transactions.
+
+use std::time::Duration;
+
+use millrace_metadata::acls::{Operation, Resource};
+use millrace_metadata::image::{ClusterImage, EndpointImage, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use millrace_partitions::Fetchers;
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::find_coordinator::{
+    Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
+};
+use millrace_runtime::rate_limit::RateLimited;
+use tracing::warn;
+
+use super::context::RequestContext;
+use super::current_leader::wait_for_elections;
+use super::listener_view::ListenerView;
+use crate::coordinators::{Groups, Transactions};
+use crate::metadata::MetadataView;
+
+/// Key types.
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+/// The first version with several keys (KIP-699).
+const FIRST_WITH_KEYS: i16 = 4;
+
+static UNSUPPORTED: RateLimited = RateLimited::new(Duration::from_secs(10));
+
+/// FindCoordinator: the broker that leads the key's partition of `__consumer_offsets` or `__transaction_state`. The first request
+/// creates the topic (`KafkaApis.getCoordinator`).
+pub(super) async fn find_coordinator(
+    groups: &Groups,
+    transactions: &Transactions,
+    metadata: &MetadataView,
+    fetchers: &Fetchers,
+    context: &RequestContext,
+    request: FindCoordinatorRequest,
+) -> FindCoordinatorResponse {
+    wait_for_elections(fetchers, metadata).await;
+    let has_keys = context.api_version >= FIRST_WITH_KEYS;
+    let keys = if has_keys { request.coordinator_keys } else { vec![request.key] };
+    let check = |key: &String| match request.key_type {
+        GROUP => context.access.check(Operation::DESCRIBE, Resource::group(key)),
+        TRANSACTION => context.access.check(Operation::DESCRIBE, Resource::transactional_id(key)),
+        _ => Ok(()),
+    };
+    let allowed: Vec<_> = keys.iter().map(check).collect();
+    let image = metadata.load();
+    let is_needed = allowed.iter().any(Result::is_ok);
+    // A broker of Apache Kafka may have created the topic, and can be the coordinator.
+    let has_topic = image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some();
+    let supported = if request.key_type == TRANSACTION && is_needed && !has_topic {
+        check_transactions_supported(&image)
+    } else {
+        Ok(())
+    };
+    let image = match request.key_type {
+        GROUP if is_needed => groups.ensure_topic().await,
+        TRANSACTION if is_needed && supported.is_ok() => transactions.ensure_topic().await,
+        _ => image,
+    };
+    let view = ListenerView::new(&image, context);
+    let coordinators = keys.into_iter().zip(allowed).map(|(key, allowed)| {
+        let found = allowed.and_then(|()| match request.key_type {
+            GROUP => leader(view, GROUP_METADATA_TOPIC, groups.partition_of(&key)),
+            TRANSACTION => supported
+                .and_then(|()| leader(view, TRANSACTION_STATE_TOPIC, transactions.partition_of(&key))),
+            _ => Err(ErrorCode::INVALID_REQUEST),
+        });
+        match found {
+            Ok((node_id, endpoint)) => Coordinator {
+                key,
+                node_id,
+                host: endpoint.host.clone(),
+                port: endpoint.port.into(),
+                ..Coordinator::default()
+            },
+            Err(error_code) => {
+                Coordinator { key, node_id: -1, port: -1, error_code, ..Coordinator::default() }
+            }
+        }
+    });
+    let mut coordinators: Vec<_> = coordinators.collect();
+    if !has_keys && let Some(Coordinator { node_id, host, port, error_code, .. }) = coordinators.pop() {
+        return FindCoordinatorResponse {
+            error_code,
+            error_message: Some(error_code.message().to_owned()),
+            node_id,
+            host,
+            port,
+            ..FindCoordinatorResponse::default()
+        };
+    }
+    FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() }
+}
+
+fn leader<'a>(
+    view: ListenerView<'a>,
+    topic: &str,
+    index: Option<i32>,
+) -> Result<(i32, &'a EndpointImage), ErrorCode> {
+    let find = || {
+        let leader = view.image.topics.by_name(topic)?.partition(index?)?.leader;
+        let endpoint = if view.is_reachable(leader) { view.endpoint(leader)? } else { return None };
+        Some((leader, endpoint))
+    };
+    find().ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+}
+
+/// Fails while a broker cannot write markers, with the error that such a broker returns. Producers do not retry it.
+pub(super) fn check_transactions_supported(image: &ClusterImage) -> Result<(), ErrorCode> {
+    if image.supports_transactions() {
+        return Ok(());
+    }
+    if let Some(suppressed) = UNSUPPORTED.admit() {
+        warn!(
+            suppressed,
+            "rejecting a transactional producer: upgrade or unregister the brokers whose version has no transactions"
+        );
+    }
+    Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+}
