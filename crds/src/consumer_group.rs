@@ -208,18 +208,20 @@ pub struct ConsumerGroupStatus {
     /// Id of the group in Kafka.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub group_id: Option<String>,
-    /// State of the group by Kafka's name: Stable, Empty, PreparingRebalance or CompletingRebalance. Absent
-    /// if the group does not exist.
+    /// State of the group by Kafka's name: Stable, Empty, PreparingRebalance or CompletingRebalance, and with
+    /// group.protocol=consumer Assigning or Reconciling. Absent if the group does not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
     /// Number of members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub members: Option<i32>,
-    /// Assignment strategy of the members (partition.assignment.strategy).
+    /// Assignment strategy of the members (partition.assignment.strategy), or with group.protocol=consumer the brokers'
+    /// assignor (group.remote.assignor).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
     /// Approximate number of records between the committed offsets and the ends of the partitions; exact
-    /// when it does not change. Exact values are in the metrics.
+    /// when it does not change. A partition in which only markers of transactions and aborted records follow has no lag.
+    /// Exact values are in the metrics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_records: Option<i64>,
     /// Approximate age of the oldest unread record, in seconds; 0 if there is none.

@@ -187,7 +187,8 @@ pub struct TopicStatus {
     pub size_bytes: Option<i64>,
     /// Conditions. Ready: the topic matches the spec. FaultTolerant: False if the topic has several replicas,
     /// but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does
-    /// not restart the brokers. Paused: the annotation millrace.dev/pause: "true"
+    /// not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with
+    /// isolation.level=read_committed, and names it, its partition and its start. Paused: the annotation millrace.dev/pause: "true"
     /// stops the operator for this resource; if it is deleted meanwhile, the topic is kept.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]

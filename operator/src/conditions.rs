@@ -29,6 +29,7 @@ pub const CERTIFICATES_READY: &str = "CertificatesReady";
 pub const REPLACING_CA: &str = "ReplacingCA";
 pub const ROUTES_ACCEPTED: &str = "RoutesAccepted";
 pub const FAULT_TOLERANT: &str = "FaultTolerant";
+pub const HANGING_TRANSACTION: &str = "HangingTransaction";
 
 // Reasons that several modules use.
 pub const BROKER_ERROR: &str = "BrokerError";

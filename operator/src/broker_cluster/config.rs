@@ -9,7 +9,7 @@ use millrace_metadata::config::{UpdateMode, broker_def};
 use millrace_protocol::ErrorCode;
 
 use super::plan::roll::{MinInsyncReplicas, replicated_topics};
-use crate::kafka::cluster::{ReplicaSet, alter_configs, configs};
+use crate::kafka::cluster::{ReplicaSet, TRANSACTIONS_TOPIC, alter_configs, configs};
 use crate::kafka::configs::{ConfigChange, Configs, diff};
 use crate::kafka::{throttle, topics};
 use crate::problem::Problem;
@@ -109,4 +109,26 @@ pub async fn min_insync_replicas(
         by_topic.extend(own.map(|own| (topic, own)));
     }
     Ok(MinInsyncReplicas { default, by_topic })
+}
+
+/// Sets `min.insync.replicas` of `__transaction_state`, which the brokers set only when they create the topic. Waits until each
+/// partition has that many replicas in sync, because transactions would stop otherwise.
+pub async fn set_transactions_min_insync_replicas(
+    admin: &Admin,
+    wanted: usize,
+) -> Result<Option<ConfigChange>, ClientError> {
+    let names = || vec![TRANSACTIONS_TOPIC.to_owned()];
+    let configs = topics::configs(admin, names()).await.remove(TRANSACTIONS_TOPIC).transpose()?.flatten();
+    let Some(mut configs) = configs else { return Ok(None) };
+    let from = configs.remove(MIN_INSYNC_REPLICAS).and_then(|config| config.value);
+    let change = ConfigChange { name: MIN_INSYNC_REPLICAS.to_owned(), from, to: Some(wanted.to_string()) };
+    if change.from == change.to {
+        return Ok(None);
+    }
+    let topic = topics::describe(admin, names()).await?.remove(TRANSACTIONS_TOPIC).transpose()?.flatten();
+    if topic.is_none_or(|topic| topic.partitions.iter().any(|partition| partition.isr.len() < wanted)) {
+        return Ok(None);
+    }
+    topics::alter_configs(admin, TRANSACTIONS_TOPIC, vec![change.operation()], false).await?;
+    Ok(Some(change))
 }

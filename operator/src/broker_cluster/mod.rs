@@ -3,6 +3,7 @@
 pub mod build;
 pub mod config;
 mod execute;
+pub mod features;
 mod listeners;
 pub mod names;
 pub mod observe;

@@ -11,13 +11,14 @@ use millrace_client::{Admin, BrokerNode, ClientError, ElectionType, Move, Reassi
 use millrace_crds::{Condition, ConditionStatus, REBALANCE_ANNOTATION, REBALANCE_STOP};
 
 use super::ValidatedCluster;
-use super::build::properties::offsets_replicas;
+use super::build::properties::{offsets_replicas, transactions_min_insync_replicas, transactions_replicas};
+use super::config::set_transactions_min_insync_replicas;
 use super::plan::replicas::Replicas;
 use super::reconcile::BrokerClusterController;
 use crate::api::error::ReconcileError;
 use crate::conditions::{REBALANCING, find, is_true};
 use crate::controller::Reconciler;
-use crate::kafka::cluster::{OFFSETS_TOPIC, replica_sets};
+use crate::kafka::cluster::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, replica_sets};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::topics::count;
 use state::State;
@@ -33,7 +34,7 @@ pub(super) async fn all_replicas(admin: &Admin) -> Result<Replicas, ClientError>
 }
 
 impl Reconciler<'_, BrokerClusterController> {
-    /// After brokers were added and on request, balances the brokers. Adds replicas to `__consumer_offsets` if there were too few
+    /// After brokers were added and on request, balances the brokers. Adds replicas to the internal topics if there were too few
     /// brokers before. Also distributes partitions again after a cancelled removal. Returns the condition Rebalancing while
     /// partitions move. `is_ready` is true if all brokers run with the current spec.
     pub(super) async fn rebalance(
@@ -97,19 +98,28 @@ impl Reconciler<'_, BrokerClusterController> {
         if count(brokers.len()) < cluster.replicas {
             return Ok(waiting);
         }
-        let wanted = offsets_replicas(cluster);
-        let has_too_few = observation.replication.offsets_replicas.is_some_and(|replicas| replicas < wanted);
+        let replication = &observation.replication;
+        if replication.transactions_replicas.is_some() {
+            self.keep_transactions_min_insync_replicas(cluster, monitor).await;
+        }
+        let internal = [
+            (OFFSETS_TOPIC, replication.offsets_replicas, offsets_replicas(cluster)),
+            (TRANSACTIONS_TOPIC, replication.transactions_replicas, transactions_replicas(cluster)),
+        ];
+        let has_too_few = internal.iter().any(|(_, current, wanted)| current.is_some_and(|it| it < *wanted));
         if !is_rebalancing && !has_too_few {
             return Ok(None);
         }
         let replicas = all_replicas(monitor.admin()).await?;
-        let moves = replicas.replicate_offsets(&brokers, wanted);
-        if !moves.next.is_empty() {
-            monitor.reassign(moves.next, true).await?;
-            self.event("ReplicasChanged", format!("{OFFSETS_TOPIC} gets {wanted} replicas")).await;
-            state.plan.clear();
-            state.write_if_changed(&stored, client, cluster).await?;
-            return Ok(is_rebalancing.then(|| moving(moves.left)));
+        for (topic, _, wanted) in internal {
+            let moves = replicas.replicate(topic, &brokers, wanted);
+            if !moves.next.is_empty() {
+                monitor.reassign(moves.next, true).await?;
+                self.event("ReplicasChanged", format!("{topic} gets {wanted} replicas")).await;
+                state.plan.clear();
+                state.write_if_changed(&stored, client, cluster).await?;
+                return Ok(is_rebalancing.then(|| moving(moves.left)));
+            }
         }
         if !is_rebalancing {
             return Ok(None);
@@ -156,6 +166,25 @@ impl Reconciler<'_, BrokerClusterController> {
         };
         self.event("Rebalanced", note).await;
         Ok(None)
+    }
+
+    /// After an error, the status is written nevertheless.
+    async fn keep_transactions_min_insync_replicas(
+        &self,
+        cluster: &ValidatedCluster,
+        monitor: &ClusterMonitor,
+    ) {
+        let (admin, wanted) =
+            (monitor.admin().within(REQUEST_TIMEOUT), transactions_min_insync_replicas(cluster));
+        match set_transactions_min_insync_replicas(&admin, wanted).await {
+            Ok(Some(change)) => {
+                self.event("ConfigChanged", format!("topic {TRANSACTIONS_TOPIC}: {change}")).await
+            }
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(cluster = %self.key, %error, "cannot configure {TRANSACTIONS_TOPIC}")
+            }
+        }
     }
 }
 

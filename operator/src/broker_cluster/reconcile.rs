@@ -216,6 +216,7 @@ impl Reconciler<'_, BrokerClusterController> {
         let evictions = self.evictions(&children, monitor);
         self.execute(Vec::from_iter(evictions.change(&cluster))).await?;
 
+        self.check_image(&cluster, &children, monitor).await?;
         let (removal, voters) = self.scale(&mut cluster, &children, monitor).await?;
         let mut upgrade = self.upgrade(&mut cluster, &children).await?;
         let health = monitor.health();
@@ -245,6 +246,8 @@ impl Reconciler<'_, BrokerClusterController> {
         let is_ready = health == Health::Reachable && roll == Step::Done && children.are_ready(&cluster);
         let (problem, config) = self.apply_dynamic_configs(&cluster, &children, monitor, is_ready).await?;
         let rebalancing = self.rebalance(&cluster, monitor, is_ready && removal == Step::Done).await?;
+        let is_settled = is_ready && removal == Step::Done && voters == Step::Done;
+        let image_without_features = self.enable_features(&cluster, monitor, is_settled).await;
         let is_limited = cluster.replicas > 1 && health == Health::Reachable && self.throttle(monitor).await;
         let are_moving = rebalancing.is_some() || is_limited || matches!(removal, Step::Wait(_));
         let is_waiting = security.is_waiting();
@@ -270,7 +273,8 @@ impl Reconciler<'_, BrokerClusterController> {
             security,
             children: &children,
         };
-        let status = status(&self.status, &input, Timestamp::now());
+        let status =
+            BrokerClusterStatus { image_without_features, ..status(&self.status, &input, Timestamp::now()) };
         self.publish_events(&status).await;
         self.update_status(status).await?;
         if find(&self.status.conditions, READY).is_some_and(runs_current_spec) {

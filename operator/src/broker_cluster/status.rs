@@ -106,6 +106,7 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
             if cluster.has_plaintext() { KAFKA_PORT } else { PASSWORDS_PORT },
         )),
         image: Some(cluster.image.clone()),
+        image_without_features: before.image_without_features.clone(),
         volume_size: smallest_size(&input.children.volumes),
         listeners,
         security: input.security.status.clone(),

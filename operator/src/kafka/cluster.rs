@@ -14,6 +14,8 @@ use super::topics::{Reassignments, count, single_result};
 
 /// The topic in which groups store their offsets.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The topic in which coordinators store transactions.
+pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterObservation {
@@ -72,12 +74,14 @@ pub struct ReplicationSummary {
     /// Partitions with fewer in-sync replicas than their replication factor. Replicas that a reassignment adds are not part
     /// of the replication factor (KIP-352).
     pub under_replicated: i32,
-    /// Topics with partitions that have a single replica, except for [`OFFSETS_TOPIC`].
+    /// Topics with partitions that have a single replica, except for [`OFFSETS_TOPIC`] and [`TRANSACTIONS_TOPIC`].
     pub single_replica_topics: i32,
     /// The first of these topics.
     pub first_single_replica_topic: Option<String>,
     /// The fewest replicas of a partition of [`OFFSETS_TOPIC`], if it exists.
     pub offsets_replicas: Option<usize>,
+    /// The same for [`TRANSACTIONS_TOPIC`].
+    pub transactions_replicas: Option<usize>,
 }
 
 impl ReplicationSummary {
@@ -92,15 +96,18 @@ impl ReplicationSummary {
             one.isr.len() < one.replicas.iter().filter(|id| !adding.contains(id)).count()
         };
         let behind = partitions.iter().filter(is_under_replicated).count();
-        let (offsets, others): (Vec<_>, Vec<_>) =
-            partitions.iter().partition(|one| &*one.partition.topic == OFFSETS_TOPIC);
-        let single = others.into_iter().filter(|one| one.replicas.len() == 1);
-        let topics: BTreeSet<&str> = single.map(|one| &*one.partition.topic).collect();
+        let single = partitions.iter().filter(|one| one.replicas.len() == 1);
+        let mut topics: BTreeSet<&str> = single.map(|one| &*one.partition.topic).collect();
+        topics.retain(|topic| ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(topic));
+        let fewest_replicas = |topic: &str| {
+            partitions.iter().filter(|one| &*one.partition.topic == topic).map(|one| one.replicas.len()).min()
+        };
         Self {
             under_replicated: count(behind),
             single_replica_topics: count(topics.len()),
             first_single_replica_topic: topics.first().map(|topic| (*topic).to_owned()),
-            offsets_replicas: offsets.into_iter().map(|one| one.replicas.len()).min(),
+            offsets_replicas: fewest_replicas(OFFSETS_TOPIC),
+            transactions_replicas: fewest_replicas(TRANSACTIONS_TOPIC),
         }
     }
 }
@@ -191,12 +198,14 @@ mod tests {
             set("a", 0, &[0], &[0]),
             set("c", 0, &[0, 1], &[1]),
             set(OFFSETS_TOPIC, 0, &[0], &[0]),
+            set(TRANSACTIONS_TOPIC, 0, &[0], &[0]),
         ];
         let expected = ReplicationSummary {
             under_replicated: 1,
             single_replica_topics: 2,
             first_single_replica_topic: Some("a".into()),
             offsets_replicas: Some(1),
+            transactions_replicas: Some(1),
         };
         assert_eq!(ReplicationSummary::new(&partitions), expected);
     }

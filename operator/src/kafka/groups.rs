@@ -187,6 +187,15 @@ pub type Offsets = BTreeMap<TopicPartition, Result<i64, ClientError>>;
 
 /// Offsets of partitions. Every error names its partition.
 pub async fn list_offsets(admin: &Admin, partitions: &BTreeSet<TopicPartition>, spec: OffsetSpec) -> Offsets {
+    list_offsets_with(admin, partitions, spec, IsolationLevel::ReadUncommitted).await
+}
+
+pub(super) async fn list_offsets_with(
+    admin: &Admin,
+    partitions: &BTreeSet<TopicPartition>,
+    spec: OffsetSpec,
+    isolation: IsolationLevel,
+) -> Offsets {
     if partitions.is_empty() {
         return Offsets::new();
     }
@@ -195,7 +204,7 @@ pub async fn list_offsets(admin: &Admin, partitions: &BTreeSet<TopicPartition>, 
         ClientError::Api { .. } => error,
         error => ClientError::Usage(format!("cannot read offsets of {partition}: {}", stable_text(&error))),
     };
-    match admin.list_offsets(wanted, IsolationLevel::ReadUncommitted).await {
+    match admin.list_offsets(wanted, isolation).await {
         Ok(listed) => listed
             .into_iter()
             .map(|(partition, result)| {
@@ -217,12 +226,21 @@ async fn add_next_records(
     times: &mut RecordTimes,
 ) {
     let positions = observations.iter().flatten().flat_map(|group| &group.positions);
-    let wanted: BTreeSet<(TopicPartition, i64)> = positions
-        .filter_map(|(partition, position)| Some((partition.clone(), position.next_offset()?)))
+    let ends: BTreeMap<(TopicPartition, i64), i64> = positions
+        .filter_map(|(partition, position)| {
+            Some(((partition.clone(), position.next_offset()?), position.end))
+        })
         .collect();
-    times.update(admin, &wanted).await;
+    times.update(admin, &ends.keys().cloned().collect()).await;
+    let searched = times.search_transactions(admin, &ends).await;
     for (partition, position) in observations.iter_mut().flatten().flat_map(|group| &mut group.positions) {
-        position.next = position.next_offset().map_or(NextRecord::None, |next| times.get(partition, next));
+        let Some(offset) = position.next_offset() else { continue };
+        let next = searched.get(&(partition.clone(), offset)).copied();
+        let next = next.unwrap_or_else(|| times.get(partition, offset));
+        // Without a committed offset, a group has no lag in seconds.
+        if position.committed.is_some() || next == NextRecord::OnlyMarkers {
+            position.next = next;
+        }
     }
 }
 

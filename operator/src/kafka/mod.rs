@@ -6,6 +6,7 @@ pub mod cluster;
 pub mod configs;
 pub mod connect;
 pub mod groups;
+pub mod hanging;
 pub mod monitor;
 pub mod rates;
 pub mod record_times;

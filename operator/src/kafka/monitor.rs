@@ -15,6 +15,7 @@ use super::batch::Batcher;
 use super::cluster::{ClusterObservation, reassign};
 use super::connect::error_text;
 use super::groups::{self, GroupObservation, GroupQuery};
+use super::hanging::HangingTransaction;
 use super::record_times::RecordTimes;
 use super::throttle;
 use super::throughput::MetricsClient;
@@ -246,6 +247,11 @@ impl ClusterMonitor {
 
     pub fn topic_stats(&self, name: &str) -> TopicStats {
         self.state.lock().topics.get(name).map(|topic| topic.stats).unwrap_or_default()
+    }
+
+    /// The transactions that block partitions of a monitored topic; `None` until that is known.
+    pub fn hanging_transactions(&self, name: &str) -> Option<Vec<HangingTransaction>> {
+        self.state.lock().topics.get(name)?.hanging.clone()
     }
 
     pub async fn create_topic(&self, topic: NewTopic) -> Result<CreatedTopic, ClientError> {

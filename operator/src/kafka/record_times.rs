@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use millrace_client::{Admin, ClientError, ClusterView, Target, TopicPartition, TopicScope};
+use millrace_client::{
+    Admin, ClientError, ClusterView, IsolationLevel, Lag, LagCache, Target, TopicPartition, TopicScope,
+};
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
@@ -30,7 +32,9 @@ type PartitionOffset = (TopicPartition, i64);
 /// The first record at or after each offset.
 #[derive(Debug, Default)]
 pub struct RecordTimes {
+    /// [`NextRecord::None`] where markers, or aborted or open transactions, come first.
     records: BTreeMap<PartitionOffset, NextRecord>,
+    searches: LagCache,
 }
 
 impl RecordTimes {
@@ -41,8 +45,9 @@ impl RecordTimes {
     /// Reads the timestamps that are not known yet, from all leaders at the same time and within the time
     /// limit of `admin`.
     pub async fn update(&mut self, admin: &Admin, wanted: &BTreeSet<PartitionOffset>) {
-        self.records
-            .retain(|entry, record| wanted.contains(entry) && matches!(record, NextRecord::Timestamp(_)));
+        self.records.retain(|entry, record| {
+            wanted.contains(entry) && matches!(record, NextRecord::Timestamp(_) | NextRecord::None)
+        });
         let unread = Vec::from_iter(wanted.iter().filter(|entry| !self.records.contains_key(entry)));
         let cluster = with_topics(admin, unread.iter().map(|(partition, _)| &*partition.topic)).await;
         let mut by_leader: BTreeMap<i32, Vec<PartitionOffset>> = BTreeMap::new();
@@ -62,6 +67,28 @@ impl RecordTimes {
             }
         });
         self.records.extend(join_all(reads).await.into_iter().flatten());
+    }
+
+    /// The next records that [`Self::update`] has not found because of transactions. `ends` has the end of the partition for
+    /// each offset. Each search needs requests of its own, but none while the partition does not change.
+    pub async fn search_transactions(
+        &mut self,
+        admin: &Admin,
+        ends: &BTreeMap<PartitionOffset, i64>,
+    ) -> BTreeMap<PartitionOffset, NextRecord> {
+        let mut entries = Vec::from_iter(
+            ends.iter().filter(|(entry, _)| self.records.get(entry) == Some(&NextRecord::None)),
+        );
+        // If there are too many for one poll, each has its turn.
+        fastrand::shuffle(&mut entries);
+        let unread =
+            entries.iter().map(|((partition, offset), end)| (partition.clone(), *offset..**end)).collect();
+        let records = admin.lags(unread, &mut self.searches).await.into_iter().map(|lag| match lag {
+            Ok(Lag { records: 0, .. }) => NextRecord::OnlyMarkers,
+            Ok(Lag { timestamp_ms, .. }) => timestamp_ms.map_or(NextRecord::Pending, NextRecord::Timestamp),
+            Err(_) => NextRecord::Failed,
+        });
+        entries.into_iter().map(|(entry, _)| entry.clone()).zip(records).collect()
     }
 }
 
@@ -95,13 +122,9 @@ async fn read(
             }
             for entry in request {
                 match found.as_ref().map(|found| found.get(&entry.0)) {
-                    Ok(Some(NextRecord::Timestamp(time))) => {
-                        records.push((entry.clone(), NextRecord::Timestamp(*time)));
-                    }
+                    Ok(Some(record)) => records.push((entry.clone(), *record)),
                     // The last step: nothing larger can be requested.
-                    Ok(found) if partitions == 1 => {
-                        records.push((entry.clone(), found.copied().unwrap_or(NextRecord::Failed)));
-                    }
+                    Ok(None) if partitions == 1 => records.push((entry.clone(), NextRecord::Failed)),
                     Ok(_) => incomplete.push(entry.clone()),
                     Err(_) => records.push((entry.clone(), NextRecord::Failed)),
                 }
@@ -166,7 +189,8 @@ fn request(
         });
     }
     let topics = topics.into_values().collect();
-    FetchRequest { max_wait_ms: 0, min_bytes: 0, topics, ..FetchRequest::default() }
+    let isolation_level = IsolationLevel::ReadCommitted as i8;
+    FetchRequest { max_wait_ms: 0, min_bytes: 0, isolation_level, topics, ..FetchRequest::default() }
 }
 
 fn next_records(
@@ -197,9 +221,15 @@ fn next_records(
 
 /// `None` if the response has an error, no complete batch, or one that cannot be read.
 fn next_record(data: PartitionData, offset: i64) -> Option<NextRecord> {
-    let Some(RecordSet::Memory(bytes)) = data.records.filter(|_| data.error_code.is_ok()) else {
+    if data.error_code.is_err() {
         return None;
-    };
+    }
+    if offset >= data.last_stable_offset
+        || data.aborted_transactions.is_some_and(|aborted| !aborted.is_empty())
+    {
+        return Some(NextRecord::None);
+    }
+    let Some(RecordSet::Memory(bytes)) = data.records else { return None };
     let mut next = None;
     for batch in Batches::new(bytes).complete() {
         let batch = batch.ok().filter(|batch| batch.validate().is_ok())?;

@@ -14,11 +14,12 @@ use super::apply::{ApplyOutcome, Creation, apply};
 use super::autoscale::{Demand, Expansion, Load};
 use super::plan::{TOO_FEW_BROKERS, TopicChange};
 use super::status::{
-    REASSIGNING, StatusInput, before_creation, origin_of_existing, set_fault_tolerance, status,
+    REASSIGNING, StatusInput, before_creation, origin_of_existing, set_fault_tolerance,
+    set_hanging_transactions, status,
 };
 use super::validate::{ValidatedTopic, topic_name, validate};
 use crate::api::error::ReconcileError;
-use crate::conditions::{FAULT_TOLERANT, READY, find};
+use crate::conditions::{FAULT_TOLERANT, HANGING_TRANSACTION, READY, find, has_new_reason};
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
@@ -107,6 +108,12 @@ impl EntityResource for Topic {
         if let (Some(topic), Some(default)) = (&outcome.topic, monitor.min_insync_replicas()) {
             set_fault_tolerance(&mut status, topic, default, Timestamp::now());
         }
+        let hanging = monitor.hanging_transactions(&topic.name);
+        if let Some(hanging) = &hanging {
+            set_hanging_transactions(&mut status, hanging, Timestamp::now());
+        }
+        // The monitor does not report the end of a transaction that only an earlier operator has seen.
+        let is_unconfirmed = hanging.is_none() && find(&status.conditions, HANGING_TRANSACTION).is_some();
         reconciler.publish_events(&topic.name, &outcome, expansion.as_ref(), &status).await;
         reconciler.update_status(status).await?;
         if let Some(error) = outcome.error {
@@ -114,7 +121,7 @@ impl EntityResource for Topic {
         }
         Ok(Action::requeue(match outcome.topic {
             None if outcome.problems.is_empty() => CREATING_PERIOD,
-            _ if outcome.problems.iter().any(needs_brokers) => BROKERS_PERIOD,
+            _ if is_unconfirmed || outcome.problems.iter().any(needs_brokers) => BROKERS_PERIOD,
             _ if topic.autoscaling.is_some() => AUTOSCALING_PERIOD,
             _ => RESYNC_PERIOD,
         }))
@@ -223,6 +230,11 @@ impl EntityReconciler<'_, Topic> {
             self.event(reason, format!("topic {name}: {change}{cause}")).await;
         }
         self.warn_if_new(find(&status.conditions, FAULT_TOLERANT)).await;
+        if let Some(hanging) = find(&status.conditions, HANGING_TRANSACTION)
+            && has_new_reason(&self.status.conditions, hanging)
+        {
+            self.warn(HANGING_TRANSACTION, hanging.message.clone()).await;
+        }
         if outcome.error.is_none() {
             let ready = find(&status.conditions, READY).filter(|ready| ready.reason != REASSIGNING);
             self.warn_if_new(ready).await;

@@ -5,7 +5,11 @@ use millrace_crds::{Condition, TopicOrigin, TopicStatus};
 use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 
 use super::apply::{ApplyOutcome, Creation};
-use crate::conditions::{FAULT_TOLERANT, READY, is_false, is_true, merge_conditions, update_conditions};
+use crate::conditions::{
+    FAULT_TOLERANT, HANGING_TRANSACTION, READY, is_false, is_true, merge_conditions, rfc3339,
+    update_conditions,
+};
+use crate::kafka::hanging::HangingTransaction;
 use crate::kafka::monitor::{DisplayedStats, TopicStats};
 use crate::kafka::topics::TopicObservation;
 use crate::problem::Problem;
@@ -99,6 +103,41 @@ pub fn set_fault_tolerance(
     let warning = vec![is_false(FAULT_TOLERANT, "TooFewReplicas", message)];
     status.conditions = merge_conditions(&status.conditions, warning, status.observed_generation, now);
     status.conditions.sort_by_key(|condition| condition.type_ != READY);
+}
+
+/// Sets the condition HangingTransaction, which names the oldest one, or removes it. The message contains nothing that changes
+/// while the transactions hang.
+pub fn set_hanging_transactions(status: &mut TopicStatus, hanging: &[HangingTransaction], now: Timestamp) {
+    let Some(oldest) = hanging.iter().min_by_key(|one| (one.since_ms, one.partition)) else {
+        status.conditions.retain(|condition| condition.type_ != HANGING_TRANSACTION);
+        return;
+    };
+    let HangingTransaction { partition, first_offset, producer_id, .. } = oldest;
+    let since =
+        Timestamp::from_millisecond(oldest.since_ms).map_or_else(|_| oldest.since_ms.to_string(), rfc3339);
+    let (reason, cause) = match oldest.is_unknown {
+        true => ("UnknownToCoordinator", "no coordinator has it"),
+        false => ("TimeoutExceeded", "its coordinator has not ended it after its timeout"),
+    };
+    let others = match hanging.len() - 1 {
+        0 => String::new(),
+        others => format!("; {others} other partitions are blocked as well"),
+    };
+    // Last, because a long message is cut.
+    let id = oldest
+        .transactional_id
+        .as_ref()
+        .map(|id| format!(". Its transactional id is {id:?}"))
+        .unwrap_or_default();
+    let message = format!(
+        "a transaction of producer {producer_id} has blocked read_committed consumers of partition {partition} at offset \
+         {first_offset} since {since}, and {cause}{others}. See millrace transactions{id}"
+    );
+    let warning = vec![is_true(HANGING_TRANSACTION, reason, message)];
+    status.conditions = merge_conditions(&status.conditions, warning, status.observed_generation, now);
+    status
+        .conditions
+        .sort_by_key(|condition| (condition.type_ != READY, condition.type_ == HANGING_TRANSACTION));
 }
 
 fn origin(before: Option<TopicOrigin>, outcome: &ApplyOutcome) -> Option<TopicOrigin> {
@@ -212,6 +251,34 @@ mod tests {
         let own = Config { value: Some("1".into()), kind: ConfigType::Number };
         topic.configs.insert(MIN_INSYNC_REPLICAS.to_owned(), own);
         assert_eq!(warned(&first, &topic, 9).conditions.len(), 1);
+    }
+
+    #[test]
+    fn the_oldest_hanging_transaction_is_named_and_written_once() {
+        let outcome = outcome(Some(1));
+        let reconciled = |before: &TopicStatus, hanging: Option<&[HangingTransaction]>, second| {
+            let (mut status, now) =
+                (after(before, &outcome, TopicStats::default()), Timestamp::from_second(second).unwrap());
+            set_fault_tolerance(&mut status, outcome.topic.as_ref().unwrap(), 2, now);
+            if let Some(hanging) = hanging {
+                set_hanging_transactions(&mut status, hanging, now);
+            }
+            status
+        };
+        let hanging = [(0, 9000), (3, 5000)].map(|(partition, since_ms)| HangingTransaction {
+            partition,
+            first_offset: 40,
+            producer_id: 7,
+            transactional_id: Some("pay\n1".into()),
+            since_ms,
+            is_unknown: true,
+        });
+        let first = reconciled(&TopicStatus::default(), Some(&hanging), 60);
+        expect![[r#"a transaction of producer 7 has blocked read_committed consumers of partition 3 at offset 40 since 1970-01-01T00:00:05Z, and no coordinator has it; 1 other partitions are blocked as well. See millrace transactions. Its transactional id is "pay\n1""#]]
+            .assert_eq(&first.conditions[2].message);
+        assert_eq!(reconciled(&first, Some(&hanging), 90), first);
+        assert_eq!(reconciled(&first, None, 90), first, "after a restart of the operator");
+        assert_eq!(reconciled(&first, Some(&[]), 90).conditions, first.conditions[..2]);
     }
 
     #[test]

@@ -546,3 +546,30 @@ tests:
             exp_annotations:
               summary: clients of a/main keep exceeding their quota (producer_byte_rate)
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceclientsthrottled
+
+  - name: A broker with a late transaction names its oldest one; a long transaction that is not late is normal
+    interval: 1m
+    input_series:
+      - series: kafka_server_replicamanager_partitionswithlatetransactionscount{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0"}
+        values: 0x20 1x9 0x9
+      - series: millrace_open_transaction_age_seconds{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="orders", partition="2", producer_id="7"}
+        values: 0+60x30 stale
+      - series: millrace_open_transaction_age_seconds{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", topic="orders", partition="5", producer_id="8"}
+        values: 1x40
+      - series: kafka_server_replicamanager_partitionswithlatetransactionscount{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-1"}
+        values: 0x40
+      - series: millrace_open_transaction_age_seconds{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-1", topic="orders", partition="0", producer_id="9"}
+        values: 600x40
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: MillraceTransactionHanging
+      - eval_time: 25m
+        alertname: MillraceTransactionHanging
+        exp_alerts:
+          - exp_labels:
+              { namespace: a, app_kubernetes_io_instance: main, pod: main-broker-0, topic: orders, partition: "2", producer_id: "7", severity: critical }
+            exp_annotations:
+              summary: a transaction of producer 7 has blocked orders-2 of a/main for 25m 0s
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracetransactionhanging
+      - eval_time: 33m
+        alertname: MillraceTransactionHanging

@@ -213,7 +213,11 @@ fn observing_groups_without_members_causes_only_an_error_that_the_dashboard_igno
     assert_eq!(observe(), ["Empty", "Dead"]);
     let after = errors();
     let counted: Vec<_> = after.difference(&before).map(|line| line.split_once(' ').unwrap().0).collect();
-    assert_eq!(counted, [r#"{error="GROUP_ID_NOT_FOUND",request="DescribeGroups"}"#]);
+    assert_eq!(
+        counted,
+        ["ConsumerGroupDescribe", "DescribeGroups"]
+            .map(|api| format!(r#"{{error="GROUP_ID_NOT_FOUND",request="{api}"}}"#))
+    );
 }
 
 /// Except for metrics about the operator itself.
@@ -226,6 +230,8 @@ fn all_panels_select_a_cluster() {
             "millrace_certificate_",
             "millrace_connections_",
             "millrace_disk_",
+            "millrace_open_transaction_",
+            "millrace_transactions_",
             "millrace_throttle",
             "millrace_request_",
             "millrace_ready",

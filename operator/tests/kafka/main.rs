@@ -10,6 +10,7 @@ mod input;
 mod monitor;
 mod proxy;
 mod throttle;
+mod transactions;
 mod users;
 
 use fixture::Fixture;
@@ -41,6 +42,8 @@ const SCENARIOS: &[fn(&Fixture)] = &[
     monitor::an_interrupted_reset_is_not_applied_twice,
     monitor::only_changes_are_reported,
     monitor::record_times_are_read_after_a_poll_has_dropped_the_metadata,
+    transactions::markers_and_aborted_records_are_no_lag,
+    transactions::a_group_with_the_consumer_protocol_is_observed_and_reset,
 ];
 
 fn run_all(servers: &str) {

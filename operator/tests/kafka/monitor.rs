@@ -161,7 +161,7 @@ pub(crate) fn only_changes_are_reported(cluster: &Fixture) {
 }
 
 /// Requests of each kind that a broker has processed.
-fn requests(http: SocketAddr) -> BTreeMap<String, u64> {
+pub(crate) fn requests(http: SocketAddr) -> BTreeMap<String, u64> {
     let (_, page) = http_get(http, "/metrics");
     let counts = page.lines().filter_map(|line| {
         let line = line.strip_prefix("millrace_request_duration_seconds_count{api=\"")?;

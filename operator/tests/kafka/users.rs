@@ -3,8 +3,11 @@
 use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
-use millrace_client::Admin;
+use millrace_client::{
+    Admin, ClientError, CommittedOffset, ProducerConfig, Record, TopicPartition, TransactionalProducer,
+};
 use millrace_operator::certificates::ClientAccess;
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::metrics::now_seconds;
@@ -13,6 +16,7 @@ use millrace_operator::user::apply::{ApplyOutcome, apply, observe, remove};
 use millrace_operator::user::plan::{UserChange, UserObservation};
 use millrace_operator::user::secret::{ClientSettings, Files};
 use millrace_operator::user::validate::validate;
+use millrace_protocol::ErrorCode;
 use millrace_security::sasl::{SaltedPassword, ScramHash};
 use millrace_security::tls::{Authority, Subject};
 use millrace_tests::{Millrace, http_get, local_address, paths};
@@ -28,7 +32,7 @@ struct Secured {
     http: SocketAddr,
     runtime: Runtime,
     directory: tempfile::TempDir,
-    _broker: Millrace,
+    broker: Millrace,
 }
 
 fn authority(name: &str) -> Authority {
@@ -73,7 +77,7 @@ impl Secured {
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let admin = runtime.block_on(async { connect(&plain.to_string()).unwrap() });
-        Self { access, admin, http, runtime, directory, _broker: broker }
+        Self { access, admin, http, runtime, directory, broker }
     }
 
     /// Reconciles the User `shop/NAME` of a cluster in another namespace, and updates `secret`.
@@ -127,6 +131,7 @@ impl Secured {
 fn users_on_a_secured_broker() {
     let mut cluster = Secured::start();
     a_user_can_use_only_its_own_topics(&cluster);
+    the_example_for_streams_allows_only_its_own_transactions(&cluster);
     a_password_of_someone_else_is_replaced_or_deleted(&cluster);
     only_the_users_own_rights_are_changed_and_removed(&cluster);
     settled_users_cause_no_writes(&cluster, 4);
@@ -148,6 +153,32 @@ fn a_user_can_use_only_its_own_topics(cluster: &Secured) {
             assert!(refused.code != 0 && refused.err.contains("AUTHORIZATION_FAILED"), "{}", refused.err);
         }
     }
+}
+
+fn the_example_for_streams_allows_only_its_own_transactions(cluster: &Secured) {
+    let example = std::fs::read_to_string(paths::repository().join("charts/examples/streams.yaml")).unwrap();
+    let user: serde_json::Value = serde_yaml::from_str(example.split("---").next().unwrap()).unwrap();
+    let grants = ["consume", "produce", "acls"].map(|field| format!("{field}: {}", user["spec"][field]));
+    let mut secret = Files::new();
+    cluster.reconcile("word-count", &grants.join(", "), &mut secret);
+    cluster.broker.create_topic("orders", &[]);
+    let transaction = async |id: &str| -> Result<(), ClientError> {
+        let lines = secret["client.properties"].expose().lines().filter_map(|line| line.split_once('='));
+        let properties = lines.map(|(key, value)| (key, value.replace("\\n", "\n")));
+        let config = ProducerConfig::from_properties(properties).unwrap();
+        let mut producer = TransactionalProducer::init(config, id, Duration::from_secs(600)).await?;
+        producer.begin()?;
+        for topic in ["word-counts", "word-count-store-changelog"] {
+            producer.send(Record::to(topic)).await?;
+        }
+        producer
+            .send_offsets("word-count", &[(TopicPartition::new("orders", 0), CommittedOffset::at(0))])
+            .await?;
+        producer.commit().await
+    };
+    cluster.runtime.block_on(transaction("word-count-1")).unwrap();
+    let refused = cluster.runtime.block_on(transaction("billing-1")).unwrap_err();
+    assert_eq!(refused.code(), Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED));
 }
 
 fn a_password_of_someone_else_is_replaced_or_deleted(cluster: &Secured) {

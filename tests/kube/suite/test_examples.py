@@ -49,6 +49,13 @@ def test_user(kafka):
     assert kafka.tool("kafka-console-consumer --topic invoices-eu --from-beginning --max-messages 1") == "hello\n"
 
 
+def test_streams(kafka):
+    kafka.apply(example("streams.yaml"))
+    kafka.wait_ready("user/word-count", "topic/word-counts", deadline_s=DEADLINE_S)
+    listed = kafka.tool("kafka-acls --list --principal User:word-count")
+    assert "resourceType=TRANSACTIONAL_ID, name=word-count-, patternType=PREFIXED" in listed, listed
+
+
 def test_offset_reset(kafka):
     records = [str(number) for number in range(100)]
     read = lambda: kafka.tool("kafka-console-consumer --topic orders --group billing --from-beginning --max-messages 100").split()

@@ -197,6 +197,7 @@ def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, loc
         "spec": {"replicas": 3, "image": image, "storage": {"size": "1Gi"}},
     })  # fmt: skip
     kafka.apply(replicated(PREVIOUS_IMAGE))
+    kafka.kubectl("annotate brokercluster replicated millrace.dev/enable-features=false")
     kafka.wait_ready("brokercluster/replicated", deadline_s=90)
     bootstrap = f"replicated-bootstrap.{NAMESPACE}.svc:9092"
     run = lambda command: shell.try_run(f"{MILLRACE} {command.replace(' ', f' --bootstrap-server {bootstrap} ', 1)}")
@@ -218,6 +219,20 @@ def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, loc
             client.wait_continues()
             record_property(f"three brokers change to {image}", f"a producer waited at most {client.longest_waits(started)[0]:.1f} s")
         assert first_levels.items() <= levels().items()
+        new_levels = lambda: [levels().get(name) for name in ["transaction.version", "group.version"]]
+        assert new_levels() == ["0", "0"]
+
+        pods = lambda: {pod["metadata"]["uid"] for pod in kafka.get(brokers)["items"]}
+        running = pods()
+        kafka.kubectl("annotate brokercluster replicated millrace.dev/enable-features-")
+        until(lambda: f"the features are enabled: {levels()}", lambda: new_levels() == ["2", "1"], 90, 0.5)
+        until("there is an Event", lambda: "transaction.version=2" in dict(kafka.events("replicated")).get("FeaturesEnabled", ""))
+        kafka.apply(replicated(PREVIOUS_IMAGE))
+        kafka.wait_condition("brokercluster replicated", "Ready", "False", "ImageTooOld")
+        kafka.apply(replicated(IMAGE))
+        kafka.wait_condition("brokercluster replicated", "Ready", "True", "Ready")
+        assert pods() == running
+        client.wait_continues()
         client.finish_producing()
         has_read_all = lambda: dict(client.written()).keys() <= dict(client.read()).keys()
         until("the group has read all records", has_read_all, 60, 0.5)

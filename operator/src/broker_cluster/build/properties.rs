@@ -20,7 +20,10 @@ pub const DATA_MOUNT: &str = "/var/lib/millrace";
 /// Like the names of the other listeners of security, it is longer than a name in the spec can be.
 const OPERATOR_LISTENER: &str = "INTERNAL_OPERATOR";
 const OFFSETS_REPLICATION: &str = "offsets.topic.replication.factor";
-const OFFSETS_REPLICATION_MAX: usize = 3;
+const TRANSACTIONS_REPLICATION: &str = "transaction.state.log.replication.factor";
+const TRANSACTIONS_MIN_ISR: &str = "transaction.state.log.min.isr";
+/// Of internal topics.
+const REPLICATION_MAX: usize = 3;
 
 /// The addresses for clients outside Kubernetes, by listener and broker. Addresses that are not known yet are
 /// missing.
@@ -87,6 +90,25 @@ fn endpoints(cluster: &ValidatedCluster, broker: i32, advertised: &Advertised) -
 }
 
 pub fn properties(cluster: &ValidatedCluster, broker: i32, advertised: &Advertised) -> String {
+    let mut file = restarting_properties(cluster, broker, advertised);
+    for (name, value) in [
+        (TRANSACTIONS_REPLICATION, transactions_replicas(cluster)),
+        (TRANSACTIONS_MIN_ISR, transactions_min_insync_replicas(cluster)),
+    ] {
+        if !cluster.static_configs.contains_key(name) {
+            file.extend([name, "=", &value.to_string(), "\n"]);
+        }
+    }
+    file
+}
+
+/// The part of the file whose change restarts the brokers. The defaults for `__transaction_state` need no restart, because the
+/// operator also applies them to the existing topic.
+pub(super) fn restarting_properties(
+    cluster: &ValidatedCluster,
+    broker: i32,
+    advertised: &Advertised,
+) -> String {
     let (endpoints, has_others) = (endpoints(cluster, broker, advertised), cluster.replicas > 1);
     let list = |entry: fn(&Endpoint) -> String| Vec::from_iter(endpoints.iter().map(entry)).join(",");
     let protocols = list(|Endpoint { name, tls, .. }| match tls {
@@ -137,8 +159,29 @@ pub fn properties(cluster: &ValidatedCluster, broker: i32, advertised: &Advertis
 
 /// The number of replicas that the partitions of `__consumer_offsets` should have.
 pub fn offsets_replicas(cluster: &ValidatedCluster) -> usize {
-    let own = cluster.static_configs.get(OFFSETS_REPLICATION).and_then(|value| value.parse().ok());
-    own.unwrap_or_else(|| usize::try_from(cluster.replicas).unwrap_or(1).min(OFFSETS_REPLICATION_MAX))
+    own_number(cluster, OFFSETS_REPLICATION).unwrap_or_else(|| default_replicas(cluster))
+}
+
+/// The number of replicas that the partitions of `__transaction_state` should have.
+pub fn transactions_replicas(cluster: &ValidatedCluster) -> usize {
+    own_number(cluster, TRANSACTIONS_REPLICATION).unwrap_or_else(|| default_replicas(cluster))
+}
+
+/// `min.insync.replicas` of `__transaction_state`. With two replicas, Kafka's default of 2 would allow no broker to restart.
+pub fn transactions_min_insync_replicas(cluster: &ValidatedCluster) -> usize {
+    own_number(cluster, TRANSACTIONS_MIN_ISR).unwrap_or(if transactions_replicas(cluster) > 2 {
+        2
+    } else {
+        1
+    })
+}
+
+fn own_number(cluster: &ValidatedCluster, name: &str) -> Option<usize> {
+    cluster.static_configs.get(name)?.parse().ok()
+}
+
+fn default_replicas(cluster: &ValidatedCluster) -> usize {
+    usize::try_from(cluster.replicas).unwrap_or(1).min(REPLICATION_MAX)
 }
 
 /// The address of a broker for the others.

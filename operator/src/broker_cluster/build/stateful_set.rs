@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::super::ValidatedCluster;
 use super::super::names::{self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, headless_service, labels, selector};
-use super::properties::{Advertised, DATA_MOUNT, properties};
+use super::properties::{Advertised, DATA_MOUNT, restarting_properties};
 use super::{addresses, file_name, object, pod_additions, security};
 
 /// The annotation with the [`revision`].
@@ -256,7 +256,7 @@ fn config_hash(cluster: &ValidatedCluster, advertised: &Advertised) -> String {
     let mut digest = Digest::new(CrcAlgorithm::Crc64Nvme);
     // Brokers need only some of the controllers to find the others.
     let first = ValidatedCluster { is_created: false, ..cluster.clone() };
-    digest.update(properties(&first, 0, advertised).as_bytes());
+    digest.update(restarting_properties(&first, 0, advertised).as_bytes());
     for listener in cluster.listeners.iter().filter(|listener| !addresses::is_assigned(listener)) {
         digest.update(listener.advertised_host.as_deref().unwrap_or_default().as_bytes());
     }

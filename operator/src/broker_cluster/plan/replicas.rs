@@ -71,9 +71,14 @@ impl Replicas {
 
     /// Gives [`OFFSETS_TOPIC`] this many replicas, if there are enough brokers.
     pub fn replicate_offsets(&self, brokers: &[BrokerNode], replicas: usize) -> Moves {
-        let offsets = || self.assignments.iter().filter(|(partition, _)| &*partition.topic == OFFSETS_TOPIC);
-        let mut placement = Placement::new(brokers, offsets().map(|(_, replicas)| &**replicas));
-        let few = offsets().filter(|(_, current)| current.len() < replicas);
+        self.replicate(OFFSETS_TOPIC, brokers, replicas)
+    }
+
+    /// Gives a topic at least this many replicas, if there are enough brokers.
+    pub fn replicate(&self, topic: &str, brokers: &[BrokerNode], replicas: usize) -> Moves {
+        let of_topic = || self.assignments.iter().filter(|(partition, _)| &*partition.topic == topic);
+        let mut placement = Placement::new(brokers, of_topic().map(|(_, replicas)| &**replicas));
+        let few = of_topic().filter(|(_, current)| current.len() < replicas);
         let plan = few.filter_map(|(partition, current)| {
             Some((partition.clone(), placement.resize(current, current, replicas)?))
         });

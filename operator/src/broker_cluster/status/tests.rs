@@ -296,6 +296,7 @@ fn several_brokers_have_a_quorum_and_replicas() {
         single_replica_topics: 2,
         first_single_replica_topic: Some("orders".into()),
         offsets_replicas: Some(3),
+        transactions_replicas: None,
     };
     let status = fixture.status();
     assert_eq!((status.quorum.as_deref(), status.under_replicated_partitions), (Some("1/3"), Some(4)));

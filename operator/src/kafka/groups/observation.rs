@@ -76,22 +76,28 @@ pub enum NextRecord {
     Failed,
     /// The timestamp is read in a later poll, because there are too many large batches.
     Pending,
+    /// Only markers of transactions and aborted records follow. Consumers need not commit past them.
+    OnlyMarkers,
 }
 
 impl Position {
-    /// Records between the committed offset and the end, as Kafka's tools count them.
+    /// Records between the committed offset and the end, as Kafka's tools count them, but 0 if none can be read.
     pub fn lag(&self) -> Option<i64> {
-        self.committed.map(|committed| (self.end - committed).max(0))
+        self.committed.map(|committed| self.records_from(committed))
     }
 
     /// Records that a member would read: the lag, or the whole partition if nothing was committed.
     fn unread(&self) -> i64 {
-        self.lag().unwrap_or_else(|| (self.end - self.start).max(0))
+        self.records_from(self.committed.unwrap_or(self.start))
+    }
+
+    fn records_from(&self, offset: i64) -> i64 {
+        if self.next == NextRecord::OnlyMarkers { 0 } else { (self.end - offset).max(0) }
     }
 
     /// The offset of the next record, if there is one.
     pub(super) fn next_offset(&self) -> Option<i64> {
-        let next = self.committed?.max(self.start);
+        let next = self.committed.unwrap_or(self.start).max(self.start);
         (next < self.end).then_some(next)
     }
 }
@@ -229,6 +235,6 @@ mod tests {
     #[test]
     fn the_next_record_is_the_first_that_still_exists() {
         let next = |committed| position(committed, 7, 10, NextRecord::None).next_offset();
-        assert_eq!((next(Some(3)), next(Some(10)), next(None)), (Some(7), None, None));
+        assert_eq!((next(Some(3)), next(Some(10)), next(None)), (Some(7), None, Some(7)));
     }
 }

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::super::cluster::{self, ClusterObservation, ReplicationSummary};
 use super::super::connect::error_text;
 use super::super::groups::{self, Offsets};
+use super::super::hanging::Detector;
 use super::super::record_times::RecordTimes;
 use super::super::throughput::MetricsClient;
 use super::super::topics::{self, TopicObservation};
@@ -27,7 +28,7 @@ const PERIOD_FAILING: Duration = Duration::from_secs(1);
 /// For requests about topics and groups, which must not delay each other. What fails is requested again in
 /// the next poll.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// Sizes, disks and the brokers' metrics are read in every third poll.
+/// Sizes, disks, open transactions and the brokers' metrics are read in every third poll.
 const STATS_EVERY: u64 = 3;
 /// The replicas of this many partitions are read in every poll, because evictions depend on them. Those of more are read with the
 /// sizes, and in every poll while some are behind.
@@ -43,6 +44,7 @@ pub(super) struct Poller {
     state: Arc<Mutex<State>>,
     listener: ChangeListener,
     times: RecordTimes,
+    hanging: Detector,
     /// `None` as long as the cluster has one broker.
     replication: Option<ReplicationSummary>,
     partition_count: usize,
@@ -66,6 +68,7 @@ impl Poller {
             state,
             listener,
             times,
+            hanging: Detector::default(),
             replication: None,
             partition_count: 0,
             faults,
@@ -171,7 +174,7 @@ impl Poller {
         }
     }
 
-    async fn poll_topics(&self) {
+    async fn poll_topics(&mut self) {
         let names: Vec<String> = self.state.lock().topics.keys().cloned().collect();
         if names.is_empty() {
             return;
@@ -209,9 +212,9 @@ impl Poller {
             None => false,
         });
         let ends = groups::list_offsets(&self.admin, &partitions, OffsetSpec::Latest).await;
-        let (ends, now) = (end_offsets_by_topic(&ends), Instant::now());
+        let (sums, now) = (end_offsets_by_topic(&ends), Instant::now());
         self.update_topics(|name, topic| {
-            if let Some(end) = ends.get(name) {
+            if let Some(end) = sums.get(name) {
                 topic.records_in.sample(now, *end as f64);
                 topic.stats.is_idle = topic.stats.end_offsets == Some(*end);
                 topic.stats.end_offsets = Some(*end);
@@ -222,7 +225,15 @@ impl Poller {
         if self.polls.is_multiple_of(STATS_EVERY) {
             self.poll_sizes().await;
             self.poll_throughput().await;
+            self.poll_transactions(&ends).await;
         }
+    }
+
+    async fn poll_transactions(&mut self, ends: &Offsets) {
+        let found = self.hanging.check(&self.admin, ends, now_ms()).await;
+        self.update_topics(|name, topic| {
+            found.get(name).is_some_and(|now| topic.hanging.replace(now.clone()).unwrap_or_default() != *now)
+        });
     }
 
     /// Updates all topics, and reports those for which `update` returns `true`.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use super::super::hanging::HangingTransaction;
 use super::super::rates::{Rate, with_hysteresis};
 use super::super::topics::TopicObservation;
 use super::FAILURE_GRACE;
@@ -56,6 +57,8 @@ pub(super) struct MonitoredTopic {
     /// `None` if the topic does not exist.
     pub(super) observation: Option<Arc<TopicObservation>>,
     pub(super) stats: TopicStats,
+    /// `None` until it is known.
+    pub(super) hanging: Option<Vec<HangingTransaction>>,
     /// As last reported.
     displayed: DisplayedStats,
     pub(super) records_in: Rate,
