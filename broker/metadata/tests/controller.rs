@@ -14,7 +14,7 @@ mod reassignments;
 use common::{after, cluster, directory, producer_ids_request};
 use expect_test::expect;
 use fastrand::Rng;
-use millrace_metadata::config::ConfigMap;
+use millrace_metadata::config::{ConfigMap, GroupDefaults};
 use millrace_metadata::controller::{
     ControllerSettings, allocate_producer_ids, alter_configs, auto_created_topic, create_partitions,
     create_topics, delete_topics, incremental_alter_configs,
@@ -457,7 +457,7 @@ fn only_dynamic_broker_configs_can_be_changed() {
         (4, "abc", (SET, "log.segment.bytes", "4194304")),
         (4, "", (APPEND, "log.cleanup.policy", "compact")),
         (4, "", (APPEND, "log.segment.bytes", "4")),
-        (32, "group", (SET, "consumer.session.timeout.ms", "46000")),
+        (16, "metrics", (SET, "interval.ms", "46000")),
         (99, "what", (SET, "x", "y")),
     ] {
         let (operation, key, value) = change;
@@ -476,12 +476,61 @@ fn only_dynamic_broker_configs_can_be_changed() {
         abc: INVALID_REQUEST Node id must be an integer, but it is: abc
         : NONE
         : INVALID_CONFIG Config value append is not allowed for config key: log.segment.bytes
-        group: INVALID_REQUEST Unknown resource type GROUP
+        metrics: INVALID_REQUEST Unknown resource type CLIENT_METRICS
         what: INVALID_REQUEST Unknown resource type 99
     "#]]
     .assert_eq(&answers);
     let all = image.configs.of(ResourceType::Broker, "");
     assert_eq!(all.get("log.cleanup.policy").map(String::as_str), Some("delete,compact"));
+}
+
+#[test]
+fn group_configs_stay_within_the_limits_of_the_broker() {
+    const SESSION: &str = "consumer.session.timeout.ms";
+    let mut image = cluster(&[(1, None)]);
+    let mut answers = String::new();
+    for (name, operation, key, value) in [
+        ("g", SET, SESSION, "46000"),
+        ("g", SET, SESSION, "44999"),
+        ("g", SET, SESSION, "soon"),
+        ("g", SET, "consumer.heartbeat.interval.ms", "15001"),
+        ("g", SET, "consumer.assignment.interval.ms", "-1"),
+        ("g", APPEND, "cleanup.policy", "compact"),
+        ("g", SET, "session.timeout.ms", "46000"),
+        ("g", SET, "share.isolation.level", "read_committed"),
+        ("", SET, SESSION, "46000"),
+    ] {
+        answers += &alter(&mut image, 32, name, &[(operation, key, Some(value))]);
+    }
+    expect![[r#"
+        g: NONE
+        g: INVALID_CONFIG consumer.session.timeout.ms must be greater than or equal to group.consumer.min.session.timeout.ms
+        g: INVALID_CONFIG Invalid value soon for configuration consumer.session.timeout.ms: Not a number of type INT
+        g: INVALID_CONFIG consumer.heartbeat.interval.ms must be less than or equal to group.consumer.max.heartbeat.interval.ms
+        g: INVALID_CONFIG Invalid value -1 for configuration consumer.assignment.interval.ms: Value must be at least 0
+        g: INVALID_CONFIG Can't APPEND to key cleanup.policy because its type is not LIST.
+        g: INVALID_CONFIG Unknown group config name: session.timeout.ms
+        g: INVALID_CONFIG Configuration share.isolation.level is not supported: Millrace has no share groups
+        : INVALID_REQUEST Default group resources are not allowed.
+    "#]]
+    .assert_eq(&answers);
+
+    let (image, _) = ClusterImage::new("c").apply(&image.snapshot_records().collect::<Vec<_>>()).unwrap();
+    let own = image.configs.of(ResourceType::Group, "g");
+    let defaults = |settings: &[(&str, &str)]| {
+        GroupDefaults::resolve(&image.configs.broker_layers("1", &settings.iter().copied().collect()))
+    };
+    assert_eq!(defaults(&[]).with(own).session_timeout_ms, 46_000);
+    assert_eq!(
+        defaults(&[("group.consumer.max.session.timeout.ms", "45500")]).with(own).session_timeout_ms,
+        45_500
+    );
+    let slow = [
+        ("group.consumer.max.heartbeat.interval.ms", "50000"),
+        ("group.consumer.heartbeat.interval.ms", "46000"),
+    ];
+    let error = defaults(&slow).validate(own).unwrap_err().to_string();
+    assert_eq!(error, "consumer.session.timeout.ms must be greater than consumer.heartbeat.interval.ms");
 }
 
 #[test]
@@ -521,6 +570,21 @@ fn producer_ids_are_allocated_in_blocks_until_none_are_left() {
     assert_eq!(allocate_producer_ids(&image, &stale).reply.error_code, ErrorCode::STALE_BROKER_EPOCH);
     image.next_producer_id = i64::MAX - 10;
     assert_eq!(allocate_producer_ids(&image, &request).reply.error_code, ErrorCode::UNKNOWN_SERVER_ERROR);
+}
+
+#[test]
+fn the_transaction_topic_requires_two_replicas_only_if_one_can_fail() {
+    let shape = |brokers: usize, file: &[(&str, &str)]| {
+        let file: ConfigMap = file.iter().copied().collect();
+        let settings = ControllerSettings { node_id: 1, static_configs: &file };
+        let image = cluster(&[(1, None), (2, None), (3, None)][..brokers]);
+        let topic = auto_created_topic(&image, "__transaction_state", &settings);
+        let min_isr = topic.configs.into_iter().find(|config| config.name == "min.insync.replicas");
+        (topic.replication_factor, min_isr.and_then(|config| config.value))
+    };
+    let two = Some("2".to_owned());
+    assert_eq!([shape(1, &[]), shape(2, &[]), shape(3, &[])], [(1, None), (2, None), (3, two.clone())]);
+    assert_eq!(shape(2, &[("transaction.state.log.min.isr", "2")]), (2, two));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use millrace_tests::manual::{check_page, code_list, table};
 
 use super::table::{IGNORED, ONLY_DEFAULT, REFUSED, UnusedKeys};
-use super::{BrokerKey, ConfigDef, Validator, broker_defs, classify_broker_key, topic_defs};
+use super::{BrokerKey, ConfigDef, GROUP_KEYS, Validator, broker_defs, classify_broker_key, topic_defs};
 
 /// `extra` names the column that differs between brokers and topics, and computes its cells.
 fn settings(
@@ -39,6 +39,9 @@ fn the_page_of_settings_is_current() {
     let brokers = settings(broker_defs().filter(has_effect), ("update", |def| def.update.to_string()));
     let topics =
         settings(topic_defs(), ("broker's default", |def| code_list(def.synonyms.iter().map(|it| it.name))));
+    let row =
+        |key: &super::GroupKey| [key.name, key.default, key.min, key.max].map(|name| format!("`{name}`"));
+    let groups = table(["setting", "broker's default", "minimum", "maximum"], GROUP_KEYS.iter().map(row));
     let (ignored, only_default, refused) = (unused(IGNORED), unused(ONLY_DEFAULT), unused(REFUSED));
     let page = format!(
         "# Settings
@@ -59,6 +62,12 @@ setting of all brokers. With little memory, [some defaults are lower](../broker.
 first of the broker's defaults that is set.
 
 {topics}
+## Group settings
+
+`kafka-configs --entity-type groups` changes these for one group with the consumer protocol, also before the group \
+exists. The session timeout must be longer than the heartbeat interval.
+
+{groups}
 ## Kafka's settings without effect
 
 The broker accepts these with a warning. A name that ends with a dot matches all settings with that prefix.

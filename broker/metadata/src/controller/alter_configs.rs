@@ -11,8 +11,8 @@ use millrace_security::SecurityProtocol;
 use super::topic_name::validate_topic_name;
 use super::{ApiError, ControllerSettings, Decision};
 use crate::config::{
-    BrokerKey, ConfigDef, ConfigError, ConfigMap, ConfigType, MIN_INSYNC_REPLICAS, UpdateMode, broker_def,
-    check_key_length, classify_broker_key, topic_def, validate_topic_configs,
+    BrokerKey, ConfigDef, ConfigError, ConfigMap, ConfigType, GroupDefaults, GroupKey, MIN_INSYNC_REPLICAS,
+    UpdateMode, broker_def, check_key_length, classify_broker_key, topic_def, validate_topic_configs,
 };
 use crate::image::{ClusterImage, ResourceType};
 use crate::record::MetadataRecord;
@@ -223,6 +223,7 @@ impl<'a> Resource<'a> {
         }
         match kind {
             ResourceType::Topic => self.check_topic(&next)?,
+            ResourceType::Group => self.check_group(changes, &next)?,
             _ => self.check_broker_values(changes, &next)?,
         }
         Ok(changes
@@ -240,10 +241,10 @@ impl<'a> Resource<'a> {
             .collect())
     }
 
-    /// Only topics and brokers have settings.
+    /// Only topics, brokers and groups have settings.
     fn resource_type(&self) -> Result<ResourceType, ApiError> {
         match ResourceType::from_wire(self.kind) {
-            Some(kind @ (ResourceType::Topic | ResourceType::Broker)) => Ok(kind),
+            Some(kind @ (ResourceType::Topic | ResourceType::Broker | ResourceType::Group)) => Ok(kind),
             Some(other) => Err(invalid_request(format!("Unknown resource type {}", other.name()))),
             None => Err(invalid_request(format!("Unknown resource type {}", self.kind))),
         }
@@ -260,6 +261,19 @@ impl<'a> Resource<'a> {
             return Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message));
         }
         Ok(())
+    }
+
+    /// The group need not exist. Settings that only Kafka's controller accepts can stay, and can be deleted.
+    fn check_group(&self, changes: &[Change<'_>], next: &ConfigMap) -> Result<(), ApiError> {
+        if self.name.is_empty() {
+            return Err(invalid_request("Default group resources are not allowed."));
+        }
+        for change in changes.iter().filter(|change| change.operation != Operation::Delete) {
+            GroupKey::find(change.key).map_err(invalid_config)?;
+        }
+        let node = self.settings.node_id.to_string();
+        let layers = self.image.configs.broker_layers(&node, self.settings.static_configs);
+        GroupDefaults::resolve(&layers).validate(next).map_err(|error| invalid_config(error.to_string()))
     }
 
     /// Whether a change of the `ssl.*` setting `name` is for a broker of Kafka, or repeats the path of a file. Kafka's brokers
@@ -386,10 +400,10 @@ impl Change<'_> {
 
     fn list_def(&self, kind: ResourceType) -> Result<&'static ConfigDef, ApiError> {
         let (def, message) = match (kind, self.operation) {
-            (ResourceType::Topic, operation) => {
+            (ResourceType::Topic | ResourceType::Group, operation) => {
                 let operation = if operation == Operation::Append { "APPEND" } else { "SUBTRACT" };
                 let message = format!("Can't {operation} to key {} because its type is not LIST.", self.key);
-                (topic_def(self.key), message)
+                (topic_def(self.key).filter(|_| kind == ResourceType::Topic), message)
             }
             (_, operation) => {
                 let operation = if operation == Operation::Append { "append" } else { "subtract" };

@@ -65,6 +65,7 @@ impl LiveConfig {
         let config = config.map_err(|(key, reason)| layers.settings.error(key, &reason))?;
         warnings.extend(config.listener_warnings(config.properties.keys()));
         warnings.extend(super::tls::warnings(&config));
+        warnings.extend(config.groups.consumer.warnings());
         if config.cluster.ignores_zookeeper {
             warnings.push(format!("{OWN_CLUSTER}. {OWN_CLUSTER_HELP}"));
         }

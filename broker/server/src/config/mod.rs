@@ -4,6 +4,7 @@
 
 mod bitnami;
 mod environment;
+mod groups;
 mod inputs;
 mod listeners;
 mod live;

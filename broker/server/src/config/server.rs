@@ -16,6 +16,7 @@ use millrace_partitions::ReplicationConfig;
 use millrace_quorum::MetadataLogConfig;
 use millrace_security::SecurityProtocol;
 
+use super::groups::ConsumerGroupsConfig;
 use super::inputs::Settings;
 use super::memory::decompressed_bytes_max;
 use super::quorum::ClusterConfig;
@@ -52,6 +53,7 @@ pub(crate) struct ServerConfig {
     pub(crate) socket: SocketConfig,
     pub(crate) log: LogConfig,
     pub(crate) groups: GroupsConfig,
+    pub(crate) transactions: TransactionsConfig,
     pub(crate) replication: ReplicationConfig,
     /// The static configuration as text. Topics take their defaults from it.
     pub(crate) properties: ConfigMap,
@@ -197,6 +199,7 @@ config_struct! {
         session_timeout_min_ms: i32 = values.number("group.min.session.timeout.ms")?,
         session_timeout_max_ms: i32 = values.number("group.max.session.timeout.ms")?,
         size_max: usize = values.number("group.max.size")?,
+        consumer: ConsumerGroupsConfig = ConsumerGroupsConfig::read(values)?,
         commit_timeout: Duration = values.duration("offsets.commit.timeout.ms")?,
         offset_metadata_bytes_max: usize = values.number("offset.metadata.max.bytes")?,
         load_buffer_bytes: usize = values.number("offsets.load.buffer.size")?,
@@ -204,6 +207,18 @@ config_struct! {
         offsets_retention_check_interval: Duration = values.duration("offsets.retention.check.interval.ms")?,
         /// Kafka's number of the codec.
         offsets_compression: i8 = values.number("offsets.topic.compression.codec")?,
+    }
+}
+
+config_struct! {
+    /// Transactions.
+    TransactionsConfig(values) {
+        timeout_max_ms: i32 = values.number("transaction.max.timeout.ms")?,
+        verifies_partitions: bool = values.bool("transaction.partition.verification.enable")?,
+        id_expiration_ms: i64 = values.number("transactional.id.expiration.ms")?,
+        expiration_check_interval_ms: i64 =
+            values.number("transaction.remove.expired.transaction.cleanup.interval.ms")?,
+        load_buffer_bytes: usize = values.number("transaction.state.log.load.buffer.size")?,
     }
 }
 
@@ -293,6 +308,7 @@ impl ServerConfig {
             socket: socket(values)?,
             log: LogConfig::read(values)?,
             groups,
+            transactions: TransactionsConfig::read(values)?,
             replication: replication(values)?,
             properties: values.settings.values.clone(),
         })
@@ -436,7 +452,7 @@ impl Values<'_> {
         value.ok_or_else(|| (key, "is not true or false".to_owned()))
     }
 
-    fn number<T: TryFrom<i64>>(&self, key: &'static str) -> Result<T, InvalidSetting> {
+    pub(super) fn number<T: TryFrom<i64>>(&self, key: &'static str) -> Result<T, InvalidSetting> {
         let number = self.value(key).and_then(|value| value.as_i64());
         number.and_then(|number| T::try_from(number).ok()).ok_or_else(|| (key, "is out of range".to_owned()))
     }

@@ -1,11 +1,11 @@
-//! Settings of topics and brokers, which the controller stores, and log levels, which are local to the process.
+//! Settings of topics, brokers and groups, which the controller stores, and log levels, which are local to the process.
 
 use std::collections::{BTreeSet, HashSet};
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::config::{
-    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, NO_EFFECT, Resolved, UpdateMode, broker_def,
-    broker_defs, listener_key, may_be_secret, resolve, topic_defs,
+    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, GROUP_KEYS, GroupKey, NO_EFFECT, Resolved, UpdateMode,
+    broker_def, broker_defs, listener_key, may_be_secret, resolve, topic_defs,
 };
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_metadata::image::{ClusterImage, ResourceType};
@@ -30,6 +30,8 @@ use crate::metadata::MetadataView;
 
 /// The first version of ListConfigResources that lists more than client metrics.
 const FIRST_WITH_TYPES: i16 = 1;
+/// `DYNAMIC_GROUP_CONFIG` in Kafka's `DescribeConfigsResponse.ConfigSource`.
+const SET_ON_GROUP: i8 = 8;
 /// The order in which Kafka lists resources.
 const RESOURCE_TYPES: [ResourceType; 5] = [
     ResourceType::Group,
@@ -158,14 +160,18 @@ fn describe_resource(
             check_broker(name, config.node_id, "")?;
             Ok(loggers::describe(levels))
         }
-        // These resources have no settings here. Kafka returns an empty list, too.
         Some(ResourceType::ClientMetrics) if name.is_empty() => {
             Err(invalid("Client metrics subscription name must not be empty".to_owned()))
         }
         Some(ResourceType::Group) if name.is_empty() => {
             Err(invalid("Group name must not be empty".to_owned()))
         }
-        Some(ResourceType::ClientMetrics | ResourceType::Group) => Ok(Entries::new()),
+        Some(ResourceType::Group) => {
+            let layers = image.configs.broker_layers(&node, &config.properties);
+            Ok(describe_group(image.configs.of(ResourceType::Group, name), &layers, include))
+        }
+        // Client metrics have no settings here. Kafka returns an empty list, too.
+        Some(ResourceType::ClientMetrics) => Ok(Entries::new()),
         None => Err(invalid(format!("Unexpected resource type UNKNOWN for resource {name}"))),
     }
 }
@@ -190,6 +196,30 @@ fn describe_broker(layers: &ConfigLayers<'_>, config: &ServerConfig, include: In
     let defined = broker_defs().filter(|def| !as_set.contains(def.name));
     let defined = defined.map(|def| entry(def, resolve(def, layers), include));
     defined.chain(as_set.iter().filter_map(|name| entry_as_set(name, layers, config, include))).collect()
+}
+
+/// The settings of a group with the broker's defaults, and those that only Kafka's controller accepts.
+fn describe_group(own: &ConfigMap, layers: &ConfigLayers<'_>, include: Include) -> Entries {
+    let defaults = GROUP_KEYS.into_iter().filter_map(|key| {
+        let def = broker_def(key.default)?;
+        let default = entry(def, resolve(def, layers), include);
+        Some(DescribeConfigsResourceResult { name: key.name.to_owned(), read_only: false, ..default })
+    });
+    let unused = own.keys().filter_map(|name| {
+        let reason = GroupKey::find(name).err()?;
+        let documentation = include.documentation.then(|| format!("{NO_EFFECT}{reason}."));
+        Some(DescribeConfigsResourceResult { name: name.clone(), documentation, ..Default::default() })
+    });
+    let mut entries: Entries = defaults.chain(unused).collect();
+    for entry in &mut entries {
+        let Some(value) = own.get(&entry.name) else { continue };
+        (entry.value, entry.config_source) = (Some(value.trim().to_owned()), SET_ON_GROUP);
+        if include.synonyms {
+            let (name, value) = (entry.name.clone(), entry.value.clone());
+            entry.synonyms.insert(0, DescribeConfigsSynonym { name, value, source: SET_ON_GROUP });
+        }
+    }
+    entries
 }
 
 /// The settings that were changed at run time for all brokers.
@@ -281,7 +311,7 @@ pub(super) async fn alter_configs(
     response
 }
 
-/// IncrementalAlterConfigs. The controller changes topics and brokers; log levels change in this process
+/// IncrementalAlterConfigs. The controller changes topics, brokers and groups; log levels change in this process
 /// (`ConfigAdminManager`).
 pub(super) async fn incremental_alter_configs(
     controller: &ControllerChannel,
@@ -358,8 +388,12 @@ pub(super) fn list_config_resources(
             ResourceType::Broker | ResourceType::BrokerLogger => {
                 config_resources.extend(view.brokers().map(|(broker, _)| resource(broker.id.to_string())));
             }
-            // Groups and client metrics have no settings here.
-            ResourceType::Group | ResourceType::ClientMetrics => {}
+            ResourceType::Group => {
+                let groups = image.configs.iter().filter(|(of, ..)| *of == kind);
+                config_resources.extend(groups.map(|(_, name, _)| resource(name.to_owned())));
+            }
+            // Client metrics have no settings here.
+            ResourceType::ClientMetrics => {}
         }
     }
     ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() }

@@ -4,12 +4,15 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use millrace_protocol::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
 };
+use millrace_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use millrace_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use millrace_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use millrace_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_tests::records::{batch, produce};
@@ -61,6 +64,47 @@ pub(crate) fn describe(
         include_documentation: true,
     };
     client.request(&request, 4).results.remove(0).configs.remove(0)
+}
+
+#[test]
+fn a_group_setting_replaces_the_default_of_the_broker_and_survives_a_restart() {
+    const GROUP: i8 = 32;
+    const KEY: &str = "consumer.heartbeat.interval.ms";
+    let mut broker =
+        Millrace::start(&["group.consumer.heartbeat.interval.ms=6000", "offsets.topic.num.partitions=1"]);
+    let assert_interval = |client: &mut Connection, interval_ms: i32, sources: &[i8], listed: &[&str]| {
+        let entry = until("the broker has the value", || {
+            Some(describe(client, GROUP, "billing", KEY))
+                .filter(|it| it.value == Some(interval_ms.to_string()))
+        });
+        assert_eq!(entry.config_source, sources[0]);
+        assert_eq!(entry.synonyms.iter().map(|it| it.source).collect::<Vec<_>>(), sources);
+        let request = ListConfigResourcesRequest { resource_types: vec![GROUP] };
+        let resources = client.request(&request, 1).config_resources;
+        assert_eq!(resources.iter().map(|it| &it.resource_name).collect::<Vec<_>>(), listed);
+        let join = ConsumerGroupHeartbeatRequest {
+            group_id: "billing".to_owned(),
+            member_id: "member".to_owned(),
+            rebalance_timeout_ms: 300_000,
+            subscribed_topic_names: Some(vec!["orders".to_owned()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        let joined = until("the member joins", || {
+            client.request(&FindCoordinatorRequest { key: "billing".to_owned(), ..Default::default() }, 0);
+            Some(client.request(&join, 1)).filter(|it| it.error_code.is_ok())
+        });
+        assert_eq!(joined.heartbeat_interval_ms, interval_ms);
+    };
+    let mut client = broker.connect();
+    assert_eq!(alter(&mut client, GROUP, "billing", SET, KEY, "100").0, ErrorCode::INVALID_CONFIG);
+    assert_eq!(alter(&mut client, GROUP, "billing", SET, KEY, "7000").0, ErrorCode::NONE);
+    broker.process.kill();
+    broker.restart();
+    let mut client = broker.connect();
+    assert_interval(&mut client, 7000, &[8, 4, 5], &["billing"]);
+    assert_eq!(alter(&mut client, GROUP, "billing", DELETE, KEY, "").0, ErrorCode::NONE);
+    assert_interval(&mut client, 6000, &[4, 5], &[]);
 }
 
 #[test]

@@ -1,8 +1,13 @@
 //! Broker settings of consumer groups and of `__consumer_offsets`.
 
-use super::super::def::ConfigType::{Int, Long, Short};
-use super::super::def::Validator::{Any, AtLeast, Between};
-use super::super::def::{ConfigDef, broker};
+use super::super::def::ConfigType::{Int, List, Long, Short, String};
+use super::super::def::Validator::{Any, AtLeast, Between, Custom};
+use super::super::def::{ConfigDef, UpdateMode, broker};
+use super::super::value::ConfigValue;
+
+fn is_one_of(value: &ConfigValue, allowed: &[&str]) -> bool {
+    value.elements().all(|element| allowed.iter().any(|name| name.eq_ignore_ascii_case(element)))
+}
 
 pub(super) static GROUPS: &[ConfigDef] = &[
     broker(
@@ -32,7 +37,117 @@ pub(super) static GROUPS: &[ConfigDef] = &[
         Int,
         Some("2147483647"),
         AtLeast(1),
-        "Maximum number of members of a group. Further members are rejected with GROUP_MAX_SIZE_REACHED.",
+        "Maximum number of members of a classic group. Further members are rejected with GROUP_MAX_SIZE_REACHED.",
+    ),
+    broker(
+        "group.coordinator.rebalance.protocols",
+        List,
+        Some("classic,consumer,streams"),
+        Custom {
+            rule: "{name} must be classic, and any of consumer, share and streams",
+            check: |value| {
+                is_one_of(value, &["classic", "consumer", "share", "streams"])
+                    && value.elements().any(|name| name.eq_ignore_ascii_case("classic"))
+            },
+        },
+        "The protocols that groups may use. Millrace has classic and consumer, and ignores the others.",
+    ),
+    broker(
+        "group.consumer.session.timeout.ms",
+        Int,
+        Some("45000"),
+        AtLeast(1),
+        "A member of a group with the consumer protocol is removed after this time without a heartbeat.",
+    ),
+    broker(
+        "group.consumer.min.session.timeout.ms",
+        Int,
+        Some("45000"),
+        AtLeast(1),
+        "Smallest consumer.session.timeout.ms that a group may have.",
+    ),
+    broker(
+        "group.consumer.max.session.timeout.ms",
+        Int,
+        Some("60000"),
+        AtLeast(1),
+        "Largest consumer.session.timeout.ms that a group may have.",
+    ),
+    broker(
+        "group.consumer.heartbeat.interval.ms",
+        Int,
+        Some("5000"),
+        AtLeast(1),
+        "Time between the heartbeats of a member of a group with the consumer protocol.",
+    ),
+    broker(
+        "group.consumer.min.heartbeat.interval.ms",
+        Int,
+        Some("5000"),
+        AtLeast(1),
+        "Smallest consumer.heartbeat.interval.ms that a group may have.",
+    ),
+    broker(
+        "group.consumer.max.heartbeat.interval.ms",
+        Int,
+        Some("15000"),
+        AtLeast(1),
+        "Largest consumer.heartbeat.interval.ms that a group may have.",
+    ),
+    broker(
+        "group.consumer.assignment.interval.ms",
+        Int,
+        Some("1000"),
+        AtLeast(0),
+        "Least time between two computations of the assignment of a group with the consumer protocol.",
+    )
+    .dynamic(UpdateMode::ClusterWide),
+    broker(
+        "group.consumer.min.assignment.interval.ms",
+        Int,
+        Some("0"),
+        AtLeast(0),
+        "Smallest consumer.assignment.interval.ms that a group may have.",
+    ),
+    broker(
+        "group.consumer.max.assignment.interval.ms",
+        Int,
+        Some("15000"),
+        AtLeast(0),
+        "Largest consumer.assignment.interval.ms that a group may have.",
+    ),
+    broker(
+        "group.consumer.max.size",
+        Int,
+        Some("2147483647"),
+        AtLeast(1),
+        "Maximum number of members of a group with the consumer protocol.",
+    ),
+    broker(
+        "group.consumer.assignors",
+        List,
+        Some("uniform,range"),
+        Any,
+        "The assignors that members may select with group.remote.assignor: uniform, range or both. The first \
+         is the default.",
+    ),
+    broker(
+        "group.consumer.migration.policy",
+        String,
+        Some("bidirectional"),
+        Custom {
+            rule: "{name} must be bidirectional, upgrade, downgrade or disabled",
+            check: |value| is_one_of(value, &["bidirectional", "upgrade", "downgrade", "disabled"]),
+        },
+        "Whether a group with members may change from the classic protocol to the consumer protocol (upgrade), \
+         and back (downgrade).",
+    ),
+    broker(
+        "group.consumer.regex.refresh.interval.ms",
+        Int,
+        Some("600000"),
+        AtLeast(10_000),
+        "How often the regular expressions of subscriptions are matched again, so that changed ACLs apply.",
     ),
     broker(
         "offsets.commit.timeout.ms",

@@ -26,12 +26,20 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
         names: &["sasl."],
     },
     UnusedKeys {
-        reason: "transactions are not supported yet",
-        names: &["add.partitions.to.txn.", "transaction.", "transactional.id.expiration.ms"],
+        reason: "the transaction coordinator has a timer for each transaction, and holds requests until the previous one ends",
+        names: &["add.partitions.to.txn.", "transaction.abort.timed.out.transaction.cleanup.interval.ms"],
     },
     UnusedKeys {
-        reason: "only the classic group protocol is supported yet, and its coordinator needs no tuning",
-        names: &["group.consumer.", "group.coordinator.", "group.share.", "group.streams.", "share."],
+        reason: "two-phase commits are not supported yet",
+        names: &["transaction.two.phase.commit.enable"],
+    },
+    UnusedKeys {
+        reason: "the group coordinator needs no tuning",
+        names: &["group.consumer.", "group.coordinator."],
+    },
+    UnusedKeys {
+        reason: "share groups and streams groups are not supported yet",
+        names: &["group.share.", "group.streams.", "share."],
     },
     UnusedKeys {
         reason: "tiered storage is not supported yet",

@@ -1,0 +1,162 @@
+//! The settings of a single group of the consumer protocol (Kafka's `GroupConfig`). The broker has a default, a minimum and a
+//! maximum for each.
+
+use super::def::ConfigDef;
+use super::lookup::broker_def;
+use super::resolve::{ConfigLayers, ConfigMap, effective};
+use super::value::ConfigError;
+
+/// A setting of a group, and the broker's settings that belong to it.
+#[derive(Debug, Clone, Copy)]
+pub struct GroupKey {
+    /// Name, such as `consumer.session.timeout.ms`.
+    pub name: &'static str,
+    /// The broker setting with the default value.
+    pub default: &'static str,
+    /// The broker setting with the smallest value.
+    pub min: &'static str,
+    /// The broker setting with the largest value.
+    pub max: &'static str,
+}
+
+/// All settings of a group, in the order of the fields of [`GroupConfig`].
+pub const GROUP_KEYS: [GroupKey; 3] = [
+    GroupKey {
+        name: "consumer.session.timeout.ms",
+        default: "group.consumer.session.timeout.ms",
+        min: "group.consumer.min.session.timeout.ms",
+        max: "group.consumer.max.session.timeout.ms",
+    },
+    GroupKey {
+        name: "consumer.heartbeat.interval.ms",
+        default: "group.consumer.heartbeat.interval.ms",
+        min: "group.consumer.min.heartbeat.interval.ms",
+        max: "group.consumer.max.heartbeat.interval.ms",
+    },
+    GroupKey {
+        name: "consumer.assignment.interval.ms",
+        default: "group.consumer.assignment.interval.ms",
+        min: "group.consumer.min.assignment.interval.ms",
+        max: "group.consumer.max.assignment.interval.ms",
+    },
+];
+
+impl GroupKey {
+    /// The setting of this name.
+    ///
+    /// # Errors
+    /// If there is none.
+    pub fn find(name: &str) -> Result<Self, String> {
+        GROUP_KEYS.into_iter().find(|key| key.name == name).ok_or_else(|| match name.split_once('.') {
+            Some((kind @ ("share" | "streams"), _)) => {
+                format!("Configuration {name} is not supported: Millrace has no {kind} groups")
+            }
+            _ => format!("Unknown group config name: {name}"),
+        })
+    }
+
+    /// The value that a group has set, if any. The type and the validator are those of the broker's default.
+    fn own(&self, own: &ConfigMap) -> Result<Option<i32>, ConfigError> {
+        let Some((text, def)) = own.get(self.name).zip(broker_def(self.default)) else { return Ok(None) };
+        let value = ConfigDef { name: self.name, ..*def }.parse(text)?;
+        Ok(value.as_i64().and_then(|value| value.try_into().ok()))
+    }
+}
+
+/// The effective settings of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GroupConfig {
+    /// A member without a heartbeat for this long is removed.
+    pub session_timeout_ms: i32,
+    /// The time between the heartbeats of a member.
+    pub heartbeat_interval_ms: i32,
+    /// The least time between two computations of the assignment.
+    pub assignment_interval_ms: i32,
+}
+
+/// A broker's values for one of [`GROUP_KEYS`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Bounds {
+    default: i32,
+    min: i32,
+    max: i32,
+}
+
+/// A broker's defaults and limits for the settings of groups.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct GroupDefaults([Bounds; 3]);
+
+impl GroupDefaults {
+    /// Reads them from the settings of a broker.
+    #[must_use]
+    pub fn resolve(layers: &ConfigLayers<'_>) -> Self {
+        let number = |name| {
+            let value = broker_def(name).and_then(|def| effective(def, layers)?.as_i64());
+            value.and_then(|value| value.try_into().ok()).unwrap_or_default()
+        };
+        Self(GROUP_KEYS.map(|key| Bounds {
+            default: number(key.default),
+            min: number(key.min),
+            max: number(key.max),
+        }))
+    }
+
+    /// Checks the rules between the broker's settings (`GroupCoordinatorConfig`).
+    ///
+    /// # Errors
+    /// Two settings that contradict each other, and the reason.
+    pub fn check(&self) -> Result<(), ([&'static str; 2], String)> {
+        for (key, Bounds { default, min, max }) in GROUP_KEYS.into_iter().zip(self.0) {
+            for (keys, low, high) in
+                [([key.min, key.default], min, default), ([key.default, key.max], default, max)]
+            {
+                if low > high {
+                    return Err((keys, format!("{}, {low}, must not be above {}, {high}", keys[0], keys[1])));
+                }
+            }
+        }
+        let [session, heartbeat, _] = self.0.map(|bounds| bounds.default);
+        if heartbeat >= session {
+            let keys = [GROUP_KEYS[1].default, GROUP_KEYS[0].default];
+            return Err((keys, format!("{}, {heartbeat}, must be below {}, {session}", keys[0], keys[1])));
+        }
+        Ok(())
+    }
+
+    /// Checks the values that a group has set.
+    ///
+    /// # Errors
+    /// With the message of Kafka's `GroupConfig.validate`.
+    pub fn validate(&self, own: &ConfigMap) -> Result<(), ConfigError> {
+        let conflict =
+            |name, rule, other| Err(ConfigError::Conflict(format!("{name} must be {rule} {other}")));
+        for (key, bounds) in GROUP_KEYS.into_iter().zip(self.0) {
+            match key.own(own)? {
+                Some(value) if value < bounds.min => {
+                    return conflict(key.name, "greater than or equal to", key.min);
+                }
+                Some(value) if value > bounds.max => {
+                    return conflict(key.name, "less than or equal to", key.max);
+                }
+                _ => {}
+            }
+        }
+        let config = self.with(own);
+        if config.session_timeout_ms <= config.heartbeat_interval_ms {
+            return conflict(GROUP_KEYS[0].name, "greater than", GROUP_KEYS[1].name);
+        }
+        Ok(())
+    }
+
+    /// The effective settings of a group that has set `own`. As in Kafka, values are clamped: the controller that accepted them
+    /// may have had other limits.
+    #[must_use]
+    pub fn with(&self, own: &ConfigMap) -> GroupConfig {
+        let [session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms] =
+            std::array::from_fn(|index| {
+                let Bounds { default, min, max } = self.0[index];
+                GROUP_KEYS[index].own(own).ok().flatten().unwrap_or(default).max(min).min(max)
+            });
+        GroupConfig { session_timeout_ms, heartbeat_interval_ms, assignment_interval_ms }
+    }
+}
