@@ -1,8 +1,9 @@
 //! Support code for end-to-end tests: brokers as child processes, client connections and records. It does not
-//! depend on the broker's crates, except for the protocol.
+//! depend on the broker's crates, except for the protocol and the client.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod background_client;
+pub mod bank;
 mod cluster;
 mod connection;
 mod http;
@@ -13,6 +14,7 @@ pub mod paths;
 mod pki;
 mod ports;
 mod process;
+mod raw_producer;
 pub mod records;
 mod waiting;
 
@@ -25,4 +27,5 @@ pub use millrace::Millrace;
 pub use pki::Pki;
 pub use ports::{free_port, free_ports, local_address};
 pub use process::Process;
+pub use raw_producer::RawProducer;
 pub use waiting::{DEADLINE, until, until_within};

@@ -6,7 +6,10 @@ use std::process::Command;
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use millrace_tests::{Connection, Millrace, http_get, local_address, metric, paths, records, until};
+use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use millrace_tests::{
+    Connection, Millrace, RawProducer, http_get, local_address, metric, paths, records, until,
+};
 use serde_json::{Value, json};
 
 const USERS: &str = "sasl.scram.initial.users=SCRAM-SHA-512=[name=admin,password=admin-pw];\
@@ -57,6 +60,7 @@ fn a_user_sees_only_what_it_may_describe_or_read() {
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users=User:ANONYMOUS;User:admin",
             "offsets.topic.num.partitions=1",
+            "transaction.state.log.num.partitions=1",
             "group.initial.rebalance.delay.ms=0",
             "http.records.enable=true",
             SCRAM,
@@ -123,6 +127,29 @@ fn a_user_sees_only_what_it_may_describe_or_read() {
     assert_eq!(json("shop", "/api/records?topic=orders")["records"][0]["value"], "orders");
     assert_eq!(json("shop", "/api/topic?name=returns")["may_read"], false);
     assert_eq!(by("shop", "GET /api/records?topic=returns").0, 403);
+
+    for topic in ["orders", "returns"] {
+        RawProducer::init(&[plain], &format!("secret-{topic}"), topic).begin().write("open", 0);
+    }
+    let open = |user, topic| json(user, &format!("/api/topic?name={topic}"))["transactions"].take();
+    until("the transactions are shown", || {
+        let is_shown = |topic| open("admin", topic)[0]["transactional_id"] == format!("secret-{topic}");
+        (is_shown("orders") && is_shown("returns")).then_some(())
+    });
+    assert_eq!((&open("shop", "orders")[0]["first_offset"], open("shop", "returns")), (&json!(3), json!([])));
+    let join = ConsumerGroupHeartbeatRequest {
+        group_id: "billing".to_owned(),
+        member_id: "secret".to_owned(),
+        rebalance_timeout_ms: 300_000,
+        subscribed_topic_names: Some(vec!["orders".to_owned(), "secret".to_owned()]),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    until("the member has both topics", || {
+        broker.connect().request(&join, 1);
+        (json("admin", "/api/group?name=billing")["members"][0]["partitions"] == 2).then_some(())
+    });
+    assert_eq!(json("shop", "/api/group?name=billing")["members_hidden"], true);
 
     run(plain, "kafka-acls --add --allow-principal User:shop --operation Describe --cluster");
     assert!(json("shop", "/api/status")["process"].is_object());

@@ -6,7 +6,9 @@ use millrace_client::{Admin, Client, ClientConfig, CommittedOffset, TopicPartiti
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
 use millrace_tests::manual::{check_page, metrics_table, table};
-use millrace_tests::{Cluster, Connection, Millrace, Pki, http_get, local_address, records, until};
+use millrace_tests::{
+    Cluster, Connection, Millrace, Pki, RawProducer, http_get, local_address, records, until,
+};
 
 use crate::TEST;
 
@@ -83,6 +85,8 @@ fn the_page_of_metrics_is_current() {
         };
         cluster.brokers.iter().any(produce).then_some(())
     });
+    let brokers: Vec<_> = cluster.brokers.iter().map(|broker| broker.address).collect();
+    RawProducer::init(&brokers, "open", "orders").begin().write("b", 0);
     // The metric for errors exists after the first one.
     let response = records::produce(&mut cluster.broker(1).connect(), "missing", records::batch(&[b"a"]));
     assert!(response.error_code.is_err(), "{response:?}");

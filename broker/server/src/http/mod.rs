@@ -1,5 +1,6 @@
 //! The HTTP listener for the status page, health checks, metrics and log levels. It also serves while the broker starts.
 
+mod fetcher;
 mod login;
 mod metrics;
 mod page;
@@ -34,7 +35,7 @@ use self::metrics::{RecordTimes, scrape};
 pub(crate) use self::page::{Page, creating_topic, program};
 use crate::authorization::{Access, Authorization};
 use crate::config::LiveConfig;
-use crate::coordinators::Groups;
+use crate::coordinators::{Groups, Transactions};
 use crate::logging::LogLevels;
 use crate::metadata::MetadataView;
 use crate::metrics::Metrics;
@@ -50,6 +51,7 @@ pub(crate) struct Sources {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) transactions: Arc<Transactions>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) connections: Arc<Connections>,
     pub(crate) cpu_pool: CpuPool,
@@ -150,13 +152,13 @@ fn is_behind(partition: &PartitionImage, broker: i32) -> bool {
 async fn get_metrics(State(state): State<HttpState>) -> Response {
     let mut record_times = Arc::clone(&state.record_times).lock_owned().await;
     if let Some(sources) = state.sources.get() {
-        record_times.read_remote_ends(sources).await;
+        record_times.read_remote(sources).await;
     }
-    let text = blocking::run(move || {
+    let body = blocking::run(move || {
         scrape(&state.metrics, &mut record_times, state.sources.get().map(|sources| &**sources))
     });
-    match text.await {
-        Ok(text) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
+    match body.await {
+        Ok(body) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], body).into_response(),
         Err(reason) => {
             error!("cannot collect metrics: {reason}");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()

@@ -194,6 +194,35 @@ fn internal_topics_have_no_series_for_each_partition() {
     assert_eq!(sample(&metrics, "kafka_server_replicamanager_leadercount"), Some(3.0));
 }
 
+#[test]
+fn the_metrics_of_many_groups_are_complete_although_they_are_streamed() {
+    let (broker, http) = start();
+    broker.create_partitions("wide", 50, &[]);
+    commit(&broker, "group-0", "wide", 0);
+    let partition = |partition_index| OffsetCommitRequestPartition { partition_index, ..Default::default() };
+    let topic =
+        OffsetCommitRequestTopic { name: "wide".to_owned(), partitions: (0..50).map(partition).collect() };
+    let mut client = broker.connect();
+    for group in 0..60 {
+        let request = OffsetCommitRequest {
+            group_id: format!("group-{group}"),
+            generation_id_or_member_epoch: -1,
+            topics: vec![topic.clone()],
+            ..Default::default()
+        };
+        until("the commit succeeds", || {
+            client.request(&request, 8).topics[0].partitions[0].error_code.is_ok().then_some(())
+        });
+    }
+    let chunked = get(http, "/metrics").1;
+    assert!(chunked.ends_with("\r\n0\r\n\r\n"), "the last chunk is empty");
+    let text: String = chunked.split("\r\n").skip(1).step_by(2).collect();
+    for (name, series) in [("members", 60), ("lag", 3000), ("lag_sum", 60), ("group_lag_seconds", 3000)] {
+        assert_eq!(text.matches(&format!("# TYPE kafka_consumergroup_{name} ")).count(), 1, "{name}");
+        assert_eq!(text.matches(&format!("\nkafka_consumergroup_{name}{{")).count(), series, "{name}");
+    }
+}
+
 /// Commits an offset for a group without members.
 pub(crate) fn commit(broker: &Millrace, group: &str, topic: &str, offset: i64) {
     let partition =

@@ -46,6 +46,15 @@ impl std::fmt::Write for Escaped<'_> {
 }
 
 impl Exposition {
+    /// For more series of a family that an earlier piece of text has started.
+    pub(super) const fn continuing(family: &'static str) -> Self {
+        Self { text: String::new(), family }
+    }
+
+    pub(super) const fn size_bytes(&self) -> usize {
+        self.text.len()
+    }
+
     /// Starts a family of gauges.
     pub(super) fn start_gauge(&mut self, name: &'static str, help: &str) {
         self.start_family(name, help, "gauge");

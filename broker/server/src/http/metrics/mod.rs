@@ -7,15 +7,19 @@ mod partitions;
 mod quorum;
 mod tls;
 mod tokens;
+mod transactions;
 
+use std::convert::Infallible;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use axum::body::Body;
 use prometheus::TextEncoder;
 
 use self::exposition::{Exposition, Labels};
-pub(super) use self::lag::Lookup;
+use self::groups::GroupMetrics;
 pub(crate) use self::lag::RecordTimes;
+pub(super) use self::lag::{Lag, Lookup, RemoteSearches, Search, has_transactions};
 pub(super) use self::partitions::min_insync;
 use crate::http::Sources;
 use crate::metrics::Metrics;
@@ -23,13 +27,16 @@ use millrace_partitions::Partitions;
 use millrace_partitions::TopicMetrics;
 use millrace_runtime::clock::now_ms;
 
+/// With more groups and committed offsets, the response is sent in chunks. Smaller ones keep their `Content-Length`.
+const STREAMED_ABOVE: usize = 2000;
+
 /// Returns all metrics. `sources` is `None` while the broker starts. Blocks on the disk.
 pub(super) fn scrape(
     metrics: &Metrics,
     record_times: &mut RecordTimes,
     sources: Option<&Sources>,
-) -> prometheus::Result<String> {
-    let mut text = TextEncoder::new().encode_to_string(&metrics.registry().gather())?;
+) -> prometheus::Result<Body> {
+    let text = TextEncoder::new().encode_to_string(&metrics.registry().gather())?;
     let mut exposition = Exposition::default();
     build_info(&mut exposition);
     exposition.write_gauge(
@@ -38,6 +45,7 @@ pub(super) fn scrape(
         i32::from(metrics.is_ready()),
     );
     topics(&mut exposition, metrics);
+    let mut groups = GroupMetrics::default();
     if let Some(sources) = sources {
         broker(&mut exposition, sources);
         tls::write_metrics(&mut exposition, sources);
@@ -55,18 +63,15 @@ pub(super) fn scrape(
             &sources.config.load(),
             sources.quorum.is_active(),
         );
-        let summaries = sources.groups.snapshot();
-        groups::write_metrics(
-            &mut exposition,
-            &summaries,
-            &sources.partitions,
-            record_times,
-            &image.cluster_id,
-            now_ms(),
-        );
+        transactions::write_metrics(&mut exposition, sources, now_ms());
+        groups = GroupMetrics::read(sources, record_times, now_ms());
     }
-    text.push_str(&exposition.into_text());
-    Ok(text)
+    let size = groups.size();
+    let pieces = [text, exposition.into_text()].into_iter().chain(groups);
+    if size <= STREAMED_ABOVE {
+        return Ok(pieces.collect::<String>().into());
+    }
+    Ok(Body::from_stream(futures_util::stream::iter(pieces.map(Ok::<_, Infallible>))))
 }
 
 fn build_info(exposition: &mut Exposition) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_metadata::config::{effective, topic_def};
 use millrace_metadata::image::{ClusterImage, PartitionImage, is_internal_topic};
-use millrace_partitions::{Partition, Partitions};
+use millrace_partitions::{FetchIsolation, Partition, Partitions};
 
 use super::exposition::{Exposition, Labels};
 use crate::config::ServerConfig;
@@ -45,7 +45,7 @@ impl Row<'_> {
 /// Name, description and value of a gauge with one series per partition.
 type Family = (&'static str, &'static str, fn(&Row<'_>) -> i64);
 
-const FAMILIES: [Family; 10] = [
+const FAMILIES: [Family; 11] = [
     ("kafka_topic_partition_current_offset", "Offset of the next record.", |row| {
         row.partition.high_watermark()
     }),
@@ -72,6 +72,11 @@ const FAMILIES: [Family; 10] = [
         "kafka_cluster_partition_underminisr",
         "1 if there are fewer in-sync replicas than min.insync.replicas, so that writes with acks=all fail.",
         |row| row.is_under_min_isr().into(),
+    ),
+    (
+        "kafka_cluster_partition_laststableoffsetlag",
+        "Offsets that consumers with read_committed cannot read yet, because a transaction is open.",
+        |row| (row.partition.high_watermark() - row.partition.upper_bound(FetchIsolation::LastStable)).max(0),
     ),
 ];
 

@@ -32,15 +32,19 @@ pub(crate) fn creating_topic(produce: String, settings: &ServerConfig) -> String
     }
 }
 
-/// The command that writes the first records through this broker, or through another one if this node is only a
-/// controller. `None` if no broker runs.
+/// The command that writes the first records. `None` if no broker runs.
 pub(super) fn first_records(image: &ClusterImage, settings: &ServerConfig) -> Option<String> {
+    let address = bootstrap_server(image, settings)?;
+    Some(creating_topic(format!("{} produce greetings -b {address}", program()), settings))
+}
+
+/// The address of this broker, or of another one if this node is only a controller. `None` if no broker runs.
+pub(super) fn bootstrap_server(image: &ClusterImage, settings: &ServerConfig) -> Option<String> {
     let brokers = image.brokers.values().filter(|broker| !broker.fenced);
     let broker = brokers.min_by_key(|broker| broker.id != settings.node_id)?;
     let endpoints = broker.endpoints.iter();
     let endpoint =
         endpoints.min_by_key(|endpoint| endpoint.name == settings.cluster.inter_broker_listener)?;
     let (host, port) = (&endpoint.host, endpoint.port);
-    let address = if host.contains(':') { format!("'[{host}]:{port}'") } else { format!("{host}:{port}") };
-    Some(creating_topic(format!("{} produce greetings -b {address}", program()), settings))
+    Some(if host.contains(':') { format!("'[{host}]:{port}'") } else { format!("{host}:{port}") })
 }

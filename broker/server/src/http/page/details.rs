@@ -3,17 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
-use bytes::Bytes;
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{GROUP_METADATA_TOPIC, ResourceType};
-use millrace_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
-use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
-use millrace_protocol::wire::Reader;
-use millrace_protocol::{ErrorCode, Message};
+use millrace_protocol::ErrorCode;
 use millrace_runtime::clock::now_ms;
 use serde_json::{Value, json};
 
 use super::may_describe_topic;
+use super::members::Description;
 use super::status::is_offline;
 use super::view::{Commit, View, commits};
 use crate::authorization::Access;
@@ -49,8 +46,11 @@ pub(super) fn topic(sources: &Sources, view: &View, name: &str, access: &Access)
     });
     let may_see_settings = access.allows(Operation::DESCRIBE_CONFIGS, Resource::topic(name));
     let settings = image.configs.of(ResourceType::Topic, name).iter().filter(|_| may_see_settings);
+    let transactions = view.transactions.iter().filter(|transaction| &*transaction.topic == name);
+    let transactions = transactions.filter_map(|it| it.to_json(sources, access, now_ms())).take(ROWS_MAX);
     Some(json!({
         "name": name,
+        "transactions": transactions.collect::<Vec<_>>(),
         "may_read": access.allows(Operation::READ, Resource::topic(name)),
         "partition_count": topic.partition_count(),
         "partitions": partitions.collect::<Vec<_>>(),
@@ -63,29 +63,28 @@ pub(super) fn topic(sources: &Sources, view: &View, name: &str, access: &Access)
 struct Position {
     /// Index of the member that the partition is assigned to.
     member: Option<usize>,
+    /// Index of the member that has it when the group is stable.
+    target: Option<usize>,
     committed: Option<Commit>,
 }
 
 /// A group and its offsets, from this broker if it is the coordinator, otherwise from the view.
-fn find_group(
-    sources: &Sources,
-    view: &View,
-    name: &str,
-) -> Result<(DescribedGroup, Vec<Commit>), ErrorCode> {
+fn find_group(sources: &Sources, view: &View, name: &str) -> Result<(Description, Vec<Commit>), ErrorCode> {
     let local = sources.groups.read(name, |shard| {
         let offsets = shard.committed_state().offsets(name).map(commits);
-        (shard.describe_group(name, DESCRIBE_GROUPS_VERSION), offsets.unwrap_or_default())
+        let group = match shard.describe_consumer_group(name) {
+            group if group.error_code.is_ok() => Description::Consumer(group),
+            _ => Description::Classic(shard.describe_group(name, DESCRIBE_GROUPS_VERSION)),
+        };
+        (group, offsets.unwrap_or_default())
     });
     if let Ok((group, commits)) = local {
-        return if group.error_code.is_ok() { Ok((group, commits)) } else { Err(group.error_code) };
+        return if group.error_code().is_ok() { Ok((group, commits)) } else { Err(group.error_code()) };
     }
     if let Some(group) = view.groups.get(name)
         && let Some(described) = &group.described
     {
-        return Ok((
-            DescribedGroup { group_state: group.state.clone(), ..described.clone() },
-            group.commits.clone(),
-        ));
+        return Ok((described.clone(), group.commits.clone()));
     }
     let coordinator = view.image.topics.by_name(GROUP_METADATA_TOPIC).and_then(|topic| {
         Some(topic.partition(i32::try_from(partition_for(name, topic.partitions.len())).ok()?)?.leader)
@@ -106,10 +105,21 @@ pub(super) fn group(
     access: &Access,
 ) -> Result<Value, ErrorCode> {
     let (group, commits) = find_group(sources, view, name)?;
+    let mut members = group.members();
+    // As ConsumerGroupDescribe, which refuses such a group.
+    let mut assigned = members.iter().flat_map(|member| member.partitions.iter().chain(&member.target));
+    let is_hidden = matches!(group, Description::Consumer(_))
+        && assigned.any(|(topic, _)| !may_describe_topic(access, topic));
+    if is_hidden {
+        members.clear();
+    }
     let mut positions: BTreeMap<(String, i32), Position> = BTreeMap::new();
-    for (at, member) in group.members.iter().enumerate() {
-        for partition in assigned_partitions(member) {
-            positions.entry(partition).or_default().member = Some(at);
+    for (at, member) in members.iter().enumerate() {
+        for partition in &member.partitions {
+            positions.entry(partition.clone()).or_default().member = Some(at);
+        }
+        for partition in &member.target {
+            positions.entry(partition.clone()).or_default().target = Some(at);
         }
     }
     for commit in commits {
@@ -120,8 +130,8 @@ pub(super) fn group(
     let now_ms = now_ms();
     let mut lag_by_member: HashMap<usize, Option<i64>> = HashMap::new();
     let mut partitions: Vec<(i64, Value)> = Vec::with_capacity(positions.len());
-    for ((topic, index), Position { member, committed }) in positions {
-        let lag = committed.as_ref().and_then(|commit| view.lag(sources, lookup, commit, now_ms));
+    for ((topic, index), Position { member, target, committed }) in positions {
+        let lag = committed.as_ref().and_then(|commit| Some(view.lag(sources, lookup, commit, now_ms)?.0));
         let records = lag.map_or(0, |lag| lag.records);
         if let Some(member) = member {
             let sum = lag_by_member.entry(member).or_insert(Some(0));
@@ -131,6 +141,7 @@ pub(super) fn group(
             "topic": topic,
             "partition": index,
             "member": member,
+            "moves_to": target.filter(|_| target != member),
             "committed": committed.as_ref().map(|committed| committed.offset),
             "last_commit_ms": committed.as_ref().and_then(|committed| committed.time_ms),
             "end": view.log(&topic, index).map(|log| log.end),
@@ -140,38 +151,26 @@ pub(super) fn group(
         partitions.push((records, row));
     }
     partitions.sort_by_key(|(lag, _)| Reverse(*lag));
-    let members = group.members.iter().enumerate().take(ROWS_MAX).map(|(at, member)| {
+    let members = members.iter().enumerate().take(ROWS_MAX).map(|(at, member)| {
         json!({
-            "id": member.member_id,
-            "client": member.client_id,
-            "host": member.client_host.trim_start_matches('/'),
-            "instance": member.group_instance_id,
-            "partitions": assigned_partitions(member).count(),
+            "id": member.id,
+            "client": member.client,
+            "host": member.host.trim_start_matches('/'),
+            "instance": member.instance,
+            "partitions": member.partitions.len(),
             "lag": lag_by_member.get(&at).copied().unwrap_or(Some(0)),
         })
     });
+    let [_, state, assignor] = group.names();
     Ok(json!({
         "name": name,
-        "state": group.group_state,
-        "protocol": group.protocol_data,
-        "member_count": group.members.len(),
+        "type": group.kind(),
+        "state": state,
+        "protocol": assignor,
+        "members_hidden": is_hidden,
+        "member_count": group.member_count(),
         "members": members.collect::<Vec<_>>(),
         "partition_count": partitions.len(),
         "partitions": partitions.into_iter().take(ROWS_MAX).map(|(_, row)| row).collect::<Vec<_>>(),
     }))
-}
-
-/// The partitions that a member has been assigned; none if it is not a consumer. Decoded as version 0, which is a
-/// prefix of all later versions.
-fn assigned_partitions(member: &DescribedGroupMember) -> impl Iterator<Item = (String, i32)> {
-    let decode = |bytes: Bytes| {
-        let mut reader = Reader::new(bytes);
-        reader.read_i16().ok().filter(|version| *version >= 0)?;
-        ConsumerProtocolAssignment::decode(&mut reader, 0).ok()
-    };
-    let topics = decode(member.member_assignment.clone()).map(|assignment| assignment.assigned_partitions);
-    topics.into_iter().flatten().flat_map(|assigned| {
-        let topic = assigned.topic;
-        assigned.partitions.into_iter().map(move |index| (topic.clone(), index))
-    })
 }

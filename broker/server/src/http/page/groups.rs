@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use millrace_coordinator::GroupState;
@@ -29,6 +30,7 @@ const TOPICS_SHOWN: usize = 2;
 #[derive(Debug, Clone)]
 pub(super) struct GroupRow {
     pub(super) name: Arc<str>,
+    kind: &'static str,
     state: String,
     members: usize,
     /// Topics with committed offsets, and the lag in each.
@@ -39,6 +41,8 @@ pub(super) struct GroupRow {
     unknown_partitions: usize,
     /// Age of the first record that is not committed, if it is known.
     seconds: Option<f64>,
+    /// Whether its next record in some partition belongs to a transaction that has been open for too long.
+    is_blocked: bool,
     /// Known only if this broker is the coordinator.
     last_commit_ms: Option<i64>,
     /// Records per second that the group has committed, and that producers have written to the same partitions.
@@ -58,6 +62,8 @@ pub(super) enum Cause {
     FallingBehind,
     /// There are members, but the offsets do not advance.
     Stalled,
+    /// The members wait for an open transaction.
+    Blocked,
     Rebalancing,
     NoMembers,
     /// No members, and no commit for a day.
@@ -76,6 +82,7 @@ impl Cause {
             Self::CatchingUp => "catching-up",
             Self::FallingBehind => "falling-behind",
             Self::Stalled => "stalled",
+            Self::Blocked => "blocked",
             Self::Rebalancing => "rebalancing",
             Self::NoMembers => "no-members",
             Self::Unused => "unused",
@@ -85,7 +92,7 @@ impl Cause {
 
     /// Whether the group needs attention.
     pub(super) const fn is_problem(self) -> bool {
-        matches!(self, Self::FallingBehind | Self::Stalled | Self::NoMembers)
+        matches!(self, Self::FallingBehind | Self::Stalled | Self::Blocked | Self::NoMembers)
     }
 
     /// Whether it is not known if the group needs attention.
@@ -93,6 +100,9 @@ impl Cause {
         matches!(self, Self::NotMeasured | Self::Unknown)
     }
 }
+
+/// Topic, partition and offset at which consumers have had to wait for too long.
+type Blocked<'a> = HashSet<(&'a str, i32, i64)>;
 
 /// All groups of a view, the one that is furthest behind first. May read from the disk.
 pub(super) fn rows(
@@ -102,9 +112,11 @@ pub(super) fn rows(
     rates: Option<Rates<'_>>,
     now_ms: i64,
 ) -> Vec<GroupRow> {
+    let blocking = view.transactions.iter().filter(|transaction| transaction.is_problem(now_ms));
+    let blocked: Blocked<'_> = blocking.map(|it| (&*it.topic, it.index, it.first_offset)).collect();
     let groups = view.groups.values();
     let mut rows: Vec<_> =
-        groups.map(|group| GroupRow::read(group, sources, view, lookup, rates, now_ms)).collect();
+        groups.map(|group| GroupRow::read(group, sources, view, &blocked, lookup, rates, now_ms)).collect();
     rows.sort_by_key(|group| {
         let tenths = group.seconds.map_or(0, |seconds| (seconds * 10.0) as i64);
         let is_unused = group.cause(now_ms) == Cause::Unused;
@@ -118,12 +130,15 @@ impl GroupRow {
         group: &Group,
         sources: &Sources,
         view: &View,
+        blocked: &Blocked<'_>,
         lookup: &mut Lookup<'_>,
         rates: Option<Rates<'_>>,
         now_ms: i64,
     ) -> Self {
         let mut row = Self {
             name: Arc::clone(&group.name),
+            kind: group.kind,
+            is_blocked: false,
             state: group.state.clone(),
             members: group.members,
             topics: Vec::new(),
@@ -136,11 +151,12 @@ impl GroupRow {
         for commits in group.commits.chunk_by(|commit, next| commit.topic == next.topic) {
             let mut topic_lag = 0;
             for commit in commits {
-                let Some(lag) = view.lag(sources, lookup, commit, now_ms) else {
+                let Some((lag, next)) = view.lag(sources, lookup, commit, now_ms) else {
                     row.unknown_partitions +=
                         usize::from(view.partition(&commit.topic, commit.index).is_some());
                     continue;
                 };
+                row.is_blocked |= blocked.contains(&(&*commit.topic, commit.index, next));
                 topic_lag += lag.records;
                 row.lag = Some(row.lag.unwrap_or(0) + lag.records);
                 if let Some(seconds) = lag.seconds.filter(|_| lag.records > 0) {
@@ -176,6 +192,7 @@ impl GroupRow {
             topics,
             lag,
             seconds: None,
+            is_blocked: false,
             last_commit_ms: None,
             rates: None,
             ..self.clone()
@@ -197,6 +214,7 @@ impl GroupRow {
             (None, _) => Cause::NoOffsets,
             (Some(0), _) => Cause::CaughtUp,
             _ if self.state != GroupState::Stable.name() => Cause::Rebalancing,
+            _ if self.is_blocked => Cause::Blocked,
             _ if seconds < LAG_SECONDS_NORMAL => Cause::KeepingUp,
             (_, Some((0.0, _))) if seconds > STALLED_AFTER_SECONDS => Cause::Stalled,
             (_, Some((read, written))) if read > written => Cause::CatchingUp,
@@ -210,6 +228,7 @@ impl GroupRow {
         topics.sort_by_key(|(_, lag)| Reverse(*lag));
         json!({
             "name": &*self.name,
+            "type": self.kind,
             "state": self.state,
             "members": self.members,
             "topics": topics.iter().take(TOPICS_SHOWN).map(|(name, _)| &**name).collect::<Vec<_>>(),
@@ -237,6 +256,8 @@ mod tests {
     fn group() -> GroupRow {
         GroupRow {
             name: "g".into(),
+            kind: "classic",
+            is_blocked: false,
             state: "Stable".to_owned(),
             members: 3,
             topics: vec![("t".into(), 1000)],
@@ -256,6 +277,7 @@ mod tests {
             (GroupRow { rates: Some((20.0, 10.0)), ..group() }, Cause::CatchingUp),
             (GroupRow { rates: Some((0.0, 10.0)), ..group() }, Cause::Stalled),
             (GroupRow { rates: Some((0.0, 10.0)), seconds: Some(3.0), ..group() }, Cause::KeepingUp),
+            (GroupRow { rates: Some((0.0, 10.0)), is_blocked: true, ..group() }, Cause::Blocked),
             (GroupRow { rates: None, ..group() }, Cause::NotMeasured),
             (GroupRow { state: "PreparingRebalance".to_owned(), ..group() }, Cause::Rebalancing),
             (GroupRow { members: 0, state: "Empty".to_owned(), ..group() }, Cause::NoMembers),

@@ -5,11 +5,13 @@ mod brokers;
 mod commands;
 mod details;
 mod groups;
+mod members;
 mod problems;
 mod records;
 mod remote;
 mod sample;
 mod status;
+mod transactions;
 mod view;
 mod writes;
 
@@ -128,7 +130,7 @@ pub(super) async fn take_samples(state: HttpState) {
     loop {
         interval.tick().await;
         let Some(sources) = state.sources.get().cloned() else { continue };
-        let sample = blocking::run(move || Sample::take(&sources, &sources.groups.snapshot())).await;
+        let sample = blocking::run(move || Sample::take(&sources)).await;
         state.page.history.lock().push(sample);
         if let Ok(mut cache) = state.page.cache.try_lock()
             && cache.status.as_ref().is_some_and(|cached| cached.expires.elapsed() > UNUSED_AFTER)
@@ -197,18 +199,20 @@ async fn read_status(state: &HttpState, sources: Arc<Sources>) -> Arc<Status> {
         let reports = remote::reports(&sources, &image).await;
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
         let mut view = blocking::in_place(|| View::new(&sources, image, reports));
-        view.fetch_times(&sources, previous.as_ref().map(|status| &status.view)).await;
+        let previous_view = previous.as_ref().map(|status| &status.view);
+        view.search_remote(&sources, previous_view).await;
+        view.transactions = transactions::find(&sources, &view, previous_view).await;
         let history = page.history.lock().clone();
         blocking::run(move || {
             let started = Instant::now();
             let Cache { record_times, rates, status: cached } = &mut *cache;
-            let local = (Sample::take(&sources, &sources.groups.snapshot()), history);
+            let local = (Sample::take(&sources), history);
             let previous = previous.as_ref().map(|status| &status.view);
             let cluster = if view.is_cluster() { rates.update(&view, previous, &local.0) } else { None };
-            let mut lookup = record_times.start_scrape();
+            let mut lookup = record_times.start_scrape(&view.image);
             let status = Arc::new(Status::read(&sources, view, &local, cluster.as_ref(), &mut lookup));
-            let timestamps = lookup.timestamps;
-            record_times.finish_scrape(timestamps);
+            let searches = lookup.searches;
+            record_times.finish_scrape(searches);
             let age_max = STATUS_AGE_MAX
                 .max(started.elapsed() * STATUS_COST_FACTOR)
                 .max(SLOW_STATUS_AGE_MAX.min(slowest * STATUS_COST_FACTOR));
@@ -265,7 +269,8 @@ async fn get_group(
     let summary = status.group(&query.name, &access);
     let cache = Arc::clone(&state.page.cache).lock_owned().await;
     let group = blocking::run(move || {
-        details::group(&sources, &status.view, &mut cache.record_times.start_scrape(), &query.name, &access)
+        let mut lookup = cache.record_times.start_scrape(&status.view.image);
+        details::group(&sources, &status.view, &mut lookup, &query.name, &access)
     });
     match group.await {
         Ok(mut group) => {

@@ -153,7 +153,8 @@ function cause(group, now) {
     "catching-up": `Catches up in about ${duration(left)}: ${rates}`,
     "falling-behind": `Falls behind: ${rates}`,
     stalled: `Does not advance: ${plural(group.members, "member")}${commit ? `, ${commit}` : ""}`,
-    rebalancing: "Rebalancing: waits for members to join again",
+    blocked: "Waits for an open transaction",
+    rebalancing: group.type === "consumer" ? "Rebalancing: partitions move between members" : "Rebalancing: waits for members to join again",
     "no-members": `No consumer is running${commit ? `, ${commit}` : ""}`,
     unknown: `Not known: no offsets from the leader of ${plural(group.unknown_partitions, "partition")}`,
     unused: `Not in use${commit ? `, ${commit}` : ""}`,
@@ -163,6 +164,9 @@ function cause(group, now) {
 function answer(level, text, detail) {
   return h("li", null, h("span", { class: `dot ${level}` }), h("div", null, h("strong", null, text), " ", h("span", { class: "muted" }, detail)));
 }
+
+const problem = ({ level, what, help, command }) =>
+  h("div", { class: `problem ${level}` }, h("strong", null, what), h("div", null, help), command && h("pre", null, command));
 
 const isCluster = (status) => status.brokers.some((broker) => broker.id !== status.node);
 
@@ -198,7 +202,7 @@ function answers(status) {
   }[worst];
   return [
     h("ul", { class: "answers", role: "status" }, answer(worst, ...health), answer(...groupsAnswer(status.groups))),
-    status.problems.map(({ level, what, help }) => h("div", { class: `problem ${level}` }, h("strong", null, what), h("div", null, help))),
+    status.problems.map(problem),
   ];
 }
 
@@ -333,6 +337,15 @@ function overview(status) {
 
 const heading = (kind, name) => [h("p", { class: "path" }, h("a", { href: "#" }, "Overview"), " / ", kind), h("h1", null, name)];
 
+/** The oldest open transaction of each partition. */
+function transactionTable(transactions) {
+  if (transactions.length === 0) return null;
+  const columns = [["Partition"], ["Transactional id"], ["Producer", "number wide"], ["First offset", "number wide"], ["Open for", "number"]];
+  const shown = { rows: transactions.slice(0, view.partitions), found: transactions.length };
+  const rows = shown.rows.map((row) => [`${row.partition}`, [`${row.partition}`, row.transactional_id ?? "–", `${row.producer_id}`, count(row.first_offset), duration(row.seconds)]]);
+  return [h("div", { class: "title" }, h("h2", null, "Open transactions"), h("span", { class: "muted" }, found(shown))), table("Open transactions", columns, rows)];
+}
+
 async function showTopic(name) {
   const topic = await get("api/topic", { name });
   const partitions = { rows: topic.partitions.slice(0, view.partitions), found: topic.partition_count };
@@ -357,12 +370,14 @@ async function showTopic(name) {
   show(
     heading("Topic", name),
     topic.settings.length > 0 && h("p", null, h("code", null, topic.settings.join("  "))),
+    topic.transactions.filter((transaction) => transaction.problem).slice(0, view.partitions).map((transaction) => problem(transaction.problem)),
     h("div", { class: "title" }, h("h2", null, "Consumer groups")),
     topic.groups.length > 0 && groupTable(topic.groups, Date.now()),
     missing ? h("p", { class: "warning" }, missing) : topic.groups.length === 0 && h("p", { class: "muted" }, "No group has committed offsets of this topic."),
     h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, found(partitions))),
     table("Partitions", columns, rows),
     more(partitions, "partitions"),
+    transactionTable(topic.transactions),
     records,
   );
   document.title = `${name} – Millrace`;
@@ -404,14 +419,16 @@ async function recordList(topic) {
     const value = record.value === null ? h("span", { class: "muted" }, "null") : pretty(record.value);
     const key = `${record.partition}-${record.offset}`;
     const cut = record.value_bytes > 8192 && `first 8 KiB of ${bytes(record.value_bytes)}`;
-    const details = [`partition ${record.partition}`, `offset ${record.offset}`, time(record.timestamp_ms), cut];
+    const details = [`partition ${record.partition}`, `offset ${record.offset}`, time(record.timestamp_ms), cut, record.producer_id !== null && `${record.marker ? `${record.marker} marker` : "transaction"} of producer ${record.producer_id}`];
     return h(
       "div",
       { class: "record", "data-key": key },
       h("span", { class: "muted" }, details.filter(Boolean).join(" · ")),
+      record.aborted && [" · ", h("span", { class: "error" }, "aborted: read_committed skips it")],
+      record.unstable && [" · ", h("span", { class: "warning" }, "read_committed waits for an open transaction")],
       record.key !== null && [" · key ", h("code", null, record.key)],
       record.headers.map(([name, text]) => [" · ", h("code", null, `${name}: ${text}`)]),
-      h("pre", null, value),
+      !record.marker && h("pre", null, value),
     );
   });
   const { partitions_unavailable: unavailable, partitions_skipped: skipped } = result;
@@ -426,7 +443,7 @@ async function recordList(topic) {
 async function showGroup(name) {
   const group = await get("api/group", { name });
   const now = Date.now();
-  const who = (member) => (member ? `${member.client} (${member.host})` : group.member_count > 0 ? "no member" : "–");
+  const who = (member) => (member ? `${member.client} (${member.host})` : group.member_count > 0 && !group.members_hidden ? "no member" : "–");
   const members = group.members.map((member) => [member.id, [member.client || member.id, member.host, count(member.partitions), count(member.lag)]]);
   const partitions = group.partitions.map((row) => [
     `${row.topic}-${row.partition}`,
@@ -434,7 +451,10 @@ async function showGroup(name) {
       [link("topic", row.topic), `-${row.partition}`],
       row.lag ? duration(row.seconds) : "–",
       count(row.lag),
-      h("span", { class: row.member === null && row.lag > 0 && "warning" }, who(group.members[row.member])),
+      [
+        h("span", { class: row.member === null && row.lag > 0 && "warning" }, who(group.members[row.member])),
+        group.members[row.moves_to] && h("span", { class: "muted" }, `, moves to ${who(group.members[row.moves_to])}`),
+      ],
       count(row.committed),
       count(row.end),
       row.last_commit_ms ? `${duration((now - row.last_commit_ms) / 1000)} ago` : "–",
@@ -443,8 +463,9 @@ async function showGroup(name) {
   const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Read by"], ["Committed", "number wide"], ["End", "number wide"], ["Last commit", "number wide"]];
   show(
     heading("Consumer group", name),
-    group.summary && h("ul", { class: "answers" }, answer(group.summary.problem ? "warning" : group.summary.unknown ? "" : "good", `${cause(group.summary, now)}.`, `State ${group.state}${group.protocol && `, assignor ${group.protocol}`}`)),
+    group.summary && h("ul", { class: "answers" }, answer(group.summary.problem ? "warning" : group.summary.unknown ? "" : "good", `${cause(group.summary, now)}.`, `State ${group.state}, ${group.type} protocol${group.protocol && `, assignor ${group.protocol}`}`)),
     h("div", { class: "title" }, h("h2", null, "Members"), h("span", { class: "muted" }, count(group.member_count))),
+    group.members_hidden && h("p", { class: "muted" }, "Members need the permission Describe on all topics of the group."),
     members.length > 0 && table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members),
     h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, count(group.partition_count))),
     table("Partitions", columns, partitions),

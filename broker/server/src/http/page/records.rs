@@ -4,14 +4,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_log::TransactionMarker;
 use millrace_partitions::{Failure, FetchIsolation, Partition};
 use millrace_protocol::records::{Batch, Batches};
 use serde_json::{Value, json};
 
 use super::RecordsQuery;
-use super::remote::Fetcher;
 use super::view::View;
 use crate::http::Sources;
+use crate::http::fetcher::{Fetcher, Visibility, with_visibility};
 
 /// Maximum number of records in a response.
 const RECORDS_MAX: usize = 50;
@@ -35,7 +36,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Where the records of a partition are.
 enum Source {
     Local(Arc<Partition>),
-    Fetched { index: i32, offsets: Range<i64>, batches: Vec<Batch> },
+    Fetched { index: i32, offsets: Range<i64>, batches: Vec<(Batch, Visibility)> },
 }
 
 /// The last records that match the query, the newest first.
@@ -94,14 +95,14 @@ async fn fetch(
     partition: (&str, i32),
     offsets: &Range<i64>,
     bytes_left: &mut usize,
-) -> Option<Vec<Batch>> {
+) -> Option<Vec<(Batch, Visibility)>> {
     let (mut batches, mut offset) = (Vec::new(), offsets.start);
     while offset < offsets.end && *bytes_left > 0 {
         let fetched = fetcher.fetch(leader, partition, offset, FETCH_BYTES_MAX).await?;
-        let Some(last) = fetched.last() else { break };
+        let Some((last, _)) = fetched.last() else { break };
         offset = last.header.next_offset();
-        *bytes_left = bytes_left.saturating_sub(fetched.iter().map(|batch| batch.bytes.len()).sum());
-        batches.extend(fetched.into_iter().filter(|batch| batch.header.base_offset < offsets.end));
+        *bytes_left = bytes_left.saturating_sub(fetched.iter().map(|(batch, _)| batch.bytes.len()).sum());
+        batches.extend(fetched.into_iter().filter(|(batch, _)| batch.header.base_offset < offsets.end));
     }
     Some(batches)
 }
@@ -143,14 +144,19 @@ fn read_partition(
     let decompressed_max = partition.log().config().message.decompressed_max_bytes as usize;
     let mut offset = offsets.start;
     while offset < offsets.end && *bytes_left > 0 {
-        let Some(range) = partition.read(offset, READ_BYTES_MAX, true, FetchIsolation::HighWatermark)? else {
-            break;
+        let (range, aborted) = match partition.read_committed(offset, READ_BYTES_MAX, true)? {
+            Some((range, aborted)) => (range, Some(aborted)),
+            None => match partition.read(offset, READ_BYTES_MAX, true, FetchIsolation::HighWatermark)? {
+                Some(range) => (range, None),
+                None => break,
+            },
         };
         let bytes = range.read_to_bytes()?;
         *bytes_left = bytes_left.saturating_sub(bytes.len());
-        for batch in Batches::new(bytes).complete() {
-            let batch = batch.map_err(|error| Failure::from_records(&error))?;
-            offset = batch.header.next_offset();
+        let batches = Batches::new(bytes).complete().collect::<Result<Vec<_>, _>>();
+        let batches = batches.map_err(|error| Failure::from_records(&error))?;
+        for batch in with_visibility(batches, aborted) {
+            offset = batch.0.header.next_offset();
             read_batch(partition.index(), &batch, &offsets, decompressed_max, records)?;
             if offset >= offsets.end {
                 break;
@@ -162,12 +168,30 @@ fn read_partition(
 
 fn read_batch(
     index: i32,
-    batch: &Batch,
+    (batch, visibility): &(Batch, Visibility),
     offsets: &Range<i64>,
     decompressed_bytes_max: usize,
     records: &mut Vec<(Position, Value)>,
 ) -> Result<(), Failure> {
-    if batch.header.attributes.is_control() {
+    let header = &batch.header;
+    let producer_id = header.attributes.is_transactional().then_some(header.producer_id);
+    if header.attributes.is_control() {
+        if let Some(marker) =
+            TransactionMarker::parse(batch).filter(|_| offsets.contains(&header.base_offset))
+        {
+            let json = json!({
+                "partition": index,
+                "offset": header.base_offset,
+                "timestamp_ms": header.max_timestamp,
+                "key": null,
+                "value": null,
+                "value_bytes": null,
+                "headers": [],
+                "producer_id": producer_id,
+                "marker": if marker.is_commit { "commit" } else { "abort" },
+            });
+            records.push(((header.max_timestamp, index, header.base_offset), json));
+        }
         return Ok(());
     }
     let body = batch.body(decompressed_bytes_max).map_err(|error| Failure::from_records(&error))?;
@@ -186,6 +210,9 @@ fn read_batch(
             "value": text(record.value),
             "value_bytes": record.value.map(<[u8]>::len),
             "headers": headers.collect::<Vec<_>>(),
+            "producer_id": producer_id,
+            "aborted": *visibility == Visibility::Aborted,
+            "unstable": *visibility == Visibility::Unstable,
         });
         records.push(((record.timestamp_ms, index, record.offset), json));
     }

@@ -7,21 +7,22 @@ use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use futures_util::future::join_all;
-use millrace_client::net::{Connection, RequestOptions};
+use millrace_client::net::Connection;
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::describe_groups::DescribeGroupsRequest;
 use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use millrace_protocol::messages::list_groups::ListGroupsRequest;
+use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
-use millrace_protocol::records::{Batch, Batches};
 use millrace_protocol::{ErrorCode, Uuid};
 use tokio::time::{Instant, timeout_at};
 
 use super::brokers::Disks;
+use super::members::Description;
 use super::view::{Commit, Group, Log, Logs};
 use crate::http::Sources;
+use crate::http::metrics::has_transactions;
 
 /// How long a broker has for all requests of a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,8 +33,9 @@ const GROUPS_PER_REQUEST: usize = 100;
 /// The timestamps of ListOffsets that ask for the end and the start of a partition.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
-/// The last version of Fetch with topic names.
-const FETCH_VERSION_MAX: i16 = 12;
+/// The isolation levels of ListOffsets.
+const READ_UNCOMMITTED: i8 = 0;
+const READ_COMMITTED: i8 = 1;
 
 /// What another broker has said about itself.
 #[derive(Debug, Default)]
@@ -46,6 +48,8 @@ pub(super) struct Report {
     pub(super) disks: Option<Disks>,
     /// The partitions that it leads.
     pub(super) logs: Logs,
+    /// The last stable offsets of those that have an open transaction.
+    pub(super) stable_ends: HashMap<(Uuid, i32), i64>,
     /// The groups that it coordinates.
     pub(super) groups: Vec<Group>,
 }
@@ -74,11 +78,15 @@ impl Report {
     async fn read(&mut self, sources: &Sources, image: &ClusterImage, id: i32) -> anyhow::Result<()> {
         let connection = sources.peers.connect(image, id).await?;
         self.has_answered = true;
-        let mut starts = list_offsets(&connection, image, id, EARLIEST).await?;
-        for (key, end) in list_offsets(&connection, image, id, LATEST).await? {
+        let mut starts = list_offsets(&connection, image, id, (EARLIEST, READ_UNCOMMITTED)).await?;
+        for (key, end) in list_offsets(&connection, image, id, (LATEST, READ_UNCOMMITTED)).await? {
             if let Some(start) = starts.remove(&key) {
                 self.logs.insert(key, Log { leader: id, start, end, bytes: None });
             }
+        }
+        if has_transactions(image) {
+            self.stable_ends = list_offsets(&connection, image, id, (LATEST, READ_COMMITTED)).await?;
+            self.stable_ends.retain(|key, stable| self.logs.get(key).is_some_and(|log| *stable < log.end));
         }
         self.read_disks(&connection, image).await?;
         self.read_groups(&connection).await
@@ -104,27 +112,27 @@ impl Report {
     async fn read_groups(&mut self, connection: &Connection) -> anyhow::Result<()> {
         let listed = connection.send(ListGroupsRequest::default()).await?;
         let mut error_code = listed.error_code;
-        let mut names: Vec<_> = listed.groups.into_iter().map(|group| group.group_id).collect();
-        names.sort_unstable();
+        let mut listed = listed.groups;
+        listed.sort_unstable_by(|a, b| a.group_id.cmp(&b.group_id));
         let mut commit_count = 0;
-        for names in names.chunks(GROUPS_PER_REQUEST) {
+        for listed in listed.chunks(GROUPS_PER_REQUEST) {
             if self.groups.len() >= GROUPS_MAX || commit_count >= COMMITS_MAX {
                 bail!("it has more than {GROUPS_MAX} groups or {COMMITS_MAX} committed offsets");
             }
-            let request = DescribeGroupsRequest { groups: names.to_vec(), ..Default::default() };
-            let described = connection.send(request).await?.groups;
-            let groups = names.iter().map(|name| OffsetFetchRequestGroup {
-                group_id: name.clone(),
+            let described = describe(connection, listed).await?;
+            let groups = listed.iter().map(|group| OffsetFetchRequestGroup {
+                group_id: group.group_id.clone(),
                 topics: None,
                 ..Default::default()
             });
             let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
             let mut offsets = connection.send(request).await?.groups;
-            for mut group in described {
-                let Some(at) = offsets.iter().position(|it| it.group_id == group.group_id) else { continue };
+            for group in described {
+                let [name, state, _] = group.names();
+                let Some(at) = offsets.iter().position(|it| it.group_id == name) else { continue };
                 let offsets = offsets.swap_remove(at);
                 if let Some(code) =
-                    [group.error_code, offsets.error_code].into_iter().find(|code| !code.is_ok())
+                    [group.error_code(), offsets.error_code].into_iter().find(|code| !code.is_ok())
                 {
                     // A group that was just deleted is not missing.
                     if code != ErrorCode::GROUP_ID_NOT_FOUND {
@@ -145,9 +153,10 @@ impl Report {
                 }
                 commit_count += commits.len();
                 self.groups.push(Group {
-                    name: group.group_id.as_str().into(),
-                    state: std::mem::take(&mut group.group_state),
-                    members: group.members.len(),
+                    name: name.into(),
+                    kind: group.kind(),
+                    state: state.to_owned(),
+                    members: group.member_count(),
                     commits,
                     described: Some(group),
                 });
@@ -158,12 +167,31 @@ impl Report {
     }
 }
 
+/// Describes each group with the API of its protocol. Brokers without the consumer protocol are not asked for it.
+async fn describe(connection: &Connection, listed: &[ListedGroup]) -> anyhow::Result<Vec<Description>> {
+    let [groups, group_ids] = [false, true].map(|is_consumer| {
+        let groups = listed.iter().filter(|it| it.group_type.eq_ignore_ascii_case("consumer") == is_consumer);
+        groups.map(|group| group.group_id.clone()).collect::<Vec<_>>()
+    });
+    let mut described = Vec::new();
+    if !groups.is_empty() {
+        let response = connection.send(DescribeGroupsRequest { groups, ..Default::default() }).await?;
+        described.extend(response.groups.into_iter().map(Description::Classic));
+    }
+    if !group_ids.is_empty() {
+        let response =
+            connection.send(ConsumerGroupDescribeRequest { group_ids, ..Default::default() }).await?;
+        described.extend(response.groups.into_iter().map(Description::Consumer));
+    }
+    Ok(described)
+}
+
 /// The offsets at `timestamp` of the partitions that a broker leads, except those for which it returns an error.
 async fn list_offsets(
     connection: &Connection,
     image: &ClusterImage,
     leader: i32,
-    timestamp: i64,
+    (timestamp, isolation_level): (i64, i8),
 ) -> anyhow::Result<HashMap<(Uuid, i32), i64>> {
     let topics = image.topics.iter().filter_map(|topic| {
         let led = topic.partitions.iter().filter(|(_, partition)| partition.leader == leader);
@@ -176,7 +204,12 @@ async fn list_offsets(
             .collect();
         (!partitions.is_empty()).then(|| ListOffsetsTopic { name: topic.name.to_string(), partitions })
     });
-    let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+    let request = ListOffsetsRequest {
+        replica_id: -1,
+        isolation_level,
+        topics: topics.collect(),
+        ..Default::default()
+    };
     let mut offsets = HashMap::new();
     for topic in connection.send(request).await?.topics {
         let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
@@ -184,50 +217,4 @@ async fn list_offsets(
         offsets.extend(found.map(|partition| ((id, partition.partition_index), partition.offset)));
     }
     Ok(offsets)
-}
-
-/// Reads records from the leaders of partitions, as a consumer does. All reads share one deadline.
-pub(super) struct Fetcher<'a> {
-    sources: &'a Sources,
-    image: &'a ClusterImage,
-    deadline: Instant,
-    /// `None` after the connection was refused.
-    connections: HashMap<i32, Option<Connection>>,
-}
-
-impl<'a> Fetcher<'a> {
-    pub(super) fn new(sources: &'a Sources, image: &'a ClusterImage, timeout: Duration) -> Self {
-        Self { sources, image, deadline: Instant::now() + timeout, connections: HashMap::new() }
-    }
-
-    /// The batches from `offset` on: up to `bytes_max`, but at least one if there is any. `None` after an error.
-    pub(super) async fn fetch(
-        &mut self,
-        leader: i32,
-        (topic, index): (&str, i32),
-        offset: i64,
-        bytes_max: i32,
-    ) -> Option<Vec<Batch>> {
-        let deadline = self.deadline;
-        let timeout = deadline.checked_duration_since(Instant::now())?;
-        if !self.connections.contains_key(&leader) {
-            let connection = timeout_at(deadline, self.sources.peers.connect(self.image, leader)).await;
-            self.connections.insert(leader, connection.ok().and_then(Result::ok));
-        }
-        let partition = FetchPartition {
-            partition: index,
-            fetch_offset: offset,
-            partition_max_bytes: bytes_max,
-            ..Default::default()
-        };
-        let topic = FetchTopic { topic: topic.to_owned(), partitions: vec![partition], ..Default::default() };
-        let request = FetchRequest { topics: vec![topic], ..Default::default() };
-        let options =
-            RequestOptions { version_max: FETCH_VERSION_MAX, ..RequestOptions::with_timeout(timeout) };
-        let response = self.connections.get(&leader)?.as_ref()?.send_with(options, |_| request);
-        let mut response = timeout_at(deadline, response).await.ok()?.ok()?;
-        let data = response.responses.pop()?.partitions.pop().filter(|data| data.error_code.is_ok())?;
-        let bytes = data.records.unwrap_or_default().in_memory()?.clone();
-        Batches::new(bytes).complete().collect::<Result<_, _>>().ok()
-    }
 }

@@ -131,7 +131,7 @@ impl Sample {
     }
 
     /// Reads the counters of the topics and groups.
-    pub(super) fn take(sources: &Sources, groups: &[GroupSummary]) -> Self {
+    pub(super) fn take(sources: &Sources) -> Self {
         let partitions = &sources.partitions;
         let topics = sources.metrics.partitions.topics().into_iter().map(|(name, counters)| {
             let [messages_in, bytes_in, bytes_out] =
@@ -139,12 +139,15 @@ impl Sample {
                     .map(|counter| counter.load(Ordering::Relaxed));
             (name, TopicTotals { messages_in, bytes_in, bytes_out })
         });
-        let groups = groups.iter().map(|group| (Arc::clone(&group.group), group_totals(group, partitions)));
+        let mut groups = HashMap::new();
+        sources.groups.for_each_summary(|group| {
+            groups.insert(Arc::clone(&group.group), group_totals(&group, partitions));
+        });
         Self {
             at: Instant::now(),
             process: Process::read(),
             topics: topics.collect(),
-            groups: groups.collect(),
+            groups,
             produce_buckets: sources.metrics.request_buckets(ApiKey::Produce),
         }
     }

@@ -13,7 +13,7 @@ use super::groups::{self, Cause, GroupRow};
 use super::problems::Problem;
 use super::sample::{self, History, RATE_WINDOW_MIN, Rates, Sample};
 use super::view::View;
-use super::{ROWS_MAX, StatusQuery, brokers, commands, may_describe_topic, problems};
+use super::{ROWS_MAX, StatusQuery, brokers, commands, may_describe_topic, problems, transactions};
 use crate::authorization::Access;
 use crate::http::Sources;
 use crate::http::metrics::{Lookup, min_insync};
@@ -166,7 +166,9 @@ impl Status {
     fn cluster(&self, sources: &Sources, access: &Access) -> Value {
         if access.allows(Operation::DESCRIBE, Resource::CLUSTER) {
             let mut status = self.broker.clone();
-            status["problems"] = self.problems.iter().map(|problem| problem.to_json(access)).collect();
+            let problems = self.problems.iter().map(|problem| problem.to_json(access));
+            let blocking = transactions::problems(&self.view.transactions, sources, access, now_ms());
+            status["problems"] = problems.chain(blocking).collect();
             return status;
         }
         let mut status = health(sources);

@@ -3,20 +3,20 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
 
 use millrace_coordinator::Offsets;
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC, PartitionImage};
+use millrace_partitions::FetchIsolation;
 use millrace_protocol::Uuid;
-use millrace_protocol::messages::describe_groups::DescribedGroup;
 
-use super::remote::{Fetcher, Report};
+use super::members::Description;
+use super::remote::Report;
+use super::transactions::Transaction;
 use crate::http::Sources;
-use crate::http::metrics::Lookup;
+use crate::http::metrics::{Lag, Lookup, RemoteSearches, Search, has_transactions};
 
-/// How many timestamps of records are fetched from other brokers for one view, and how long that may take.
-const FETCHED_TIMES_MAX: usize = 32;
-const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How many fetches from other brokers one view may use to find the first unread records of groups.
+const FETCHES_MAX: usize = 64;
 
 /// The log of a partition on its leader.
 #[derive(Debug, Clone, Copy)]
@@ -35,12 +35,14 @@ pub(super) type Logs = HashMap<(Uuid, i32), Log>;
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) name: Arc<str>,
+    /// `classic` or `consumer`.
+    pub(super) kind: &'static str,
     pub(super) state: String,
     pub(super) members: usize,
     /// Those of a topic are adjacent.
     pub(super) commits: Vec<Commit>,
     /// The members, if another broker is the coordinator.
-    pub(super) described: Option<DescribedGroup>,
+    pub(super) described: Option<Description>,
 }
 
 /// A committed offset.
@@ -66,14 +68,6 @@ pub(super) fn commits(offsets: &Offsets) -> Vec<Commit> {
     commits.collect()
 }
 
-/// How far a group is behind the end of a partition.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Lag {
-    pub(super) records: i64,
-    /// Age of the first record that is not committed, if it is known.
-    pub(super) seconds: Option<f64>,
-}
-
 pub(super) struct View {
     pub(super) image: Arc<ClusterImage>,
     pub(super) node_id: i32,
@@ -84,8 +78,11 @@ pub(super) struct View {
     pub(super) groups: BTreeMap<Arc<str>, Group>,
     /// The coordinators that have not reported all their groups; -1 if some groups have no coordinator.
     pub(super) missing_coordinators: BTreeSet<i32>,
-    /// Timestamps of records that this broker does not have, by topic id, partition and offset.
-    times: HashMap<(Uuid, i32, i64), i64>,
+    /// The last stable offsets of the partitions that have an open transaction.
+    pub(super) stable_ends: HashMap<(Uuid, i32), i64>,
+    /// The transactions at these offsets, the oldest first.
+    pub(super) transactions: Vec<Transaction>,
+    remote: RemoteSearches,
 }
 
 impl View {
@@ -96,27 +93,32 @@ impl View {
         mut reports: BTreeMap<i32, Report>,
     ) -> Self {
         let node_id = sources.config.load().node_id;
-        let (mut logs, mut groups) = (Logs::new(), BTreeMap::new());
+        let (mut logs, mut groups, mut stable_ends) = (Logs::new(), BTreeMap::new(), HashMap::new());
         for report in reports.values_mut() {
+            stable_ends.extend(std::mem::take(&mut report.stable_ends));
             logs.extend(std::mem::take(&mut report.logs));
             groups.extend(report.groups.drain(..).map(|group| (Arc::clone(&group.name), group)));
         }
         for partition in sources.partitions.all().iter().filter(|it| it.leadership().is_leader) {
             let (start, end) = (partition.log_start_offset(), partition.high_watermark());
             let log = Log { leader: node_id, start, end, bytes: Some(partition.size_bytes()) };
-            logs.insert((partition.topic_id(), partition.index()), log);
+            let key = (partition.topic_id(), partition.index());
+            logs.insert(key, log);
+            let stable_end = partition.upper_bound(FetchIsolation::LastStable);
+            stable_ends.extend((stable_end < end).then_some((key, stable_end)));
         }
         let is_loaded = sources.groups.read_all(|_| ()).is_ok();
-        for summary in sources.groups.snapshot() {
+        sources.groups.for_each_summary(|summary| {
             let group = Group {
                 name: Arc::clone(&summary.group),
+                kind: summary.kind.name(),
                 state: summary.state.name().to_owned(),
                 members: summary.members,
                 commits: commits(&summary.offsets),
                 described: None,
             };
             groups.insert(summary.group, group);
-        }
+        });
         let mut missing_coordinators = BTreeSet::new();
         if let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) {
             for (index, partition) in &topic.partitions {
@@ -129,7 +131,18 @@ impl View {
                 }
             }
         }
-        Self { image, node_id, reports, logs, groups, missing_coordinators, times: HashMap::new() }
+        let (transactions, remote) = Default::default();
+        Self {
+            image,
+            node_id,
+            reports,
+            logs,
+            groups,
+            missing_coordinators,
+            stable_ends,
+            transactions,
+            remote,
+        }
     }
 
     /// Whether there are other brokers than this one.
@@ -160,59 +173,46 @@ impl View {
         self.logs.get(&(self.image.topics.by_name(topic)?.id, index)).copied()
     }
 
-    /// `None` if the end of the partition is not known. May read from the disk.
+    /// The lag, and the offset of the first unread record. `None` if the end of the partition is not known. May read from the disk.
     pub(super) fn lag(
         &self,
         sources: &Sources,
         lookup: &mut Lookup<'_>,
         commit: &Commit,
         now_ms: i64,
-    ) -> Option<Lag> {
+    ) -> Option<(Lag, i64)> {
         let Commit { topic, index, offset, .. } = commit;
-        let records = (self.log(topic, *index)?.end - offset).max(0);
-        let seconds = if records == 0 {
-            Some(0.0)
-        } else if self.is_in_sync(topic, *index) {
-            lookup.lag(&sources.partitions, (topic, *index), *offset, now_ms).and_then(|lag| lag.seconds)
+        let log = self.log(topic, *index)?;
+        let from = log.start.max(*offset);
+        let search = if self.is_in_sync(topic, *index) {
+            let partition = sources.partitions.replica(&**topic, *index);
+            partition.map_or(Search::at(from), |partition| lookup.search(&partition, from))
         } else {
-            let time_ms = self.time_key(commit).and_then(|key| self.times.get(&key));
-            time_ms.map(|time_ms| (now_ms - time_ms).max(0) as f64 / 1000.0)
+            self.remote.get(self.image.topics.by_name(topic)?.id, *index, from)
         };
-        Some(Lag { records, seconds })
+        Some((search.lag(*offset, log.end, now_ms), search.offset))
     }
 
-    fn time_key(&self, commit: &Commit) -> Option<(Uuid, i32, i64)> {
-        Some((self.image.topics.by_name(&commit.topic)?.id, commit.index, commit.offset))
-    }
-
-    /// Finds the age of each group's largest lag among the partitions that this broker does not have, starting with the group
-    /// that is furthest behind. Only offsets that have changed since the `previous` view need a request.
-    pub(super) async fn fetch_times(&mut self, sources: &Sources, previous: Option<&Self>) {
-        let largest_lags = self.groups.values().filter_map(|group| {
+    /// Finds the first unread records in the partitions that this broker does not have, starting with the largest lag. Only
+    /// offsets that have changed since the `previous` view need a request.
+    pub(super) async fn search_remote(&mut self, sources: &Sources, previous: Option<&Self>) {
+        let mut unread = Vec::new();
+        for group in self.groups.values() {
             let remote = group.commits.iter().filter(|commit| !self.is_in_sync(&commit.topic, commit.index));
-            let logs = remote.filter_map(|commit| Some((commit, self.log(&commit.topic, commit.index)?)));
-            logs.filter(|(commit, log)| log.end > commit.offset.max(log.start))
-                .max_by_key(|(commit, log)| log.end - commit.offset)
-        });
-        let mut lags: Vec<_> = largest_lags.collect();
-        lags.sort_by_key(|(commit, log)| Reverse(log.end - commit.offset));
-        let mut fetcher = Fetcher::new(sources, &self.image, FETCH_TIMEOUT);
-        let (mut times, mut fetched) = (HashMap::new(), 0);
-        for (commit, log) in lags {
-            let Some(key) = self.time_key(commit) else { continue };
-            // Retention may have deleted the record since then.
-            let known = previous.filter(|previous| {
-                previous.log(&commit.topic, commit.index).is_some_and(|old| old.start == log.start)
+            let behind = remote.filter_map(|Commit { topic, index, offset, .. }| {
+                let (id, log) = (self.image.topics.by_name(topic)?.id, self.log(topic, *index)?);
+                Some((id, *index, log.start.max(*offset)..log.end))
+                    .filter(|(.., offsets)| !offsets.is_empty())
             });
-            let mut time_ms = known.and_then(|previous| previous.times.get(&key)).copied();
-            if time_ms.is_none() && fetched < FETCHED_TIMES_MAX {
-                fetched += 1;
-                let offset = commit.offset.max(log.start);
-                let batches = fetcher.fetch(log.leader, (&commit.topic, commit.index), offset, 1).await;
-                time_ms = batches.and_then(|batches| Some(batches.first()?.header.max_timestamp));
+            // Without markers, the search only finds the age, for which each group's largest lag is enough.
+            if has_transactions(&self.image) {
+                unread.extend(behind);
+            } else {
+                unread.extend(behind.max_by_key(|(.., offsets)| offsets.end - offsets.start));
             }
-            times.extend(time_ms.filter(|time_ms| *time_ms >= 0).map(|time_ms| (key, time_ms)));
         }
-        self.times = times;
+        unread.sort_by_key(|(.., offsets)| Reverse(offsets.end - offsets.start));
+        let known = previous.map_or(&self.remote, |previous| &previous.remote);
+        self.remote = known.resume(sources, &self.image, unread, FETCHES_MAX).await;
     }
 }
