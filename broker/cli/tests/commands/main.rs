@@ -16,3 +16,4 @@ mod perf;
 mod records;
 mod settings;
 mod topics;
+mod transactions;

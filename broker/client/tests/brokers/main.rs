@@ -10,6 +10,7 @@ mod limits;
 mod mixed;
 mod producing;
 mod support;
+mod transactions;
 
 use support::{Cluster, Scenario, run_all};
 
@@ -53,10 +54,19 @@ const SCENARIOS: &[Scenario] = scenarios![
     mixed::java_members_share_partitions_with_ours,
 ];
 
+const TRANSACTIONS: &[Scenario] = scenarios![
+    transactions::records_and_offsets_are_committed_or_aborted_together,
+    transactions::a_failed_record_prevents_the_commit,
+    transactions::a_new_producer_fences_the_old_one,
+    transactions::disconnects_neither_lose_nor_duplicate_records,
+    transactions::markers_and_aborted_records_are_no_lag,
+    transactions::open_transactions_are_found,
+];
+
 #[test]
 fn against_millrace() {
     let cluster = Cluster::millrace();
-    run_all(SCENARIOS, &cluster.broker);
+    run_all(&[SCENARIOS, TRANSACTIONS].concat(), &cluster.broker);
 }
 
 #[test]
@@ -65,7 +75,26 @@ fn against_kafka() {
         let reason = "Kafka's jars are not there; run tests/setup";
         return millrace_tests::paths::report_skipped("client-against-kafka", reason);
     };
-    run_all(SCENARIOS, &cluster.broker);
+    run_all(&[SCENARIOS, TRANSACTIONS].concat(), &cluster.broker);
+}
+
+#[test]
+fn older_transaction_protocol_against_millrace() {
+    let cluster = Cluster::millrace();
+    transactions::use_older_protocol(&cluster.broker);
+    run_all(TRANSACTIONS, &cluster.broker);
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    #[ignore = "long: make test-long"]
+    fn older_transaction_protocol_against_kafka() {
+        let cluster = Cluster::kafka().expect("Kafka's jars are not there; run tests/setup");
+        transactions::use_older_protocol(&cluster.broker);
+        run_all(TRANSACTIONS, &cluster.broker);
+    }
 }
 
 #[test]
