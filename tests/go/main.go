@@ -46,6 +46,8 @@ func main() {
 	capability("commit-resume", commitResume)
 	capability("seek-by-timestamp", seekByTimestamp)
 	capability("group-rebalance", groupRebalance)
+	capability("transactions", transactions)
+	lacks("consumer-protocol")
 	capability("admin:list-topics", listTopics)
 	capability("admin:describe-cluster", describeCluster)
 	capability("admin:create-partitions", createPartitions)
@@ -61,6 +63,8 @@ func main() {
 	capability("admin:delete-records", deleteRecords)
 	capability("admin:describe-log-dirs", describeLogDirs)
 	capability("admin:delete-topic", deleteTopic)
+	capability("admin:list-transactions", listTransactions)
+	capability("admin:describe-transactions", describeTransactions)
 	capability("broker-restart", brokerRestart)
 	if failed {
 		os.Exit(1)

@@ -25,7 +25,7 @@ type line struct {
 	Client     string  `json:"client"`
 	Version    string  `json:"version"`
 	Capability string  `json:"capability"`
-	OK         bool    `json:"ok"`
+	OK         *bool   `json:"ok"`
 	Detail     string  `json:"detail"`
 	Seconds    float64 `json:"seconds"`
 }
@@ -37,7 +37,13 @@ func capability(name string, scenario func() (string, error)) {
 	if err != nil {
 		detail, failed = err.Error(), true
 	}
-	emit(line{"Sarama (Go)", version, name, err == nil, detail, time.Since(started).Seconds()})
+	ok := err == nil
+	emit(line{"Sarama (Go)", version, name, &ok, detail, time.Since(started).Seconds()})
+}
+
+// lacks reports that Sarama does not have a capability.
+func lacks(name string) {
+	emit(line{"Sarama (Go)", version, name, nil, "the client does not support this", 0})
 }
 
 func emit(value any) {

@@ -218,8 +218,10 @@ final class AdminScenarios {
     }
 
     static String describeFeatures() throws Exception {
-        Report.check(ADMIN.describeFeatures().featureMetadata().get().finalizedFeatures() != null, "features");
-        return "answered";
+        var features = ADMIN.describeFeatures().featureMetadata().get().finalizedFeatures();
+        Report.equal(features.get("transaction.version").maxVersionLevel(), (short) 2, "transaction.version");
+        Report.equal(features.get("group.version").maxVersionLevel(), (short) 1, "group.version");
+        return "the levels of transactions and groups";
     }
 
     /** Checks that the call fails with this error. */

@@ -67,13 +67,15 @@ final class Clients {
         }
     }
 
+    /** A consumer that names its {@code group.protocol} has Kafka's default timings. */
     static KafkaConsumer<byte[], byte[]> consumer(String group, Map<String, Object> more) {
         Map<String, Object> settings = new HashMap<>(Map.of(
             "bootstrap.servers", BOOTSTRAP,
             "auto.offset.reset", "earliest",
-            "enable.auto.commit", false,
-            "heartbeat.interval.ms", 500,
-            "session.timeout.ms", 10_000));
+            "enable.auto.commit", false));
+        if (!more.containsKey("group.protocol")) {
+            settings.putAll(Map.of("heartbeat.interval.ms", 500, "session.timeout.ms", 10_000));
+        }
         if (group != null) {
             settings.put("group.id", group);
         }

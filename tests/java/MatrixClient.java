@@ -6,6 +6,7 @@ public final class MatrixClient {
     private MatrixClient() {}
 
     public static void main(String[] arguments) {
+        Report.Scenario consumerProtocol = ConsumerProtocolScenarios.start();
         Report.capability("create-topic", Scenarios::createTopic);
         for (String codec : List.of("none", "gzip", "snappy", "lz4", "zstd")) {
             Report.capability("produce:" + codec, () -> Scenarios.produceCodec(codec));
@@ -16,7 +17,9 @@ public final class MatrixClient {
         Report.capability("group-rebalance", () -> Scenarios.rebalance("rebalance", Map.of()));
         Report.capability("group-cooperative", Scenarios::cooperative);
         Report.capability("group-static", Scenarios::staticMembership);
+        Report.capability("transactions", () -> TransactionScenarios.transactions("transactions", ConsumerProtocolScenarios.CLASSIC));
         admin();
+        Report.capability("consumer-protocol", consumerProtocol);
         Report.capability("broker-restart", Scenarios::brokerRestart);
         System.exit(Report.anyFailed() ? 1 : 0);
     }
@@ -44,5 +47,10 @@ public final class MatrixClient {
         Report.capability("admin:delete-group-offsets", GroupAdminScenarios::deleteGroupOffsets);
         Report.capability("admin:remove-members", GroupAdminScenarios::removeMembers);
         Report.capability("admin:delete-group", GroupAdminScenarios::deleteGroup);
+        Report.capability("admin:group-configs", ConsumerProtocolScenarios::groupConfigs);
+        Report.capability("admin:list-transactions", TransactionScenarios::listTransactions);
+        Report.capability("admin:describe-transactions", TransactionScenarios::describeTransactions);
+        Report.capability("admin:fence-producers", TransactionScenarios::fenceProducers);
+        Report.capability("admin:abort-transaction", TransactionScenarios::abortTransaction);
     }
 }

@@ -8,6 +8,7 @@ import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.ConsumerRecords;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.SubscriptionPattern;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RebalanceInProgressException;
 
@@ -21,9 +22,10 @@ final class Member extends Thread {
     private volatile boolean leaving = false;
     private volatile Throwable failure = null;
 
+    /** A topic that starts with ^ is a regular expression for the broker. */
     Member(String group, String topic, Map<String, Object> more) {
         consumer = Clients.consumer(group, more);
-        consumer.subscribe(List.of(topic), new ConsumerRebalanceListener() {
+        ConsumerRebalanceListener listener = new ConsumerRebalanceListener() {
             @Override
             public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
 
@@ -31,7 +33,12 @@ final class Member extends Thread {
             public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
                 assignments++;
             }
-        });
+        };
+        if (topic.startsWith("^")) {
+            consumer.subscribe(new SubscriptionPattern(topic), listener);
+        } else {
+            consumer.subscribe(List.of(topic), listener);
+        }
         setDaemon(true);
         start();
     }

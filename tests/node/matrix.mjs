@@ -1,8 +1,9 @@
 // kafkajs in the client matrix. The output format is described in tests/README.md.
 import { calls } from './admin.mjs'
 import { admin, CODECS } from './clients.mjs'
-import { capability, exitCode } from './report.mjs'
+import { capability, exitCode, lacks } from './report.mjs'
 import * as scenarios from './scenarios.mjs'
+import { transactions } from './transactions.mjs'
 
 await admin.connect()
 await capability('create-topic', scenarios.createTopicTwice)
@@ -11,6 +12,8 @@ await capability('idempotent', scenarios.idempotent)
 await capability('commit-resume', scenarios.commitResume)
 await capability('seek-by-timestamp', scenarios.seekByTimestamp)
 await capability('group-rebalance', scenarios.groupRebalance)
+await capability('transactions', transactions)
+lacks('consumer-protocol')
 for (const [name, call] of Object.entries(calls)) await capability(`admin:${name}`, call)
 await capability('broker-restart', scenarios.brokerRestart)
 await admin.disconnect()

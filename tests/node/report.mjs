@@ -23,6 +23,10 @@ export async function capability(name, scenario) {
   console.log(JSON.stringify(line))
 }
 
+export function lacks(name) {
+  console.log(JSON.stringify({ client: 'kafkajs', version, capability: name, ok: null, detail: 'the client does not support this' }))
+}
+
 export const exitCode = () => (failed ? 1 : 0)
 
 // Sends a request to the harness and waits for its reply.

@@ -8,7 +8,8 @@ from harness.paths import CACHE, TESTS, python_of
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
 # Capabilities that every client must report.
 CORE = ["create-topic", *(f"produce:{codec}" for codec in CODECS), "idempotent", "group-rebalance", "broker-restart"]
-CORE += ["commit-resume", "seek-by-timestamp"]
+CORE += ["commit-resume", "seek-by-timestamp", "transactions", "consumer-protocol"]
+CLASSIC_ONLY = frozenset({"consumer-protocol"})
 
 
 @dataclasses.dataclass(frozen=True)
@@ -36,19 +37,19 @@ def python_client(name, title, script, admin_calls, environment=None, **known):
 
 CLIENTS = [
     python_client(
-        "kafka-python-2", "kafka-python", "kafka_python_client.py", 10, cannot=frozenset({"idempotent"})
+        "kafka-python-2", "kafka-python", "kafka_python_client.py", 10, cannot=CLASSIC_ONLY | {"idempotent", "transactions"}
     ),
-    python_client("kafka-python-3", "kafka-python", "kafka_python_client.py", 18),
-    python_client("aiokafka", "aiokafka", "aiokafka_client.py", 10),
-    python_client("confluent-kafka", "confluent-kafka", "confluent_client.py", 16),
-    python_client("kcat", "kcat", "kcat_client.py", 2, environment="confluent-kafka"),
+    python_client("kafka-python-3", "kafka-python", "kafka_python_client.py", 20, cannot=CLASSIC_ONLY),
+    python_client("aiokafka", "aiokafka", "aiokafka_client.py", 10, cannot=CLASSIC_ONLY),
+    python_client("confluent-kafka", "confluent-kafka", "confluent_client.py", 17),
+    python_client("kcat", "kcat", "kcat_client.py", 2, environment="confluent-kafka", cannot=CLASSIC_ONLY),
     Client(
         "java",
         "Java (Apache Kafka)",
         tuple(java.command("MatrixClient", classpath=[CACHE / "java"])),
         ("kafka-libs", "java"),
-        22,
+        27,
     ),
-    Client("kafkajs", "kafkajs", ("node", CACHE / "node" / "matrix.mjs"), ("node", "node-client"), 14),
-    Client("sarama", "Sarama (Go)", (CACHE / "bin" / "matrix-go",), ("go",), 15),
+    Client("kafkajs", "kafkajs", ("node", CACHE / "node" / "matrix.mjs"), ("node", "node-client"), 14, CLASSIC_ONLY),
+    Client("sarama", "Sarama (Go)", (CACHE / "bin" / "matrix-go",), ("go",), 17, CLASSIC_ONLY),
 ]

@@ -15,7 +15,7 @@ from harness.process import Process
 
 from .clients import CLIENTS, CODECS, CORE
 
-DEADLINE_S = 200
+DEADLINE_S = 400
 
 
 class Run:

@@ -1,4 +1,4 @@
-"""Clients that use disabled features: they must receive an error immediately."""
+"""A client that uses a disabled feature must receive an error immediately. Tools that only ask about one must work."""
 
 import subprocess
 
@@ -58,12 +58,14 @@ def test_java_client_with_sasl_fails_immediately(broker, tmp_path):
 @pytest.mark.xdist_group("disabled")
 def test_mirror_maker_copies_a_topic_without_errors(broker, tmp_path):
     """One broker is both source and target."""
+    require("kafka-4.1-libs")
     subprocess.run(["javac", "-nowarn", "-d", tmp_path, "-cp", f"{java.kafka_libs()}/*", LOGGER], check=True, timeout=60)
     (tmp_path / "mirror.properties").write_text(MIRROR.format(bootstrap=broker.bootstrap))
     tools = OurTools(tmp_path / "bin", broker.bootstrap)
     assert tools.run("kafka-topics", "--create", "--topic", "orders", "--config", "retention.ms=86400000").code == 0
     assert tools.run("kafka-console-producer", "--topic", "orders", stdin="one\ntwo\n").code == 0
-    argv = java.command("org.apache.kafka.connect.mirror.MirrorMaker", tmp_path / "mirror.properties", classpath=[tmp_path])
+    main_class = "org.apache.kafka.connect.mirror.MirrorMaker"
+    argv = java.command(main_class, tmp_path / "mirror.properties", classpath=[tmp_path], libs=java.KAFKA_4_1)
     mirror = Process(argv, tmp_path / "mirror.log")
     try:
         reading = ["--topic", "source.orders", "--from-beginning", "--max-messages", "2", "--timeout-ms", "30000"]

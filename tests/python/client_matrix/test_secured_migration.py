@@ -71,12 +71,12 @@ class Cluster:
         if node == NEWCOMER:
             argv = [MILLRACE, "serve", file, "--override", "http.listen="]
         else:
-            # Without the bootstrap.checkpoint of `kafka-storage format`, the features that Millrace lacks are off.
+            # Without the bootstrap.checkpoint of `kafka-storage format`, the cluster starts without optional features.
             data.mkdir()
             directory_id = base64.urlsafe_b64encode(os.urandom(16)).decode().rstrip("=")
             meta = f"version=1\ncluster.id=MillraceTestsSecure00w\nnode.id={node}\ndirectory.id={directory_id}\n"
             (data / "meta.properties").write_text(meta)
-            argv = java.command("kafka.Kafka", file)
+            argv = java.command("kafka.Kafka", file, libs=java.KAFKA_4_1)
         self.processes[node] = Process(argv, data.with_suffix(".log"))
 
     def command(self, node, login, *words):
@@ -107,7 +107,7 @@ class Cluster:
 def cluster(broker_kind, tmp_path):
     if broker_kind != "millrace":
         pytest.skip("needs both brokers")
-    require("kafka-libs")
+    require("kafka-libs", "kafka-4.1-libs")
     cluster = Cluster(tmp_path)
     yield cluster
     for process in cluster.processes.values():

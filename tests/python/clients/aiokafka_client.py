@@ -9,6 +9,7 @@ import scenarios
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
+from aiokafka.errors import ProducerFenced
 from aiokafka.structs import OffsetAndMetadata
 
 BOOTSTRAP = os.environ["MATRIX_BOOTSTRAP"]
@@ -57,8 +58,42 @@ class Producer:
         wait(self._kafka.stop())
 
 
+class TransactionalProducer:
+    def __init__(self, transactional_id):
+        self._kafka = wait(on_loop(lambda: AIOKafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=transactional_id)))
+        wait(self._kafka.start())
+
+    def begin(self):
+        wait(self._kafka.begin_transaction())
+
+    def write(self, topic, values):
+        for partition, value in values:
+            wait(self._kafka.send_and_wait(topic, value, partition=partition))
+
+    def send_offset(self, consumer, topic, offset):
+        wait(self._kafka.send_offsets_to_transaction({TopicPartition(topic, 0): offset}, consumer._kafka._group_id))
+
+    def commit(self):
+        wait(self._kafka.commit_transaction())
+
+    def abort(self):
+        wait(self._kafka.abort_transaction())
+
+    def is_fenced_at_commit(self):
+        try:
+            self.commit()
+        except ProducerFenced:
+            return True
+        return False
+
+    def close(self):
+        wait(self._kafka.stop())
+
+
 class Consumer:
-    def __init__(self, group, topics, assign):
+    def __init__(self, group, topics, assign, isolation):
+        """With an isolation level, the timings are the defaults."""
+        settings = {"isolation_level": isolation} if isolation else {"heartbeat_interval_ms": 500, "retry_backoff_ms": 100}
         self._kafka = wait(
             on_loop(
                 lambda: AIOKafkaConsumer(
@@ -67,8 +102,7 @@ class Consumer:
                     group_id=group,
                     auto_offset_reset="earliest",
                     enable_auto_commit=False,
-                    heartbeat_interval_ms=500,
-                    retry_backoff_ms=100,
+                    **settings,
                 )
             )
         )
@@ -138,8 +172,11 @@ class Client:
     def producer(self, codec="none", idempotent=False):
         return Producer(codec, idempotent)
 
-    def consumer(self, group=None, topics=None, assign=None):
-        return Consumer(group, topics, assign)
+    def transactional_producer(self, transactional_id):
+        return TransactionalProducer(transactional_id)
+
+    def consumer(self, group=None, topics=None, assign=None, isolation=None):
+        return Consumer(group, topics, assign, isolation)
 
     def group_offsets(self, group):
         return wait(self.admin.list_consumer_group_offsets(group))

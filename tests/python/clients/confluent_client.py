@@ -3,6 +3,7 @@
 import os
 
 import confluent_kafka
+import consumer_protocol
 import scenarios
 from confluent_kafka import ConsumerGroupTopicPartitions, IsolationLevel, KafkaError, TopicPartition
 from confluent_kafka import Consumer as RdConsumer
@@ -64,17 +65,43 @@ class Producer:
         """Nothing to close after `flush`."""
 
 
+class TransactionalProducer:
+    def __init__(self, transactional_id):
+        self._rd = RdProducer({"bootstrap.servers": BOOTSTRAP, "transactional.id": transactional_id})
+        self._rd.init_transactions()
+        self.begin, self.commit, self.abort = self._rd.begin_transaction, self._rd.commit_transaction, self._rd.abort_transaction
+
+    def write(self, topic, values):
+        for partition, value in values:
+            self._rd.produce(topic, value, partition=partition)
+        equal(self._rd.flush(scenarios.DEADLINE_S), 0, "records without an answer")
+
+    def send_offset(self, consumer, topic, offset):
+        self._rd.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], consumer._rd.consumer_group_metadata())
+
+    def is_fenced_at_commit(self):
+        try:
+            self.commit()
+        except confluent_kafka.KafkaException as error:
+            equal(error.args[0].name(), "_FENCED", "error")
+            return True
+        return False
+
+    def close(self):
+        """Nothing to close after a transaction."""
+
+
 class Consumer:
-    def __init__(self, group, topics, assign):
+    def __init__(self, group, topics, assign, settings):
+        """Other `settings` replace the short timings."""
+        quick = {"heartbeat.interval.ms": 500, "session.timeout.ms": 10000, "fetch.wait.max.ms": 100}
         self._rd = RdConsumer(
             {
                 "bootstrap.servers": BOOTSTRAP,
                 "group.id": group or "unused",
                 "auto.offset.reset": "earliest",
                 "enable.auto.commit": False,
-                "heartbeat.interval.ms": 500,
-                "session.timeout.ms": 10000,
-                "fetch.wait.max.ms": 100,
+                **(settings or quick),
             }
         )
         if topics:
@@ -139,7 +166,8 @@ class Client:
     codecs = scenarios.CODECS
     idempotent = True
 
-    def __init__(self):
+    def __init__(self, protocol=None):
+        self.protocol = protocol
         self.admin = AdminClient({"bootstrap.servers": BOOTSTRAP})
 
     def create_topic(self, name, partitions, configs=None):
@@ -159,8 +187,16 @@ class Client:
     def producer(self, codec="none", idempotent=False):
         return Producer(codec, idempotent)
 
-    def consumer(self, group=None, topics=None, assign=None):
-        return Consumer(group, topics, assign)
+    def transactional_producer(self, transactional_id):
+        return TransactionalProducer(transactional_id)
+
+    def consumer(self, group=None, topics=None, assign=None, isolation=None):
+        settings = {"group.protocol": self.protocol, "isolation.level": isolation}
+        return Consumer(group, topics, assign, {key: value for key, value in settings.items() if value})
+
+    def group_summary(self, name):
+        group = done(self.admin.describe_consumer_groups([name]))[name]
+        return group.type.name, group.state.name, len(group.members)
 
     def admin_list_topics(self):
         names = set(self.admin.list_topics(timeout=30).topics)
@@ -209,6 +245,14 @@ class Client:
         until("the change shows", lambda: self._config("altered-2", "max.message.bytes").value == "300000")
         equal(self._config("altered-2", "retention.ms").value, "1000000", "the other value stays")
         return "one value changed, the other kept"
+
+    def admin_group_configs(self):
+        key = "consumer.session.timeout.ms"
+        entry = ConfigEntry(key, "50000", incremental_operation=AlterConfigOpType.SET)
+        done(self.admin.incremental_alter_configs([ConfigResource(ResourceType.GROUP, "configured", incremental_configs=[entry])]))
+        group = ConfigResource(ResourceType.GROUP, "configured")
+        until("the change shows", lambda: done(self.admin.describe_configs([group]))[group][key].value == "50000")
+        return "the session timeout of one group"
 
     def admin_create_partitions(self):
         self.create_topic("grown", 1)
@@ -282,4 +326,6 @@ class Client:
 
 
 if __name__ == "__main__":
-    scenarios.run(Client())
+    client = Client()
+    client.scenario_consumer_protocol = consumer_protocol.start(Client)
+    scenarios.run(client)

@@ -4,7 +4,7 @@ from kafka import TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, OffsetSpec, OffsetTimestamp
 from kafka.errors import NoError
 from kafka.structs import OffsetAndMetadata
-from scenarios import CODEC_RECORDS, FIRST_TIMESTAMP_MS, equal, produce, until
+from scenarios import CODEC_RECORDS, FIRST_TIMESTAMP_MS, begin, equal, produce, until
 
 
 class Admin3:
@@ -89,6 +89,21 @@ class Admin3:
         producers = state.active_producers
         assert producers and all(producer.producer_id >= 0 for producer in producers), state
         return f"{len(producers)} producers of a partition"
+
+    def admin_list_transactions(self):
+        (listed,) = self.admin.list_transactions(transactional_id_pattern="trans.*").values()
+        equal([each.transactional_id for each in listed], ["transactions"], "ids")
+        return "by pattern"
+
+    def admin_describe_transactions(self):
+        self.create_topic("described", 2)
+        producer = self.transactional_producer("described")
+        begin(producer, "described", 0)
+        found = self.admin.describe_transactions(["described"])["described"]
+        producer.commit()
+        producer.close()
+        equal((found.state.value, sorted(found.topic_partitions)), ("Ongoing", [("described", 0), ("described", 1)]), "transaction")
+        return "state and partitions"
 
     def admin_describe_topic_partitions(self):
         answer = self.admin.describe_topic_partitions(["rebalance"])

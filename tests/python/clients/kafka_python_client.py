@@ -42,16 +42,39 @@ class Producer:
         self._kafka.close()
 
 
+class TransactionalProducer:
+    def __init__(self, transactional_id):
+        self._kafka = KafkaProducer(bootstrap_servers=BOOTSTRAP, transactional_id=transactional_id)
+        self._kafka.init_transactions()
+        self.begin, self.commit = self._kafka.begin_transaction, self._kafka.commit_transaction
+        self.abort, self.close = self._kafka.abort_transaction, self._kafka.close
+
+    def write(self, topic, values):
+        for sending in [self._kafka.send(topic, value, partition=partition) for partition, value in values]:
+            sending.get(timeout=scenarios.DEADLINE_S)
+
+    def send_offset(self, consumer, topic, offset):
+        offsets = {TopicPartition(topic, 0): OffsetAndMetadata(offset, "", -1)}
+        self._kafka.send_offsets_to_transaction(offsets, consumer._kafka.group_metadata())
+
+    def is_fenced_at_commit(self):
+        try:
+            self.commit()
+        except kafka.errors.ProducerFencedError:
+            return True
+        return False
+
+
 class Consumer:
-    def __init__(self, group, topics, assign):
+    def __init__(self, group, topics, assign, isolation):
+        """With an isolation level, the timings are the defaults."""
+        quick = {"heartbeat_interval_ms": 500, "session_timeout_ms": 10000, "retry_backoff_ms": 100}
         self._kafka = KafkaConsumer(
             bootstrap_servers=BOOTSTRAP,
             group_id=group,
             auto_offset_reset="earliest",
             enable_auto_commit=False,
-            heartbeat_interval_ms=500,
-            session_timeout_ms=10000,
-            retry_backoff_ms=100,
+            **({"isolation_level": isolation} if isolation else quick),
         )
         if topics:
             self._kafka.subscribe(topics)
@@ -119,8 +142,11 @@ class Client:
     def producer(self, codec="none", idempotent=False):
         return Producer(codec, idempotent)
 
-    def consumer(self, group=None, topics=None, assign=None):
-        return Consumer(group, topics, assign)
+    def transactional_producer(self, transactional_id):
+        return TransactionalProducer(transactional_id)
+
+    def consumer(self, group=None, topics=None, assign=None, isolation=None):
+        return Consumer(group, topics, assign, isolation)
 
     # Admin methods. Those of both versions come first.
 

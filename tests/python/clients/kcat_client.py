@@ -167,6 +167,39 @@ class Client:
         equal([int(line[:6]) for line in rest], list(range(10, 30)), "read from there")
         return "queried (-Q) and read from a time (s@)"
 
+    def scenario_transactions(self):
+        """One run of kcat is one transaction, without offsets. A signal aborts it. Numbers from 100 are aborted."""
+        self.create_topic("transactions", 1)
+        writing = ["-P", "-t", "transactions", "-X", "transactional.id=transactions", "-m", "60"]
+
+        def lines(first):
+            # kcat reads blocks of 1 KiB, and does not abort if a signal finds it with an incomplete one.
+            return b"".join(scenarios.value_of(n).ljust(1023) + b"\n" for n in range(first, first + 20))
+
+        def read(isolation):
+            printed = kcat("-C", "-t", "transactions", "-e", "-q", "-X", f"isolation.level={isolation}")
+            return [int(line[:6]) for line in printed.splitlines()]
+
+        def begin(first):
+            child = subprocess.Popen([*BASE, *writing], stdin=subprocess.PIPE, stderr=subprocess.PIPE)
+            child.stdin.write(lines(first))
+            child.stdin.flush()
+            until("the records are written", lambda: first + 19 in read("read_uncommitted"))
+            return child
+
+        kcat(*writing, stdin=lines(0))
+        aborted = begin(100)
+        aborted.terminate()
+        errors = aborted.communicate(timeout=scenarios.DEADLINE_S)[1]
+        assert b"Aborting transaction" in errors, errors
+        fenced = begin(200)
+        kcat(*writing, stdin=lines(20))
+        errors = fenced.communicate(timeout=scenarios.DEADLINE_S)[1]
+        assert fenced.returncode != 0 and b"fenced" in errors, errors
+        until("the last commit is visible", lambda: 39 in read("read_committed"))
+        equal(read("read_committed"), list(range(40)), "committed numbers")
+        return "2 commits, an abort and a fenced producer; only committed records count"
+
     @staticmethod
     def _clock():
         return int(scenarios.time.time() * 1000)

@@ -183,14 +183,14 @@ def idempotent(client):
     return "300 records in order"
 
 
-def group_rebalance(client):
-    topic, partitions = "rebalance", 4
+def group_rebalance(client, topic="rebalance", group="rebalancing"):
+    partitions = 4
     client.create_topic(topic, partitions)
-    first = Member(client, "rebalancing", topic)
+    first = Member(client, group, topic)
     until("one member has all", lambda: shared([first], partitions))
     produce(client, topic, 0, 100)
     until("one member read all", lambda: len(numbers([first])) >= 100)
-    second = Member(client, "rebalancing", topic)
+    second = Member(client, group, topic)
     both = [first, second]
     until(lambda: f"two members share: {[m.shares for m in both]}", lambda: shared(both, partitions))
     produce(client, topic, 100, 100)
@@ -285,6 +285,51 @@ def seek_by_timestamp(client):
     return "found 37 of 100, read on from there"
 
 
+def begin(producer, topic, first):
+    """Begins a transaction, and writes ten numbers to two partitions."""
+    producer.begin()
+    producer.write(topic, [(n % 2, value_of(n)) for n in range(first, first + 10)])
+
+
+def transactions(client, name="transactions"):
+    """`name` is that of the topic, the group and the transactional id. Numbers from 100 are aborted."""
+    if not client.idempotent:
+        raise Cannot("the client has no transactions")
+    source = f"{name}-input"
+    client.create_topic(name, 2)
+    client.create_topic(source, 1)
+    produce(client, source, 0, 100)
+    consumer = client.consumer(group=name, topics=[source], isolation="read_committed")
+    read(consumer, 100)
+    producer = client.transactional_producer(name)
+    begin(producer, name, 0)
+    producer.send_offset(consumer, source, 40)
+    producer.commit()
+    begin(producer, name, 100)
+    producer.send_offset(consumer, source, 70)
+    producer.abort()
+    begin(producer, name, 10)
+    producer.commit()
+    begin(producer, name, 110)
+    successor = client.transactional_producer(name)
+    assert producer.is_fenced_at_commit(), "a fenced producer has committed"
+    producer.close()
+    begin(successor, name, 20)
+    successor.commit()
+    successor.close()
+    equal(consumer.committed(source, 0)[0], 40, "committed offset")
+    consumer.close()
+    for isolation, expected in [("read_committed", [*range(30)]), ("read_uncommitted", [*range(30), *range(100, 120)])]:
+        consumer = client.consumer(assign=[(name, 0), (name, 1)], isolation=isolation)
+        equal(sorted(map(number_of, read(consumer, len(expected)))), expected, isolation)
+        consumer.close()
+    return "3 commits, an abort and a fenced producer; only committed records and offsets count"
+
+
+def no_consumer_protocol(_client):
+    raise Cannot("the client has only the classic protocol")
+
+
 def capabilities(client):
     """The capabilities in order, as (name, function)."""
     yield "create-topic", create_topic
@@ -294,9 +339,11 @@ def capabilities(client):
     yield "commit-resume", commit_resume
     yield "seek-by-timestamp", seek_by_timestamp
     yield "group-rebalance", group_rebalance
+    yield "transactions", transactions
     for name in dir(client):
         if name.startswith("admin_"):
             yield "admin:" + name.removeprefix("admin_").replace("_", "-"), lambda client, name=name: getattr(client, name)()
+    yield "consumer-protocol", no_consumer_protocol
     yield "broker-restart", broker_restart
 
 
