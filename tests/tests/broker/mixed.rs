@@ -1,5 +1,7 @@
 //! Brokers and controllers of Apache Kafka and Millrace in one cluster.
 
+mod consumer_groups;
+
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,6 +33,8 @@ const SETTINGS: &[&str] = &[
     "offsets.topic.num.partitions=1",
     "offsets.topic.replication.factor=1",
     "group.initial.rebalance.delay.ms=0",
+    "group.consumer.max.session.timeout.ms=600000",
+    "group.consumer.session.timeout.ms=600000",
 ];
 const KAFKA: i32 = 1;
 const MILLRACE: i32 = 11;
@@ -138,18 +142,23 @@ impl Brokers {
         self.wait_for_replicas("led", &[MILLRACE, KAFKA]);
     }
 
-    /// Moves the coordinator of a group to Millrace and back. The group keeps its offsets and its member.
+    /// Moves the coordinator of two groups to Millrace and back. They keep their offsets and members.
     fn move_a_group(&self) {
         let mut kafka = Connection::open(self.address(KAFKA));
         until("the group has a coordinator", || find(&mut kafka, "g").is_ok().then_some(()));
         self.cluster.reassign(self.address(KAFKA), "__consumer_offsets", &[KAFKA]);
         assert_eq!(commit(&mut kafka, "g", "led", 42), ErrorCode::NONE);
         let (member, generation) = member_of(&mut kafka, "g");
+        let mut consumer_group = consumer_groups::create(&mut kafka);
         for id in [MILLRACE, KAFKA] {
             self.cluster.reassign(self.address(id), "__consumer_offsets", &[id]);
             let mut coordinator = Connection::open(self.address(id));
             assert_eq!(committed(&mut coordinator, "g"), [("led".to_owned(), 42)]);
             assert_eq!(heartbeat_to(&mut coordinator, "g", &member, generation), ErrorCode::NONE, "{id}");
+            assert_eq!(consumer_groups::describe(&mut coordinator), consumer_group, "{id}");
+            if id == MILLRACE {
+                consumer_group = consumer_groups::convert_twice(&mut coordinator);
+            }
         }
     }
 

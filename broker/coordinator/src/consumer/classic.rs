@@ -51,7 +51,7 @@ impl Shard {
         match &predecessor {
             Some(old_id) => draft.replace_member(old_id, &id),
             None if instance_id.is_some() && !is_new => {
-                drop(draft.group.member(&id, instance_id).map_err(|it| it.code)?)
+                draft.group.member(&id, instance_id).map_err(|it| it.code)?;
             }
             None => draft.check_size(&id, settings).map_err(|rejection| rejection.code)?,
         }

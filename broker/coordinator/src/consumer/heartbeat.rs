@@ -111,7 +111,9 @@ impl Shard {
                     format!("Consumer group {id} not found."),
                 ));
             }
-            _ if epoch != 0 => drop(self.consumer_group(id)?),
+            _ if epoch != 0 => {
+                self.consumer_group(id)?;
+            }
             _ => {}
         }
         Ok(draft)

@@ -99,6 +99,10 @@ impl Shard {
         draft.remove_unused_regexes();
         if !self.downgrade(&draft, Some(first), now, outcome) {
             draft.update_epoch();
+            if draft.group.members.is_empty() {
+                // Without a timestamp, the next member does not wait for the assignment interval.
+                draft.set_target_epoch(draft.group.epoch, 0);
+            }
             self.accept(draft, outcome)?;
         }
         Ok(())

@@ -4,6 +4,7 @@
 #![allow(clippy::panic, clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod admin;
+mod consumer;
 mod limits;
 mod membership;
 mod offsets;
@@ -12,5 +13,6 @@ mod rebalance;
 mod restart;
 mod static_members;
 mod support;
+mod transaction_coordinator;
 mod transactions;
 mod wall_clock;

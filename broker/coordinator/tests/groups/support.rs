@@ -1,9 +1,11 @@
 //! A shard with a manual clock, an in-memory log, and all replies.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use millrace_coordinator::{Client, Commit, GroupRecord, Input, Now, Outcome, Reply, Settings, Shard, Token};
+use millrace_metadata::image::ClusterImage;
 use millrace_protocol::messages::group_records::{ConsumerProtocolSubscription, GroupMetadataValue};
 use millrace_protocol::messages::heartbeat::HeartbeatRequest;
 use millrace_protocol::messages::join_group::{
@@ -27,6 +29,7 @@ pub(crate) struct TestShard {
     /// How far the wall clock is ahead of it.
     pub(crate) wall_clock_offset_ms: i64,
     pub(crate) log: Vec<GroupRecord>,
+    pub(crate) image: Arc<ClusterImage>,
     settings: Settings,
     replies: BTreeMap<Token, Reply>,
     next_token: u64,
@@ -113,6 +116,7 @@ impl TestShard {
             now_ms,
             wall_clock_offset_ms: 0,
             log: Vec::new(),
+            image: Arc::new(ClusterImage::new("")),
             settings,
             replies: BTreeMap::new(),
             next_token: 0,
@@ -167,7 +171,7 @@ impl TestShard {
     }
 
     pub(crate) fn restart_with(&mut self, settings: Settings) {
-        let mut shard = Shard::new(settings.clone(), 8);
+        let mut shard = Shard::new(settings.clone(), 8 + self.next_token);
         self.log.iter().for_each(|record| shard.replay(record));
         assert_eq!(
             shard.committed_state(),
@@ -176,6 +180,7 @@ impl TestShard {
         );
         self.settings = settings;
         self.inner = shard;
+        self.inner.set_image(Arc::clone(&self.image));
         let outcome = self.inner.on_loaded(self.now());
         self.commit(outcome);
     }

@@ -164,7 +164,7 @@ pub(super) fn subscription() -> Bytes {
     bytes.into()
 }
 
-fn join_request(group: &str) -> JoinGroupRequest {
+pub(super) fn join_request(group: &str) -> JoinGroupRequest {
     JoinGroupRequest {
         group_id: group.to_owned(),
         session_timeout_ms: 10_000,
@@ -181,7 +181,7 @@ fn join(connection: &mut Connection, request: &JoinGroupRequest) -> String {
 }
 
 /// Joins a group as its first member.
-fn first_member(connection: &mut Connection, group: &str) -> JoinGroupResponse {
+pub(super) fn first_member(connection: &mut Connection, group: &str) -> JoinGroupResponse {
     let response = ready(connection, &join_request(group), 3, |response| response.error_code);
     assert!(response.error_code.is_ok(), "{response:?}");
     response
@@ -218,7 +218,12 @@ fn sync(connection: &mut Connection, group: &str, generation_id: i32, member: &s
     format!("{:?}", ready(connection, &request, 3, |response| response.error_code).error_code)
 }
 
-fn heartbeat(connection: &mut Connection, group: &str, generation_id: i32, member: &str) -> String {
+pub(super) fn heartbeat(
+    connection: &mut Connection,
+    group: &str,
+    generation_id: i32,
+    member: &str,
+) -> String {
     let request = HeartbeatRequest {
         group_id: group.to_owned(),
         generation_id,
@@ -228,7 +233,12 @@ fn heartbeat(connection: &mut Connection, group: &str, generation_id: i32, membe
     format!("{:?}", ready(connection, &request, 3, |response| response.error_code).error_code)
 }
 
-fn leave(connection: &mut Connection, group: &str, member: &str, instance: Option<&str>) -> String {
+pub(super) fn leave(
+    connection: &mut Connection,
+    group: &str,
+    member: &str,
+    instance: Option<&str>,
+) -> String {
     let identity = MemberIdentity {
         member_id: member.to_owned(),
         group_instance_id: instance.map(str::to_owned),
@@ -285,7 +295,7 @@ fn fetch_offset(connection: &mut Connection, group: &str, topic: &str, partition
     format!("{:?} {:?}", group.error_code, partitions.collect::<Vec<_>>())
 }
 
-fn describe(connection: &mut Connection, group: &str, version: i16) -> String {
+pub(super) fn describe(connection: &mut Connection, group: &str, version: i16) -> String {
     let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
     let response = ready(connection, &request, version, |response| response.groups[0].error_code);
     let group = &response.groups[0];
@@ -293,13 +303,18 @@ fn describe(connection: &mut Connection, group: &str, version: i16) -> String {
     format!("{text}, state {:?}", group.group_state)
 }
 
-fn delete(connection: &mut Connection, group: &str) -> String {
+pub(super) fn delete(connection: &mut Connection, group: &str) -> String {
     let request = DeleteGroupsRequest { groups_names: vec![group.to_owned()] };
     let response = ready(connection, &request, 2, |response| response.results[0].error_code);
     format!("{:?}", response.results[0].error_code)
 }
 
-fn delete_offset(connection: &mut Connection, group: &str, topic: &str, partition_index: i32) -> String {
+pub(super) fn delete_offset(
+    connection: &mut Connection,
+    group: &str,
+    topic: &str,
+    partition_index: i32,
+) -> String {
     let partition = OffsetDeleteRequestPartition { partition_index };
     let topic = OffsetDeleteRequestTopic { name: topic.to_owned(), partitions: vec![partition] };
     let request = OffsetDeleteRequest { group_id: group.to_owned(), topics: vec![topic] };

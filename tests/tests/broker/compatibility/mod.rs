@@ -17,6 +17,7 @@ use millrace_protocol::ErrorCode;
 use millrace_tests::{Connection, Kafka, Millrace, paths, records};
 
 mod configs;
+mod consumer_groups;
 mod disabled;
 mod fetches;
 mod groups;
@@ -27,6 +28,7 @@ mod quorum;
 mod quotas;
 mod rebalances;
 mod topics;
+mod transactions;
 
 /// A name, and a function that sends requests on a new connection and formats the responses.
 type Case = (&'static str, fn(&mut Connection) -> String);
@@ -38,6 +40,12 @@ const PRESENT_RECORDS: i64 = 10;
 /// A broker that sends nothing for this time will not respond.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
+/// Parts of Kafka's error messages for which Millrace has the text of Kafka 4.1. It cannot cordon directories.
+const OLDER_TEXTS: [(&str, &str); 2] = [
+    (" or some brokers have all their log directories cordoned", ""),
+    ("dynamically: [log.dirs]", "dynamically: Set(log.dirs)"),
+];
+
 fn cases() -> impl Iterator<Item = &'static Case> {
     let tables = [
         protocol::CASES,
@@ -48,10 +56,12 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         fetches::CASES,
         groups::CASES,
         rebalances::CASES,
+        consumer_groups::CASES,
         configs::CASES,
         quorum::CASES,
         disabled::CASES,
         quotas::CASES,
+        transactions::CASES,
     ];
     tables.into_iter().flatten()
 }
@@ -80,7 +90,10 @@ fn prepare(connection: &mut Connection) {
 /// Formats an error code and its message.
 fn format_error(code: ErrorCode, message: Option<&str>) -> String {
     match message {
-        Some(message) => format!("{code:?}: {message}"),
+        Some(message) => format!(
+            "{code:?}: {}",
+            OLDER_TEXTS.iter().fold(message.to_owned(), |text, (new, old)| text.replace(new, old))
+        ),
         None => format!("{code:?}"),
     }
 }
