@@ -109,6 +109,9 @@ impl Transactions {
 
     /// Sends a request to its shard on this broker. Never returns [`Refusal::NeedsProducerId`].
     pub(crate) async fn handle(&self, mut request: Request) -> Reply {
+        if request.transactional_id.is_empty() {
+            return Err(ErrorCode::INVALID_REQUEST.into());
+        }
         let deadline = Instant::now() + LOAD_WAIT;
         loop {
             let reply = self.runtime.handle(&request.transactional_id, request.clone()).await;
@@ -150,7 +153,7 @@ impl Transactions {
             .map(|(result, count)| (result, count.load(Ordering::Relaxed)))
     }
 
-    /// If the last request fails, the shard was unloaded or will repeat the command.
+    /// It is cancelled when its shard is unloaded.
     async fn execute(&self, command: Command) {
         let request = match command {
             Command::Send(request) => request,
@@ -161,7 +164,9 @@ impl Transactions {
                 Request::new(&transactional_id, Operation::Complete(markers.decision))
             }
         };
-        drop(self.handle(request).await);
+        while self.handle(request.clone()).await == Err(ErrorCode::NOT_COORDINATOR.into()) {
+            tokio::time::sleep(LOAD_WAIT).await;
+        }
     }
 }
 
