@@ -1,9 +1,11 @@
 //! The authorizer. Clients without a login are all `User:ANONYMOUS`, so the tests tell them apart by their addresses.
 
 mod commands;
+mod consumer_groups;
 mod decisions;
 mod every_api;
 mod scenarios;
+mod transactions;
 
 use std::net::{Ipv4Addr, SocketAddr};
 
