@@ -1,16 +1,14 @@
 """The status page in a browser, with a real broker, records and groups."""
 
-import contextlib
 import json
 import re
 import subprocess
 
 import pytest
-from confluent_kafka import Consumer, Producer
 
 from harness.browser import chromium
-from harness.paths import MILLRACE
-from harness.process import Process
+from harness.paths import MILLRACE, python_of, require
+from harness.process import Process, run_python
 
 pytestmark = pytest.mark.xdist_group("status-page")
 
@@ -131,18 +129,38 @@ def test_it_says_when_the_broker_does_not_answer(page, fixture):
     page.get_by_text("The broker has not answered since").wait_for(state="hidden")
 
 
-def test_it_shows_transactions_and_a_group_of_the_consumer_protocol(page, fixture):
+# Commits one transaction, aborts one, and leaves one open.
+PRODUCER = """
+import os, sys
+from confluent_kafka import Producer
+settings = {"transactional.id": sys.argv[1], "transaction.timeout.ms": 900_000}
+producer = Producer({"bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"], **settings})
+producer.init_transactions()
+for value, end in [("paid", producer.commit_transaction), ("cancelled", producer.abort_transaction), ("pending", None)]:
+    producer.begin_transaction()
+    producer.produce("payments", value)
+    producer.flush()
+    if end:
+        end()
+"""
+CONSUMER = """
+import sys
+from confluent_kafka import Consumer
+settings = {"group.id": "ledger", "group.protocol": "consumer", "client.id": "ledger-1", "auto.offset.reset": "earliest"}
+consumer = Consumer({"bootstrap.servers": sys.argv[1], **settings})
+consumer.subscribe(["payments"])
+while True:
+    consumer.commit(consumer.poll(), asynchronous=False)
+"""
+
+
+def test_it_shows_transactions_and_a_group_of_the_consumer_protocol(page, fixture, request):
+    require("confluent-kafka")
     fixture.run("topics", "create", "payments", "--partitions", "1")
-    servers = {"bootstrap.servers": fixture.broker.bootstrap}
-    producer = Producer({**servers, "transactional.id": HOSTILE})
-    producer.init_transactions(60)
-    for value, end in [("paid", producer.commit_transaction), ("cancelled", producer.abort_transaction), ("pending", None)]:
-        producer.begin_transaction()
-        producer.produce("payments", value)
-        assert producer.flush(60) == 0
-        if end:
-            end(60)
-    page.get_by_role("link", name="payments").click()
+    run_python("confluent-kafka", "-c", PRODUCER, HOSTILE, bootstrap=fixture.broker.bootstrap)
+    argv = [python_of("confluent-kafka"), "-c", CONSUMER, fixture.broker.bootstrap]
+    request.addfinalizer(Process(argv, fixture.directory / "ledger.log").kill)
+    page.get_by_role("table", name="Topics").get_by_role("link", name="payments").click()
     page.get_by_role("table", name="Open transactions").get_by_text(HOSTILE).wait_for()
     records = page.locator(".record")
     records.filter(has_text="pending").filter(has_text="waits for an open transaction").wait_for()
@@ -150,13 +168,9 @@ def test_it_shows_transactions_and_a_group_of_the_consumer_protocol(page, fixtur
     assert "read_committed" not in records.filter(has_text="paid").inner_text()
     assert [records.filter(has_text=f"{kind} marker").count() for kind in ["commit", "abort"]] == [1, 1]
     assert page.locator("img").count() == 0, "names are shown as text"
-    producer.abort_transaction(60)
 
-    settings = {"group.id": "ledger", "group.protocol": "consumer", "client.id": "ledger-1", "auto.offset.reset": "earliest"}
-    with contextlib.closing(Consumer({**servers, **settings})) as consumer:
-        consumer.subscribe(["payments"])
-        consumer.commit(consumer.poll(60), asynchronous=False)
-        page.goto(f"{fixture.address}#group=ledger")
-        page.get_by_text("Caught up.").wait_for()
-        page.get_by_text("consumer protocol, assignor uniform").wait_for()
-        page.get_by_role("table", name="Partitions").get_by_text("ledger-1 (127.0.0.1)").wait_for()
+    fixture.run("transactions", "abort", "payments:0", "--yes")
+    page.get_by_role("link", name="ledger").click()
+    page.get_by_text("Caught up.").wait_for()
+    page.get_by_text("consumer protocol, assignor uniform").wait_for()
+    page.get_by_role("table", name="Partitions").get_by_text("ledger-1 (127.0.0.1)").wait_for()

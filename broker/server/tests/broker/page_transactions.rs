@@ -104,6 +104,7 @@ fn every_broker_shows_transactions_and_groups_of_the_consumer_protocol() {
         let at = |offset| last.as_array().unwrap().iter().find(|it| it["offset"] == offset).unwrap();
         assert_eq!([&at(151)["aborted"], &at(153)["aborted"], &at(153)["unstable"]], [true, false, true]);
         assert_eq!(at(152)["marker"], "abort");
+        assert_eq!(column(&last, "offset")[..3], [153, 152, 151], "whatever their timestamps");
     }
     producer.end(ABORT);
     assert_lag(&pages, 0, 0.0..=0.0);
@@ -161,7 +162,7 @@ mod long {
         broker.create_topic("-orders", &[]);
         RawProducer::init(&[broker.address], "checkout", "-orders").begin().write("pending", now_ms());
         let command = until_within(Duration::from_secs(120), "the page has a command", || {
-            Some(get_json(page, "/api/status")["problems"][0]["command"].take()).filter(Value::is_string)
+            Some(get_json(page, "/api/status")["problems"][0]["command"].clone()).filter(Value::is_string)
         });
         run(&command);
         status_when(page, "the command has ended it", |status| status["problems"] == json!([]));

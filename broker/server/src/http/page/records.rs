@@ -117,6 +117,7 @@ fn read(replicas: &[Source], before: Option<i64>) -> Result<(Vec<Value>, usize),
             break;
         }
         partitions_read += 1;
+        let first = records.len();
         match source {
             Source::Local(partition) => read_partition(partition, before, &mut bytes_left, &mut records)?,
             Source::Fetched { index, offsets, batches } => {
@@ -124,6 +125,12 @@ fn read(replicas: &[Source], before: Option<i64>) -> Result<(Vec<Value>, usize),
                     read_batch(*index, batch, offsets, DECOMPRESSED_BYTES_MAX, &mut records)?;
                 }
             }
+        }
+        // A partition stays in the order of its offsets. Markers have the broker's time, and records that of their producer.
+        let mut newest_ms = i64::MIN;
+        for ((timestamp_ms, ..), _) in &mut records[first..] {
+            newest_ms = newest_ms.max(*timestamp_ms);
+            *timestamp_ms = newest_ms;
         }
         records.sort_by(|(a, _), (b, _)| b.cmp(a));
         records.truncate(RECORDS_MAX);
