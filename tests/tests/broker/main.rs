@@ -31,4 +31,6 @@ mod retention;
 mod sockets;
 mod terminal;
 mod tokens;
+mod transactional_writes;
+mod transactions;
 mod voters;

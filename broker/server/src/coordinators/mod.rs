@@ -4,8 +4,13 @@
 #[cfg(test)]
 mod fixture;
 mod groups;
+mod internal_topic;
+mod marker_writer;
 mod runtime;
 mod shard;
+mod transactions;
 
 pub(crate) use self::groups::{Groups, run_timers};
+pub(crate) use self::marker_writer::MarkerWriter;
 pub(crate) use self::runtime::partition_for;
+pub(crate) use self::transactions::Transactions;

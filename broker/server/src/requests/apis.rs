@@ -14,9 +14,9 @@ use millrace_protocol::wire::{DecodeError, Reader};
 use super::context::{RequestContext, Session};
 use super::execute::{Handled as H, execute};
 use super::{
-    Services, acls, api_versions, cluster, configs, controller, current_leader, disabled, envelope, fetch,
-    group_offsets, groups, metadata, partitions, permissions, produce, quotas, replicas, throttling, topics,
-    users, voters,
+    Services, acls, api_versions, cluster, configs, consumer_groups, controller, coordinators,
+    current_leader, disabled, envelope, fetch, group_offsets, groups, markers, metadata, partitions,
+    permissions, produce, quotas, replicas, throttling, topics, transactions, users, voters,
 };
 
 /// A row of the table.
@@ -69,15 +69,15 @@ macro_rules! apis {
 // The columns: listeners, forwarding, permission (see `permissions.rs`), handler.
 // A handler receives the services, the context and the request, and passes on the few services that it uses.
 apis! {
-    Produce:                     All,        Never,    PerResource,               |s, c, r| throttling::produce(c, r, move |c, r| produce::produce(&s.partitions, &s.cpu_pool, &s.turned_away, s.config.load().limits.decompressed_bytes_max, &c, r).map(move |r| current_leader::add_to_produce(&s.quorum, &s.metadata, &c, r)));
+    Produce:                     All,        Never,    PerResource,               |s, c, r| throttling::produce(c, r, move |c, r| produce::produce(&s.partitions, &s.transactions, &s.cpu_pool, &s.turned_away, s.config.load().limits.decompressed_bytes_max, &c, r).map(move |r| current_leader::add_to_produce(&s.quorum, &s.metadata, &c, r)));
     Fetch:                       All,        Never,    PerResource,               |s, c, r| throttling::fetch(s, c, r, route_fetch);
-    InitProducerId:              All,        Never,    PerResource,               |s, c, r| H::pending(async move { produce::init_producer_id(&s.producer_ids, &c.access, r).await });
 
     ListOffsets:                 All,        Never,    PerResource,               |s, c, r| partitions::list_offsets(&s.partitions, &s.cpu_pool, c, r);
     OffsetForLeaderEpoch:        All,        Never,    PerResource,               |s, c, r| H::done(partitions::offset_for_leader_epoch(&s.partitions, &c.access, r));
     DeleteRecords:               All,        Never,    PerResource,               |s, c, r| H::pending(async move { partitions::delete_records(&s.partitions, &c.access, r).await });
     DescribeLogDirs:             All,        Never,    Cluster(DESCRIBE),         |s, _, r| H::done(partitions::describe_log_dirs(&s.partitions, &r));
     DescribeReplicas:            All,        Never,    NodeOr(DESCRIBE),          |s, c, r| H::pending(async move { replicas::describe_replicas(&s, &c, r).await });
+    WriteTxnMarkers:             All,        Never,    NodeOr(ALTER),             |s, _, r| markers::write_txn_markers(&s.partitions, &s.groups, r);
     DescribeProducers:           All,        Never,    PerResource,               |s, c, r| H::done(partitions::describe_producers(&s.partitions, &c.access, r));
 
     ApiVersions:                 All,        Never,    Anyone,                    |s, c, r| H::done(api_versions::api_versions(&s.metadata.load(), s.metadata.end_offset(), s.quorum.kraft_version(), &c, &r));
@@ -104,7 +104,7 @@ apis! {
     AlterConfigs:                All,        Required, PerResource,               |s, c, r| H::pending(async move { configs::alter_configs(&s.controller, &c, r).await });
     IncrementalAlterConfigs:     All,        Required, PerResource,               |s, c, r| H::pending(async move { configs::incremental_alter_configs(&s.controller, &s.config, &s.levels, &c, r).await });
 
-    FindCoordinator:             All,        Never,    PerResource,               |s, c, r| H::pending(async move { groups::find_coordinator(&s.groups, &s.metadata, &s.fetchers, &c, r).await });
+    FindCoordinator:             All,        Never,    PerResource,               |s, c, r| H::pending(async move { coordinators::find_coordinator(&s.groups, &s.transactions, &s.metadata, &s.fetchers, &c, r).await });
     JoinGroup:                   All,        Never,    Group(READ),               |s, c, r| H::pending(async move { groups::join_group(&s.groups, &c, r).await });
     SyncGroup:                   All,        Never,    Group(READ),               |s, c, r| H::pending(async move { groups::sync_group(&s.groups, &c, r).await });
     Heartbeat:                   All,        Never,    Group(READ),               |s, _, r| H::pending(async move { groups::heartbeat(&s.groups, r).await });
@@ -112,9 +112,19 @@ apis! {
     ListGroups:                  All,        Never,    PerResource,               |s, c, r| H::done(groups::list_groups(&s.groups, &c.access, &r));
     DescribeGroups:              All,        Never,    PerResource,               |s, c, r| H::done(groups::describe_groups(&s.groups, &c, r));
     DeleteGroups:                All,        Never,    PerResource,               |s, c, r| H::pending(async move { groups::delete_groups(&s.groups, &c.access, r).await });
+    ConsumerGroupHeartbeat:      All,        Never,    PerResource,               |s, c, r| H::pending(async move { consumer_groups::heartbeat(&s.groups, &c, r).await });
+    ConsumerGroupDescribe:       All,        Never,    PerResource,               |s, c, r| H::done(consumer_groups::describe(&s.groups, &c.access, r));
     OffsetCommit:                All,        Never,    Group(READ),               |s, c, r| H::pending(async move { group_offsets::offset_commit(&s.groups, &s.metadata, &c, r).await });
+    TxnOffsetCommit:             All,        Never,    PerResource,               |s, c, r| H::pending(async move { group_offsets::transactional::txn_offset_commit(&s.groups, &s.transactions, &s.partitions, &s.metadata, &c, r).await });
     OffsetFetch:                 All,        Never,    PerResource,               |s, c, r| H::pending(async move { group_offsets::offset_fetch(&s.groups, &c, r).await });
     OffsetDelete:                All,        Never,    Group(DELETE),             |s, c, r| H::pending(async move { group_offsets::offset_delete(&s.groups, &s.metadata, &c.access, r).await });
+
+    InitProducerId:              All,        Never,    PerResource,               |s, c, r| H::pending(async move { transactions::init_producer_id(&s.transactions, &s.metadata.load(), &c, r).await });
+    AddPartitionsToTxn:          All,        Never,    PerResource,               |s, c, r| transactions::add_partitions_to_txn(Arc::clone(&s.transactions), s.metadata.load(), c, r);
+    AddOffsetsToTxn:             All,        Never,    PerResource,               |s, c, r| transactions::add_offsets_to_txn(Arc::clone(&s.transactions), Arc::clone(&s.groups), c, r);
+    EndTxn:                      All,        Never,    PerResource,               |s, c, r| transactions::end_txn(Arc::clone(&s.transactions), c, r);
+    DescribeTransactions:        All,        Never,    PerResource,               |s, c, r| H::done(transactions::describe_transactions(&s.transactions, &c.access, r));
+    ListTransactions:            All,        Never,    PerResource,               |s, c, r| H::pending(async move { s.cpu_pool.clone().run(move || transactions::list_transactions(&s.transactions, &c.access, r)).await });
 
     SaslHandshake:               All,        Never,    Anyone,                    |_, _, r| H::done(disabled::sasl_handshake(&r));
     SaslAuthenticate:            All,        Never,    Anyone,                    |_, _, r| H::done(disabled::sasl_authenticate(&r));
@@ -129,7 +139,6 @@ apis! {
     DescribeUserScramCredentials:All,        Never,    Cluster(DESCRIBE),         |s, _, r| H::done(describe_user_scram_credentials(&s.metadata.load(), &r));
     AlterClientQuotas:           All,        Required, Cluster(ALTER_CONFIGS),    |s, c, r| H::pending(async move { quotas::alter_client_quotas(&s.controller, &c, &r).await });
     AlterUserScramCredentials:   All,        Required, Passwords,                 |s, c, r| H::pending(async move { users::alter_user_scram_credentials(&s.controller, &c, &r).await });
-    ListTransactions:            All,        Never,    Anyone,                    |_, _, r| H::done(disabled::list_transactions(r));
     GetTelemetrySubscriptions:   All,        Never,    Anyone,                    |_, _, r| H::done(disabled::get_telemetry_subscriptions(&r));
     PushTelemetry:               All,        Never,    Anyone,                    |_, _, r| H::done(disabled::push_telemetry(&r));
 

@@ -34,6 +34,7 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     tasks.spawn(follow_other_brokers(Arc::clone(services), tasks.clone()));
     tasks.spawn(Arc::clone(&services.lifecycle).send_heartbeats());
     tasks.spawn(coordinators::run_timers(Arc::clone(&services.groups)));
+    tasks.spawn(Arc::clone(&services.transactions).run_timers());
 }
 
 /// Starts a fetcher for each other broker when it is registered, and with the first one the tasks that only a cluster needs.

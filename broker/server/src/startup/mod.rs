@@ -30,10 +30,10 @@ use self::tls::Certificates;
 use crate::authorization::Authorization;
 use crate::config::{LiveConfig, ServerConfig};
 use crate::controller::{ActiveController, ControllerChannel};
-use crate::coordinators::Groups;
+use crate::coordinators::{Groups, Transactions};
 use crate::descriptors;
 use crate::http::{self, HttpState};
-use crate::lifecycle::{self, BrokerLifecycle, ProducerIds};
+use crate::lifecycle::{self, BrokerLifecycle};
 use crate::logging::LogLevels;
 use crate::metadata::{MetadataLoader, PartitionPublisher};
 use crate::metrics::Metrics;
@@ -221,7 +221,9 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
         .spawn(lifecycle::report_unsupported(metadata.clone(), settings.authorizer.is_some()));
     if settings.cluster.is_broker {
         open_partitions(services).await?;
+        services.metadata_tasks.spawn(lifecycle::report_disabled_features(metadata.clone()));
         services.groups.load();
+        services.transactions.load();
     } else {
         lifecycle::wait_until_caught_up(quorum, metadata).await?;
     }
@@ -250,6 +252,7 @@ fn http_sources(services: &Services, certificates: Certificates) -> Arc<http::So
         partitions: Arc::clone(&services.partitions),
         fetch_sessions: Arc::clone(&services.fetch_sessions),
         groups: Arc::clone(&services.groups),
+        transactions: Arc::clone(&services.transactions),
         metrics: Arc::clone(&services.metrics),
         connections: Arc::clone(&services.connections),
         metadata: services.metadata.clone(),
@@ -379,6 +382,14 @@ fn open_services(
     );
     let groups =
         Groups::new(Arc::clone(&partitions), metadata.clone(), Arc::clone(&controller), Arc::clone(config));
+    let transactions = Transactions::new(
+        Arc::clone(&partitions),
+        Arc::clone(&groups),
+        Arc::clone(&peers),
+        metadata.clone(),
+        Arc::clone(&controller),
+        Arc::clone(config),
+    );
     // Leave one thread for small requests.
     let cpu_threads = Handle::current().metrics().num_workers().saturating_sub(1).max(1);
     Ok(Arc::new(Services {
@@ -392,7 +403,6 @@ fn open_services(
         quotas: Arc::new(Quotas::new(&settings, metadata.clone(), Arc::clone(&metrics))),
         turned_away: TurnedAway::default(),
         cpu_pool: CpuPool::new(cpu_threads),
-        producer_ids: ProducerIds::new(settings.node_id, metadata.clone(), Arc::clone(&controller)),
         lifecycle: Arc::new(lifecycle),
         fetchers: Arc::new(fetchers),
         config: Arc::clone(config),
@@ -404,6 +414,7 @@ fn open_services(
         peers,
         partitions,
         groups,
+        transactions,
         levels,
         metrics,
     }))
@@ -556,6 +567,7 @@ async fn stop(services: &Services, tasks: TaskTracker, maintenance: Tasks) -> an
     services.metrics.set_ready(false);
     services.partitions.wake_all();
     services.groups.close();
+    services.transactions.close();
     services.quotas.close();
     tasks.close();
     if tokio::time::timeout(DRAIN_MAX, tasks.wait()).await.is_err() {

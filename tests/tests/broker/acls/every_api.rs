@@ -325,10 +325,42 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::DescribeGroups => {
             c.send(GROUP, new!(describe_groups::DescribeGroupsRequest { groups: vec![n()] }))
         }
+        ApiKey::ConsumerGroupHeartbeat => c.send(
+            GROUP,
+            new!(consumer_group_heartbeat::ConsumerGroupHeartbeatRequest {
+                group_id: n(),
+                member_id: text("member"),
+                rebalance_timeout_ms: 60_000,
+                subscribed_topic_names: Some(vec![n()]),
+                topic_partitions: Some(Vec::new()),
+            }),
+        ),
+        ApiKey::ConsumerGroupDescribe => c.send(
+            GROUP,
+            new!(consumer_group_describe::ConsumerGroupDescribeRequest { group_ids: vec![n()] }),
+        ),
         ApiKey::DeleteGroups => {
             c.send(GROUP, new!(delete_groups::DeleteGroupsRequest { groups_names: vec![n()] }))
         }
         ApiKey::OffsetCommit => c.send(GROUP, commit(name, &[name], 0)),
+        ApiKey::TxnOffsetCommit => {
+            let partitions = vec![Default::default()];
+            let topic = m::txn_offset_commit::TxnOffsetCommitRequestTopic { name: n(), partitions };
+            c.send(
+                TRANSACTION,
+                new!(txn_offset_commit::TxnOffsetCommitRequest {
+                    transactional_id: n(),
+                    group_id: n(),
+                    topics: vec![topic]
+                }),
+            );
+        }
+        ApiKey::WriteTxnMarkers => {
+            let topic =
+                m::write_txn_markers::WritableTxnMarkerTopic { name: n(), partition_indexes: vec![0] };
+            let marker = new!(write_txn_markers::WritableTxnMarker { topics: vec![topic] });
+            c.send(CLUSTER, m::write_txn_markers::WriteTxnMarkersRequest { markers: vec![marker] });
+        }
         ApiKey::OffsetFetch if version < 8 => {
             let topic = new!(offset_fetch::OffsetFetchRequestTopic { name: n(), partition_indexes: vec![0] });
             c.send(
@@ -429,6 +461,39 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::UpdateFeatures => c.send(CLUSTER, new!(update_features::UpdateFeaturesRequest {})),
         ApiKey::UpdateRaftVoter => c.send(CLUSTER, new!(update_raft_voter::UpdateRaftVoterRequest {})),
         ApiKey::Vote => c.send(CLUSTER, new!(vote::VoteRequest {})),
+        ApiKey::AddPartitionsToTxn => {
+            let topics =
+                vec![m::add_partitions_to_txn::AddPartitionsToTxnTopic { name: n(), partitions: vec![0] }];
+            if version < 4 {
+                c.send(
+                    TRANSACTION,
+                    new!(add_partitions_to_txn::AddPartitionsToTxnRequest {
+                        v3_and_below_transactional_id: n(),
+                        v3_and_below_topics: topics
+                    }),
+                );
+            } else {
+                let transaction = new!(add_partitions_to_txn::AddPartitionsToTxnTransaction {
+                    transactional_id: n(),
+                    topics: topics
+                });
+                c.send(
+                    CLUSTER,
+                    new!(add_partitions_to_txn::AddPartitionsToTxnRequest {
+                        transactions: vec![transaction]
+                    }),
+                );
+            }
+        }
+        ApiKey::AddOffsetsToTxn => c.send(
+            TRANSACTION,
+            new!(add_offsets_to_txn::AddOffsetsToTxnRequest { transactional_id: n(), group_id: n() }),
+        ),
+        ApiKey::EndTxn => c.send(TRANSACTION, new!(end_txn::EndTxnRequest { transactional_id: n() })),
+        ApiKey::DescribeTransactions => c.send(
+            TRANSACTION,
+            new!(describe_transactions::DescribeTransactionsRequest { transactional_ids: vec![n()] }),
+        ),
         ApiKey::ListTransactions => c.send(OMITS, new!(list_transactions::ListTransactionsRequest {})),
         ApiKey::ApiVersions => c.send(OPEN, new!(api_versions::ApiVersionsRequest {})),
         ApiKey::SaslHandshake => c.send(OPEN, new!(sasl_handshake::SaslHandshakeRequest {})),

@@ -19,7 +19,6 @@ use millrace_protocol::messages::describe_user_scram_credentials::{
 use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use millrace_protocol::messages::expire_delegation_token::ExpireDelegationTokenRequest;
 use millrace_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
-use millrace_protocol::messages::list_transactions::ListTransactionsRequest;
 use millrace_protocol::messages::renew_delegation_token::RenewDelegationTokenRequest;
 use millrace_protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use millrace_protocol::messages::sasl_handshake::SaslHandshakeRequest;
@@ -28,11 +27,11 @@ use millrace_tests::Connection;
 use super::{Case, PRESENT};
 
 /// APIs that only one of the two brokers lists, with the reason.
-const NOT_COMPARED: [(&str, &[i16]); 6] = [
+const NOT_COMPARED: &[(&str, &[i16])] = &[
     ("DescribeReplicas, which only Millrace has", &[1000]),
     ("client metrics, which Kafka lists when a plug-in takes them", &[71, 72]),
-    ("transactions", &[24, 25, 26, 27, 28, 65]),
-    ("groups of KIP-848, streams groups", &[68, 69, 88, 89]),
+    ("streams groups", &[88, 89, 93]),
+    ("UnregisterController, which is newer than Kafka 4.1", &[94]),
     ("share groups", &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92]),
     (
         "these change something in Kafka with default settings: AlterReplicaLogDirs, \
@@ -113,13 +112,6 @@ pub(super) const CASES: &[Case] = &[
     ("disabled: DescribeUserScramCredentials of one user", |c| {
         let users = Some(vec![UserName { name: "somebody".to_owned() }]);
         full_response(c, &DescribeUserScramCredentialsRequest { users })
-    }),
-    ("disabled: ListTransactions", |c| full_response(c, &ListTransactionsRequest::default())),
-    ("disabled: ListTransactions in some states", |c| {
-        let states = ["Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort"];
-        let others = ["Dead", "PrepareEpochFence", "ongoing"];
-        let state_filters = states.into_iter().chain(others).map(str::to_owned).collect();
-        full_response(c, &ListTransactionsRequest { state_filters, ..Default::default() })
     }),
     ("disabled: ElectLeaders of some partitions", |c| {
         let topic = |topic: &str, partitions: &[i32]| TopicPartitions {
