@@ -220,7 +220,7 @@ spec:
             description: The observed group.
             properties:
               assignor:
-                description: Assignment strategy of the members (partition.assignment.strategy).
+                description: Assignment strategy of the members (partition.assignment.strategy), or with group.protocol=consumer the brokers' assignor (group.remote.assignor).
                 type: string
               conditions:
                 description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
@@ -275,7 +275,7 @@ spec:
                 description: Id of the group in Kafka.
                 type: string
               lagRecords:
-                description: Approximate number of records between the committed offsets and the ends of the partitions; exact when it does not change. Exact values are in the metrics.
+                description: Approximate number of records between the committed offsets and the ends of the partitions; exact when it does not change. A partition in which only markers of transactions and aborted records follow has no lag. Exact values are in the metrics.
                 format: int64
                 type: integer
               lagSeconds:
@@ -339,7 +339,7 @@ spec:
                     type: array
                 type: object
               state:
-                description: 'State of the group by Kafka''s name: Stable, Empty, PreparingRebalance or CompletingRebalance. Absent if the group does not exist.'
+                description: 'State of the group by Kafka''s name: Stable, Empty, PreparingRebalance or CompletingRebalance, and with group.protocol=consumer Assigning or Reconciling. Absent if the group does not exist.'
                 type: string
               worstPartition:
                 description: Partition with the largest lag.

@@ -166,7 +166,7 @@ spec:
                 format: int64
                 type: integer
               conditions:
-                description: 'Conditions. Ready: the topic matches the spec. FaultTolerant: False if the topic has several replicas, but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does not restart the brokers. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource; if it is deleted meanwhile, the topic is kept.'
+                description: 'Conditions. Ready: the topic matches the spec. FaultTolerant: False if the topic has several replicas, but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with isolation.level=read_committed, and names it, its partition and its start. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource; if it is deleted meanwhile, the topic is kept.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:

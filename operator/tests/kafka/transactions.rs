@@ -196,8 +196,10 @@ fn a_hanging_transaction_is_reported_until_it_is_aborted(cluster: &Fixture, brok
     let producer = Some(ProducerState { id: 4711, epoch: 0, base_sequence: 0 });
     let batch =
         records::build(BatchOptions { producer, transactional: true, ..Default::default() }, &[b"lost"]);
+    let mut request = records::produce_request("stuck", 0, -1, Some(batch));
+    request.transactional_id = Some("lost".to_owned());
     // Later versions add the partition to a transaction.
-    let response = broker.connect().request(&records::produce_request("stuck", 0, -1, Some(batch)), 11);
+    let response = broker.connect().request(&request, 11);
     assert!(response.responses[0].partition_responses[0].error_code.is_ok(), "{response:?}");
     let hanging = wait_for(1).remove(0);
     assert_eq!(

@@ -602,6 +602,18 @@ spec:
           annotations:
             summary: '{{ $labels.namespace }}/{{ $labels.pod }} keeps the tombstones of {{ $value }} partitions for an absent replica'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecompactiondelayed
+        - alert: MillraceTransactionHanging
+          # The broker knows which age is too high. The alert names its oldest transaction.
+          expr: >-
+            millrace_open_transaction_age_seconds
+            == on (namespace, pod) group_left max by (namespace, pod) (millrace_open_transaction_age_seconds)
+            and on (namespace, pod) kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+          for: 1m
+          labels:
+            severity: critical
+          annotations:
+            summary: 'a transaction of producer {{ $labels.producer_id }} has blocked {{ $labels.topic }}-{{ $labels.partition }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} for {{ $value | humanizeDuration }}'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracetransactionhanging
         - alert: MillraceDiskLow
           expr: millrace_disk_free_bytes / millrace_disk_size_bytes < 0.15
           for: 5m
