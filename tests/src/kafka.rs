@@ -36,7 +36,16 @@ impl Kafka {
     /// and returns additional properties.
     #[must_use]
     pub fn start_at(address: SocketAddr, settings: impl FnOnce(&str) -> Vec<String>) -> Option<Self> {
-        let libs = paths::kafka_libs()?;
+        Some(Self::launch(&paths::kafka_libs()?, address, settings))
+    }
+
+    /// Like [`Kafka::start`], with Kafka 4.1.
+    #[must_use]
+    pub fn start_4_1() -> Option<Self> {
+        Some(Self::launch(&paths::kafka_4_1_libs()?, local_address(), |_| Vec::new()))
+    }
+
+    fn launch(libs: &Path, address: SocketAddr, settings: impl FnOnce(&str) -> Vec<String>) -> Self {
         let directory = tempfile::Builder::new().prefix("millrace-tests-kafka-").tempdir().unwrap();
         let controller = free_port();
         let properties = directory.path().join("server.properties");
@@ -45,12 +54,12 @@ impl Kafka {
             text += &format!("{line}\n");
         }
         std::fs::write(&properties, text).unwrap();
-        let mut format = java(&libs, "kafka.tools.StorageTool");
+        let mut format = java(libs, "kafka.tools.StorageTool");
         format.args(["format", "-t", "MillraceTestsOracle00w", "-c"]).arg(&properties);
         run(&mut format);
-        let mut process = start_node(&libs, &properties);
+        let mut process = start_node(libs, &properties);
         wait_ready(&mut process, address);
-        Some(Self { address, process, directory })
+        Self { address, process, directory }
     }
 
     /// Stops the broker cleanly. The returned directory contains its log directory `data`.

@@ -26,7 +26,7 @@ fn an_interrupt_closes_the_console_consumer() {
             };
             brokers.java.run(Tool::ConsoleProducer, &arguments(""), RECORDS.as_bytes());
             let reading = arguments("--from-beginning --enable-systest-events");
-            let expected = interrupted_java(&paths::kafka_libs().unwrap(), &reading);
+            let expected = interrupted_java(&paths::kafka_4_1_libs().unwrap(), &reading);
             let found = interrupted_millrace(brokers, &reading);
             assert_eq!((found.status, &found.out), (expected.status, &expected.out), "at {name}");
             assert_eq!(found.err, "Processed a total of 3 messages\n");

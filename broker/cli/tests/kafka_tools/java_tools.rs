@@ -23,7 +23,7 @@ pub(crate) fn class(tool: Tool) -> &'static str {
         Tool::ConsoleProducer => "org.apache.kafka.tools.ConsoleProducer",
         Tool::ConsoleConsumer => "org.apache.kafka.tools.consumer.ConsoleConsumer",
         Tool::ConsumerGroups => "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
-        Tool::Configs => "org.apache.kafka.tools.ConfigCommand",
+        Tool::Configs => "kafka.admin.ConfigCommand",
         Tool::GetOffsets => "org.apache.kafka.tools.GetOffsetShell",
         Tool::DeleteRecords => "org.apache.kafka.tools.DeleteRecordsCommand",
         Tool::BrokerApiVersions => "org.apache.kafka.tools.BrokerApiVersionsCommand",

@@ -132,8 +132,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Brokers {
     fn start() -> Option<Self> {
-        let libs = paths::kafka_libs();
-        let (Some(libs), Some(kafka)) = (libs, Kafka::start()) else {
+        let libs = paths::kafka_4_1_libs();
+        let (Some(libs), Some(kafka)) = (libs, Kafka::start_4_1()) else {
             paths::report_skipped("kafka-tools", "Kafka's jars are missing: run tests/setup");
             return None;
         };
@@ -248,7 +248,7 @@ pub(crate) struct Output {
 }
 
 /// Parts that are different in each run.
-const VARYING: [(&str, &str); 10] = [
+const VARYING: [(&str, &str); 11] = [
     (r"TopicId: [\w-]{22}", "TopicId: ID"),
     (r"(console-consumer|perf-consumer)-\d+", "$1-N"),
     (r"(CreateTime|LogAppendTime):\d{13}", "$1:N"),
@@ -256,6 +256,7 @@ const VARYING: [(&str, &str); 10] = [
     (r"(?m)^[\d: -]+, [\d: -]+, ([\d.]+), [\d.]+, (\d+), .*", "$1, $2"),
     (r"[ \t]+", " "),
     (r"(?m)^ | $", ""),
+    (r"(Ongoing \d+ \d{13}) \d+", "$1 N"),
     (r"HighWatermark: \d+", "HighWatermark: N"),
     (r"Epoch: \d+", "Epoch: N"),
     (r"(?m)^(\d+ [\w-]{22}) \d+ (\d+) \d+ \d+ ", "$1 N $2 N N "),

@@ -28,7 +28,13 @@ pub(super) const CASES: &[Case] = &[
             0,
         )
         .unwrap();
-        let itself: Vec<_> = response.api_keys.iter().filter(|api| api.api_key == 18).collect();
+        // Version 5 is newer than Kafka 4.1, and Millrace lacks it.
+        let itself: Vec<_> = response
+            .api_keys
+            .iter()
+            .filter(|api| api.api_key == 18)
+            .map(|api| (api.min_version, api.max_version.min(4)))
+            .collect();
         format!("{:?}, {itself:?}, usable: {}", response.error_code, c.is_ready())
     }),
     ("protocol: ApiVersions without a client name", |c| {
