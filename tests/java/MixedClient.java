@@ -8,7 +8,6 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import org.apache.kafka.clients.admin.Admin;
@@ -24,7 +23,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 
 public final class MixedClient {
     private static final List<String> TOPICS = List.of("first", "second");
-    private static final TopicPartition INPUT = new TopicPartition("input", 0);
+    private static final String INPUT = "input";
     private static final Duration POLL = Duration.ofMillis(50);
     private static final List<KafkaConsumer<String, String>> MEMBERS = new ArrayList<>();
     private static String bootstrap;
@@ -39,7 +38,7 @@ public final class MixedClient {
         // A client that waits forever would block the test.
         CompletableFuture.delayedExecutor(10, TimeUnit.MINUTES).execute(() -> Runtime.getRuntime().halt(1));
         try (var admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap))) {
-            var topics = new ArrayList<>(List.of(new NewTopic(INPUT.topic(), 2, (short) 1)));
+            var topics = new ArrayList<>(List.of(new NewTopic(INPUT, 2, (short) 1)));
             for (int index = 0; index < TOPICS.size(); index++) {
                 topics.add(new NewTopic(TOPICS.get(index), Map.of(0, List.of(Integer.parseInt(args[index])))));
             }
@@ -62,7 +61,8 @@ public final class MixedClient {
             case "abort" -> producer.abortTransaction();
             case "restart" -> restart();
             case "read" -> {
-                long offset = MEMBERS.get(0).committed(Set.of(INPUT)).get(INPUT).offset();
+                var member = MEMBERS.get(1);
+                long offset = member.committed(member.assignment()).values().iterator().next().offset();
                 return read(TOPICS.get(0)) + " " + read(TOPICS.get(1)) + " offset " + offset;
             }
             case "rebalance" -> {
@@ -80,9 +80,10 @@ public final class MixedClient {
         producer.beginTransaction();
         TOPICS.forEach(topic -> producer.send(new ProducerRecord<>(topic, number)));
         producer.flush();
-        var offsets = Map.of(INPUT, new OffsetAndMetadata(Long.parseLong(number)));
         // The member that has joined last has the latest epoch.
-        producer.sendOffsetsToTransaction(offsets, MEMBERS.get(1).groupMetadata());
+        var member = MEMBERS.get(1);
+        var offsets = Map.of(member.assignment().iterator().next(), new OffsetAndMetadata(Long.parseLong(number)));
+        producer.sendOffsetsToTransaction(offsets, member.groupMetadata());
     }
 
     /** Starts a producer without ending the transaction of the previous one. */
@@ -98,7 +99,7 @@ public final class MixedClient {
 
     private static void join() {
         var member = consumer(Map.of("bootstrap.servers", bootstrap, "group.id", "mixed", "group.protocol", "consumer", "enable.auto.commit", false));
-        member.subscribe(List.of(INPUT.topic()), new ConsumerRebalanceListener() {
+        member.subscribe(List.of(INPUT), new ConsumerRebalanceListener() {
             @Override
             public void onPartitionsAssigned(Collection<TopicPartition> partitions) {}
 

@@ -24,6 +24,7 @@ fn coordinators_move_between_kafka_and_millrace() {
     for topic in [TRANSACTIONS, GROUPS] {
         cluster.reassign(kafka.address, topic, &[KAFKA]);
     }
+    client.expect("rebalance", "lost 0");
 
     let (mut number, mut committed) = (0, Vec::new());
     let mut begin = |client: &mut Client| {
@@ -43,6 +44,8 @@ fn coordinators_move_between_kafka_and_millrace() {
             committed.push(begin(&mut client));
             cluster.reassign(kafka.address, topic, &[broker]);
             client.expect("commit", "done");
+            // The other kind of coordinator raises the group's epoch. After a rebalance, the members have the new one.
+            client.expect("rebalance", "lost 0");
             begin(&mut client);
             client.expect("abort", "done");
             committed.push(begin(&mut client));
@@ -53,7 +56,6 @@ fn coordinators_move_between_kafka_and_millrace() {
 
             client
                 .expect("read", &format!("{committed:?} {committed:?} offset {}", committed.last().unwrap()));
-            client.expect("rebalance", "lost 0");
         }
     }
 }
