@@ -1,5 +1,5 @@
 //! Compares the tools with Kafka's own: both run the same commands on Apache Kafka and, if `MILLRACE_BIN` is
-//! set, on Millrace.
+//! set, on Millrace. The reference is Kafka 4.1, whose options and output the tools have; later versions differ.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod java_tools;
@@ -9,6 +9,7 @@ mod support;
 mod configs;
 mod console_consumer;
 mod console_producer;
+mod consumer_protocol;
 mod groups;
 mod interrupt;
 mod members;
@@ -16,4 +17,5 @@ mod offsets;
 mod perf;
 mod replicas;
 mod topics;
+mod transactions;
 mod unreachable;
