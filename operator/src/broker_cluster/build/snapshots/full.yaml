@@ -32,6 +32,8 @@ data:
     offsets.topic.replication.factor=1
     log4j.path=C:\\temp
     num.partitions=4
+    transaction.state.log.replication.factor=1
+    transaction.state.log.min.isr=1
 metadata:
   labels:
     app.kubernetes.io/component: broker

@@ -55,6 +55,8 @@ data:
     listener.name.outside.ssl.truststore.location=/var/run/secrets/millrace.dev/tls/users-ca.crt
     listener.name.outside.ssl.principal.mapping.rules=RULE:^CN=([^,=]+)$/$1/
     listener.name.cloud.ssl.keystore.location=/var/run/secrets/millrace.dev/tls/issued.pem
+    transaction.state.log.replication.factor=2
+    transaction.state.log.min.isr=1
   broker-1.properties: |
     # Written by millrace-operator from the BrokerCluster's spec.
     node.id=1
@@ -85,6 +87,8 @@ data:
     listener.name.internal_certificates.ssl.client.auth=required
     listener.name.internal_certificates.ssl.truststore.location=/var/run/secrets/millrace.dev/tls/users-ca.crt
     listener.name.internal_certificates.ssl.principal.mapping.rules=RULE:^CN=([^,=]+)$/$1/
+    transaction.state.log.replication.factor=2
+    transaction.state.log.min.isr=1
 metadata:
   labels:
     app.kubernetes.io/component: broker

@@ -30,6 +30,8 @@ data:
     log.dirs=/var/lib/millrace/data
     http.listen=:9644
     offsets.topic.replication.factor=1
+    transaction.state.log.replication.factor=1
+    transaction.state.log.min.isr=1
 metadata:
   labels:
     app.kubernetes.io/component: broker

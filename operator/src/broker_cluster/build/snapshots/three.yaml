@@ -35,6 +35,8 @@ data:
     controller.quorum.auto.join.enable=false
     offsets.topic.replication.factor=3
     default.replication.factor=3
+    transaction.state.log.replication.factor=3
+    transaction.state.log.min.isr=2
   broker-1.properties: |
     # Written by millrace-operator from the BrokerCluster's spec.
     node.id=1
@@ -50,6 +52,8 @@ data:
     controller.quorum.auto.join.enable=false
     offsets.topic.replication.factor=3
     default.replication.factor=3
+    transaction.state.log.replication.factor=3
+    transaction.state.log.min.isr=2
   broker-2.properties: |
     # Written by millrace-operator from the BrokerCluster's spec.
     node.id=2
@@ -65,6 +69,8 @@ data:
     controller.quorum.auto.join.enable=false
     offsets.topic.replication.factor=3
     default.replication.factor=3
+    transaction.state.log.replication.factor=3
+    transaction.state.log.min.isr=2
 metadata:
   labels:
     app.kubernetes.io/component: broker
