@@ -29,6 +29,8 @@ const CAS: [&str; 2] = ["ca", "other-ca"];
 const CLIENT_ERRORS: &[&str] = &["certificate", "authoriz", "authenticationfailed", "authentication failed"];
 const BROKER_ERRORS: &[&str] =
     &["access denied", "keeping the previous certificates", "wrong password", "there is no user"];
+/// While a group has no coordinator, Sarama asks for the leader of this topic, and ignores the denial.
+const SARAMA_PROBE: &str = r#"api="Metadata" resource="TOPIC:__consumer_offsets" operation=DESCRIBE"#;
 
 /// The files of all brokers, and a thread that replaces them.
 pub(super) struct Security {
@@ -116,8 +118,8 @@ impl Security {
         let of_brokers =
             brokers.cluster.brokers.iter().map(|broker| (broker.process.output(), BROKER_ERRORS));
         for (log, errors) in of_clients.chain(of_brokers) {
-            let error =
-                log.lines().find(|line| errors.iter().any(|error| line.to_lowercase().contains(error)));
+            let mut lines = log.lines().filter(|line| !line.contains(SARAMA_PROBE));
+            let error = lines.find(|line| errors.iter().any(|error| line.to_lowercase().contains(error)));
             assert_eq!(error, None);
         }
         for id in brokers.ids() {
