@@ -74,7 +74,7 @@ test: ## run the Rust tests of broker and operator, and the tutorial with real c
 test-all: build ## run all tests that this machine supports: also Kubernetes, the client matrix and the comparisons with Kafka
 	tests/bin/test-all
 
-test-rest: build ## run the tests that CI adds to `make test`
+test-rest: ## run the tests that CI adds to `make test`
 	tests/bin/test-all --only rest
 
 test-long: build ## run the tests that CI has no time for

@@ -1,4 +1,4 @@
-# Runs the tests that CI has no time for, every night: `make test-long`.
+# Runs all tests every night, with release builds and those that CI has no time for: `make test-all`.
 name: Long tests
 
 on:
@@ -12,7 +12,7 @@ permissions:
 jobs:
   test-long:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     container:
       image: rust:1.95-bookworm
       # The tests start a Kubernetes node of their own.
@@ -27,6 +27,6 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           test "$(git rev-parse --is-shallow-repository)" = false
-      - run: make test-long
+      - run: make test-all
       - name: The upgrade test was not left out
         run: test ! -e target/tests-output/left-out/upgrade && test ! -e target/tests-output/left-out/kubernetes

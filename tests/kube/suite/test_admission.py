@@ -5,10 +5,10 @@ import subprocess
 
 import pytest
 
-from harness.paths import REPOSITORY
+from harness.paths import MILLRACE
 from support.kafka import resource
 
-CHECK = REPOSITORY / "target" / "release" / "millrace-operator"
+CHECK = MILLRACE.with_name("millrace-operator")
 NODE_PORT = {"name": "outside", "type": "NodePort", "port": 9094, "advertisedHost": "h", "insecure": True}
 LOAD_BALANCER = {"name": "outside", "type": "LoadBalancer", "port": 9094, "insecure": True}
 ROUTE = {"name": "outside", "type": "TLSRoute", "port": 9094, "advertisedHost": "{broker}.example.com", "gateway": {"name": "g"}}

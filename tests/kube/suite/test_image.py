@@ -89,10 +89,14 @@ def test_the_image_contains_the_binaries_kafkas_tools_and_a_shell(image):
     assert members["etc/ssl/certs/ca-certificates.crt"][0].size > 100_000
 
 
-def test_the_image_is_small_and_runs_without_root(image):
-    members = image.members()
-    assert sum(member.size for member, _ in members.values()) < BYTES_MAX
+@pytest.mark.long
+def test_the_image_of_the_release_build_is_small(image):
+    assert sum(member.size for member, _ in image.members().values()) < BYTES_MAX
     assert ARCHIVE.stat().st_size < BYTES_MAX
+
+
+def test_the_image_runs_without_root(image):
+    members = image.members()
     assert image.config["User"] == "1000:1000"
     written = {path: member for path, (member, _) in members.items() if member.uid != 0}
     assert set(written) == {"var/lib/millrace", "var/lib/millrace/data"}, "the user owns unexpected files"

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from conftest import IMAGE_VALUES
-from harness.paths import REPOSITORY
+from harness.paths import MILLRACE
 from harness.waiting import until
 from support.audit import used_permissions
 from support.kafka import CLUSTER, KafkaNamespace, group, resource, topic, user
@@ -16,7 +16,7 @@ from support.shell import Namespace
 NAMESPACE = "scopes"
 FINALIZER = "millrace.dev/cleanup"
 TOPICS = "topics.millrace.dev"
-OPERATOR = REPOSITORY / "target" / "release" / "millrace-operator"
+OPERATOR = MILLRACE.with_name("millrace-operator")
 
 
 @pytest.fixture
