@@ -23,7 +23,7 @@ class Cluster:
     def __init__(self, directory: Path) -> None:
         self.cut_off: int | None = None
         ports = [free_port() for _ in range(BROKERS)]
-        self._relays = [Relay(port, lambda client, node=node: self._is_cut(node, client)) for node, port in enumerate(ports)]
+        self._relays = [Relay(port, lambda client, node=node: self._link(node, client)) for node, port in enumerate(ports)]
         voters = ",".join(f"{node}@127.0.0.1:{relay.port}" for node, relay in enumerate(self._relays))
         self.brokers = [MillraceBroker(directory / f"broker-{node}") for node in range(BROKERS)]
         for node, broker in enumerate(self.brokers):
@@ -64,37 +64,38 @@ class Cluster:
             relay.shutdown()
             relay.server_close()
 
-    def _is_cut(self, node: int, client_port: int) -> bool:
-        """Whether a connection to `node` is between the broker `cut_off` and another one."""
-        cut_off = self.cut_off
-        if cut_off is None:
-            return False
-        process = self.brokers[cut_off].process
-        return process is not None and (node == cut_off) != has_port(process._child.pid, client_port)
+    def _link(self, node: int, client_port: int) -> Callable[[], bool]:
+        """Whether a connection to `node` is between the broker `cut_off` and another one. Finding its client is slow, so it
+        happens once; otherwise the links between the other brokers would time out, too."""
+        sockets = sockets_at(client_port)
+        processes = enumerate(broker.process for broker in self.brokers)
+        client = next((other for other, process in processes if process and has_one_of(process._child.pid, sockets)), None)
+        return lambda: self.cut_off is not None and (node == self.cut_off) != (client == self.cut_off)
 
 
 class Relay(socketserver.ThreadingTCPServer):
-    """Forwards connections to `target_port`. If `is_cut(client_port)`, the connection stays open but loses all data, as in a
-    network partition. A closed one would tell the brokers that the other process has ended."""
+    """Forwards connections to `target_port`. While `link(client_port)()` is true, the connection stays open but loses all data,
+    as in a network partition. A closed one would tell the brokers that the other process has ended."""
 
     daemon_threads = True
     allow_reuse_address = True
     request_queue_size = 128
 
-    def __init__(self, target_port: int, is_cut: Callable[[int], bool]) -> None:
-        self.port, self.target_port, self.is_cut = free_port(), target_port, is_cut
+    def __init__(self, target_port: int, link: Callable[[int], Callable[[], bool]]) -> None:
+        self.port, self.target_port, self.link = free_port(), target_port, link
         super().__init__(("127.0.0.1", self.port), socketserver.BaseRequestHandler)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def finish_request(self, request: object, client_address: object) -> None:
         assert isinstance(request, socket.socket)
         with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", self.target_port)) as target:
+            is_cut_now = self.link(request.getpeername()[1])
             other_end, has_lost_data = {request: target, target: request}, False
             for end in other_end:
                 end.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             while True:
                 readable, _, _ = select.select(list(other_end), [], [], 1)
-                is_cut = self.is_cut(request.getpeername()[1])
+                is_cut = is_cut_now()
                 if has_lost_data and not is_cut:
                     return
                 for end in readable:
@@ -105,11 +106,18 @@ class Relay(socketserver.ThreadingTCPServer):
                         other_end[end].sendall(data)
 
 
-def has_port(pid: int, port: int) -> bool:
-    """Whether a process has a TCP socket with this local port."""
-    rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines()[1:])
-    sockets = {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}")}
-    for descriptor in Path(f"/proc/{pid}/fd").iterdir():
+def sockets_at(port: int) -> set[str]:
+    """The open TCP sockets with this local port, as /proc names them."""
+    # The table can skip a row while other connections close.
+    for _ in range(3):
+        rows = (line.split() for line in Path("/proc/net/tcp").read_text().splitlines() if f":{port:04X} " in line)
+        if sockets := {f"socket:[{row[9]}]" for row in rows if row[1].endswith(f":{port:04X}") and row[9] != "0"}:
+            break
+    return sockets
+
+
+def has_one_of(pid: int, sockets: set[str]) -> bool:
+    for descriptor in Path(f"/proc/{pid}/fd").glob("*"):
         with contextlib.suppress(FileNotFoundError):
             if os.readlink(descriptor) in sockets:
                 return True
