@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 
-use bytes::Buf;
+use bytes::{Buf, Bytes};
 use tokio::io::{AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 
@@ -15,6 +15,9 @@ use super::tls::TlsStream;
 
 /// Maximum number of chunks in one `sendmsg`.
 const SLICES_MAX: usize = 32;
+/// Where a piece starts in its allocation. rustls copies it behind the 5 bytes of a record's header, and on AMD's Zen 3 and 4, glibc
+/// is many times slower if the target lies just behind the source within a page (its bug 30994).
+const PIECE_START: usize = 64 + 5;
 
 /// The responses that wait to be sent on a connection.
 #[derive(Debug, Default)]
@@ -57,10 +60,9 @@ impl Outbound {
     }
 
     /// Removes the next bytes to encrypt. Ranges of files are read.
-    fn take_piece(&mut self) -> io::Result<Vec<u8>> {
-        let mut piece = Vec::new();
-        while let (Some(chunk), room @ 1..) = (self.chunks.front_mut(), TlsStream::PIECE_BYTES - piece.len())
-        {
+    fn take_piece(&mut self) -> io::Result<Bytes> {
+        let (mut piece, end) = (vec![0; PIECE_START], PIECE_START + TlsStream::PIECE_BYTES);
+        while let (Some(chunk), room @ 1..) = (self.chunks.front_mut(), end - piece.len()) {
             let is_complete = match chunk {
                 Chunk::Memory(bytes) => {
                     piece.extend_from_slice(&bytes.split_to(room.min(bytes.len())));
@@ -77,7 +79,7 @@ impl Outbound {
                 self.chunks.pop_front();
             }
         }
-        Ok(piece)
+        Ok(Bytes::from(piece).slice(PIECE_START..))
     }
 
     async fn send_to_socket<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
@@ -138,7 +140,6 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use millrace_log::disk::OsDisk;
     use millrace_log::{
         AppendOptions, AppendOrigin, FilePool, FileRange, Log, OpenLog, ReadRequest, TopicPartition,

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead as _, ErrorKind, IoSlice, Write};
 
-use bytes::{Buf as _, BytesMut};
+use bytes::{Buf as _, Bytes, BytesMut};
 use rustls::ServerConnection;
 use tokio::net::TcpStream;
 
@@ -80,7 +80,7 @@ impl TlsStream {
     }
 
     /// Encrypts a piece, and waits until the socket has taken it.
-    pub(crate) async fn send(&mut self, piece: Vec<u8>) -> io::Result<()> {
+    pub(crate) async fn send(&mut self, piece: Bytes) -> io::Result<()> {
         self.session.writer().write_all(&piece)?;
         drop(piece);
         while self.session.wants_write() {
