@@ -94,8 +94,11 @@ impl Java {
         let output =
             self.run(&[&["org.apache.kafka.tools.DumpLogSegments", "--files", &files], options].concat());
         let complaints = String::from_utf8(output.stderr).unwrap();
-        let complaints =
-            complaints.lines().filter(|line| !line.starts_with("SLF4J") && !line.trim().is_empty());
+        // The tool reports a gap after offset -1 at the start of every segment, below a heading. Real gaps have other lines.
+        let ignored = ["SLF4J", "Non-consecutive offsets in", "-1 is followed by"];
+        let complaints = complaints.lines().filter(|line| {
+            !line.trim().is_empty() && !ignored.iter().any(|start| line.trim().starts_with(start))
+        });
         Dump {
             output: String::from_utf8(output.stdout).unwrap(),
             complaints: complaints.map(str::to_owned).collect(),
