@@ -199,7 +199,7 @@ fn invalid_headers_are_corrected_or_rejected_as_in_kafka() {
             let reads_records = !settings.is_empty();
             if !reads_records && BELIEVED.contains(&&*name) {
                 believed.push((name, kafka != millrace));
-            } else if sent.attributes.is_transactional() && sent.producer_id == -1 && kafka.is_ok() {
+            } else if sent.attributes.is_transactional() && sent.producer_id < 0 && kafka.is_ok() {
                 // No coordinator could end such a transaction.
                 assert_eq!(millrace, Err("INVALID_RECORD".to_owned()), "[{settings}] {name}");
             } else if is_known
