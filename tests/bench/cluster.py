@@ -314,7 +314,7 @@ def main():
     create_network()
     contenders = {
         "Millrace": (millrace, arguments.rounds),
-        "Apache Kafka 4.1.1": (kafka, min(arguments.rounds, KAFKA_ROUNDS)),
+        "Apache Kafka 4.4.0": (kafka, min(arguments.rounds, KAFKA_ROUNDS)),
     }
     seen = {}
     for name, (command, rounds) in contenders.items():

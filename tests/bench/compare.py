@@ -267,13 +267,13 @@ def main():
     contender.add_argument("--only", choices=["millrace", "kafka"])
     contender.add_argument("--baseline", metavar="PROGRAM", help="compare with another build of millrace instead")
     arguments = parser.parse_args()
-    contenders = {"Millrace": start_millrace, "Apache Kafka 4.1.1": start_kafka}
+    contenders = {"Millrace": start_millrace, "Apache Kafka 4.4.0": start_kafka}
     if arguments.baseline:
         baseline = functools.partial(start_millrace, program=arguments.baseline)
         contenders = {"Millrace": start_millrace, "baseline": baseline}
     elif not any(LIBS.glob("kafka_2.13-*.jar")) or not shutil.which("java"):
         print("left out: Apache Kafka (run tests/setup first)", file=sys.stderr)
-        contenders.pop("Apache Kafka 4.1.1")
+        contenders.pop("Apache Kafka 4.4.0")
     if arguments.only:
         contenders = {name: start for name, start in contenders.items() if arguments.only in name.lower()}
     seen = {name: [] for name in contenders}

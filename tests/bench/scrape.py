@@ -61,7 +61,7 @@ def scrape(port):
 
 def measure_scrapes(broker, port):
     """CPU time and size of a scrape. All groups have committed other offsets since the previous one."""
-    with socket.create_connection(("127.0.0.1", broker.port), timeout=120) as connection:
+    with socket.create_connection(broker.address, timeout=120) as connection:
         create_topics(connection)
         for _ in range(3):
             produce_everywhere(connection)
