@@ -44,7 +44,7 @@ public final class MixedClient {
             }
             admin.createTopics(topics).all().get();
         }
-        restart();
+        restart("first");
         join();
         join();
         System.out.println("started");
@@ -59,7 +59,7 @@ public final class MixedClient {
             case "begin" -> begin(command[1]);
             case "commit" -> producer.commitTransaction();
             case "abort" -> producer.abortTransaction();
-            case "restart" -> restart();
+            case "restart" -> restart(command[1]);
             case "read" -> {
                 var member = MEMBERS.get(1);
                 long offset = member.committed(member.assignment()).values().iterator().next().offset();
@@ -87,9 +87,9 @@ public final class MixedClient {
     }
 
     /** Starts a producer without ending the transaction of the previous one. */
-    private static void restart() {
+    private static void restart(String id) {
         var previous = producer;
-        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "transactional.id", "mixed", "transaction.timeout.ms", 900_000);
+        Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap, "transactional.id", id, "transaction.timeout.ms", 900_000);
         producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
         producer.initTransactions();
         if (previous != null) {

@@ -35,7 +35,9 @@ fn coordinators_move_between_kafka_and_millrace() {
     for level in [2, 0] {
         let arguments = ["downgrade", "--feature", &format!("transaction.version={level}")];
         let _output = cluster.run_tool("org.apache.kafka.tools.FeatureCommand", kafka.address, &arguments);
-        client.expect("restart", "done");
+        // After a downgrade, Kafka 4.1.1 rejects a transactional id that has used level 2.
+        let restart = format!("restart level-{level}");
+        client.expect(&restart, "done");
         // All four placements of the two coordinators.
         for (topic, broker) in
             [(GROUPS, MILLRACE), (TRANSACTIONS, MILLRACE), (GROUPS, KAFKA), (TRANSACTIONS, KAFKA)]
@@ -52,7 +54,7 @@ fn coordinators_move_between_kafka_and_millrace() {
             client.expect("commit", "done");
             // The new producer aborts the transaction of the old one.
             begin(&mut client);
-            client.expect("restart", "done");
+            client.expect(&restart, "done");
 
             client
                 .expect("read", &format!("{committed:?} {committed:?} offset {}", committed.last().unwrap()));
