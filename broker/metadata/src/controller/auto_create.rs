@@ -15,9 +15,19 @@ pub fn auto_created_topic(
     name: &str,
     settings: &ControllerSettings<'_>,
 ) -> CreatableTopic {
-    let (prefix, compression) = match name {
-        GROUP_METADATA_TOPIC => ("offsets.topic", "producer"),
-        TRANSACTION_STATE_TOPIC => ("transaction.state.log", "uncompressed"),
+    let (partitions_key, replication_key, segment_key, compression) = match name {
+        GROUP_METADATA_TOPIC => (
+            "offsets.topic.num.partitions",
+            "offsets.topic.replication.factor",
+            "offsets.topic.segment.bytes",
+            "producer",
+        ),
+        TRANSACTION_STATE_TOPIC => (
+            "transaction.state.log.num.partitions",
+            "transaction.state.log.replication.factor",
+            "transaction.state.log.segment.bytes",
+            "uncompressed",
+        ),
         _ => {
             let name = name.to_owned();
             return CreatableTopic {
@@ -30,10 +40,9 @@ pub fn auto_created_topic(
     };
     let number = |key: &str| settings.number(image, key);
     let is_set = |key: &str| settings.static_configs.contains_key(key);
-    let replication_key = format!("{prefix}.replication.factor");
-    let wanted = number(&replication_key);
+    let wanted = number(replication_key);
     // The default is 3. A cluster with fewer brokers uses fewer replicas, unless the setting is explicit.
-    let replication_factor = if is_set(&replication_key) {
+    let replication_factor = if is_set(replication_key) {
         wanted
     } else {
         wanted.min(i64::try_from(image.brokers.len()).unwrap_or(i64::MAX)).max(1)
@@ -41,7 +50,7 @@ pub fn auto_created_topic(
     let config =
         |name: &str, value: String| CreatableTopicConfig { name: name.to_owned(), value: Some(value) };
     // A topic's segment.bytes has a minimum that the broker setting lacks.
-    let segment_bytes = number(&format!("{prefix}.segment.bytes")).max(1_048_576);
+    let segment_bytes = number(segment_key).max(1_048_576);
     let mut configs = vec![
         config("cleanup.policy", "compact".to_owned()),
         config("compression.type", compression.to_owned()),
@@ -57,7 +66,7 @@ pub fn auto_created_topic(
     }
     CreatableTopic {
         name: name.to_owned(),
-        num_partitions: i32::try_from(number(&format!("{prefix}.num.partitions"))).unwrap_or(i32::MAX),
+        num_partitions: i32::try_from(number(partitions_key)).unwrap_or(i32::MAX),
         replication_factor: i16::try_from(replication_factor).unwrap_or(i16::MAX),
         assignments: Vec::new(),
         configs,

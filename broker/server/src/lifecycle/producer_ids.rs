@@ -37,17 +37,16 @@ impl ProducerIds {
     async fn allocate(&self) -> Result<Range<i64>, ErrorCode> {
         let broker_epoch = self.metadata.load().broker(self.node_id).map_or(-1, |broker| broker.epoch);
         let request = AllocateProducerIdsRequest { broker_id: self.node_id, broker_epoch };
-        let (code, reason) = match self.controller.request(&request).await {
+        let reason = match self.controller.request(&request).await {
             Ok(block) if block.error_code.is_ok() => {
                 let start = block.producer_id_start;
                 return Ok(start..start + i64::from(block.producer_id_len));
             }
-            Ok(block) => (block.error_code, block.error_code.message().to_owned()),
-            Err(error) => (error.code(), error.to_string()),
+            Ok(block) => block.error_code.message().to_owned(),
+            Err(error) => error.to_string(),
         };
         warn!("cannot allocate producer ids: {reason}");
-        // Producers retry after this error.
-        let is_temporary = matches!(code, ErrorCode::NOT_CONTROLLER | ErrorCode::STALE_BROKER_EPOCH);
-        Err(if is_temporary { ErrorCode::COORDINATOR_LOAD_IN_PROGRESS } else { code })
+        // Producers retry after this error, and end after most others.
+        Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
     }
 }

@@ -28,6 +28,7 @@ use millrace_protocol::messages::list_transactions::{
 };
 use millrace_runtime::clock::now_ms;
 use regex::{Regex, RegexBuilder};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::context::RequestContext;
 use super::coordinators::check_transactions_supported;
@@ -107,15 +108,21 @@ pub(super) fn add_partitions_to_txn(
     if let Err(error_code) = context.access.check_node(-1) {
         return Handled::done(AddPartitionsToTxnResponse { error_code, ..Default::default() });
     }
-    let result = Box::pin(async move {
+    // A connection polls only its oldest request, and a broker sends those of many producers on one connection.
+    let task = AbortOnDropHandle::new(tokio::spawn(async move {
         let results = request.transactions.iter().map(async |transaction| AddPartitionsToTxnResult {
             transactional_id: transaction.transactional_id.clone(),
             topic_results: add_partitions(&transactions, &image, &context, transaction).await.1,
         });
         let results_by_transaction = join_all(results).await;
-        HandlerResult::Response(AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() })
+        AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() }
+    }));
+    let result = Box::pin(async move {
+        let error_code = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+        HandlerResult::Response(
+            task.await.unwrap_or(AddPartitionsToTxnResponse { error_code, ..Default::default() }),
+        )
     });
-    // A broker sends the requests of many producers on one connection.
     Handled::Pending { result, pipelined: true }
 }
 

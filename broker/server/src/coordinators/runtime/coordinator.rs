@@ -365,7 +365,8 @@ impl<S: CoordinatorShard> Coordinator<S> {
                             | ErrorCode::RECORD_LIST_TOO_LARGE
                             | ErrorCode::INVALID_PRODUCER_EPOCH
                             | ErrorCode::INVALID_TXN_STATE
-                    );
+                    ) || transaction.is_some()
+                        && failure.code == ErrorCode::NOT_LEADER_OR_FOLLOWER;
                     return if is_atomic && is_rejected && is_reported { Ok(()) } else { Err(MustReload) };
                 }
             }
