@@ -20,6 +20,7 @@ use super::table::{Cell, Table, left};
 #[derive(Debug, Clone, Args)]
 pub(super) struct CreateArgs {
     /// Name of the user
+    #[arg(value_parser = parse_name)]
     name: String,
     /// Read the password from this file, or from standard input with -; by default one is generated
     #[arg(long, value_name = "FILE")]
@@ -36,6 +37,13 @@ pub(super) struct DeleteArgs {
     /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    match text.strip_prefix("User:") {
+        Some(name) => Err(format!("that is a principal; the name of its user is {name}")),
+        None => Ok(text.to_owned()),
+    }
 }
 
 #[derive(Debug, Serialize)]

@@ -208,10 +208,25 @@ pub(super) async fn run(args: AclArgs, io: &mut Io) -> Result<(), Failure> {
             print_entries(io, &format!("Adding ACLs for resource {resource}: "), " ", acls);
             io.line("");
         }
+        for reason in changes.values().flatten().filter_map(why_never_applies).collect::<BTreeSet<_>>() {
+            io.error_line(format!("warning: this ACL never applies: {reason}"));
+        }
         // In one request, because an ACL for the cluster can take away the permission to add the others.
         acls::create(session.client(), &changes.into_values().flatten().collect::<Vec<_>>()).await
     } else {
         remove(changes, args.force, session.client(), io).await
+    }
+}
+
+/// Kafka stores such ACLs without a word, which is dangerous if they deny something.
+fn why_never_applies(Acl { kind, name, pattern, principal, host, .. }: &Acl) -> Option<String> {
+    let is_wildcard = name == WILDCARD && *pattern == PatternType::LITERAL;
+    if *kind == ResourceKind::TOPIC && name.contains('*') && !is_wildcard {
+        Some(format!("no topic has a * as in {name}; give a prefix with --resource-pattern-type prefixed"))
+    } else if host != WILDCARD && host.parse::<std::net::IpAddr>().is_err() {
+        Some(format!("{host} is not an IP address"))
+    } else {
+        principal.strip_prefix("user:").map(|name| format!("the principal is User:{name}"))
     }
 }
 

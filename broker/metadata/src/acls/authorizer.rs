@@ -112,7 +112,9 @@ impl Authorizer {
     /// A super user is not a principal.
     pub fn new(super_users: &str, allows_without_acls: bool) -> Result<Self, String> {
         let users = super_users.split(';').map(str::trim).filter(|user| !user.is_empty());
-        if let Some(invalid) = users.clone().find(|user| !user.contains(':')) {
+        if let Some(invalid) =
+            users.clone().find(|user| !user.contains(':') || user.replace(' ', "").contains(",User:"))
+        {
             return Err(format!(
                 "expected principals such as User:admin separated by semicolons, found {invalid}"
             ));

@@ -230,6 +230,10 @@ pub(super) fn describe_certificate(error: &CertificateError) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "is not signed by a CA in the truststore, or an intermediate certificate is missing".to_owned()
         }
+        // rustls has no variant for this error of webpki.
+        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
+            "is that of a CA; issue it with basicConstraints=CA:FALSE".to_owned()
+        }
         other => format!("is not valid: {other}"),
     }
 }

@@ -144,7 +144,11 @@ impl Inputs {
                 }
             }
             let mut ignore = |reason| {
-                ignored.entry(reason).or_default().push(format!("{} ({})", setting.key, setting.source));
+                ignored.entry(reason).or_default().push(format!(
+                    "{} ({})",
+                    shown_key(&setting),
+                    setting.source
+                ));
             };
             match check(&setting) {
                 Ok(None) => {
@@ -242,6 +246,12 @@ impl Settings {
     }
 }
 
+/// Hides what may be the next line of a private key or password, after a missing backslash.
+fn shown_key(Setting { key, value, source }: &Setting) -> &str {
+    let is_unknown_line = matches!(source, Source::File(_)) && classify_broker_key(key).is_err();
+    if is_unknown_line && (value.is_empty() || !key.contains('.')) { "a line" } else { key }
+}
+
 /// Validates one setting. Returns the reason if it has no effect.
 fn check(Setting { key, value, source }: &Setting) -> Result<Option<&'static str>, String> {
     match classify_broker_key(key) {
@@ -319,6 +329,16 @@ mod tests {
             ..Inputs::default()
         };
         inputs.read()
+    }
+
+    #[test]
+    fn the_next_line_of_a_secret_is_not_shown() {
+        let file = file("ssl.keystore.key=-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMG\nR86NOY==\nhunter.2\n");
+        let warnings = read(&file, &[], &[]).unwrap().warnings.join("\n");
+        assert_eq!(
+            warnings.replace(&file.path().display().to_string(), "FILE"),
+            "ignoring a line (FILE:2), a line (FILE:3), a line (FILE:4): Millrace has no such settings"
+        );
     }
 
     #[test]

@@ -63,6 +63,9 @@ impl LiveConfig {
         let layers = Layers { inputs, settings, stored, broker, default_broker };
         let config = layers.resolve(&layers.settings, |values| listeners(values, &mut warnings));
         let config = config.map_err(|(key, reason)| layers.settings.error(key, &reason))?;
+        if let Some((key, reason)) = config.misplaced_client_auth() {
+            return Err(layers.settings.error(key, &reason));
+        }
         warnings.extend(config.listener_warnings(config.properties.keys()));
         warnings.extend(super::tls::warnings(&config));
         warnings.extend(config.groups.consumer.warnings());

@@ -359,6 +359,20 @@ impl ServerConfig {
         (!exists).then(|| format!("the listeners of broker {} are {}", self.node_id, names.join(", ")))
     }
 
+    /// A setting that requires client certificates on a listener that no node has, and why. Its name is probably misspelled,
+    /// which would leave a listener open.
+    pub(super) fn misplaced_client_auth(&self) -> Option<(&str, String)> {
+        let map = self.properties.get("listener.security.protocol.map").map_or("", String::as_str);
+        let mapped: Vec<_> =
+            map.split(',').filter_map(|entry| Some(simplified(entry.split_once(':')?.0.trim()))).collect();
+        self.properties.iter().find_map(|(name, value)| {
+            let listener = name.strip_prefix("listener.name.")?.strip_suffix(".ssl.client.auth")?;
+            let is_misplaced =
+                value.trim().eq_ignore_ascii_case("required") && !mapped.contains(&simplified(listener));
+            Some((name.as_str(), self.why_listener_limit_is_unused(name).filter(|_| is_misplaced)?))
+        })
+    }
+
     /// A warning for each of `names` that is a limit of a listener that this broker does not have.
     pub(super) fn listener_warnings<'a>(&self, names: impl Iterator<Item = &'a String>) -> Vec<String> {
         names

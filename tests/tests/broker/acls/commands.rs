@@ -90,3 +90,19 @@ fn grant_allows_what_explain_shows() {
     assert!(explain("User:ANONYMOUS read group:billing").starts_with("allowed"));
     assert_eq!(explain("root alter cluster"), "allowed: the principal is in super.users\n");
 }
+
+#[test]
+fn names_that_would_never_match_are_reported() {
+    let broker = Millrace::start(&[AUTHORIZER, "super.users=User:ANONYMOUS"]);
+    for (arguments, message) in [
+        ("kafka-acls --add --deny-principal User:a --topic logs-*", "--resource-pattern-type prefixed"),
+        ("kafka-acls --add --deny-principal User:a --topic t --deny-host localhost", "not an IP address"),
+        ("kafka-acls --add --deny-principal user:a --topic t", "the principal is User:a"),
+        ("users create User:a", "the name of its user is a"),
+    ] {
+        let mut command = Command::new(paths::millrace());
+        command.args(arguments.split(' ')).args(["--bootstrap-server", &broker.address.to_string()]);
+        let errors = String::from_utf8(command.output().unwrap().stderr).unwrap();
+        assert!(errors.contains(message), "{arguments}: {errors}");
+    }
+}

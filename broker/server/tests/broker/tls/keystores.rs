@@ -149,6 +149,11 @@ fn a_setting_that_cannot_be_honoured_prevents_the_start() {
         (&open_controller, "listener CONTROLLER has no security protocol"),
         ("ssl.client.auth=true", "true is not none, requested or required"),
         ("listener.name.ssl.ssl.client.auht=required", "did you mean ssl.client.auth?"),
+        ("listener.name.sssl.ssl.client.auth=required", "sssl.ssl.client.auth: the listeners of broker"),
+        (
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer super.users=User:a,User:b",
+            "separated by semicolons",
+        ),
         ("ssl.enabled.protocols=TLSv1.1", "these versions are not secure"),
         (
             "ssl.cipher.suites=TLS_RSA_WITH_NULL_MD5",
