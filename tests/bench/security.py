@@ -175,7 +175,7 @@ def compare_load(title: str, brokers: dict[str, Broker], arguments: argparse.Nam
 
 def measure_tls(arguments: argparse.Namespace) -> str:
     with running("SSL") as millrace, running("SSL", "log.initial.task.delay.ms=0", is_kafka=True) as kafka:
-        return compare_load("TLS", {"Millrace": millrace, "Apache Kafka 4.1.1": kafka}, arguments)
+        return compare_load("TLS", {"Millrace": millrace, "Apache Kafka 4.4.0": kafka}, arguments)
 
 
 def measure_acls(arguments: argparse.Namespace) -> str:

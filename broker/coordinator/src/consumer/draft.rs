@@ -66,10 +66,7 @@ impl Shard {
         let Draft { group, records, events, refreshed, .. } = draft;
         if !self.fits_into_a_batch(&records) {
             outcome.events.push(GroupEvent::TooLarge { group: group.id });
-            return Err(Rejection::new(
-                ErrorCode::UNKNOWN_SERVER_ERROR,
-                "The change of the group is larger than max.message.bytes of __consumer_offsets.",
-            ));
+            return Err(Rejection::too_large());
         }
         outcome.records.extend(records);
         outcome.events.extend(events);
@@ -250,7 +247,9 @@ impl Draft {
         if is_fresh {
             return Ok(());
         }
-        let topics = matching_topics(regex, &self.image.topics, filter)?;
+        // A coordinator of Kafka may have resolved an expression that is invalid here. Its consumers continue.
+        let topics = matching_topics(regex, &self.image.topics, filter)
+            .or_else(|rejection| self.group.matched_topics(&member).cloned().ok_or(rejection))?;
         self.refreshed.regexes.insert(regex.to_owned(), (self.versions.topic_names, self.now.steady_ms));
         if self.group.matched_topics(&member) != Some(&topics) {
             // With version 0, a coordinator of Kafka resolves the expression again.

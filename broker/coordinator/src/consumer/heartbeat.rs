@@ -101,6 +101,14 @@ impl Shard {
         match self.groups.get(id) {
             Some(classic) if epoch == 0 => {
                 draft.records.push(GroupRecord::group_tombstone(id));
+                // The upgrade needs many times the memory of the subscriptions, so their size is checked first.
+                let bytes = classic.members.values().map(|member| {
+                    3 * id.len()
+                        + member.parameters.protocols.iter().map(|it| it.metadata.len()).sum::<usize>()
+                });
+                if bytes.sum::<usize>() > self.settings.record_bytes_max {
+                    return Err(Rejection::too_large());
+                }
                 if !classic.is_empty() {
                     draft.upgrade(classic, &self.settings.consumer)?;
                 }

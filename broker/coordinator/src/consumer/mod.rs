@@ -103,6 +103,11 @@ struct Rejection {
 }
 
 impl Rejection {
+    fn too_large() -> Self {
+        let message = "The change of the group is larger than max.message.bytes of __consumer_offsets.";
+        Self::new(ErrorCode::UNKNOWN_SERVER_ERROR, message)
+    }
+
     fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }

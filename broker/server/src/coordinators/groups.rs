@@ -219,6 +219,10 @@ impl CoordinatorShard for GroupShard {
         reply.set_error(code);
     }
 
+    fn survives_rejection(reply: &Reply) -> bool {
+        matches!(reply, Reply::Commit(_))
+    }
+
     /// Members stay in their groups while followers are missing, and learn at once that they are fenced. In Kafka, a successful
     /// classic heartbeat waits; this one promises nothing that the next coordinator must know.
     fn waits_for_earlier_appends(reply: &Reply) -> bool {

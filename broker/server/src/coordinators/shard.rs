@@ -78,6 +78,11 @@ pub(super) trait CoordinatorShard: Sized + Send + 'static {
     /// Turns a reply into an error, because records could not be appended or committed.
     fn set_error(reply: &mut Self::Reply, code: ErrorCode);
 
+    /// Whether the call that gave this reply has changed nothing but its records. If not, a rejected batch unloads the shard.
+    fn survives_rejection(_reply: &Self::Reply) -> bool {
+        true
+    }
+
     /// Whether a reply waits for earlier appends if its result has no records. It must if it depends on replayed state, which
     /// the next coordinator may not have.
     fn waits_for_earlier_appends(_reply: &Self::Reply) -> bool {

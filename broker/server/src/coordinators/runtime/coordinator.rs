@@ -355,7 +355,9 @@ impl<S: CoordinatorShard> Coordinator<S> {
             ) {
                 Ok(end) => active.appended_to = Some(end),
                 Err(failure) => {
-                    let (code, is_reported) = (append_error(failure.code), !new_replies.is_empty());
+                    let code = append_error(failure.code);
+                    let is_reported = !new_replies.is_empty()
+                        && new_replies.iter().all(|(_, reply)| S::survives_rejection(reply));
                     new_replies.iter_mut().for_each(|(_, reply)| S::set_error(reply, code));
                     replies.ready.extend(active.take_senders(new_replies));
                     // The log rejects these batches before it writes anything.
