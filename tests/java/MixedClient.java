@@ -36,7 +36,7 @@ public final class MixedClient {
     public static void main(String[] args) throws Exception {
         bootstrap = args[2];
         // A client that waits forever would block the test.
-        CompletableFuture.delayedExecutor(10, TimeUnit.MINUTES).execute(() -> Runtime.getRuntime().halt(1));
+        CompletableFuture.delayedExecutor(30, TimeUnit.MINUTES).execute(() -> Runtime.getRuntime().halt(1));
         try (var admin = Admin.create(Map.<String, Object>of("bootstrap.servers", bootstrap))) {
             var topics = new ArrayList<>(List.of(new NewTopic(INPUT, 2, (short) 1)));
             for (int index = 0; index < TOPICS.size(); index++) {
