@@ -19,7 +19,7 @@ use crate::api::error::ReconcileError;
 use crate::conditions::{REBALANCING, find, is_true};
 use crate::controller::Reconciler;
 use crate::kafka::cluster::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, replica_sets};
-use crate::kafka::monitor::ClusterMonitor;
+use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::kafka::topics::count;
 use state::State;
 
@@ -91,6 +91,12 @@ impl Reconciler<'_, BrokerClusterController> {
         let is_rebalancing = state.is_requested || (cluster.rebalances && is_due);
         let waiting = is_rebalancing
             .then(|| is_true(REBALANCING, "BrokersStarting", "waiting until all brokers are ready"));
+        // Also before the brokers are ready, because a value that is too high blocks their restarts.
+        let has_transactions =
+            monitor.cluster().is_some_and(|it| it.replication.transactions_replicas.is_some());
+        if has_transactions && monitor.health() == Health::Reachable {
+            self.keep_transactions_min_insync_replicas(cluster, monitor).await;
+        }
         let Some(observation) = monitor.cluster().filter(|_| is_ready) else { return Ok(waiting) };
         // The observation may still have removed brokers.
         let brokers = observation.brokers.iter().filter(|broker| broker.id < cluster.replicas);
@@ -99,9 +105,6 @@ impl Reconciler<'_, BrokerClusterController> {
             return Ok(waiting);
         }
         let replication = &observation.replication;
-        if replication.transactions_replicas.is_some() {
-            self.keep_transactions_min_insync_replicas(cluster, monitor).await;
-        }
         let internal = [
             (OFFSETS_TOPIC, replication.offsets_replicas, offsets_replicas(cluster)),
             (TRANSACTIONS_TOPIC, replication.transactions_replicas, transactions_replicas(cluster)),

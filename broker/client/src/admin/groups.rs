@@ -81,7 +81,8 @@ impl Admin {
 
     /// Like [`Admin::describe_groups`], with the type, the epochs and the target assignments.
     pub async fn describe_group_details(&self, groups: Vec<String>) -> ResultsByKey<String, GroupDetails> {
-        let call = self.with_deadline();
+        // Each step has its own time limit, or one silent coordinator would leave none for the classic groups of the others.
+        let call = self.within(self.limit());
         let mut results: HashMap<_, _> =
             HashMap::from_iter(call.describe_consumer_groups(groups.clone()).await);
         let (mut classic, mut not_found) = (Vec::new(), HashSet::new());

@@ -105,6 +105,10 @@ impl RemoteSearches {
             };
             let Some(leader) = topic.partition(index).map(|partition| partition.leader) else { continue };
             let mut search = self.get(id, index, offsets.start);
+            if search.offset > offsets.end {
+                // The log was truncated.
+                search = Search::at(offsets.start);
+            }
             while !search.is_done && search.offset < offsets.end && fetches_left > 0 && bytes_left > 0 {
                 fetches_left -= 1;
                 let fetched =
