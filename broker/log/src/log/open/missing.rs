@@ -1,5 +1,6 @@
 //! Compares the segments of a replicated log with their list.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::Loader;
@@ -47,7 +48,9 @@ impl Loader<'_> {
             };
             // Or it may have compacted this one into the previous one.
             let previous = self.segments[..at].last().filter(|it| it.size_bytes() > 0);
-            if previous.is_some_and(|it| matches!(it.locate(base_offset, it.size_bytes()), Ok(Some(_)))) {
+            if let Some(previous) = previous
+                && has_intact_batch(previous, base_offset..self.segments[at].base_offset())?
+            {
                 continue;
             }
             let empty = Segment::create(self.pool, self.dir, base_offset, Stage::Live, self.params.now_ms)?;
@@ -106,10 +109,27 @@ impl Loader<'_> {
     }
 }
 
+/// Whether a batch has some of these offsets, and no later one. Its header alone may be damaged.
+fn has_intact_batch(segment: &Segment, offsets: Range<i64>) -> Result<bool, LogError> {
+    let size = segment.size_bytes();
+    let end = Cursor { position: size, offset: offsets.end, epoch: i32::MAX };
+    let mut verifier = Verifier::new(segment, segment.cursor_before(offsets.start, size)?, end)?;
+    while let Some(verified) = verifier.next()? {
+        if matches!(verified, Verified::Intact(_, batch) if batch.header.next_offset() > offsets.start) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// `offset` is the start of the next segment. A header that goes beyond it is damaged, and proves nothing.
 fn ends_before(segment: &Segment, offset: i64) -> bool {
-    let found = segment.locate(offset - 1, segment.size_bytes());
+    let size = segment.size_bytes();
+    let found = segment.locate(offset - 1, size).ok().flatten();
+    let is_beyond = |position| segment.header_at(position, size).is_ok_and(|it| it.next_offset() > offset);
+    let ends_before = found.is_none_or(is_beyond);
     segment.close_files();
-    !matches!(found, Ok(Some(_)))
+    ends_before
 }
 
 pub(super) fn add_damage(segment: &Segment, damage: Damage) {

@@ -4,6 +4,8 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use millrace_protocol::records::Batches;
+
 use crate::disk::{Disk, OpenMode, read_file, write_file};
 use crate::tests::*;
 use crate::{AppendOptions, Log, LogError, OffsetMap, OpenLog, ReadRequest};
@@ -457,4 +459,22 @@ fn a_full_disk_keeps_the_list_that_shows_a_shortened_compacted_segment() {
         OpenLog { recovery_point: 80, high_watermark: 80, first_dirty_offset, ..fixture.params.clone() };
     let log = Log::open_replica(&fixture.pool, params, Some(LEADER_EPOCH)).unwrap();
     assert_eq!(log.damaged_offsets().first().map(|offsets| offsets.start), Some(1));
+}
+
+#[test]
+fn a_damaged_header_does_not_hide_that_the_next_segment_is_missing() {
+    // A bit of `last_offset_delta`, and one of the base offset, in the last batch of the first segment.
+    for byte in [24, 5] {
+        let (mut fixture, log) = replica();
+        log.flush(i64::MAX).unwrap();
+        log.update_segment_list().unwrap();
+        let paths = segments(&fixture);
+        let first = Batches::new(read_file(&fixture.disk, &paths[0]).unwrap().into());
+        let sizes: Vec<_> = first.map(|batch| batch.unwrap().bytes.len()).collect();
+        flip(&fixture, 0, sizes[..sizes.len() - 1].iter().sum::<usize>() + byte, 0);
+        fixture.disk.remove_file(&paths[1]).unwrap();
+        let log = restart(&mut fixture, false);
+        let missing = 2 * sizes.len() as i64;
+        assert!(log.damaged_offsets().iter().any(|offsets| offsets.contains(&missing)), "byte {byte}");
+    }
 }
