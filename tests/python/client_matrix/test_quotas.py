@@ -43,7 +43,7 @@ def commands(client, bootstrap, topic, count):
         consume = [*common, "--consumer-property", own_id, "--partition", 0, "--offset", 0, "--max-messages", count]
         return (
             java.command(java.TOOLS["kafka-console-producer"], *produce),
-            java.command(java.TOOLS["kafka-console-consumer"], *consume),
+            java.tool_of_4_1("kafka-console-consumer", *consume),
         )
     if client == "kcat":
         require("kcat")

@@ -75,7 +75,7 @@ def test_dump_log_reads_the_metadata_log(written):
 
 def formatted(broker, formatter, count):
     """Records of __consumer_offsets in the format of Kafka's console consumer."""
-    argv = java.command(java.TOOLS["kafka-console-consumer"], "--bootstrap-server", broker.bootstrap)
+    argv = java.tool_of_4_1("kafka-console-consumer", "--bootstrap-server", broker.bootstrap)
     argv += ["--topic", "__consumer_offsets", "--from-beginning", "--formatter", formatter, "--timeout-ms", "10000"]
     done = subprocess.run(argv, capture_output=True, text=True, timeout=120)
     # The formatters do not separate records.

@@ -27,3 +27,10 @@ def command(main_class, *arguments, heap="256m", classpath=(), libs=None):
     """The argument list that runs `main_class` with Kafka's jars, or those in the directory `libs`."""
     path = ":".join([*map(str, classpath), f"{libs or kafka_libs()}/*"])
     return ["java", f"-Xmx{heap}", *_QUICK, "-cp", path, main_class, *map(str, arguments)]
+
+
+def tool_of_4_1(name: str, *arguments: object) -> list[str]:
+    """The argument list that runs a tool of Kafka 4.1.1, the version of Millrace's tools. Later console tools print notices among
+    the records."""
+    main_class = "kafka.admin.ConfigCommand" if name == "kafka-configs" else TOOLS[name]
+    return command(main_class, *arguments, libs=KAFKA_4_1)

@@ -52,4 +52,4 @@ class JavaTools(OurTools):
     name = "java"
 
     def argv(self, tool):
-        return java.command(java.TOOLS[tool])
+        return java.tool_of_4_1(tool)
