@@ -135,7 +135,7 @@ pub enum Event {
     Committed,
     /// An abort was decided, for the producer or its successor.
     Aborted,
-    /// The transaction of this id was aborted after so many milliseconds.
+    /// The transaction of this id was aborted. The number is its timeout in milliseconds.
     TimedOut(Arc<str>, i32),
     /// A request of this id was rejected because of a limit, which the text names.
     Limited(Arc<str>, String),
