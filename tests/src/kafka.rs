@@ -76,7 +76,7 @@ const CLUSTER_ID: &str = "MillraceTestsMixed000w";
 /// The id of Apache Kafka's controller in a [`MixedCluster`].
 pub const CONTROLLER_ID: i32 = 100;
 
-/// A controller of Apache Kafka 4.1, and nodes of Apache Kafka and Millrace that belong to its cluster. All are processes of
+/// A controller of Apache Kafka, and nodes of Apache Kafka and Millrace that belong to its cluster. All are processes of
 /// their own, which are killed when this is dropped.
 #[derive(Debug)]
 pub struct MixedCluster {
@@ -99,15 +99,36 @@ pub struct KafkaBroker {
 }
 
 impl MixedCluster {
-    /// Starts the controller. All nodes get `settings` such as `min.insync.replicas=2`, and the address of a `second` controller,
+    /// Starts a controller of Kafka 4.1. All nodes get `settings` such as `min.insync.replicas=2`, and the address of a `second` controller,
     /// which can be added later. `None` if Kafka's jars are not installed.
     #[must_use]
     pub fn start(second: SocketAddr, settings: &[&str]) -> Option<Self> {
+        Some(Self::start_standalone(paths::kafka_4_1_libs()?, &[], second, settings))
+    }
+
+    /// As [`MixedCluster::start`], with the feature levels of an older `release`, such as `3.8`.
+    #[must_use]
+    pub fn start_at_release(release: &str, second: SocketAddr, settings: &[&str]) -> Option<Self> {
+        Some(Self::start_standalone(
+            paths::kafka_4_1_libs()?,
+            &["--release-version", release],
+            second,
+            settings,
+        ))
+    }
+
+    /// As [`MixedCluster::start`], with Apache Kafka 4.4 at its default levels.
+    #[must_use]
+    pub fn start_4_4(second: SocketAddr, settings: &[&str]) -> Option<Self> {
+        Some(Self::start_standalone(paths::kafka_libs()?, &[], second, settings))
+    }
+
+    fn start_standalone(libs: PathBuf, options: &[&str], second: SocketAddr, settings: &[&str]) -> Self {
         let address = local_address();
         let quorum = format!("controller.quorum.bootstrap.servers={address},{second}");
-        Self::launch(address, quorum, settings, |libs, properties| {
+        Self::launch(libs, address, quorum, settings, |libs, properties| {
             let mut format = java(libs, "kafka.tools.StorageTool");
-            format.args(["format", "--standalone", "-t", CLUSTER_ID, "-c"]).arg(properties);
+            format.args(["format", "--standalone", "-t", CLUSTER_ID, "-c"]).arg(properties).args(options);
             run(&mut format);
         })
     }
@@ -120,19 +141,19 @@ impl MixedCluster {
         let voters = [&[(CONTROLLER_ID, address)], voters].concat();
         let voters: Vec<_> = voters.iter().map(|(id, address)| format!("{id}@{address}")).collect();
         let quorum = format!("controller.quorum.voters={}", voters.join(","));
-        Self::launch(address, quorum, settings, |_, properties| {
+        Some(Self::launch(paths::kafka_4_1_libs()?, address, quorum, settings, |_, properties| {
             // Without a file `bootstrap.checkpoint`, only `metadata.version` is on.
             write_meta_properties(&properties.with_extension(""), CONTROLLER_ID);
-        })
+        }))
     }
 
     fn launch(
+        libs: PathBuf,
         address: SocketAddr,
         quorum: String,
         settings: &[&str],
         format: impl FnOnce(&Path, &Path),
-    ) -> Option<Self> {
-        let libs = paths::kafka_4_1_libs()?;
+    ) -> Self {
         let directory = tempfile::Builder::new().prefix("millrace-tests-mixed-").tempdir().unwrap();
         let mut all = vec![quorum, "controller.listener.names=CONTROLLER".to_owned()];
         all.extend(settings.iter().map(|setting| (*setting).to_owned()));
@@ -143,7 +164,7 @@ impl MixedCluster {
         wait_until("Kafka's controller listens", &mut controller, || {
             Connection::try_open(address).map(|_| ())
         });
-        Some(Self { controller, settings: all, libs, directory })
+        Self { controller, settings: all, libs, directory }
     }
 
     /// Starts a broker of Apache Kafka, and waits until it is ready.
@@ -318,6 +339,9 @@ fn properties_text(address: SocketAddr, controller: u16, directory: &Path) -> St
          transaction.state.log.replication.factor=1\n\
          transaction.state.log.min.isr=1\n\
          transaction.state.log.num.partitions=5\n\
+         share.coordinator.state.topic.num.partitions=5\n\
+         share.coordinator.state.topic.replication.factor=1\n\
+         share.coordinator.state.topic.min.isr=1\n\
          transaction.abort.timed.out.transaction.cleanup.interval.ms=200\n\
          group.initial.rebalance.delay.ms=0\n",
         directory.display()

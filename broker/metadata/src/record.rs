@@ -5,6 +5,8 @@ use millrace_protocol::messages::metadata_records as r;
 use millrace_protocol::wire::{DecodeError, EncodeError, Reader, Writer};
 use millrace_protocol::{LogRecord, Message};
 
+use crate::image::{ELR_LEVEL, METADATA_VERSION_LEVEL};
+
 /// A record starts with this frame version, its type and its version.
 const FRAME_VERSION: u32 = 1;
 
@@ -26,7 +28,7 @@ pub enum RecordDecodeError {
 }
 
 macro_rules! metadata_records {
-    ($($(#[$doc:meta])* $name:ident($body:ident) = $version:literal;)*) => {
+    ($($(#[$doc:meta])* $name:ident($body:ident) = $version:literal $(or $newer:literal from $level:ident)?;)*) => {
         /// A metadata record.
         #[derive(Debug, Clone, PartialEq)]
         pub enum MetadataRecord {
@@ -34,25 +36,27 @@ macro_rules! metadata_records {
         }
 
         impl MetadataRecord {
-            /// Encodes the record.
+            /// Encodes the record in the version of a level of `metadata.version`.
             ///
             /// # Errors
-            /// [`EncodeError`] if a text or list is too long for the format.
-            pub fn encode(&self) -> Result<Bytes, EncodeError> {
+            /// [`EncodeError`] if a text or list is too long for the format, or if that version lacks a field that is set.
+            pub fn encode_at(&self, metadata_version: i16) -> Result<Bytes, EncodeError> {
                 let mut writer = Writer::default();
                 writer.write_uvarint(FRAME_VERSION);
                 match self {
                     $(Self::$name(body) => {
                         writer.write_uvarint(r::$body::RECORD_TYPE.unsigned_abs().into());
-                        writer.write_uvarint($version);
-                        body.encode(&mut writer, $version)?;
+                        let version: i16 = $version;
+                        $(let version = if metadata_version >= $level { $newer } else { version };)?
+                        writer.write_uvarint(version.unsigned_abs().into());
+                        body.encode(&mut writer, version)?;
                     })*
                 }
                 Ok(writer.finish().0)
             }
 
             fn decode_body(reader: &mut Reader, kind: u32, version: i16) -> Result<Self, RecordDecodeError> {
-                $(if kind == u32::from(r::$body::RECORD_TYPE.unsigned_abs()) {
+                $(if kind == u32::from(r::$body::RECORD_TYPE.unsigned_abs()) && version >= r::$body::VERSIONS.first {
                     return Ok(Self::$name(r::$body::decode(reader, version)?));
                 })*
                 Err(RecordDecodeError::UnknownType(kind))
@@ -67,8 +71,10 @@ macro_rules! metadata_records {
     };
 }
 
-// All types of Kafka 4.1, with the versions that it writes at `metadata.version` 4.1-IV1.
+// All types of Kafka 4.4, with the versions that are written. Of two rows with the same type, the newer one comes first.
 metadata_records! {
+    /// A broker was registered with a controller of Apache Kafka, from `metadata.version` 30 on.
+    RegisterBrokerV4(RegisterBrokerRecordV4) = 4;
     /// A broker was registered.
     RegisterBroker(RegisterBrokerRecord) = 3;
     /// A broker was removed.
@@ -76,11 +82,11 @@ metadata_records! {
     /// A topic was created.
     Topic(TopicRecord) = 0;
     /// A partition was created.
-    Partition(PartitionRecord) = 2;
+    Partition(PartitionRecord) = 1 or 2 from ELR_LEVEL;
     /// A setting was changed or removed.
     Config(ConfigRecord) = 0;
     /// A partition's leader, replicas or in-sync replicas changed.
-    PartitionChange(PartitionChangeRecord) = 2;
+    PartitionChange(PartitionChangeRecord) = 1 or 2 from ELR_LEVEL;
     /// A broker stopped sending heartbeats.
     FenceBroker(FenceBrokerRecord) = 0;
     /// A broker is ready.
@@ -91,6 +97,8 @@ metadata_records! {
     FeatureLevel(FeatureLevelRecord) = 0;
     /// A block of producer ids was assigned to a broker.
     ProducerIds(ProducerIdsRecord) = 0;
+    /// A broker's state or its cordoned directories changed, from `metadata.version` 30 on.
+    BrokerRegistrationChangeV3(BrokerRegistrationChangeRecordV3) = 3;
     /// A broker's state changed.
     BrokerRegistrationChange(BrokerRegistrationChangeRecord) = 2;
     /// No change.
@@ -113,6 +121,8 @@ metadata_records! {
     ZkMigrationState(ZkMigrationStateRecord) = 0;
     /// A controller was registered.
     RegisterController(RegisterControllerRecord) = 0;
+    /// A controller was removed, from `metadata.version` 33 on.
+    UnregisterController(UnregisterControllerRecord) = 0;
     /// The eligible leader replicas (KIP-966) were removed from a topic, or from all topics.
     ClearElr(ClearElrRecord) = 0;
     /// A metadata transaction begins (KIP-868).
@@ -124,6 +134,14 @@ metadata_records! {
 }
 
 impl MetadataRecord {
+    /// Encodes the record for a new cluster, which has [`METADATA_VERSION_LEVEL`].
+    ///
+    /// # Errors
+    /// [`EncodeError`] if a text or list is too long for the format.
+    pub fn encode(&self) -> Result<Bytes, EncodeError> {
+        self.encode_at(METADATA_VERSION_LEVEL)
+    }
+
     /// Decodes a record.
     ///
     /// # Errors

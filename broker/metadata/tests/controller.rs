@@ -6,6 +6,8 @@ mod brokers;
 mod common;
 #[path = "controller/features.rs"]
 mod features;
+#[path = "controller/levels.rs"]
+mod levels;
 #[path = "controller/liveness.rs"]
 mod liveness;
 #[path = "controller/reassignments.rs"]
@@ -498,6 +500,9 @@ fn group_configs_stay_within_the_limits_of_the_broker() {
         ("g", APPEND, "cleanup.policy", "compact"),
         ("g", SET, "session.timeout.ms", "46000"),
         ("g", SET, "share.isolation.level", "read_committed"),
+        ("g", SET, "share.delivery.count.limit", "11"),
+        ("g", SET, "errors.deadletterqueue.topic.name", "dlq.a b"),
+        ("g", SET, "streams.num.standby.replicas", "1"),
         ("", SET, SESSION, "46000"),
     ] {
         answers += &alter(&mut image, 32, name, &[(operation, key, Some(value))]);
@@ -510,7 +515,10 @@ fn group_configs_stay_within_the_limits_of_the_broker() {
         g: INVALID_CONFIG Invalid value -1 for configuration consumer.assignment.interval.ms: Value must be at least 0
         g: INVALID_CONFIG Can't APPEND to key cleanup.policy because its type is not LIST.
         g: INVALID_CONFIG Unknown group config name: session.timeout.ms
-        g: INVALID_CONFIG Configuration share.isolation.level is not supported: Millrace has no share groups
+        g: NONE
+        g: INVALID_CONFIG share.delivery.count.limit must be less than or equal to group.share.max.delivery.count.limit
+        g: INVALID_CONFIG Topic name is invalid: 'dlq.a b' contains one or more characters other than ASCII alphanumerics, '.', '_' and '-'
+        g: INVALID_CONFIG Configuration streams.num.standby.replicas is not supported: Millrace has no streams groups
         : INVALID_REQUEST Default group resources are not allowed.
     "#]]
     .assert_eq(&answers);
@@ -585,6 +593,24 @@ fn the_transaction_topic_requires_two_replicas_only_if_one_can_fail() {
     let two = Some("2".to_owned());
     assert_eq!([shape(1, &[]), shape(2, &[]), shape(3, &[])], [(1, None), (2, None), (3, two.clone())]);
     assert_eq!(shape(2, &[("transaction.state.log.min.isr", "2")]), (2, two));
+}
+
+#[test]
+fn the_topic_of_share_groups_is_neither_compacted_nor_expired() {
+    let shape = |brokers: usize| {
+        let file = ConfigMap::new();
+        let settings = ControllerSettings { node_id: 1, static_configs: &file };
+        let image = cluster(&[(1, None), (2, None), (3, None)][..brokers]);
+        let topic = auto_created_topic(&image, "__share_group_state", &settings);
+        let configs =
+            topic.configs.into_iter().map(|it| format!(" {}={}", it.name, it.value.unwrap_or_default()));
+        format!("{}x{}{}", topic.num_partitions, topic.replication_factor, String::from_iter(configs))
+    };
+    let configs = "cleanup.policy=delete compression.type=producer segment.bytes=104857600 retention.ms=-1 retention.bytes=-1";
+    assert_eq!(
+        [shape(1), shape(3)],
+        [format!("50x1 {configs}"), format!("50x3 {configs} min.insync.replicas=2")]
+    );
 }
 
 #[test]

@@ -138,8 +138,8 @@ proptest! {
         let mut value = bytes;
         if known && value.len() > 2 {
             value[0] = 1;
-            value[1] %= 29;
-            value[2] %= 4;
+            value[1] %= 30;
+            value[2] %= 5;
         }
         if let Ok(record) = MetadataRecord::decode(value.into()) {
             let again = MetadataRecord::decode(record.encode().expect("encodes"));

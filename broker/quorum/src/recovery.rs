@@ -64,7 +64,7 @@ pub fn recover_quorum(
         let records = fence_others(&image, id);
         if !records.is_empty() {
             *storage.lock_leadership() = Some(epoch);
-            storage.append(epoch, end.offset, &records, now_ms())?;
+            storage.append(epoch, end.offset, &records, image.metadata_version(), now_ms())?;
         }
         own.endpoints = voters.voter(id).map_or_else(Vec::new, |known| known.endpoints.clone());
         storage.append_voters(epoch, vec![with_version(own)], now_ms())?;

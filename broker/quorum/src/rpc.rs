@@ -9,7 +9,6 @@ use millrace_client::ClientError;
 use millrace_client::net::{ConnectionKind, NodeAddress};
 use millrace_metadata::image::{CLUSTER_METADATA_TOPIC, CLUSTER_METADATA_TOPIC_ID};
 use millrace_network::Peers;
-use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::begin_quorum_epoch::{
     self, BeginQuorumEpochRequest, BeginQuorumEpochRequestPartition, BeginQuorumEpochRequestTopic,
 };
@@ -22,6 +21,7 @@ use millrace_protocol::messages::fetch_snapshot::{
     FetchSnapshotRequest, FetchSnapshotRequestPartition, FetchSnapshotRequestTopic, SnapshotId,
 };
 use millrace_protocol::messages::vote::{VoteRequest, VoteRequestPartition, VoteRequestTopic};
+use millrace_protocol::{ApiKey, ErrorCode};
 use millrace_replication::raft::{Content, Fetch, Fetched, OffsetAndEpoch, ReplicaKey, Request, Response};
 use parking_lot::Mutex;
 
@@ -103,7 +103,14 @@ impl Replicas {
                 let topics = vec![VoteRequestTopic { topic_name, partitions: vec![partition] }];
                 let request = VoteRequest { cluster_id, voter_id: voter.id, topics };
                 let response =
-                    self.peers.call_controller(&to, ConnectionKind::Quorum, request, VOTE_TIMEOUT).await?;
+                    self.peers.call_controller(&to, ConnectionKind::Quorum, request, VOTE_TIMEOUT).await;
+                if *pre_vote && matches!(response, Err(ClientError::Unsupported { api: ApiKey::Vote, .. })) {
+                    // Kafka 3.9 has no pre-votes, so only an election tells whether it supports this node (KIP-996).
+                    let granted =
+                        to_response(ErrorCode::NONE, ErrorCode::NONE, (-1, *epoch), Content::Vote(true));
+                    return Ok((granted, Bytes::new()));
+                }
+                let response = response?;
                 for node in &response.node_endpoints {
                     self.add_leader(node.node_id, &node.host, node.port);
                 }

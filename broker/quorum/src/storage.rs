@@ -15,7 +15,7 @@ use bytes::Bytes;
 use millrace_log::disk::{Disk, OpenMode, read_file, write_file};
 use millrace_log::{FilePool, Log, LogConfig, LogError, OpenLog, ReadRequest, TopicPartition};
 use millrace_metadata::MetadataRecord;
-use millrace_metadata::image::CLUSTER_METADATA_TOPIC;
+use millrace_metadata::image::{CLUSTER_METADATA_TOPIC, METADATA_VERSION, METADATA_VERSION_LEVEL};
 use millrace_protocol::messages::control_records::{
     KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, Voter, VotersRecord,
     VotersRecordVoter,
@@ -217,15 +217,16 @@ impl Storage {
     // Appends
 
     /// Appends records as the active controller of `epoch`. Fails if the log does not end at `base_offset`. [`Storage::flush`]
-    /// makes the records durable.
+    /// makes the records durable. `metadata_version` is the level of the cluster after them.
     pub fn append(
         &self,
         epoch: i32,
         base_offset: i64,
         records: &[MetadataRecord],
+        metadata_version: i16,
         now_ms: i64,
     ) -> Result<(), ControllerError> {
-        let batch = encode(records, base_offset, epoch, now_ms)?;
+        let batch = encode(records, metadata_version, base_offset, epoch, now_ms)?;
         let leading = self.leading.lock();
         if *leading != Some(epoch) || self.log.end_offset() != base_offset {
             return Err(ControllerError::NotController);
@@ -454,8 +455,13 @@ impl Storage {
         }
         let mut bytes = encode_control(&control_records, 0, epoch, now_ms)?.to_vec();
         let mut base_offset = control_records.len() as i64;
+        let metadata_version = records.iter().find_map(|record| match record {
+            MetadataRecord::FeatureLevel(it) if it.name == METADATA_VERSION => Some(it.feature_level),
+            _ => None,
+        });
+        let metadata_version = metadata_version.unwrap_or(METADATA_VERSION_LEVEL);
         for chunk in records.chunks(SNAPSHOT_BATCH_RECORDS) {
-            bytes.extend_from_slice(&encode(chunk, base_offset, epoch, now_ms)?);
+            bytes.extend_from_slice(&encode(chunk, metadata_version, base_offset, epoch, now_ms)?);
             base_offset += chunk.len() as i64;
         }
         let footer = SnapshotFooterRecord { version: 0 };
@@ -636,6 +642,7 @@ fn read_quorum_state(disk: &dyn Disk, dir: &Path) -> Result<Option<QuorumState>,
 
 fn encode(
     records: &[MetadataRecord],
+    metadata_version: i16,
     base_offset: i64,
     leader_epoch: i32,
     now_ms: i64,
@@ -643,7 +650,7 @@ fn encode(
     let options = BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() };
     let mut batch = BatchBuilder::new(options);
     for record in records {
-        batch.append(now_ms, None, Some(&record.encode()?), &[]);
+        batch.append(now_ms, None, Some(&record.encode_at(metadata_version)?), &[]);
     }
     Ok(batch.build()?)
 }

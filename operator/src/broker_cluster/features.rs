@@ -1,4 +1,4 @@
-//! Enables transactions and the consumer group protocol when all brokers support them (KIP-584), and refuses to go back to an
+//! Enables transactions, the consumer group protocol and share groups when all brokers support them (KIP-584), and refuses to go back to an
 //! image that cannot run with them.
 
 use kube::ResourceExt;
@@ -17,7 +17,7 @@ use crate::problem::Problem;
 
 /// With any value but `true`, the operator changes no feature.
 pub const ANNOTATION: &str = "millrace.dev/enable-features";
-const LEVELS: [(&str, i16); 2] = [("group.version", 1), ("transaction.version", 2)];
+const LEVELS: [(&str, i16); 3] = [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
 
 /// Whether the broker that returned these features supports all levels that the operator enables.
 pub fn are_supported(features: &[Feature]) -> bool {
@@ -54,7 +54,7 @@ pub fn check_downgrade(image: &str, features: &[Feature]) -> Result<(), Problem>
     let message = format!(
         "the brokers keep their image, because {image} does not support {}. Take the change back, or annotate the \
          BrokerCluster with {ANNOTATION}=false and turn the features off with kafka-features disable",
-        enabled.join(" and ")
+        enabled.join(", ")
     );
     Err(Problem::new("ImageTooOld", message))
 }

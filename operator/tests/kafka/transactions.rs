@@ -152,10 +152,10 @@ fn features_are_enabled_once(cluster: &Fixture) {
     let enable = || cluster.wait(features::enable(&cluster.admin, &features())).unwrap();
     let can_go_back = || features::check_downgrade("old", &features()).is_ok();
     assert!(enable().is_empty() && !can_go_back(), "a new cluster has them");
-    let off = ["group.version", "transaction.version"].map(|name| (name.to_owned(), 0));
+    let off = ["group.version", "share.version", "transaction.version"].map(|name| (name.to_owned(), 0));
     cluster.wait(cluster.admin.update_features(&off, FeatureChange::SafeDowngrade, false)).unwrap();
     until("the features are off", || can_go_back().then_some(()));
-    assert_eq!(enable(), ["group.version=1", "transaction.version=2"]);
+    assert_eq!(enable(), ["group.version=1", "share.version=2", "transaction.version=2"]);
     until("the features are on", || (!can_go_back()).then_some(()));
     assert!(enable().is_empty());
 }

@@ -230,14 +230,14 @@ def test_two_versions_work_together_while_brokers_are_upgraded(kafka, shell, loc
             client.wait_continues()
             record_property(f"three brokers change to {image}", f"a producer waited at most {client.longest_waits(started)[0]:.1f} s")
         assert first_levels.items() <= levels().items()
-        new_levels = lambda: [levels().get(name) for name in ["transaction.version", "group.version"]]
-        assert new_levels() == ["0", "0"]
+        new_levels = lambda: [levels().get(name) for name in ["transaction.version", "group.version", "share.version"]]
+        assert new_levels() == ["0", "0", "0"]
         assert kafka.get("brokercluster replicated")["status"].get("imageWithoutFeatures") == PREVIOUS_IMAGE
 
         pods = lambda: {pod["metadata"]["uid"] for pod in kafka.get(brokers)["items"]}
         running = pods()
         kafka.kubectl("annotate brokercluster replicated millrace.dev/enable-features-")
-        until(lambda: f"the features are enabled: {levels()}", lambda: new_levels() == ["2", "1"], 90, 0.5)
+        until(lambda: f"the features are enabled: {levels()}", lambda: new_levels() == ["2", "1", "2"], 90, 0.5)
         until("there is an Event", lambda: "transaction.version=2" in dict(kafka.events("replicated")).get("FeaturesEnabled", ""))
         kafka.apply(replicated(PREVIOUS_IMAGE))
         kafka.wait_condition("brokercluster replicated", "Ready", "False", "ImageTooOld")

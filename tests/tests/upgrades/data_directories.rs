@@ -110,17 +110,17 @@ fn enable_features(cluster: &Cluster) {
         let request =
             ApiVersionsRequest { client_software_name: "test".into(), client_software_version: "1".into() };
         let finalized = broker.connect().request(&request, 4).finalized_features;
-        ["group.version", "transaction.version"]
+        ["group.version", "share.version", "transaction.version"]
             .map(|name| finalized.iter().find(|it| it.name == name).map_or(0, |it| it.max_version_level))
     };
-    assert_eq!(levels(), [0, 0]);
+    assert_eq!(levels(), [0, 0, 0]);
     let command = until("the log names a command", || {
         let output = broker.process.output();
         Some(output.split_once("run millrace ")?.1.split_once('\n')?.0.to_owned())
     });
     run(Command::new(paths::millrace())
         .args(command.replace("HOST:PORT", &broker.address.to_string()).split(' ')));
-    until("the features are on", || (levels() == [1, 2]).then_some(()));
+    until("the features are on", || (levels() == [1, 2, 2]).then_some(()));
 }
 
 #[test]

@@ -223,7 +223,7 @@ fn why_never_applies(Acl { kind, name, pattern, principal, host, .. }: &Acl) -> 
     let is_wildcard = name == WILDCARD && *pattern == PatternType::LITERAL;
     if *kind == ResourceKind::TOPIC && name.contains('*') && !is_wildcard {
         Some(format!("no topic has a * as in {name}; give a prefix with --resource-pattern-type prefixed"))
-    } else if host != WILDCARD && host.parse::<std::net::IpAddr>().is_err() {
+    } else if host != WILDCARD && !host.contains('/') && host.parse::<std::net::IpAddr>().is_err() {
         Some(format!("{host} is not an IP address"))
     } else {
         principal.strip_prefix("user:").map(|name| format!("the principal is User:{name}"))

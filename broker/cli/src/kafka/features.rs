@@ -11,10 +11,10 @@ use crate::io::Io;
 
 const METADATA_VERSION: &str = "metadata.version";
 /// The names of the levels of `metadata.version`, from level 7 on (Kafka's `MetadataVersion`).
-const METADATA_VERSIONS: [&str; 21] = [
+const METADATA_VERSIONS: [&str; 27] = [
     "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
     "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2",
-    "4.0-IV3", "4.1-IV0", "4.1-IV1",
+    "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0", "4.4-IV1", "4.4-IV2",
 ];
 const FIRST_METADATA_VERSION: i16 = 7;
 
@@ -155,4 +155,18 @@ async fn describe(client: &ClientArgs, io: &mut Io) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_release_means_its_last_level() {
+        assert_eq!(
+            ["3.9", "4.0", "4.1", "4.2", "4.3", "4.4"].map(metadata_level),
+            [21, 25, 27, 29, 30, 33].map(Ok)
+        );
+        assert_eq!(level_text(METADATA_VERSION, 33), "4.4-IV2");
+    }
 }

@@ -89,10 +89,11 @@ fn the_cluster_and_its_quorum_are_described() {
 #[test]
 fn the_levels_of_features_are_changed() {
     with_brokers(|brokers| {
+        // The tool of Kafka 4.1 has no name for the highest level of Millrace.
+        brokers.compare_on_kafka(&[], "kafka-features describe");
         brokers.compare(
             &[],
             "
-            kafka-features describe
             kafka-features disable --feature eligible.leader.replicas.version
             kafka-features downgrade --feature eligible.leader.replicas.version=0 --dry-run
             kafka-features upgrade --feature eligible.leader.replicas.version=1 --dry-run

@@ -4,6 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use super::{
     Acl, AclsImage, Operation, PatternType, PermissionType, Resource, ResourceKind, WILDCARD,
     WILDCARD_PRINCIPAL,
@@ -30,7 +32,10 @@ impl Requester {
     }
 
     fn is_at(&self, acl: &Acl) -> bool {
-        acl.host == WILDCARD || acl.host == self.host
+        let is_in = |subnet: IpNet| self.host.parse().is_ok_and(|address: IpAddr| subnet.contains(&address));
+        acl.host == WILDCARD
+            || acl.host == self.host
+            || acl.host.contains('/') && acl.host.parse().is_ok_and(is_in)
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 
 use fastrand::Rng;
+use ipnet::IpNet;
 use millrace_protocol::messages::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use millrace_protocol::messages::delete_acls::{
     DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
@@ -14,7 +15,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 
 use super::{ApiError, Decision};
 use crate::acls::{Acl, AclFilter, CLUSTER_NAME, Operation, PatternType, PermissionType, ResourceKind};
-use crate::image::ClusterImage;
+use crate::image::{ClusterImage, SUBNET_ACLS_LEVEL};
 
 /// ACLs that one request may create or delete (Kafka's `QuorumController.MAX_RECORDS_PER_USER_OP`).
 pub const ACLS_PER_REQUEST_MAX: usize = 10_000;
@@ -30,6 +31,7 @@ pub fn create_acls(
     let (mut records, mut seen) = (Vec::new(), HashSet::new());
     let outcomes = request.creations.iter().map(Acl::from).map(|acl| {
         validate(&acl)?;
+        validate_host(image, &acl.host)?;
         if !image.acls.contains(&acl) && seen.insert(acl.clone()) {
             let id = Uuid(rng.u128(2..).to_be_bytes());
             records.push(AccessControlEntryRecord { id, ..(&acl).into() }.into());
@@ -74,6 +76,23 @@ fn validate(acl: &Acl) -> Result<(), ApiError> {
         return Ok(());
     };
     Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+}
+
+/// Nodes of older levels would not apply an ACL for a subnet (`AclControlManager.validateHostPattern`, KIP-1276).
+fn validate_host(image: &ClusterImage, host: &str) -> Result<(), ApiError> {
+    if host.is_empty() {
+        Err(ApiError::new(ErrorCode::INVALID_REQUEST, "Host pattern cannot be null or empty"))
+    } else if !host.contains('/') {
+        Ok(())
+    } else if image.metadata_version() < SUBNET_ACLS_LEVEL {
+        let message = "CIDR-based ACL host patterns require metadata version 4.4-IV1 or higher.";
+        Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
+    } else if host.parse::<IpNet>().is_err() {
+        let message = format!("Invalid CIDR notation '{host}': expected a subnet such as 192.168.0.0/24");
+        Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+    } else {
+        Ok(())
+    }
 }
 
 /// Handles a DeleteAcls request. The reply lists the ACLs that each filter matches.

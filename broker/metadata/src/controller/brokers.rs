@@ -19,9 +19,9 @@ use super::partition_change::{PartitionChange, can_lead};
 use super::{ControllerSettings, Decision};
 use crate::config::MIN_INSYNC_REPLICAS;
 use crate::image::{
-    BrokerImage, ClusterImage, ELR_VERSION, EndpointImage, GROUP_VERSION, METADATA_VERSION,
-    METADATA_VERSION_LEVEL, NO_LEADER, NO_LEADER_CHANGE, PartitionImage, ResourceType, SUPPORTED_FEATURES,
-    SupportedFeature, TRANSACTION_VERSION, TopicImage, register_broker_record,
+    BrokerImage, ClusterImage, ELR_LEVEL, ELR_VERSION, EndpointImage, GROUP_VERSION, METADATA_VERSION,
+    METADATA_VERSION_LEVEL, NO_LEADER, NO_LEADER_CHANGE, PartitionImage, ResourceType, SHARE_VERSION,
+    SUPPORTED_FEATURES, SupportedFeature, TRANSACTION_VERSION, TopicImage, register_broker_record,
 };
 use crate::record::MetadataRecord;
 
@@ -129,6 +129,7 @@ pub fn bootstrap_records(image: &ClusterImage, settings: &ControllerSettings<'_>
         (METADATA_VERSION, METADATA_VERSION_LEVEL),
         (ELR_VERSION, 1),
         (GROUP_VERSION, 1),
+        (SHARE_VERSION, 2),
         (TRANSACTION_VERSION, 2),
     ];
     let levels = features
@@ -346,7 +347,7 @@ fn partition_change(
         *changed.directories.get_mut(position)? = default_directory(image, broker);
         return Some(r::PartitionChangeRecord {
             isr: Some(vec![broker]),
-            last_known_elr: Some(Vec::new()),
+            last_known_elr: (image.metadata_version() >= ELR_LEVEL).then(Vec::new),
             leader: broker,
             directories: Some(changed.directories),
             ..record

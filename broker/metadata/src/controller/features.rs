@@ -11,26 +11,64 @@ use millrace_protocol::messages::update_features::{
 use super::alter_configs::clear_eligible_replicas;
 use super::brokers::min_insync_replicas_records;
 use super::{ControllerSettings, Decision};
-use crate::image::{ClusterImage, ELR_VERSION, KRAFT_VERSION, SUPPORTED_FEATURES};
+use crate::image::{
+    CORDONED_DIRS_LEVEL, ClusterImage, ELR_LEVEL, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION,
+    SUBNET_ACLS_LEVEL, UNREGISTER_CONTROLLER_LEVEL, supported_levels,
+};
 
 /// Values of `FeatureUpdateKey::upgrade_type` (Kafka's `FeatureUpdate.UpgradeType`).
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// Handles an UpdateFeatures request. If one update is rejected, none is made.
+/// The levels of `metadata.version` that have changed the records. No downgrade leaves them (`didMetadataChange`).
+const RECORD_CHANGES: [i16; 4] =
+    [ELR_LEVEL, CORDONED_DIRS_LEVEL, SUBNET_ACLS_LEVEL, UNREGISTER_CONTROLLER_LEVEL];
+
+/// What the metadata quorum knows, and the image does not.
+#[derive(Debug, Clone, Copy)]
+pub struct QuorumFeatures<'a> {
+    /// The node ids of the voters.
+    pub voters: &'a [i32],
+    /// The level of `kraft.version`.
+    pub kraft_version: i16,
+}
+
+/// As [`update_features_in`], for a single controller.
 pub fn update_features(
     image: &ClusterImage,
     request: &UpdateFeaturesRequest,
     settings: &ControllerSettings<'_>,
 ) -> Decision<UpdateFeaturesResponse> {
+    update_features_in(QuorumFeatures { voters: &[], kraft_version: 1 }, image, request, settings)
+}
+
+/// Handles an UpdateFeatures request. If one update is rejected, none is made.
+pub fn update_features_in(
+    quorum: QuorumFeatures<'_>,
+    image: &ClusterImage,
+    request: &UpdateFeaturesRequest,
+    settings: &ControllerSettings<'_>,
+) -> Decision<UpdateFeaturesResponse> {
+    // The records of the other features may need the new `metadata.version`.
+    let (first, others): (Vec<_>, Vec<_>) =
+        request.feature_updates.iter().partition(|update| update.feature == METADATA_VERSION);
+    let metadata_version = first.last().map_or(image.metadata_version(), |update| update.max_version_level);
     let mut records = Vec::new();
     let mut results = Vec::new();
-    for update in &request.feature_updates {
+    for update in first.into_iter().chain(others) {
         let (feature, level) = (&update.feature, update.max_version_level);
-        if let Err(reason) = check(image, update, settings.node_id) {
+        let current = match feature.as_str() {
+            KRAFT_VERSION => quorum.kraft_version,
+            name => image.feature_level(name),
+        };
+        let checked = check_update(update)
+            .and_then(|()| check_nodes(image, update, quorum.voters, settings.node_id))
+            .and_then(|()| check_change(update, current, metadata_version))
+            .map_err(|reason| format!("Invalid update version {level} for feature {feature}. {reason}"))
+            .and_then(|()| check_records_are_kept(update, current));
+        if let Err(reason) = checked {
             let message = format!(
-                "The update failed for all features since the following feature had an error: Invalid update version {level} \
-                 for feature {feature}. {reason}"
+                "The update failed for all features since the following feature had an error: {reason}"
             );
             return Decision::unchanged(UpdateFeaturesResponse {
                 error_code: ErrorCode::INVALID_UPDATE_VERSION,
@@ -39,7 +77,7 @@ pub fn update_features(
             });
         }
         results.push(UpdatableFeatureResult { feature: feature.clone(), ..Default::default() });
-        if level == current_level(image, feature) {
+        if level == current {
             continue;
         }
         if feature == ELR_VERSION {
@@ -57,37 +95,41 @@ pub fn update_features(
     Decision { records, reply: UpdateFeaturesResponse { results, ..Default::default() } }
 }
 
-fn current_level(image: &ClusterImage, feature: &str) -> i16 {
-    image.features.get(feature).copied().unwrap_or(0)
-}
-
-/// Returns the reason if an update is invalid, or if this node or a broker does not support the new level.
-fn check(image: &ClusterImage, update: &FeatureUpdateKey, node_id: i32) -> Result<(), String> {
-    let FeatureUpdateKey { feature, max_version_level: level, allow_downgrade, upgrade_type } = update;
-    if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(upgrade_type) {
+fn check_update(update: &FeatureUpdateKey) -> Result<(), String> {
+    if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&update.upgrade_type) {
         return Err("The controller does not support the given upgrade type.".to_owned());
     }
-    if *level < 0 {
+    if update.max_version_level < 0 {
         return Err("A feature version cannot be less than 0.".to_owned());
     }
-    // The level of `kraft.version` is in a control record, which this request cannot change.
-    let own = SUPPORTED_FEATURES.iter().find(|(name, ..)| name == feature && *name != KRAFT_VERSION);
-    check_support(&format!("Local controller {node_id}"), own.map(|(_, min, max)| (*min, *max)), *level)?;
+    Ok(())
+}
+
+/// Checks that this node, all brokers and all voters support the new level. Kafka also counts controllers that have left the
+/// quorum, although before `metadata.version` 33 nothing removes their registrations.
+fn check_nodes(
+    image: &ClusterImage,
+    update: &FeatureUpdateKey,
+    voters: &[i32],
+    node_id: i32,
+) -> Result<(), String> {
+    let (feature, level) = (&update.feature, update.max_version_level);
+    check_support(&format!("Local controller {node_id}"), supported_levels(feature), level)?;
     for broker in image.brokers.values() {
         let supported = broker.features.iter().find(|supported| supported.name == *feature);
         let levels = supported.map(|supported| (supported.min_version, supported.max_version));
-        check_support(&format!("Broker {}", broker.id), levels, *level)?;
+        check_support(&format!("Broker {}", broker.id), levels, level)?;
     }
-    let is_upgrade = *upgrade_type == UPGRADE && !allow_downgrade;
-    let reason = match level.cmp(&current_level(image, feature)) {
-        Ordering::Less if is_upgrade => {
-            "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
-             downgrade."
-        }
-        Ordering::Greater if !is_upgrade => "Can't downgrade to a newer version.",
-        _ => return Ok(()),
-    };
-    Err(reason.to_owned())
+    // A node with both roles has been checked as a broker.
+    for id in voters.iter().copied().filter(|id| *id != node_id && image.broker(*id).is_none()) {
+        let Some(controller) = image.controller(id) else {
+            return Err(format!("controller {id} has not registered, and may not support this feature"));
+        };
+        let supported = controller.features.iter().find(|supported| supported.name == *feature);
+        let levels = supported.map(|it| (it.min_supported_version, it.max_supported_version));
+        check_support(&format!("Controller {id}"), levels, level)?;
+    }
+    Ok(())
 }
 
 /// `QuorumFeatures.reasonNotSupported`. `levels` are the lowest and highest levels that the node supports.
@@ -100,4 +142,40 @@ fn check_support(node: &str, levels: Option<(i16, i16)>, level: i16) -> Result<(
     } else {
         Err(format!("{node} only supports versions {min}-{max}"))
     }
+}
+
+/// Checks the direction of a change, and what the new level depends on. `metadata_version` is the level after the request.
+fn check_change(update: &FeatureUpdateKey, current: i16, metadata_version: i16) -> Result<(), String> {
+    let is_upgrade = update.upgrade_type == UPGRADE && !update.allow_downgrade;
+    let reason = match (update.max_version_level.cmp(&current), update.feature.as_str()) {
+        (Ordering::Less, _) if is_upgrade => {
+            "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
+             downgrade."
+        }
+        (Ordering::Greater, _) if !is_upgrade => "Can't downgrade to a newer version.",
+        (Ordering::Less, KRAFT_VERSION) => "Can't downgrade the version of this feature.",
+        (Ordering::Greater, KRAFT_VERSION) => "The controller raises this level when all voters have joined.",
+        (Ordering::Greater, ELR_VERSION) if metadata_version < ELR_LEVEL => {
+            return Err(format!(
+                "{ELR_VERSION} could not be set to 1 because it depends on {METADATA_VERSION} level {ELR_LEVEL}"
+            ));
+        }
+        _ => return Ok(()),
+    };
+    Err(reason.to_owned())
+}
+
+/// Refuses a level of `metadata.version` whose records lack something that the current ones have.
+fn check_records_are_kept(update: &FeatureUpdateKey, current: i16) -> Result<(), String> {
+    let level = update.max_version_level;
+    let is_left = |change: &i16| level < *change && *change <= current;
+    if update.feature != METADATA_VERSION || !RECORD_CHANGES.iter().any(is_left) {
+        return Ok(());
+    }
+    let reason = if update.upgrade_type == UNSAFE_DOWNGRADE {
+        "Unsafe metadata downgrade is not supported in this version."
+    } else {
+        "Refusing to perform the requested downgrade because it might delete metadata information."
+    };
+    Err(format!("Unsupported {METADATA_VERSION} downgrade from {current} to {level}. {reason}"))
 }

@@ -1,14 +1,20 @@
 //! Heartbeats, and what happens to the partitions of a broker that starts, stops or dies (Kafka's
 //! `ReplicationControlManager.processBrokerHeartbeat` and `handleBrokerFenced`).
 
+use std::collections::BTreeSet;
+
 use millrace_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use millrace_protocol::messages::broker_heartbeat_v2 as v2;
 use millrace_protocol::messages::metadata_records as r;
 use millrace_protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use millrace_protocol::{ErrorCode, Uuid};
 
 use super::Decision;
 use super::partition_change::PartitionChange;
-use crate::image::{BrokerImage, ClusterImage, DIRECTORY_LOST, NO_LEADER, PartitionImage, TopicImage};
+use crate::image::{
+    BrokerImage, CORDONED_DIRS_LEVEL, ClusterImage, DIRECTORY_LOST, NO_LEADER, PartitionImage, TopicImage,
+    cordon_record,
+};
 use crate::record::MetadataRecord;
 
 /// Values of `BrokerRegistrationChangeRecord`.
@@ -54,6 +60,31 @@ pub fn broker_heartbeat(
         ..BrokerHeartbeatResponse::default()
     };
     Decision { records, reply }
+}
+
+/// As [`broker_heartbeat`], and records which of the broker's directories are cordoned (KIP-1066).
+#[must_use]
+pub fn broker_heartbeat_v2(
+    image: &ClusterImage,
+    request: &v2::BrokerHeartbeatRequest,
+) -> Decision<BrokerHeartbeatResponse> {
+    let without_cordoned_dirs = BrokerHeartbeatRequest {
+        broker_id: request.broker_id,
+        broker_epoch: request.broker_epoch,
+        current_metadata_offset: request.current_metadata_offset,
+        want_fence: request.want_fence,
+        want_shut_down: request.want_shut_down,
+        offline_log_dirs: request.offline_log_dirs.clone(),
+    };
+    let mut decision = broker_heartbeat(image, &without_cordoned_dirs);
+    if let (Some(broker), Some(reported)) = (image.broker(request.broker_id), &request.cordoned_log_dirs)
+        && decision.reply.error_code.is_ok()
+        && image.metadata_version() >= CORDONED_DIRS_LEVEL
+        && image.cordoned_dirs(broker.id).map(BTreeSet::from_iter) != Some(reported.iter().collect())
+    {
+        decision.records.push(cordon_record(broker, reported));
+    }
+    decision
 }
 
 /// Fences a broker that has died, and elects new leaders for its partitions. Empty if the broker is fenced or not

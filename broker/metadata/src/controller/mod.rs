@@ -57,6 +57,9 @@ use millrace_protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use millrace_protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use millrace_protocol::messages::unregister_controller::{
+    UnregisterControllerRequest, UnregisterControllerResponse,
+};
 use millrace_protocol::messages::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use millrace_protocol::{ErrorCode, Request};
 
@@ -78,9 +81,10 @@ pub use self::delete_topics::delete_topics;
 pub use self::elections::{
     elect_leaders, elect_longest_logs, leader_balance_interval, preferred_elections, unclean_elections,
 };
-pub use self::features::update_features;
+pub use self::features::{QuorumFeatures, update_features, update_features_in};
 pub use self::liveness::{
-    begin_shutdown, broker_heartbeat, fence_broker, fence_others, take_dirs_offline, unregister_broker,
+    begin_shutdown, broker_heartbeat, broker_heartbeat_v2, fence_broker, fence_others, take_dirs_offline,
+    unregister_broker,
 };
 pub use self::producer_ids::{PRODUCER_ID_BLOCK_LEN, allocate_producer_ids};
 pub use self::quotas::{describe_client_quotas, limit_mutations};
@@ -179,6 +183,7 @@ controller_apis! {
     ElectLeaders(ElectLeadersRequest) -> ElectLeadersResponse,
     IncrementalAlterConfigs(IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse,
     UnregisterBroker(UnregisterBrokerRequest) -> UnregisterBrokerResponse,
+    UnregisterController(UnregisterControllerRequest) -> UnregisterControllerResponse,
     UpdateFeatures(UpdateFeaturesRequest) -> UpdateFeaturesResponse,
 }
 
@@ -233,6 +238,9 @@ pub fn handle(
             incremental_alter_configs(image, request, settings).map(Reply::IncrementalAlterConfigs)
         }
         Request::UnregisterBroker(request) => unregister_broker(image, request).map(Reply::UnregisterBroker),
+        Request::UnregisterController(request) => {
+            controllers::unregister_controller(image, request, settings).map(Reply::UnregisterController)
+        }
         Request::UpdateFeatures(request) => {
             update_features(image, request, settings).map(Reply::UpdateFeatures)
         }

@@ -62,7 +62,7 @@ pub(super) struct ReplicaPlacer {
 }
 
 impl ReplicaPlacer {
-    /// Uses all registered brokers that are not shutting down.
+    /// Uses all registered brokers that are neither shutting down nor cordoned.
     ///
     /// # Errors
     /// Kafka's message if all brokers are fenced, or if there are fewer than `replication_factor` brokers.
@@ -75,7 +75,9 @@ impl ReplicaPlacer {
         let (mut brokers, mut unfenced) = (0, 0);
         // When a broker has stopped, it is fenced.
         let is_stopping = |broker: &BrokerImage| broker.in_controlled_shutdown && !broker.fenced;
-        for broker in image.brokers.values().filter(|broker| !is_stopping(broker)) {
+        for broker in
+            image.brokers.values().filter(|broker| !is_stopping(broker) && !image.is_cordoned(broker.id))
+        {
             let rack = by_rack.entry(broker.rack.as_deref()).or_default();
             brokers += 1;
             unfenced += usize::from(!broker.fenced);
@@ -83,13 +85,17 @@ impl ReplicaPlacer {
             let group = if is_usable { &mut rack.unfenced } else { &mut rack.fenced };
             group.brokers.push(broker.id);
         }
+        let is_any_cordoned = image.brokers.keys().any(|id| image.is_cordoned(*id));
+        let if_cordoned = |text| if is_any_cordoned { text } else { "" };
         if unfenced == 0 {
-            return Err("All brokers are currently fenced.".to_owned());
+            let or_cordoned = if_cordoned(", or have all their log directories cordoned");
+            return Err(format!("All brokers are currently fenced{or_cordoned}."));
         }
         if replication_factor > brokers {
+            let or_cordoned = if_cordoned(" or some brokers have all their log directories cordoned");
             return Err(format!(
                 "The target replication factor of {replication_factor} cannot be reached because only \
-                 {brokers} broker(s) are registered."
+                 {brokers} broker(s) are registered{or_cordoned}."
             ));
         }
         let mut racks: Vec<Rack> = by_rack.into_values().collect();

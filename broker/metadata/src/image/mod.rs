@@ -3,6 +3,7 @@
 
 mod brokers;
 mod configs;
+mod features;
 mod quotas;
 mod replay;
 mod snapshot;
@@ -16,13 +17,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_protocol::Uuid;
+use millrace_protocol::messages::metadata_records::RegisterControllerRecord;
 
 pub use self::brokers::{BrokerImage, EndpointImage, SupportedFeature};
 pub use self::configs::{ConfigsImage, ResourceType};
+pub use self::features::{
+    CORDONED_DIRS_LEVEL, ELR_LEVEL, ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION,
+    METADATA_VERSION_LEVEL, METADATA_VERSION_MAX, METADATA_VERSION_MIN, SHARE_VERSION, STREAMS_VERSION,
+    SUBNET_ACLS_LEVEL, SUPPORTED_FEATURES, TRANSACTION_VERSION, UNREGISTER_CONTROLLER_LEVEL, is_millrace,
+    supported_levels,
+};
 pub use self::quotas::{ClientQuota, QuotaEntity, QuotaKind, QuotasImage};
 pub(crate) use self::replay::NO_LEADER_CHANGE;
 pub use self::replay::ReplayError;
-pub(crate) use self::snapshot::{partition_record, register_broker_record};
+pub(crate) use self::snapshot::{cordon_record, partition_record, register_broker_record};
 pub use self::topics::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, NO_LEADER, PartitionImage, TopicImage,
     TopicsImage,
@@ -33,35 +41,6 @@ pub use self::unsupported::Unsupported;
 use self::unused::UnusedRecords;
 pub use self::users::{UsersImage, credential_record};
 use crate::acls::AclsImage;
-
-/// The feature whose level determines the types and versions of metadata records.
-pub const METADATA_VERSION: &str = "metadata.version";
-
-/// The supported level of [`METADATA_VERSION`]: Kafka's 4.1-IV1.
-pub const METADATA_VERSION_LEVEL: i16 = 27;
-
-/// The feature that turns eligible leader replicas on (level 1) or off (KIP-966).
-pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
-
-/// The feature whose level 1 stores the voters in the metadata log (KIP-853).
-pub const KRAFT_VERSION: &str = "kraft.version";
-
-/// The feature whose level 1 adds tagged fields to the records of `__transaction_state`, and whose level 2 raises the
-/// producer's epoch with each transaction (KIP-890). Transactions also work at level 0.
-pub const TRANSACTION_VERSION: &str = "transaction.version";
-
-/// The feature whose level 1 turns the consumer group protocol on (KIP-848).
-pub const GROUP_VERSION: &str = "group.version";
-
-/// The features that brokers register and list in ApiVersions, with their lowest and highest supported levels (KIP-584). A
-/// controller of Apache Kafka rejects a broker unless these include all finalized levels above 0.
-pub const SUPPORTED_FEATURES: [(&str, i16, i16); 5] = [
-    (METADATA_VERSION, METADATA_VERSION_LEVEL, METADATA_VERSION_LEVEL),
-    (ELR_VERSION, 0, 1),
-    (KRAFT_VERSION, 0, 1),
-    (TRANSACTION_VERSION, 0, 2),
-    (GROUP_VERSION, 0, 1),
-];
 
 /// Topic with the members and offsets of consumer groups.
 pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
@@ -101,6 +80,7 @@ pub struct ClusterImage {
     pub features: imbl::OrdMap<String, i16>,
     /// The first producer id that is not assigned to a broker.
     pub next_producer_id: i64,
+    cordoned_dirs: imbl::OrdMap<i32, Vec<Uuid>>,
     unused: UnusedRecords,
 }
 
@@ -118,6 +98,7 @@ impl ClusterImage {
             quotas: QuotasImage::default(),
             features: imbl::OrdMap::new(),
             next_producer_id: 0,
+            cordoned_dirs: imbl::OrdMap::new(),
             unused: UnusedRecords::default(),
         }
     }
@@ -128,6 +109,11 @@ impl ClusterImage {
         self.brokers.get(&node_id).map(Arc::as_ref)
     }
 
+    /// The last registration of the controller with this node id.
+    pub(crate) fn controller(&self, node_id: i32) -> Option<&RegisterControllerRecord> {
+        self.unused.controller(node_id)
+    }
+
     /// The image with a new or changed broker. Its partitions are the same.
     pub(crate) fn with_broker(&self, broker: BrokerImage) -> Self {
         let mut image = self.clone();
@@ -135,34 +121,19 @@ impl ClusterImage {
         image
     }
 
-    /// Whether eligible leader replicas are on ([`ELR_VERSION`]).
+    /// The data directories of a broker that get no new replicas (KIP-1066). `None` until the broker has reported them.
     #[must_use]
-    pub fn is_elr_enabled(&self) -> bool {
-        self.features.contains_key(ELR_VERSION)
+    pub fn cordoned_dirs(&self, node_id: i32) -> Option<&[Uuid]> {
+        self.cordoned_dirs.get(&node_id).map(Vec::as_slice)
     }
 
-    /// The finalized level of [`TRANSACTION_VERSION`].
+    /// Whether all data directories of a broker are cordoned, so that the controller places no new replicas on it.
     #[must_use]
-    pub fn transaction_version(&self) -> i16 {
-        self.features.get(TRANSACTION_VERSION).copied().unwrap_or(0)
-    }
-
-    /// The finalized level of [`GROUP_VERSION`].
-    #[must_use]
-    pub fn group_version(&self) -> i16 {
-        self.features.get(GROUP_VERSION).copied().unwrap_or(0)
-    }
-
-    /// Whether all registered brokers can coordinate transactions and write their markers. Earlier versions of Millrace
-    /// cannot, and do not register [`TRANSACTION_VERSION`].
-    #[must_use]
-    pub fn supports_transactions(&self) -> bool {
-        // A broker cannot register without the features that are on.
-        self.transaction_version() > 0
-            || self
-                .brokers
-                .values()
-                .all(|broker| broker.features.iter().any(|it| it.name == TRANSACTION_VERSION))
+    pub fn is_cordoned(&self, node_id: i32) -> bool {
+        let (Some(broker), Some(cordoned)) = (self.broker(node_id), self.cordoned_dirs(node_id)) else {
+            return false;
+        };
+        !broker.log_dirs.is_empty() && broker.log_dirs.iter().all(|directory| cordoned.contains(directory))
     }
 
     /// Whether a broker is registered, not fenced and not stopping (Kafka's `ClusterControlManager.isActive`). Only its

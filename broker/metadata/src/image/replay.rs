@@ -8,7 +8,7 @@ use millrace_protocol::messages::metadata_records as r;
 
 use super::{
     BrokerImage, ClusterImage, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, EndpointImage, ImageDelta,
-    NO_LEADER, PartitionImage, ResourceType, SupportedFeature, TopicImage,
+    KRAFT_VERSION, NO_LEADER, PartitionImage, ResourceType, SupportedFeature, TopicImage,
 };
 use crate::record::MetadataRecord;
 
@@ -77,9 +77,15 @@ impl ClusterImage {
                 self.replay_register_broker(record, delta);
                 Ok(())
             }
+            MetadataRecord::RegisterBrokerV4(record) => {
+                self.replay_register_broker(&without_cordoned_dirs(record), delta);
+                self.set_cordoned_dirs(record.broker_id, record.cordoned_log_dirs.as_deref());
+                Ok(())
+            }
             MetadataRecord::UnregisterBroker(record) => {
                 self.registered_broker(record.broker_id, record.broker_epoch)?;
                 self.brokers.remove(&record.broker_id);
+                self.cordoned_dirs.remove(&record.broker_id);
                 delta.brokers.insert(record.broker_id);
                 Ok(())
             }
@@ -91,9 +97,28 @@ impl ClusterImage {
             }
             MetadataRecord::BrokerRegistrationChange(record) => {
                 self.change_broker(record.broker_id, record.broker_epoch, delta, |broker| {
-                    apply_registration_change(broker, record);
+                    apply_registration_change(
+                        broker,
+                        record.fenced,
+                        record.in_controlled_shutdown,
+                        &record.log_dirs,
+                    );
                 })
             }
+            MetadataRecord::BrokerRegistrationChangeV3(record) => {
+                self.change_broker(record.broker_id, record.broker_epoch, delta, |broker| {
+                    apply_registration_change(
+                        broker,
+                        record.fenced,
+                        record.in_controlled_shutdown,
+                        &record.log_dirs,
+                    );
+                })?;
+                self.set_cordoned_dirs(record.broker_id, record.cordoned_log_dirs.as_deref());
+                Ok(())
+            }
+            // Its level is in a control record. Kafka 3.9 and 4.0 also write this one, by mistake (KAFKA-18979).
+            MetadataRecord::FeatureLevel(record) if record.name == KRAFT_VERSION => Ok(()),
             MetadataRecord::FeatureLevel(record) => {
                 match record.feature_level {
                     // Level 0 turns a feature off.
@@ -134,7 +159,8 @@ impl ClusterImage {
             | MetadataRecord::AbortTransaction(_) => Ok(()),
             MetadataRecord::DelegationToken(_)
             | MetadataRecord::RemoveDelegationToken(_)
-            | MetadataRecord::RegisterController(_) => {
+            | MetadataRecord::RegisterController(_)
+            | MetadataRecord::UnregisterController(_) => {
                 self.unused.replay(record);
                 Ok(())
             }
@@ -256,7 +282,15 @@ impl ClusterImage {
             log_dirs: record.log_dirs.clone(),
         };
         self.brokers.insert(record.broker_id, Arc::new(broker));
+        self.cordoned_dirs.remove(&record.broker_id);
         delta.brokers.insert(record.broker_id);
+    }
+
+    /// `None` changes nothing.
+    fn set_cordoned_dirs(&mut self, broker: i32, directories: Option<&[Uuid]>) {
+        if let Some(directories) = directories {
+            self.cordoned_dirs.insert(broker, directories.to_vec());
+        }
     }
 
     fn registered_broker(&mut self, id: i32, epoch: i64) -> Result<&mut BrokerImage, ReplayError> {
@@ -277,6 +311,21 @@ impl ClusterImage {
         change(self.registered_broker(id, epoch)?);
         delta.brokers.insert(id);
         Ok(())
+    }
+}
+
+fn without_cordoned_dirs(record: &r::RegisterBrokerRecordV4) -> r::RegisterBrokerRecord {
+    r::RegisterBrokerRecord {
+        broker_id: record.broker_id,
+        is_migrating_zk_broker: record.is_migrating_zk_broker,
+        incarnation_id: record.incarnation_id,
+        broker_epoch: record.broker_epoch,
+        end_points: record.end_points.clone(),
+        features: record.features.clone(),
+        rack: record.rack.clone(),
+        fenced: record.fenced,
+        in_controlled_shutdown: record.in_controlled_shutdown,
+        log_dirs: record.log_dirs.clone(),
     }
 }
 
@@ -305,12 +354,17 @@ fn directories(recorded: &[Uuid], replicas: usize) -> Vec<Uuid> {
 }
 
 /// In Kafka's `BrokerRegistrationChange`, -1 means off, 0 unchanged and 1 on.
-fn apply_registration_change(broker: &mut BrokerImage, record: &r::BrokerRegistrationChangeRecord) {
+fn apply_registration_change(
+    broker: &mut BrokerImage,
+    fenced: i8,
+    in_controlled_shutdown: i8,
+    log_dirs: &[Uuid],
+) {
     let next_state = |change: i8, now: bool| if change == 0 { now } else { change > 0 };
-    broker.fenced = next_state(record.fenced, broker.fenced);
-    broker.in_controlled_shutdown = next_state(record.in_controlled_shutdown, broker.in_controlled_shutdown);
-    if !record.log_dirs.is_empty() {
-        broker.log_dirs.clone_from(&record.log_dirs);
+    broker.fenced = next_state(fenced, broker.fenced);
+    broker.in_controlled_shutdown = next_state(in_controlled_shutdown, broker.in_controlled_shutdown);
+    if !log_dirs.is_empty() {
+        broker.log_dirs = log_dirs.to_vec();
     }
 }
 

@@ -1,5 +1,6 @@
 //! Converts an image to the records of a snapshot, which replaces the start of the metadata log.
 
+use millrace_protocol::Uuid;
 use millrace_protocol::messages::metadata_records as r;
 
 use super::{BrokerImage, ClusterImage, PartitionImage, TopicImage, credential_record};
@@ -13,7 +14,11 @@ impl ClusterImage {
             .features
             .iter()
             .map(|(name, level)| r::FeatureLevelRecord { name: name.clone(), feature_level: *level }.into());
-        let brokers = self.brokers.values().map(|broker| register_broker_record(broker).into());
+        let brokers = self.brokers.values().flat_map(|broker| {
+            let cordoned =
+                self.cordoned_dirs(broker.id).map(|directories| cordon_record(broker, directories));
+            std::iter::once(MetadataRecord::from(register_broker_record(broker))).chain(cordoned)
+        });
         let topics = self.topics.iter().flat_map(|topic| topic_records(topic));
         let configs = self.configs.iter().flat_map(|(kind, resource, configs)| {
             configs.iter().map(move |(name, value)| {
@@ -78,6 +83,17 @@ pub(crate) fn register_broker_record(broker: &BrokerImage) -> r::RegisterBrokerR
     }
 }
 
+/// The record that replaces the cordoned directories of a broker.
+pub(crate) fn cordon_record(broker: &BrokerImage, directories: &[Uuid]) -> MetadataRecord {
+    let record = r::BrokerRegistrationChangeRecordV3 {
+        broker_id: broker.id,
+        broker_epoch: broker.epoch,
+        cordoned_log_dirs: Some(directories.to_vec()),
+        ..Default::default()
+    };
+    record.into()
+}
+
 fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> {
     let record = r::TopicRecord { name: topic.name.to_string(), topic_id: topic.id };
     let partitions = topic
@@ -89,7 +105,7 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> {
 
 /// The `PartitionRecord` with the complete state of a partition. As in Kafka, it contains no empty lists of eligible replicas.
 pub(crate) fn partition_record(
-    topic_id: millrace_protocol::Uuid,
+    topic_id: Uuid,
     partition_id: i32,
     partition: &PartitionImage,
 ) -> r::PartitionRecord {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{ClusterImage, METADATA_VERSION, METADATA_VERSION_LEVEL, SUPPORTED_FEATURES};
+use super::{ClusterImage, METADATA_VERSION, supported_levels};
 
 /// Something that a cluster uses and Millrace lacks. It is displayed with its consequence and its remedy.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,17 +40,9 @@ impl fmt::Display for Unsupported {
     }
 }
 
-fn supported_levels(feature: &str) -> Option<(i16, i16)> {
-    SUPPORTED_FEATURES.iter().find(|(name, ..)| *name == feature).map(|(_, min, max)| (*min, *max))
-}
-
-/// `features` are the names and lowest levels that a node has registered. Nodes of Apache Kafka support older metadata than
-/// Millrace. Their names alone do not tell: Kafka 4.0 has the same features.
+/// `features` are the names and lowest levels that a node has registered.
 fn is_millrace<'a>(mut features: impl Iterator<Item = (&'a str, i16)>) -> bool {
-    features.all(|(name, min)| match name {
-        METADATA_VERSION => min >= METADATA_VERSION_LEVEL,
-        _ => supported_levels(name).is_some(),
-    })
+    features.all(|(name, min)| name != METADATA_VERSION || super::is_millrace(min))
 }
 
 impl ClusterImage {
@@ -85,8 +77,7 @@ impl ClusterImage {
     /// Whether the last controller that registered with this id was one of Millrace.
     #[must_use]
     pub fn has_millrace_controller(&self, node_id: i32) -> bool {
-        let controller = self.unused.controller(node_id);
-        controller.is_some_and(|controller| {
+        self.controller(node_id).is_some_and(|controller| {
             is_millrace(
                 controller.features.iter().map(|each| (each.name.as_str(), each.min_supported_version)),
             )
@@ -101,6 +92,7 @@ mod tests {
 
     use super::*;
     use crate::MetadataRecord;
+    use crate::image::SUPPORTED_FEATURES;
 
     fn remedies(records: &[MetadataRecord]) -> Vec<String> {
         let (image, _) = ClusterImage::new("c").apply(records).unwrap();
@@ -112,17 +104,16 @@ mod tests {
     fn levels_outside_the_supported_range_have_a_remedy() {
         let level =
             |name: &str, feature_level| r::FeatureLevelRecord { name: name.to_owned(), feature_level }.into();
-        let supported =
-            [level(METADATA_VERSION, 27), level("group.version", 1), level("transaction.version", 2)];
+        let supported = [level(METADATA_VERSION, 33), level("share.version", 2), level("streams.version", 1)];
         assert!(remedies(&supported).is_empty());
         assert_eq!(
-            remedies(&[level(METADATA_VERSION, 25), level("share.version", 1)]),
+            remedies(&[level(METADATA_VERSION, 20), level("share.version", 3)]),
             [
-                "run kafka-features.sh upgrade --feature metadata.version=27",
-                "run kafka-features.sh downgrade --feature share.version=0"
+                "run kafka-features.sh upgrade --feature metadata.version=21",
+                "run kafka-features.sh downgrade --feature share.version=2"
             ]
         );
-        assert!(remedies(&[level(METADATA_VERSION, 28)])[0].contains("a newer Millrace"));
+        assert!(remedies(&[level(METADATA_VERSION, 34)])[0].contains("a newer Millrace"));
     }
 
     #[test]
@@ -131,10 +122,9 @@ mod tests {
             let lowest = |name, min| if name == METADATA_VERSION { oldest_metadata } else { min };
             SUPPORTED_FEATURES.map(|(name, min, _)| (name, lowest(name, min))).into_iter()
         };
-        assert!(is_millrace(node(27)));
+        assert!(is_millrace(node(21)));
         assert!(is_millrace(node(27).take(3)), "an earlier version");
         assert!(!is_millrace(node(7)));
-        assert!(!is_millrace(node(27).chain([("share.version", 0)])));
     }
 
     #[test]

@@ -31,6 +31,7 @@ impl UnusedRecords {
             R::DelegationToken(token) => ("delegation token", token.token_id.clone(), false),
             R::RemoveDelegationToken(token) => ("delegation token", token.token_id.clone(), true),
             R::RegisterController(controller) => ("controller", controller.controller_id.to_string(), false),
+            R::UnregisterController(controller) => ("controller", controller.controller_id.to_string(), true),
             _ => return,
         };
         if is_removed {

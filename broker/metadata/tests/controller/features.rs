@@ -113,8 +113,8 @@ fn invalid_feature_levels_are_rejected() {
         (ELR, 0, UPGRADE),
         (ELR, -1, SAFE_DOWNGRADE),
         (ELR, 1, 0),
-        ("metadata.version", 26, SAFE_DOWNGRADE),
-        ("share.version", 1, UPGRADE),
+        ("metadata.version", 20, SAFE_DOWNGRADE),
+        ("absent.version", 1, UPGRADE),
     ];
     let errors = changes.map(|change| update(&mut image, &settings, change).expect("invalid") + "\n");
     expect![[r#"
@@ -122,7 +122,7 @@ fn invalid_feature_levels_are_rejected() {
         Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe downgrade.
         A feature version cannot be less than 0.
         The controller does not support the given upgrade type.
-        Local controller 1 only supports versions 27-27
+        Local controller 1 only supports versions 21-33
         Local controller 1 does not support this feature.
     "#]]
     .assert_eq(&errors.concat());

@@ -453,6 +453,7 @@ fn a_broker_of_another_cluster_or_version_cannot_register() {
             ("metadata.version", metadata_version),
             ("eligible.leader.replicas.version", 1),
             ("group.version", 1),
+            ("share.version", 2),
             ("transaction.version", 2),
         ];
         let features = versions.map(|(name, max_supported_version)| Feature {

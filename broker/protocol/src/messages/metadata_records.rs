@@ -22,6 +22,27 @@ pub struct RegisterBrokerRecord {
     pub log_dirs: Vec<Uuid>,
 }
 
+/// A [`RegisterBrokerRecord`] with cordoned directories (KIP-1066).
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 0, versions = "4", flexible = "0+")]
+pub struct RegisterBrokerRecordV4 {
+    pub broker_id: i32,
+    pub is_migrating_zk_broker: bool,
+    pub incarnation_id: Uuid,
+    pub broker_epoch: i64,
+    pub end_points: Vec<BrokerEndpoint>,
+    pub features: Vec<BrokerFeature>,
+    #[field(nullable = "0+")]
+    pub rack: Option<String>,
+    #[field(default = true)]
+    pub fenced: bool,
+    pub in_controlled_shutdown: bool,
+    #[field(tag = 0)]
+    pub log_dirs: Vec<Uuid>,
+    #[field(nullable = "0+", tag = 1)]
+    pub cordoned_log_dirs: Option<Vec<Uuid>>,
+}
+
 #[derive(Debug, Clone, PartialEq, Message)]
 pub struct BrokerEndpoint {
     pub name: String,
@@ -201,6 +222,22 @@ pub struct BrokerRegistrationChangeRecord {
     pub log_dirs: Vec<Uuid>,
 }
 
+/// A [`BrokerRegistrationChangeRecord`] with cordoned directories (KIP-1066).
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 17, versions = "3", flexible = "0+")]
+pub struct BrokerRegistrationChangeRecordV3 {
+    pub broker_id: i32,
+    pub broker_epoch: i64,
+    #[field(tag = 0)]
+    pub fenced: i8,
+    #[field(tag = 1)]
+    pub in_controlled_shutdown: i8,
+    #[field(tag = 2)]
+    pub log_dirs: Vec<Uuid>,
+    #[field(nullable = "0+", tag = 3)]
+    pub cordoned_log_dirs: Option<Vec<Uuid>>,
+}
+
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(record_type = 18, versions = "0", flexible = "0+")]
 pub struct AccessControlEntryRecord {
@@ -290,4 +327,10 @@ pub struct ControllerFeature {
 #[message(record_type = 28, versions = "0", flexible = "0+")]
 pub struct ClearElrRecord {
     pub topic_name: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(record_type = 29, versions = "0", flexible = "0+")]
+pub struct UnregisterControllerRecord {
+    pub controller_id: i32,
 }

@@ -27,7 +27,7 @@ fn open_as_leader(dir: &Path, epoch: i32) -> Storage {
 fn append(storage: &Storage, epoch: i32, numbers: &[i16]) -> i64 {
     let base_offset = storage.end().offset;
     let records: Vec<_> = numbers.iter().copied().map(level).collect();
-    storage.append(epoch, base_offset, &records, 0).unwrap();
+    storage.append(epoch, base_offset, &records, 27, 0).unwrap();
     storage.flush(storage.end().offset).unwrap();
     base_offset
 }
@@ -61,11 +61,11 @@ fn only_the_leader_of_the_epoch_appends() {
     let dir = tempfile::tempdir().unwrap();
     let storage = open_as_leader(dir.path(), 2);
     for (epoch, base_offset) in [(1, 0), (2, 1)] {
-        let rejected = storage.append(epoch, base_offset, &[level(1)], 0);
+        let rejected = storage.append(epoch, base_offset, &[level(1)], 27, 0);
         assert!(matches!(rejected, Err(ControllerError::NotController)), "{epoch} at {base_offset}");
     }
     *storage.lock_leadership() = None;
-    assert!(storage.append(2, 0, &[level(1)], 0).is_err());
+    assert!(storage.append(2, 0, &[level(1)], 27, 0).is_err());
     assert_eq!(storage.end().offset, 0);
 }
 

@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::controller::{
-    self, ControllerApi, Decision, Registration, bootstrap_records, broker_heartbeat, fence_broker,
+    self, ControllerApi, ControllerReply, ControllerRequest, Decision, QuorumFeatures, Registration,
+    bootstrap_records, broker_heartbeat_v2, fence_broker,
 };
 use millrace_metadata::image::{ClusterImage, credential_record};
 use millrace_network::Peers;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use millrace_protocol::messages::broker_heartbeat_v2::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use millrace_protocol::messages::broker_registration::{
     BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
@@ -111,10 +112,7 @@ impl ActiveController {
         quota: Option<(&Meter, bool)>,
     ) -> Result<(R::Response, bool), ControllerError> {
         let decided = self.decide(|image, next_offset| {
-            let config = self.config.load();
-            let settings = config.controller_settings();
-            let rng = &mut fastrand::Rng::new();
-            let mut decision = controller::handle(image, request.to_request(), &settings, next_offset, rng);
+            let mut decision = self.decision(image, request.to_request(), next_offset);
             if let Some((meter, is_strict)) = quota {
                 controller::limit_mutations(image, &mut decision, |partitions| {
                     if is_strict {
@@ -128,6 +126,23 @@ impl ActiveController {
         });
         let (reply, has_changed) = decided.await?;
         Ok((R::from_reply(reply).ok_or(ControllerError::UnexpectedReply)?, has_changed))
+    }
+
+    fn decision(
+        &self,
+        image: &ClusterImage,
+        request: ControllerRequest<'_>,
+        next_offset: i64,
+    ) -> Decision<ControllerReply> {
+        let config = self.config.load();
+        let settings = config.controller_settings();
+        let ControllerRequest::UpdateFeatures(request) = request else {
+            return controller::handle(image, request, &settings, next_offset, &mut fastrand::Rng::new());
+        };
+        let voters: Vec<_> = self.quorum.voters().keys.iter().map(|voter| voter.id).collect();
+        let quorum = QuorumFeatures { voters: &voters, kraft_version: self.quorum.kraft_version() };
+        let Decision { records, reply } = controller::update_features_in(quorum, image, request, &settings);
+        Decision { records, reply: ControllerReply::UpdateFeatures(reply) }
     }
 
     /// Makes a decision on the newest metadata, and waits until its records are committed and applied here. Returns the
@@ -153,7 +168,8 @@ impl ActiveController {
             let (next, _) = image.apply(&records)?;
             let offset = written.end_offset;
             let storage = self.quorum.storage();
-            if let Err(error) = blocking::in_place(|| storage.append(epoch, offset, &records, now_ms())) {
+            let append = || storage.append(epoch, offset, &records, next.metadata_version(), now_ms());
+            if let Err(error) = blocking::in_place(append) {
                 drop(written);
                 if matches!(error, ControllerError::Log(_)) {
                     // The disk of another controller may work.
@@ -176,13 +192,14 @@ impl ActiveController {
         &self,
         change: VoterChange,
         endpoints: &[Endpoint],
+        waits_for_commit: bool,
     ) -> Result<(), ControllerError> {
         let mut written = self.written.lock().await;
         self.continue_epoch(&mut written).await?;
         let (epoch, end_offset) = self.quorum.change_voters(change, endpoints.to_vec()).await?;
         written.end_offset = end_offset;
         drop(written);
-        if let VoterChange::Update(_) = change {
+        if !waits_for_commit || matches!(change, VoterChange::Update(_)) {
             // A controller of Apache Kafka sends no Fetch until it has the response.
             return Ok(());
         }
@@ -225,7 +242,8 @@ impl ActiveController {
         if !records.is_empty() {
             next.image = next.image.apply(&records)?.0;
             blocking::in_place(|| {
-                self.quorum.storage().append(status.epoch, end_offset, &records, now_ms())
+                let level = next.image.metadata_version();
+                self.quorum.storage().append(status.epoch, end_offset, &records, level, now_ms())
             })?;
             next.end_offset += records.len() as i64;
         }
@@ -329,7 +347,7 @@ impl ActiveController {
         if !self.quorum.is_active() {
             return error(ErrorCode::NOT_CONTROLLER);
         }
-        let Decision { records, reply } = broker_heartbeat(&self.metadata.load(), request);
+        let Decision { records, reply } = broker_heartbeat_v2(&self.metadata.load(), request);
         if reply.error_code.is_err() {
             return reply;
         }
@@ -340,10 +358,13 @@ impl ActiveController {
         if records.is_empty() {
             return reply;
         }
-        self.handle(request).await.unwrap_or_else(|failure| {
-            failure.log("cannot handle a heartbeat");
-            error(failure.code())
-        })
+        match self.decide(|image, _| broker_heartbeat_v2(image, request)).await {
+            Ok((reply, _)) => reply,
+            Err(failure) => {
+                failure.log("cannot handle a heartbeat");
+                error(failure.code())
+            }
+        }
     }
 
     fn extend_session(self: &Arc<Self>, id: i32, connection: &CancellationToken) {

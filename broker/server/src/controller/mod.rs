@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 pub(crate) use self::active::ActiveController;
 pub(crate) use self::channel::{ControllerChannel, Origin, RETRY_PAUSE};
+pub(crate) use self::voters::Wait;
 
 /// The endpoint type of controllers in DescribeCluster.
 pub(crate) const CONTROLLER_ENDPOINTS: i8 = 2;

@@ -18,9 +18,24 @@ use super::{CONTROLLER_ENDPOINTS, ControllerChannel, Origin, RETRY_PAUSE};
 /// How long the active controller waits for a connection to a new voter.
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 
+/// How long a change of the voters waits.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Wait {
+    /// Until the change is possible.
+    pub(crate) timeout: Duration,
+    /// False for a controller of Apache Kafka that adds itself, and sends no Fetch until it has the response (KIP-1186).
+    pub(crate) for_commit: bool,
+}
+
+impl From<Duration> for Wait {
+    fn from(timeout: Duration) -> Self {
+        Self { timeout, for_commit: true }
+    }
+}
+
 impl ControllerChannel {
     /// Changes the voters through the active controller, and waits until the change is committed. `endpoints` are the addresses
-    /// of a new or updated voter. Retries until `timeout` if the new voter has not caught up, or if another change is in
+    /// of a new or updated voter. Retries until the timeout if the new voter has not caught up, or if another change is in
     /// progress.
     ///
     /// # Errors
@@ -30,13 +45,13 @@ impl ControllerChannel {
         origin: Origin<'_>,
         change: VoterChange,
         endpoints: &[Endpoint],
-        timeout: Duration,
+        wait: Wait,
     ) -> Result<(), ControllerError> {
-        let deadline = Instant::now() + timeout;
+        let deadline = Instant::now() + wait.timeout;
         loop {
             let result = if self.local.quorum.is_active() {
                 self.check_address(change, endpoints).await?;
-                self.local.append_voters(change, endpoints).await
+                self.local.append_voters(change, endpoints, wait.for_commit).await
             } else {
                 self.ask_to_change_voters(origin, change, endpoints).await
             };

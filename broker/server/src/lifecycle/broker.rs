@@ -11,13 +11,13 @@ use millrace_log::LogManager;
 use millrace_log::disk::read_file;
 use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 use millrace_metadata::controller::Registration;
-use millrace_metadata::image::ResourceType;
+use millrace_metadata::image::{CORDONED_DIRS_LEVEL, ResourceType};
 use millrace_network::Peers;
 use millrace_protocol::messages::assign_replicas_to_dirs::{
     AssignReplicasToDirsRequest, AssignReplicasToDirsRequestDirectory, AssignReplicasToDirsRequestPartition,
     AssignReplicasToDirsRequestTopic,
 };
-use millrace_protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
+use millrace_protocol::messages::broker_heartbeat_v2::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use millrace_protocol::messages::broker_registration::{BrokerRegistrationRequest, Feature, Listener};
 use millrace_protocol::messages::resign_replicas::{ResignReplicasRequest, ResignReplicasRequestReplica};
 use millrace_protocol::{ErrorCode, Uuid};
@@ -132,6 +132,7 @@ impl BrokerLifecycle {
                 lifecycle.report_directories().await;
             }
         });
+        tasks.spawn(Arc::clone(&self.partitions).move_replicas(self.metadata.clone()));
         self.check_min_insync_replicas();
         Ok(())
     }
@@ -326,6 +327,10 @@ impl BrokerLifecycle {
         self.metadata.wait_until(is_unfenced).await;
     }
 
+    fn reports_cordoned_dirs(&self) -> bool {
+        self.metadata.load().metadata_version() >= CORDONED_DIRS_LEVEL
+    }
+
     async fn send_heartbeat(&self, want_shut_down: bool) -> Result<BrokerHeartbeatResponse, ControllerError> {
         let request = BrokerHeartbeatRequest {
             broker_id: self.registration.node_id,
@@ -333,6 +338,7 @@ impl BrokerLifecycle {
             current_metadata_offset: self.metadata.end_offset() - 1,
             want_shut_down,
             offline_log_dirs: self.offline_dirs(),
+            cordoned_log_dirs: self.reports_cordoned_dirs().then(|| self.partitions.cordoned_dirs()),
             ..BrokerHeartbeatRequest::default()
         };
         self.controller.heartbeat(&request, HEARTBEAT_TIMEOUT).await
@@ -439,6 +445,7 @@ impl BrokerLifecycle {
             applied.mark_unchanged();
             offline_dirs.mark_unchanged();
             let known = self.quorum.status();
+            let reports_cordoned_dirs = self.reports_cordoned_dirs();
             let needs_heartbeats = match self.send_heartbeat(false).await {
                 Ok(BrokerHeartbeatResponse {
                     error_code: ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED,
@@ -453,7 +460,10 @@ impl BrokerLifecycle {
                     if let Err(error) = self.update_registration().await {
                         warn!("cannot update the registration of this broker: {error}");
                     }
-                    response.is_fenced || !self.quorum.is_active() || !offline_dirs.borrow().is_empty()
+                    response.is_fenced
+                        || !self.quorum.is_active()
+                        || !offline_dirs.borrow().is_empty()
+                        || reports_cordoned_dirs
                 }
                 Err(error) => {
                     // An election takes a moment.
@@ -474,6 +484,7 @@ impl BrokerLifecycle {
                     }
                 }
                 _ = offline_dirs.changed() => {}
+                () = self.metadata.wait_until(|| self.reports_cordoned_dirs()), if !reports_cordoned_dirs => {}
                 _ = applied.changed(), if needs_heartbeats => {}
                 () = tokio::time::sleep(interval), if needs_heartbeats => {}
             }

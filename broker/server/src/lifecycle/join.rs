@@ -52,7 +52,7 @@ pub(crate) async fn join_voters(
         let is_static = voters.offset < 0 && voters.contains(&key_of(own));
         if (!is_static || quorum.is_active())
             && let Err(error) =
-                controller.change_voters(Origin::Broker, change, &own.endpoints, Duration::ZERO).await
+                controller.change_voters(Origin::Broker, change, &own.endpoints, Duration::ZERO.into()).await
             && let Some(suppressed) = NOT_CHANGED.admit()
         {
             info!(suppressed, "cannot change the voters of the metadata quorum yet: {error}");
@@ -73,7 +73,7 @@ pub(crate) async fn join_voters(
     }
 }
 
-/// Registers this node with the active controller. Only Kafka's controllers and tools use the registration (KIP-919).
+/// Registers this node with the active controller. It tells which levels of features this node supports (KIP-919).
 async fn register_controller(
     controller: &ControllerChannel,
     own: &VotersRecordVoter,

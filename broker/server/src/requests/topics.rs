@@ -18,6 +18,9 @@ use millrace_protocol::messages::delete_topics::{
 };
 use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
 use millrace_protocol::messages::unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use millrace_protocol::messages::unregister_controller::{
+    UnregisterControllerRequest, UnregisterControllerResponse,
+};
 use millrace_protocol::messages::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::ControllerError;
@@ -258,6 +261,18 @@ pub(super) async fn unregister_broker(
         error_code: error.code(),
         error_message: Some(error.to_string()),
         ..UnregisterBrokerResponse::default()
+    })
+}
+
+pub(super) async fn unregister_controller(
+    controller: &ControllerChannel,
+    context: &RequestContext,
+    request: &UnregisterControllerRequest,
+) -> UnregisterControllerResponse {
+    controller.forward(context.origin(), request).await.unwrap_or_else(|error| UnregisterControllerResponse {
+        error_code: error.code(),
+        error_message: Some(error.to_string()),
+        ..UnregisterControllerResponse::default()
     })
 }
 

@@ -45,15 +45,10 @@ fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
         "broker.session.timeout.ms=3000",
     ];
     let (controller, http) = (local_address(), local_address());
-    let Some(cluster) = MixedCluster::start(controller, &settings) else {
+    let Some(cluster) = MixedCluster::start_at_release("3.8", controller, &settings) else {
         return paths::report_skipped("unsupported", "Kafka's jars are not installed");
     };
     let kafka = cluster.start_kafka(1);
-    let set_share_version = |verb, level| {
-        let arguments = [verb, "--feature", &format!("share.version={level}")];
-        let _output = cluster.run_tool("org.apache.kafka.tools.FeatureCommand", kafka.address, &arguments);
-    };
-    set_share_version("upgrade", 1);
     let properties = std::fs::read_to_string(kafka.data.with_extension("properties")).unwrap();
     let servers = properties.lines().find(|line| line.starts_with("controller.quorum.")).unwrap();
     let spawn = |id: i32, roles: &str, own: &[&str]| {
@@ -65,11 +60,12 @@ fn new_nodes_do_not_join_a_cluster_with_unsupported_features_or_acls() {
     let mut new_controller = spawn(21, "controller", &[&listener]);
     let mut broker = spawn(11, "broker", &[&format!("http.listen={http}")]);
     for node in [&mut new_controller, &mut broker] {
-        assert_refused(node, &["has share.version=1", "downgrade --feature share.version=0"]);
+        assert_refused(node, &["has metadata.version=20", "upgrade --feature metadata.version=21"]);
     }
     assert_eq!(members(kafka.address), (vec![1], vec![CONTROLLER_ID]));
 
-    set_share_version("downgrade", 0);
+    let upgrade = ["upgrade", "--feature", "metadata.version=21"];
+    let _output = cluster.run_tool("org.apache.kafka.tools.FeatureCommand", kafka.address, &upgrade);
     broker.restart();
     assert_eq!((metric(http, ACLS), metric(http, FEATURES)), (Some(0.0), Some(0.0)));
     // Kafka's tool may send this to the broker of Millrace, which rejects it.

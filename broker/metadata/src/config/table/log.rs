@@ -1,7 +1,7 @@
 //! Broker settings of the log.
 
 use super::super::def::ConfigType::{Boolean, Int, List, Long, String};
-use super::super::def::UpdateMode::ClusterWide;
+use super::super::def::UpdateMode::{ClusterWide, PerBroker};
 use super::super::def::Validator::{Any, AtLeast};
 use super::super::def::{ConfigDef, broker};
 use super::topic::{FLUSH_SYNONYMS, RETENTION_SYNONYMS, RETENTION_TIME, ROLL_JITTER_SYNONYMS, ROLL_SYNONYMS};
@@ -23,6 +23,15 @@ pub(super) static LOG: &[ConfigDef] = &[
         "Data directories, separated by commas. A new partition goes to the directory with the fewest \
          partitions. If not set, log.dir is used.",
     ),
+    broker(
+        "cordoned.log.dirs",
+        List,
+        Some(""),
+        Any,
+        "Entries of log.dirs that get no new partitions, or * for all. From metadata.version 30 on, it can be \
+         changed at run time, and the controller places no new replicas on a broker without another directory.",
+    )
+    .dynamic(PerBroker),
     broker(
         "format.new.log.dirs",
         Boolean,

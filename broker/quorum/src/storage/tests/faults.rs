@@ -20,7 +20,7 @@ fn open_on(disk: &SimDisk) -> Result<Storage, ControllerError> {
 
 /// A batch with one record, whose level is ten times its offset plus its epoch.
 fn batch(offset: i64, epoch: i32) -> Bytes {
-    encode(&[level(offset as i16 * 10 + epoch as i16)], offset, epoch, 0).unwrap()
+    encode(&[level(offset as i16 * 10 + epoch as i16)], 27, offset, epoch, 0).unwrap()
 }
 
 /// Copies records of these epochs, as a voter does.

@@ -1,0 +1,140 @@
+//! The features of a cluster, their levels, and what each level permits (KIP-584; Kafka's `Feature` and `MetadataVersion`).
+
+use super::ClusterImage;
+
+/// The feature whose level determines the types and versions of metadata records.
+pub const METADATA_VERSION: &str = "metadata.version";
+
+/// The level of [`METADATA_VERSION`] in new clusters: Kafka's 4.1-IV1. Earlier versions of Millrace support no other.
+pub const METADATA_VERSION_LEVEL: i16 = 27;
+/// The lowest supported level of [`METADATA_VERSION`]: Kafka's 3.9-IV0.
+pub const METADATA_VERSION_MIN: i16 = 21;
+/// The highest supported level of [`METADATA_VERSION`]: Kafka's 4.4-IV2.
+pub const METADATA_VERSION_MAX: i16 = 33;
+
+/// The level of [`METADATA_VERSION`] from which partitions can have eligible leader replicas: 4.0-IV1 (KIP-966).
+pub const ELR_LEVEL: i16 = 23;
+/// The level of [`METADATA_VERSION`] from which followers send their high watermark: 4.1-IV1 (KIP-1166).
+const FETCH_18_LEVEL: i16 = 27;
+/// The level of [`METADATA_VERSION`] from which data directories can be cordoned: 4.3-IV0 (KIP-1066).
+pub const CORDONED_DIRS_LEVEL: i16 = 30;
+/// The level of [`METADATA_VERSION`] from which the host of an ACL can be a subnet: 4.4-IV1 (KIP-1276).
+pub const SUBNET_ACLS_LEVEL: i16 = 32;
+/// The level of [`METADATA_VERSION`] from which controllers can be unregistered: 4.4-IV2 (KIP-1312).
+pub const UNREGISTER_CONTROLLER_LEVEL: i16 = 33;
+
+/// The feature that turns eligible leader replicas on (level 1) or off (KIP-966).
+pub const ELR_VERSION: &str = "eligible.leader.replicas.version";
+
+/// The feature whose level 1 stores the voters in the metadata log (KIP-853).
+pub const KRAFT_VERSION: &str = "kraft.version";
+
+/// The feature whose level 1 adds tagged fields to the records of `__transaction_state`, and whose level 2 raises the
+/// producer's epoch with each transaction (KIP-890). Transactions also work at level 0.
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+
+/// The feature whose level 1 turns the consumer group protocol on (KIP-848).
+pub const GROUP_VERSION: &str = "group.version";
+
+/// The feature whose level 1 turns share groups on (KIP-932), and whose level 2 adds dead letters (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
+
+/// The feature whose level 1 turns Streams groups on (KIP-1071). Millrace registers it, so that it can join such a cluster,
+/// but does not serve these groups.
+pub const STREAMS_VERSION: &str = "streams.version";
+
+/// The features that brokers register and list in ApiVersions, with their lowest and highest supported levels. A controller
+/// of Apache Kafka rejects a broker unless these include all finalized levels above 0.
+pub const SUPPORTED_FEATURES: [(&str, i16, i16); 7] = [
+    (METADATA_VERSION, METADATA_VERSION_MIN, METADATA_VERSION_MAX),
+    (ELR_VERSION, 0, 1),
+    (KRAFT_VERSION, 0, 1),
+    (TRANSACTION_VERSION, 0, 2),
+    (GROUP_VERSION, 0, 1),
+    (SHARE_VERSION, 0, 2),
+    (STREAMS_VERSION, 0, 1),
+];
+
+/// The lowest and highest levels of a feature in [`SUPPORTED_FEATURES`].
+#[must_use]
+pub fn supported_levels(feature: &str) -> Option<(i16, i16)> {
+    SUPPORTED_FEATURES.iter().find(|(name, ..)| *name == feature).map(|(_, min, max)| (*min, *max))
+}
+
+/// Whether a node that supports [`METADATA_VERSION`] from this level on is one of Millrace. All releases of Apache Kafka up to
+/// 4.4 support level 7. The names of the features do not tell, because they are the same.
+#[must_use]
+pub const fn is_millrace(lowest_metadata_version: i16) -> bool {
+    lowest_metadata_version >= METADATA_VERSION_MIN
+}
+
+impl ClusterImage {
+    /// The finalized level of a feature; 0 if it is off.
+    #[must_use]
+    pub fn feature_level(&self, feature: &str) -> i16 {
+        self.features.get(feature).copied().unwrap_or(0)
+    }
+
+    /// The finalized level of [`METADATA_VERSION`], or that of a new cluster.
+    #[must_use]
+    pub fn metadata_version(&self) -> i16 {
+        self.features.get(METADATA_VERSION).copied().unwrap_or(METADATA_VERSION_LEVEL)
+    }
+
+    /// The newest version of Fetch that followers may send (`MetadataVersion.fetchRequestVersion`).
+    #[must_use]
+    pub fn replica_fetch_version(&self) -> i16 {
+        if self.metadata_version() >= FETCH_18_LEVEL { 18 } else { 17 }
+    }
+
+    /// Whether eligible leader replicas are on ([`ELR_VERSION`]).
+    #[must_use]
+    pub fn is_elr_enabled(&self) -> bool {
+        self.features.contains_key(ELR_VERSION)
+    }
+
+    /// The finalized level of [`TRANSACTION_VERSION`].
+    #[must_use]
+    pub fn transaction_version(&self) -> i16 {
+        self.feature_level(TRANSACTION_VERSION)
+    }
+
+    /// The finalized level of [`GROUP_VERSION`].
+    #[must_use]
+    pub fn group_version(&self) -> i16 {
+        self.feature_level(GROUP_VERSION)
+    }
+
+    /// The finalized level of [`SHARE_VERSION`].
+    #[must_use]
+    pub fn share_version(&self) -> i16 {
+        self.feature_level(SHARE_VERSION)
+    }
+
+    /// The finalized level of [`STREAMS_VERSION`].
+    #[must_use]
+    pub fn streams_version(&self) -> i16 {
+        self.feature_level(STREAMS_VERSION)
+    }
+
+    /// The highest level of a feature that all registered brokers support.
+    #[must_use]
+    pub fn highest_common_level(&self, feature: &str) -> i16 {
+        let highest = self.brokers.values().map(|broker| {
+            broker.features.iter().find(|it| it.name == feature).map_or(0, |it| it.max_version)
+        });
+        highest.min().unwrap_or(0)
+    }
+
+    /// Whether all registered brokers can coordinate transactions and write their markers. Earlier versions of Millrace
+    /// cannot, and do not register [`TRANSACTION_VERSION`]. Kafka 3.9 does not register it either, but can.
+    #[must_use]
+    pub fn supports_transactions(&self) -> bool {
+        // A broker cannot register without the features that are on.
+        self.transaction_version() > 0
+            || self.brokers.values().all(|broker| {
+                broker.features.iter().any(|it| it.name == TRANSACTION_VERSION)
+                    || !self.has_millrace_broker(broker.id)
+            })
+    }
+}
