@@ -21,11 +21,11 @@ use super::{throttle, units};
 /// Maximum number of moves in the table. JSON output contains all of them.
 const MOVES_SHOWN: usize = 20;
 /// Interval between two reports of the progress.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const HOW_TO_CONTINUE: &str = "partitions that are being copied still move; `millrace cluster rebalance` continues, and \
                                `millrace cluster rebalance --cancel` keeps them where they are";
 
-type Reassignments = BTreeMap<TopicPartition, Reassignment>;
+pub(super) type Reassignments = BTreeMap<TopicPartition, Reassignment>;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct RebalanceArgs {
@@ -43,7 +43,7 @@ pub(super) struct RebalanceArgs {
     cancel: bool,
 }
 
-fn parse_rate(text: &str) -> Result<u64, String> {
+pub(super) fn parse_rate(text: &str) -> Result<u64, String> {
     Some(units::parse_size(text)?)
         .filter(|rate| *rate > 0)
         .ok_or_else(|| "the rate must be at least 1".to_owned())
@@ -252,7 +252,12 @@ async fn execute(
 }
 
 /// The bytes of the plan that are not copied yet. A broker that does not respond has copied none.
-async fn bytes_left(session: &Session, plan: &[Move], waiting: &[Assignment], moving: &Reassignments) -> i64 {
+pub(super) async fn bytes_left(
+    session: &Session,
+    plan: &[Move],
+    waiting: &[Assignment],
+    moving: &Reassignments,
+) -> i64 {
     let mut copied = BTreeMap::new();
     let brokers = session.failing_fast(PROGRESS_INTERVAL).describe_log_dirs(Vec::new()).await;
     for (broker, dirs) in brokers.unwrap_or_default() {
