@@ -11,6 +11,7 @@ mod fetcher;
 mod flushes;
 mod isr;
 mod metrics;
+mod moves;
 mod partition;
 mod table;
 mod waiters;
@@ -26,7 +27,10 @@ pub use isr::{IsrProposals, Racks};
 pub use metrics::{PartitionMetrics, TopicMetrics};
 pub use millrace_log::OpenTransaction;
 pub(crate) use partition::FetchOutcome;
-pub use partition::{AppendResult, FetchIsolation, Leadership, OffsetAndEpoch, Partition, Throttled};
+pub use partition::{
+    AppendResult, FetchIsolation, FoundBatch, HeadersRequest, Leadership, OffsetAndEpoch, Partition,
+    Throttled,
+};
 pub(crate) use table::FetchRegistration;
 pub use table::{Partitions, Replica, TopicRef};
 pub(crate) use waiters::FetchWaiter;

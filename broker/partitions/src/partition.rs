@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
 use millrace_log::{
-    AppendInfo, AppendOptions, AppendOrigin, EpochEnd, FileRange, Log, LogError, OffsetAndTimestamp,
+    AppendInfo, AppendOptions, AppendOrigin, EpochEnd, FileRange, Latest, Log, LogError, OffsetAndTimestamp,
     ReadRequest, VerificationGuard,
 };
 use millrace_metadata::image::is_internal_topic;
@@ -28,7 +28,9 @@ use super::waiters::Waiters;
 use crate::metrics::TopicMetrics;
 
 mod damage;
+mod queues;
 mod replicas;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -36,8 +38,10 @@ mod transactions;
 pub use millrace_replication::leader::OffsetAndEpoch;
 
 use self::damage::Health;
+pub use self::queues::{FoundBatch, HeadersRequest};
 pub(crate) use self::replicas::FetchOutcome;
 use self::replicas::Replicas;
+use self::streams::StreamsGuard;
 
 /// The leader of a partition according to the metadata.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -96,7 +100,7 @@ pub struct AppendResult {
 pub struct Partition {
     topic_id: Uuid,
     log: Arc<Log>,
-    data_dir: Arc<DataDir>,
+    data_dir: Latest<Arc<DataDir>>,
     /// Appends hold the lock, so that leadership cannot change during an append.
     leadership: RwLock<Leadership>,
     /// The leader epoch since which this broker has led without interruption, if it leads the partition. Its log still has all
@@ -116,6 +120,7 @@ pub struct Partition {
     /// Consumers that wait for the high watermark.
     waiters: Waiters,
     health: Health,
+    streams_guard: Mutex<Option<Box<StreamsGuard>>>,
     metrics: Arc<TopicMetrics>,
     scheduled_log: Arc<ScheduledLog>,
     flushes: Arc<FlushSchedule>,
@@ -138,9 +143,10 @@ impl Partition {
             scheduled_log: ScheduledLog::new(Arc::clone(&log)),
             flushes,
             health: Health::of(&log),
+            streams_guard: Mutex::new(None),
             waiters: Waiters::new(Arc::clone(&log)),
             log,
-            data_dir,
+            data_dir: Latest::new(data_dir),
             leadership: RwLock::new(leadership),
             leads_since: AtomicI32::new(-1),
             elected_at_ms: AtomicI64::new(i64::MIN),
@@ -177,6 +183,10 @@ impl Partition {
     /// The directory that has its log.
     pub fn data_dir(&self) -> &Arc<DataDir> {
         &self.data_dir
+    }
+
+    pub(crate) fn set_data_dir(&self, data_dir: Arc<DataDir>) {
+        self.data_dir.replace(data_dir);
     }
 
     /// Whether clients cannot write to this topic.

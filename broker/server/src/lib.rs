@@ -16,6 +16,7 @@ mod metrics;
 mod quotas;
 mod replication;
 mod requests;
+mod share;
 #[cfg(test)]
 mod simulation;
 mod startup;

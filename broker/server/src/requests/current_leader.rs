@@ -7,6 +7,8 @@ use std::time::Duration;
 use millrace_partitions::Fetchers;
 use millrace_protocol::messages::fetch::{FetchResponse, NodeEndpoint};
 use millrace_protocol::messages::produce::{self, ProduceResponse};
+use millrace_protocol::messages::share_acknowledge::{self, ShareAcknowledgeResponse};
+use millrace_protocol::messages::share_fetch::{self, ShareFetchResponse};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::Quorum;
 
@@ -48,6 +50,22 @@ struct Moved<'a> {
     error_code: &'a mut ErrorCode,
     leader_id: &'a mut i32,
     leader_epoch: &'a mut i32,
+}
+
+impl<'a> Moved<'a> {
+    /// For the responses of share groups, whose default leader is broker 0.
+    fn by_id(
+        topic_id: Uuid,
+        index: i32,
+        error_code: &'a mut ErrorCode,
+        leader_id: &'a mut i32,
+        leader_epoch: &'a mut i32,
+    ) -> Self {
+        if !is_unknown(*error_code) {
+            (*leader_id, *leader_epoch) = (-1, -1);
+        }
+        Self { topic: "", topic_id, index, error_code, leader_id, leader_epoch }
+    }
 }
 
 /// A leader without an active controller may have been replaced and not know the newest records. Some clients would end after these
@@ -122,6 +140,73 @@ pub(super) fn add_to_fetch(
     }
     let has_leaders = context.api_version >= FIRST_FETCH;
     response.node_endpoints = add_leaders(quorum, metadata, context, has_leaders, moved);
+}
+
+/// Adds the leaders to a ShareFetch response.
+pub(super) fn add_to_share_fetch(
+    quorum: &Quorum,
+    metadata: &MetadataView,
+    context: &RequestContext,
+    response: &mut ShareFetchResponse,
+) {
+    let mut moved = Vec::new();
+    for topic in &mut response.responses {
+        for partition in &mut topic.partitions {
+            let (topic_id, index, leader) =
+                (topic.topic_id, partition.partition_index, &mut partition.current_leader);
+            let mut codes = [&mut partition.error_code, &mut partition.acknowledge_error_code].into_iter();
+            if let Some(error_code) = codes.find(|code| has_moved(**code)) {
+                moved.push(Moved::by_id(
+                    topic_id,
+                    index,
+                    error_code,
+                    &mut leader.leader_id,
+                    &mut leader.leader_epoch,
+                ));
+            }
+        }
+    }
+    let endpoints = add_leaders(quorum, metadata, context, true, moved).into_iter();
+    let endpoints = endpoints.map(|NodeEndpoint { node_id, host, port, rack }| share_fetch::NodeEndpoint {
+        node_id,
+        host,
+        port,
+        rack,
+    });
+    response.node_endpoints = endpoints.collect();
+    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if has_moved(partition.error_code) && is_unknown(partition.acknowledge_error_code) {
+            partition.acknowledge_error_code = partition.error_code;
+        }
+    }
+}
+
+/// Adds the leaders to a ShareAcknowledge response.
+pub(super) fn add_to_share_acknowledge(
+    quorum: &Quorum,
+    metadata: &MetadataView,
+    context: &RequestContext,
+    response: &mut ShareAcknowledgeResponse,
+) {
+    let mut moved = Vec::new();
+    for topic in &mut response.responses {
+        for partition in topic.partitions.iter_mut().filter(|it| has_moved(it.error_code)) {
+            let (index, error_code, leader) =
+                (partition.partition_index, &mut partition.error_code, &mut partition.current_leader);
+            moved.push(Moved::by_id(
+                topic.topic_id,
+                index,
+                error_code,
+                &mut leader.leader_id,
+                &mut leader.leader_epoch,
+            ));
+        }
+    }
+    let endpoints = add_leaders(quorum, metadata, context, true, moved).into_iter();
+    let endpoints = endpoints.map(|NodeEndpoint { node_id, host, port, rack }| {
+        share_acknowledge::NodeEndpoint { node_id, host, port, rack }
+    });
+    response.node_endpoints = endpoints.collect();
 }
 
 /// Corrects the error codes. If the version of the response `has_leaders`, also sets the leaders, and returns their addresses.

@@ -12,12 +12,13 @@ use super::TurnedAway;
 use crate::authorization::Authorization;
 use crate::config::LiveConfig;
 use crate::controller::ControllerChannel;
-use crate::coordinators::{Groups, Transactions};
+use crate::coordinators::{Groups, ShareStates, Transactions};
 use crate::lifecycle::BrokerLifecycle;
 use crate::logging::LogLevels;
 use crate::metadata::{MetadataLoader, MetadataView};
 use crate::metrics::Metrics;
 use crate::quotas::Quotas;
+use crate::share::Queues;
 
 pub(crate) struct Services {
     pub(crate) config: Arc<LiveConfig>,
@@ -37,7 +38,9 @@ pub(crate) struct Services {
     pub(crate) fetchers: Arc<Fetchers>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) share_states: Arc<ShareStates>,
     pub(crate) transactions: Arc<Transactions>,
+    pub(crate) queues: Arc<Queues>,
     pub(crate) levels: LogLevels,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) connections: Arc<Connections>,

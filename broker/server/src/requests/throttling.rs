@@ -7,6 +7,7 @@ use millrace_metadata::image::QuotaKind;
 use millrace_network::{Dispatched, Mute};
 use millrace_protocol::messages::fetch::{FetchRequest, FetchResponse};
 use millrace_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use millrace_protocol::messages::share_fetch::{ShareFetchRequest, ShareFetchResponse};
 use millrace_protocol::wire::{Reader, RecordSet};
 use millrace_protocol::{ApiKey, ErrorCode};
 use millrace_runtime::blocking::measure;
@@ -161,6 +162,32 @@ pub(super) fn fetch(
             let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
             let bytes =
                 partitions.filter_map(|partition| partition.records.as_ref()).map(RecordSet::len).sum();
+            meter.count(&session.state.quotas, QuotaKind::Fetch, bytes);
+        })
+    })
+}
+
+/// As [`fetch`]. A request that gets no records still reaches `handler`, because of its session and its acknowledgements.
+pub(super) fn share_fetch(
+    context: RequestContext,
+    mut request: ShareFetchRequest,
+    handler: impl FnOnce(RequestContext, ShareFetchRequest) -> Handled<ShareFetchResponse> + Send + 'static,
+) -> Handled<ShareFetchResponse> {
+    let Some(meter) = context.meter.clone() else { return handler(context, request) };
+    let session = Arc::clone(&context.session);
+    let wait = match meter.first_wait(&session.state.quotas, QuotaKind::Fetch, context.body_bytes) {
+        FirstWait::None => None,
+        FirstWait::Until(wait) if !meter.is_overdrawn(QuotaKind::Fetch) => Some(wait),
+        FirstWait::Until(_) | FirstWait::NoRoom => {
+            request.max_records = 0;
+            None
+        }
+    };
+    after(wait, move || {
+        request.max_bytes = request.max_bytes.min(meter.fetch_bytes_max().max(1));
+        handler(context, request).map(move |response| {
+            let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+            let bytes = partitions.map(|partition| partition.records.len()).sum();
             meter.count(&session.state.quotas, QuotaKind::Fetch, bytes);
         })
     })

@@ -1,0 +1,154 @@
+//! Reads for share groups. Their leader chooses single records, so it needs the offsets of each batch. It reads only headers.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use millrace_log::{AbortedTransaction, FileRange, ReadRequest};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+
+use super::{FetchIsolation, Partition};
+use crate::waiters::Waiters;
+use crate::{Failure, FetchWaiter};
+
+/// Batches in the result of one read.
+const BATCHES_MAX: usize = 4096;
+/// Batches up to this size are read together, because a system call for each header would cost more.
+const SMALL_BATCH_BYTES: usize = 2048;
+const WINDOW_BYTES: usize = 32 << 10;
+/// A `read_committed` read lists all aborted transactions in its range, even if one record is wanted.
+const COMMITTED_BYTES_MAX: usize = 1 << 20;
+
+/// Parameters of [`Partition::read_headers`].
+#[derive(Debug, Clone, Copy)]
+pub struct HeadersRequest {
+    /// The result starts with the batch that contains this offset, or with the next one.
+    pub offset: i64,
+    /// The result ends with the batch that reaches this many deliverable offsets, and the markers after it.
+    pub records_max: usize,
+    /// Largest size of the batches.
+    pub bytes_max: usize,
+    /// Return the first batch even if it is larger.
+    pub min_one_batch: bool,
+    /// Where the read ends, and whether aborted batches are deliverable.
+    pub isolation: FetchIsolation,
+}
+
+/// A batch that [`Partition::read_headers`] has found.
+#[derive(Debug, Clone)]
+pub struct FoundBatch {
+    /// According to its header.
+    pub offsets: Range<i64>,
+    /// Its position in the file range.
+    pub bytes: Range<usize>,
+    /// False for markers, empty batches and aborted ones.
+    pub is_deliverable: bool,
+}
+
+impl Partition {
+    /// The first batches from an offset on, and a range of a file that starts with them. `None` if there are none.
+    ///
+    /// # Errors
+    /// `OFFSET_OUT_OF_RANGE`, `KAFKA_STORAGE_ERROR`.
+    pub fn read_headers(
+        &self,
+        request: &HeadersRequest,
+    ) -> Result<Option<(FileRange, Vec<FoundBatch>)>, Failure> {
+        let upper_bound = self.upper_bound(request.isolation);
+        let &HeadersRequest { offset, bytes_max: max_bytes, min_one_batch, .. } = request;
+        let read = ReadRequest { offset, max_bytes, upper_bound, min_one_batch };
+        let found = if request.isolation == FetchIsolation::LastStable {
+            self.log.read_committed(&ReadRequest { max_bytes: max_bytes.min(COMMITTED_BYTES_MAX), ..read })
+        } else {
+            self.log.read(&read).map(|range| range.map(|range| (range, Vec::new())))
+        };
+        let found = found.map_err(|error| self.log_failure(error)).and_then(|found| {
+            let Some((range, aborted)) = found else { return Ok(None) };
+            let batches = scan(&range, aborted, request, upper_bound)?;
+            Ok(Some((range, batches)))
+        });
+        if found.as_ref().is_err_and(|failure| failure.code == ErrorCode::KAFKA_STORAGE_ERROR) {
+            self.verify(offset, max_bytes);
+        }
+        found
+    }
+
+    /// Waits until the high watermark advances, the leader changes or the partition is removed. `has_changed` is called once,
+    /// after the registration, and ends the wait if that has happened before.
+    pub async fn wait_for_change(&self, has_changed: impl FnOnce() -> bool) {
+        let registration = Registration(&self.waiters, FetchWaiter::with_isolation(1, false));
+        self.waiters.register(&registration.1);
+        if !has_changed() {
+            registration.1.woken().await;
+        }
+    }
+
+    /// Whether this broker has led the partition without interruption since a leader epoch.
+    pub fn is_leader_since(&self, epoch: i32) -> bool {
+        self.has_led_since(&self.leadership.read(), epoch)
+    }
+
+    /// Counts a ShareFetch in the metrics of the topic, like a Fetch.
+    pub fn observe_share_fetch(&self, has_failed: bool, bytes: usize) {
+        self.metrics.observe_fetch(has_failed, bytes);
+    }
+}
+
+struct Registration<'a>(&'a Waiters, Arc<FetchWaiter>);
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.0.remove(&self.1);
+    }
+}
+
+fn scan(
+    range: &FileRange,
+    mut aborted: Vec<AbortedTransaction>,
+    request: &HeadersRequest,
+    upper_bound: i64,
+) -> Result<Vec<FoundBatch>, Failure> {
+    let failure =
+        |reason: String| Failure::new(ErrorCode::KAFKA_STORAGE_ERROR, format!("{range:?}: {reason}"));
+    aborted.sort_unstable_by_key(|it| (it.producer_id, it.last_offset));
+    let is_aborted = |header: &BatchHeader| {
+        let (producer, offset) = (header.producer_id, header.base_offset);
+        let next =
+            aborted.get(aborted.partition_point(|it| (it.producer_id, it.last_offset) < (producer, offset)));
+        header.attributes.is_transactional()
+            && next.is_some_and(|it| it.producer_id == producer && it.first_offset <= offset)
+    };
+    let mut batches: Vec<FoundBatch> = Vec::new();
+    let (mut window, mut window_start, mut position) = (Vec::new(), 0, 0);
+    let mut missing = i64::try_from(request.records_max).unwrap_or(i64::MAX);
+    while position < range.len && batches.len() < BATCHES_MAX {
+        let previous = batches.last();
+        if position + BATCH_HEADER_BYTES > window_start + window.len() {
+            let is_small = missing > 0 && previous.is_some_and(|it| it.bytes.len() <= SMALL_BATCH_BYTES);
+            let window_bytes = if is_small { WINDOW_BYTES } else { BATCH_HEADER_BYTES };
+            window.resize(window_bytes.min(range.len - position), 0);
+            range.read_at(&mut window, position).map_err(|error| failure(error.to_string()))?;
+            window_start = position;
+        }
+        let header = BatchHeader::parse(&window[position - window_start..])
+            .map_err(|error| failure(error.to_string()))?;
+        let (offsets, bytes) =
+            (header.base_offset..header.next_offset(), position..position + header.size_bytes());
+        // No checksum covers the base offset. The records before a wrong one would count as compacted.
+        let is_in_order = offsets.start >= previous.map_or(0, |it| it.offsets.end) && !offsets.is_empty();
+        if !is_in_order || offsets.end > upper_bound || bytes.end > range.len {
+            return Err(failure(format!("the header of the batch with the offsets {offsets:?} is damaged")));
+        }
+        let is_deliverable =
+            header.record_count > 0 && !header.attributes.is_control() && !is_aborted(&header);
+        if is_deliverable {
+            if missing <= 0 {
+                break;
+            }
+            missing -= (offsets.end - offsets.start.max(request.offset)).max(0);
+        }
+        position = bytes.end;
+        batches.push(FoundBatch { offsets, bytes, is_deliverable });
+    }
+    Ok(batches)
+}
