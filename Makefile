@@ -5,12 +5,13 @@ BIN := target/release/millrace
 PREFIX ?= /usr/local
 INSTALLED = $(DESTDIR)$(PREFIX)
 KAFKA_TOOLS := topics console-producer console-consumer consumer-groups configs get-offsets delete-records \
-	broker-api-versions producer-perf-test consumer-perf-test reassign-partitions leader-election metadata-quorum cluster features acls transactions
+	broker-api-versions producer-perf-test consumer-perf-test reassign-partitions leader-election metadata-quorum cluster features acls transactions \
+	share-groups console-share-consumer
 TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive test test-all test-rest test-long test-rust test-clients test-frameworks test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -88,6 +89,14 @@ test-clients: setup build ## run the tests with client programs
 
 test-frameworks: setup broker ## kill Kafka Connect and Flink while they write exactly once (downloads their jars)
 	tests/run --no-setup --jobs 1 -- frameworks
+
+KAFKA ?= 4.4.0 3.9.2 4.0.2 4.1.1 4.2.2
+MEGABYTES ?= 5000
+BROKERS ?= 3
+test-migration: setup broker ## move clusters of Kafka to Millrace and back while clients run (KAFKA=versions; for 4.4.0 MEGABYTES=5000, BROKERS=3)
+	tests/setup --kafka $(KAFKA)
+	MILLRACE_MIGRATION_KAFKA='$(KAFKA)' MILLRACE_MIGRATION_MEGABYTES=$(MEGABYTES) MILLRACE_MIGRATION_BROKERS=$(BROKERS) \
+		tests/run --no-setup --jobs 0 -- -s -v migration
 
 test-kube: setup image ## run the Kubernetes tests (KUBECONFIG, kind or a local node)
 	tests/bin/test-all --only kube
