@@ -25,7 +25,8 @@ fn all_broker_settings_of_kafka_are_accepted() {
 fn topic_settings_have_kafkas_types_and_defaults() {
     let definitions = include_str!("data/kafka-4.1-topic-keys.txt");
     let mut names = BTreeSet::new();
-    for line in definitions.lines() {
+    // Kafka 4.4 has added the last one.
+    for line in definitions.lines().chain(["errors.deadletterqueue.group.enable|BOOLEAN|false"]) {
         let [name, kind, default] = line.split('|').collect::<Vec<_>>()[..] else {
             panic!("bad line {line}");
         };

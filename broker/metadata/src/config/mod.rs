@@ -7,6 +7,7 @@ mod lookup;
 #[cfg(test)]
 mod reference;
 mod resolve;
+mod share_config;
 mod table;
 mod topic_config;
 mod unused;
@@ -22,6 +23,10 @@ pub use lookup::{
     listener_key, misspelled_broker_key, nearest_name, topic_def, topic_defs,
 };
 pub use resolve::{ConfigLayers, ConfigMap, ConfigSource, Resolved, SynonymValue, effective, resolve};
+pub use share_config::{
+    DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, SHARE_GROUP_KEYS, ShareGroupConfig,
+    ShareGroupDefaults, ShareOffsetReset, accepts_dead_letters, group_def, group_defs,
+};
 pub use table::sasl_key;
 pub use topic_config::{
     CleanupConfig, CompressionType, FlushConfig, MessageConfig, RetentionConfig, SegmentConfig,

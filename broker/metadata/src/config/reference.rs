@@ -3,7 +3,10 @@
 use millrace_tests::manual::{check_page, code_list, table};
 
 use super::table::{IGNORED, ONLY_DEFAULT, REFUSED, UnusedKeys};
-use super::{BrokerKey, ConfigDef, GROUP_KEYS, Validator, broker_defs, classify_broker_key, topic_defs};
+use super::{
+    BrokerKey, ConfigDef, GROUP_KEYS, SHARE_GROUP_KEYS, Validator, broker_defs, classify_broker_key,
+    group_defs, topic_defs,
+};
 
 /// `extra` names the column that differs between brokers and topics, and computes its cells.
 fn settings(
@@ -41,7 +44,9 @@ fn the_page_of_settings_is_current() {
         settings(topic_defs(), ("broker's default", |def| code_list(def.synonyms.iter().map(|it| it.name))));
     let row =
         |key: &super::GroupKey| [key.name, key.default, key.min, key.max].map(|name| format!("`{name}`"));
-    let groups = table(["setting", "broker's default", "minimum", "maximum"], GROUP_KEYS.iter().map(row));
+    let keys = GROUP_KEYS.iter().chain(&SHARE_GROUP_KEYS);
+    let groups = table(["setting", "broker's default", "minimum", "maximum"], keys.map(row));
+    let share_groups = settings(group_defs(), ("update", |_| "at once".to_owned()));
     let (ignored, only_default, refused) = (unused(IGNORED), unused(ONLY_DEFAULT), unused(REFUSED));
     let page = format!(
         "# Settings
@@ -64,10 +69,13 @@ first of the broker's defaults that is set.
 {topics}
 ## Group settings
 
-`kafka-configs --entity-type groups` changes these for one group with the consumer protocol, also before the group \
-exists. The session timeout must be longer than the heartbeat interval.
+`kafka-configs --entity-type groups` changes these for one group with the consumer protocol or one \
+[share group](../queues.md), also before the group exists. The session timeout must be longer than the heartbeat interval.
 
 {groups}
+Share groups also have these, for which the broker has no default:
+
+{share_groups}
 ## Kafka's settings without effect
 
 The broker accepts these with a warning. A name that ends with a dot matches all settings with that prefix.

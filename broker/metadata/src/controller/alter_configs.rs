@@ -11,8 +11,9 @@ use millrace_security::SecurityProtocol;
 use super::topic_name::validate_topic_name;
 use super::{ApiError, ControllerSettings, Decision};
 use crate::config::{
-    BrokerKey, ConfigDef, ConfigError, ConfigMap, ConfigType, GroupDefaults, GroupKey, MIN_INSYNC_REPLICAS,
-    UpdateMode, broker_def, check_key_length, classify_broker_key, topic_def, validate_topic_configs,
+    BrokerKey, ConfigDef, ConfigError, ConfigMap, ConfigType, DEAD_LETTER_TOPIC, GroupDefaults, GroupKey,
+    MIN_INSYNC_REPLICAS, ShareGroupDefaults, UpdateMode, broker_def, check_key_length, classify_broker_key,
+    group_def, topic_def, validate_topic_configs,
 };
 use crate::image::{ClusterImage, ResourceType};
 use crate::record::MetadataRecord;
@@ -211,6 +212,7 @@ impl<'a> Resource<'a> {
         let kind = self.resource_type()?;
         if kind == ResourceType::Broker {
             self.check_min_insync_replicas(changes)?;
+            self.check_cordoned_dirs(changes)?;
             self.check_broker(changes)?;
         }
         let current = self.image.configs.of(kind, self.name);
@@ -269,11 +271,22 @@ impl<'a> Resource<'a> {
             return Err(invalid_request("Default group resources are not allowed."));
         }
         for change in changes.iter().filter(|change| change.operation != Operation::Delete) {
-            GroupKey::find(change.key).map_err(invalid_config)?;
+            if group_def(change.key).is_none() {
+                GroupKey::find(change.key).map_err(invalid_config)?;
+            }
+            // No topic of this name can be created, so the group's dead letters would wait for ever.
+            let topic = change.value.map(str::trim).filter(|name| !name.is_empty());
+            if let (DEAD_LETTER_TOPIC, Some(topic)) = (change.key, topic) {
+                validate_topic_name(topic)
+                    .map_err(|error| ApiError { code: ErrorCode::INVALID_CONFIG, ..error })?;
+            }
         }
         let node = self.settings.node_id.to_string();
         let layers = self.image.configs.broker_layers(&node, self.settings.static_configs);
-        GroupDefaults::resolve(&layers).validate(next).map_err(|error| invalid_config(error.to_string()))
+        GroupDefaults::resolve(&layers)
+            .validate(next)
+            .and_then(|()| ShareGroupDefaults::resolve(&layers).validate(next))
+            .map_err(|error| invalid_config(error.to_string()))
     }
 
     /// Whether a change of the `ssl.*` setting `name` is for a broker of Kafka, or repeats the path of a file. Kafka's brokers
@@ -355,6 +368,17 @@ impl<'a> Resource<'a> {
         Err(invalid_config(format!(
             "{level}-level {MIN_INSYNC_REPLICAS} cannot be {what} while ELR is enabled."
         )))
+    }
+
+    fn check_cordoned_dirs(&self, changes: &[Change<'_>]) -> Result<(), ApiError> {
+        let is_set =
+            |change: &Change<'_>| change.key == "cordoned.log.dirs" && change.operation != Operation::Delete;
+        if self.image.metadata_version() < crate::image::CORDONED_DIRS_LEVEL && changes.iter().any(is_set) {
+            return Err(invalid_config(
+                "The cordoned.log.dirs configuration value cannot be set because it requires metadata.version >= 4.3-IV0",
+            ));
+        }
+        Ok(())
     }
 
     fn check_broker_values(&self, changes: &[Change<'_>], next: &ConfigMap) -> Result<(), ApiError> {

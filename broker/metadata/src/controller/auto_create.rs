@@ -3,12 +3,11 @@
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
 use super::ControllerSettings;
-use crate::image::{ClusterImage, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
-
-const TRANSACTION_MIN_ISR: &str = "transaction.state.log.min.isr";
+use crate::image::{ClusterImage, GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
 
 /// The CreateTopics entry for a topic that does not exist yet: the broker's defaults, the `offsets.topic.*` settings for
-/// `__consumer_offsets`, or the `transaction.state.log.*` settings for `__transaction_state`.
+/// `__consumer_offsets`, the `transaction.state.log.*` settings for `__transaction_state`, or the
+/// `share.coordinator.state.topic.*` settings for `__share_group_state`.
 #[must_use]
 pub fn auto_created_topic(
     image: &ClusterImage,
@@ -27,6 +26,12 @@ pub fn auto_created_topic(
             "transaction.state.log.replication.factor",
             "transaction.state.log.segment.bytes",
             "uncompressed",
+        ),
+        SHARE_GROUP_STATE_TOPIC => (
+            "share.coordinator.state.topic.num.partitions",
+            "share.coordinator.state.topic.replication.factor",
+            "share.coordinator.state.topic.segment.bytes",
+            "producer",
         ),
         _ => {
             let name = name.to_owned();
@@ -51,18 +56,27 @@ pub fn auto_created_topic(
         |name: &str, value: String| CreatableTopicConfig { name: name.to_owned(), value: Some(value) };
     // A topic's segment.bytes has a minimum that the broker setting lacks.
     let segment_bytes = number(segment_key).max(1_048_576);
+    // The share coordinator needs all updates after a snapshot, and deletes older records by itself.
+    let policy = if name == SHARE_GROUP_STATE_TOPIC { "delete" } else { "compact" };
     let mut configs = vec![
-        config("cleanup.policy", "compact".to_owned()),
+        config("cleanup.policy", policy.to_owned()),
         config("compression.type", compression.to_owned()),
         config("segment.bytes", segment_bytes.to_string()),
     ];
-    if name == TRANSACTION_STATE_TOPIC {
-        configs.push(config("unclean.leader.election.enable", "false".to_owned()));
-        // With fewer replicas, the default would stop all transactions whenever a broker restarts.
-        let min_isr = number(TRANSACTION_MIN_ISR);
-        if is_set(TRANSACTION_MIN_ISR) || replication_factor > min_isr {
-            configs.push(config("min.insync.replicas", min_isr.to_string()));
+    let min_isr_key = match name {
+        TRANSACTION_STATE_TOPIC => {
+            configs.push(config("unclean.leader.election.enable", "false".to_owned()));
+            Some("transaction.state.log.min.isr")
         }
+        SHARE_GROUP_STATE_TOPIC => {
+            configs.extend(["retention.ms", "retention.bytes"].map(|key| config(key, "-1".to_owned())));
+            Some("share.coordinator.state.topic.min.isr")
+        }
+        _ => None,
+    };
+    // With fewer replicas, the default would stop the coordinator whenever a broker restarts.
+    if let Some(key) = min_isr_key.filter(|key| is_set(key) || replication_factor > number(key)) {
+        configs.push(config("min.insync.replicas", number(key).to_string()));
     }
     CreatableTopic {
         name: name.to_owned(),

@@ -1,6 +1,8 @@
-//! The broker's settings for groups of the consumer protocol (KIP-848).
+//! The broker's settings for groups of the consumer protocol (KIP-848) and for share groups (KIP-932).
 
-use millrace_metadata::config::GroupDefaults;
+use std::time::Duration;
+
+use millrace_metadata::config::{GroupDefaults, ShareGroupDefaults};
 
 use super::server::{InvalidSetting, Values};
 
@@ -63,6 +65,41 @@ impl ConsumerGroupsConfig {
     }
 }
 
+/// The `group.share.*`, `share.coordinator.*` and `errors.deadletterqueue.*` settings.
+#[derive(Debug, Clone)]
+pub(crate) struct ShareGroupsConfig {
+    /// The limits, and the settings that a group can override.
+    pub(crate) defaults: ShareGroupDefaults,
+    pub(crate) dead_letter_prefix: String,
+    pub(crate) creates_dead_letter_topics: bool,
+    pub(crate) updates_per_snapshot: usize,
+    pub(crate) prune_interval_ms: i64,
+    pub(crate) cold_snapshot_interval_ms: i64,
+    pub(crate) write_timeout: Duration,
+    pub(crate) load_buffer_bytes: usize,
+    /// Kafka's number of the codec.
+    pub(crate) state_compression: i8,
+}
+
+impl ShareGroupsConfig {
+    pub(super) fn read(values: &Values<'_>) -> Result<Self, InvalidSetting> {
+        let defaults = ShareGroupDefaults::resolve(&values.layers);
+        defaults.check().map_err(|(keys, reason)| (values.first_set(keys), reason))?;
+        Ok(Self {
+            defaults,
+            dead_letter_prefix: values.text("errors.deadletterqueue.topic.name.prefix").unwrap_or_default(),
+            creates_dead_letter_topics: values.bool("errors.deadletterqueue.auto.create.topics.enable")?,
+            updates_per_snapshot: values.number("share.coordinator.snapshot.update.records.per.snapshot")?,
+            prune_interval_ms: values.number("share.coordinator.state.topic.prune.interval.ms")?,
+            cold_snapshot_interval_ms: values
+                .number("share.coordinator.cold.partition.snapshot.interval.ms")?,
+            write_timeout: values.duration("share.coordinator.write.timeout.ms")?,
+            load_buffer_bytes: values.number("share.coordinator.load.buffer.size")?,
+            state_compression: values.number("share.coordinator.state.topic.compression.codec")?,
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use crate::config::{Inputs, LiveConfig};
@@ -72,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn contradicting_settings_of_consumer_groups_prevent_the_start() {
+    fn contradicting_settings_of_groups_prevent_the_start() {
         for (setting, reason) in [
             (
                 "group.consumer.session.timeout.ms=10000",
@@ -82,6 +119,11 @@ mod tests {
                 "group.consumer.max.heartbeat.interval.ms=100",
                 "group.consumer.heartbeat.interval.ms, 5000, must not",
             ),
+            (
+                "group.share.record.lock.duration.ms=5000",
+                "group.share.min.record.lock.duration.ms, 15000, must not",
+            ),
+            ("group.share.max.share.sessions=100", "group.share.max.size, 200, must not"),
             ("group.consumer.migration.policy=sideways", "bidirectional, upgrade, downgrade or disabled"),
             ("group.coordinator.rebalance.protocols=consumer", "must be classic"),
         ] {

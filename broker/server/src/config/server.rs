@@ -16,7 +16,7 @@ use millrace_partitions::ReplicationConfig;
 use millrace_quorum::MetadataLogConfig;
 use millrace_security::SecurityProtocol;
 
-use super::groups::ConsumerGroupsConfig;
+use super::groups::{ConsumerGroupsConfig, ShareGroupsConfig};
 use super::inputs::Settings;
 use super::memory::decompressed_bytes_max;
 use super::quorum::ClusterConfig;
@@ -37,6 +37,8 @@ pub(crate) struct ServerConfig {
     pub(crate) cluster_id: Option<String>,
     /// Absolute paths, at least one.
     pub(crate) log_dirs: Vec<PathBuf>,
+    /// Those of `log_dirs` that get no new partitions.
+    pub(crate) cordoned_log_dirs: Vec<PathBuf>,
     /// At least one for clients, then those for the controller.
     pub(crate) listeners: Vec<Listener>,
     /// For the listeners with TLS that this node has or connects to.
@@ -167,6 +169,7 @@ config_struct! {
         producer_id_check_interval: Duration = values.duration("producer.id.expiration.check.interval.ms")?,
         recovery_threads_per_dir: usize = values.number("num.recovery.threads.per.data.dir")?,
         format_new_dirs: bool = values.bool("format.new.log.dirs")?,
+        move_bytes_per_second: u64 = values.number("replica.alter.log.dirs.io.max.bytes.per.second")?,
         /// By default, a part of the files that the process may open.
         open_files_max: Option<usize> = Some(values.number("log.max.open.files")?).filter(|max| *max > 0),
         cleaner: CleanerConfig = CleanerConfig::read(values)?,
@@ -200,6 +203,7 @@ config_struct! {
         session_timeout_max_ms: i32 = values.number("group.max.session.timeout.ms")?,
         size_max: usize = values.number("group.max.size")?,
         consumer: ConsumerGroupsConfig = ConsumerGroupsConfig::read(values)?,
+        share: ShareGroupsConfig = ShareGroupsConfig::read(values)?,
         commit_timeout: Duration = values.duration("offsets.commit.timeout.ms")?,
         offset_metadata_bytes_max: usize = values.number("offset.metadata.max.bytes")?,
         load_buffer_bytes: usize = values.number("offsets.load.buffer.size")?,
@@ -299,6 +303,7 @@ impl ServerConfig {
             rack: values.text("broker.rack"),
             cluster_id: values.settings.cluster_id.clone(),
             log_dirs: log_dirs(values)?,
+            cordoned_log_dirs: cordoned_dirs(&log_dirs(values)?, &values.list(CORDONED_LOG_DIRS))?,
             listeners,
             http_listen: http_listen(values)?,
             http_records: values.bool("http.records.enable")?,
@@ -317,6 +322,16 @@ impl ServerConfig {
     /// What the controller's decisions need to know about this node.
     pub(crate) fn controller_settings(&self) -> ControllerSettings<'_> {
         ControllerSettings { node_id: self.node_id, static_configs: &self.properties }
+    }
+
+    /// The error if the setting `name` is `cordoned.log.dirs`, and `value` names a directory that this broker does not have.
+    pub(crate) fn why_not_cordoned(&self, name: &str, value: &str) -> Option<String> {
+        if name != CORDONED_LOG_DIRS {
+            return None;
+        }
+        let entries = value.split(',').map(str::trim).filter(|entry| !entry.is_empty());
+        let entries: Vec<_> = entries.map(str::to_owned).collect();
+        cordoned_dirs(&self.log_dirs, &entries).err().map(|(key, reason)| format!("{key}: {reason}"))
     }
 
     /// The limits for a new connection.
@@ -422,6 +437,19 @@ fn metadata_dir(values: &Values<'_>) -> Result<PathBuf, InvalidSetting> {
         Some(dir) => absolute("metadata.log.dir", &dir),
         None => Ok(log_dirs(values)?.swap_remove(0)),
     }
+}
+
+const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
+
+fn cordoned_dirs(log_dirs: &[PathBuf], entries: &[String]) -> Result<Vec<PathBuf>, InvalidSetting> {
+    if entries == ["*"] {
+        return Ok(log_dirs.to_vec());
+    }
+    let paths = entries.iter().map(|entry| match absolute(CORDONED_LOG_DIRS, entry)? {
+        path if log_dirs.contains(&path) => Ok(path),
+        _ => Err((CORDONED_LOG_DIRS, format!("{entry} is not in log.dirs"))),
+    });
+    paths.collect()
 }
 
 fn absolute(key: &'static str, dir: &str) -> Result<PathBuf, InvalidSetting> {

@@ -4,8 +4,9 @@ use std::collections::{BTreeSet, HashSet};
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::config::{
-    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, GROUP_KEYS, GroupKey, NO_EFFECT, Resolved, UpdateMode,
-    broker_def, broker_defs, listener_key, may_be_secret, resolve, topic_defs,
+    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, GROUP_KEYS, GroupKey, NO_EFFECT, Resolved,
+    SHARE_GROUP_KEYS, UpdateMode, broker_def, broker_defs, group_def, group_defs, listener_key,
+    may_be_secret, resolve, topic_defs,
 };
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_metadata::image::{ClusterImage, ResourceType};
@@ -200,12 +201,17 @@ fn describe_broker(layers: &ConfigLayers<'_>, config: &ServerConfig, include: In
 
 /// The settings of a group with the broker's defaults, and those that only Kafka's controller accepts.
 fn describe_group(own: &ConfigMap, layers: &ConfigLayers<'_>, include: Include) -> Entries {
-    let defaults = GROUP_KEYS.into_iter().filter_map(|key| {
+    let defaults = GROUP_KEYS.into_iter().chain(SHARE_GROUP_KEYS).filter_map(|key| {
         let def = broker_def(key.default)?;
         let default = entry(def, resolve(def, layers), include);
         Some(DescribeConfigsResourceResult { name: key.name.to_owned(), read_only: false, ..default })
     });
-    let unused = own.keys().filter_map(|name| {
+    let none = &ConfigMap::new();
+    let unset = ConfigLayers { topic: None, broker: none, default_broker: none, static_configs: none };
+    let of_groups =
+        group_defs().map(|def| entry(def, resolve(def, &unset), Include { synonyms: false, ..include }));
+    let defaults = defaults.chain(of_groups);
+    let unused = own.keys().filter(|name| group_def(name).is_none()).filter_map(|name| {
         let reason = GroupKey::find(name).err()?;
         let documentation = include.documentation.then(|| format!("{NO_EFFECT}{reason}."));
         Some(DescribeConfigsResourceResult { name: name.clone(), documentation, ..Default::default() })
@@ -311,6 +317,33 @@ pub(super) async fn alter_configs(
     response
 }
 
+/// Removes the resources that cordon a directory that this broker does not have. The controller does not know the paths.
+fn take_unknown_dirs(
+    config: &ServerConfig,
+    request: &mut incremental::IncrementalAlterConfigsRequest,
+) -> Vec<incremental::AlterConfigsResourceResponse> {
+    /// `AlterConfigOp.OpType`: SET and APPEND.
+    const ADDING: [i8; 2] = [0, 2];
+    let mut refused = Vec::new();
+    request.resources.retain(|resource| {
+        let is_own = resource.resource_type == ResourceType::Broker.wire_id()
+            && resource.resource_name.parse() == Ok(config.node_id);
+        let mut added = resource.configs.iter().filter(|it| is_own && ADDING.contains(&it.config_operation));
+        let Some(reason) = added.find_map(|it| config.why_not_cordoned(&it.name, it.value.as_deref()?))
+        else {
+            return true;
+        };
+        refused.push(incremental::AlterConfigsResourceResponse {
+            error_code: ErrorCode::INVALID_REQUEST,
+            error_message: Some(reason),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.clone(),
+        });
+        false
+    });
+    refused
+}
+
 /// IncrementalAlterConfigs. The controller changes topics, brokers and groups; log levels change in this process
 /// (`ConfigAdminManager`).
 pub(super) async fn incremental_alter_configs(
@@ -321,6 +354,7 @@ pub(super) async fn incremental_alter_configs(
     mut request: incremental::IncrementalAlterConfigsRequest,
 ) -> incremental::IncrementalAlterConfigsResponse {
     let mut denied = take_denied!(context, request, incremental);
+    denied.extend(take_unknown_dirs(&config.load(), &mut request));
     if request.resources.is_empty() && !denied.is_empty() {
         return incremental::IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses: denied };
     }

@@ -50,7 +50,8 @@ pub(super) static GROUPS: &[ConfigDef] = &[
                     && value.elements().any(|name| name.eq_ignore_ascii_case("classic"))
             },
         },
-        "The protocols that groups may use. Millrace has classic and consumer, and ignores the others.",
+        "The protocols that groups may use. Millrace ignores share, which the feature share.version \
+         enables, and streams.",
     ),
     broker(
         "group.consumer.session.timeout.ms",

@@ -38,9 +38,10 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
         names: &["group.consumer.", "group.coordinator."],
     },
     UnusedKeys {
-        reason: "share groups and streams groups are not supported yet",
-        names: &["group.share.", "group.streams.", "share."],
+        reason: "share groups have one assignor, follow the feature share.version, and need no tuning",
+        names: &["group.share.", "share."],
     },
+    UnusedKeys { reason: "streams groups are not supported yet", names: &["group.streams."] },
     UnusedKeys {
         reason: "tiered storage is not supported yet",
         names: &[
@@ -52,12 +53,11 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
         ],
     },
     UnusedKeys {
-        reason: "replicas cannot be moved between disks yet",
+        reason: "one task moves replicas between data directories, and its rate is measured over about a second",
         names: &[
             "alter.log.dirs.replication.quota.window.num",
             "alter.log.dirs.replication.quota.window.size.seconds",
             "num.replica.alter.log.dirs.threads",
-            "replica.alter.log.dirs.io.max.bytes.per.second",
         ],
     },
     UnusedKeys {

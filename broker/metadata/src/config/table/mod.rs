@@ -10,6 +10,7 @@ mod node;
 mod quotas;
 mod replication;
 mod sasl;
+mod share_groups;
 mod tls;
 mod topic;
 mod transactions;
@@ -39,6 +40,7 @@ pub(super) static BROKER: &[&[ConfigDef]] = &[
     log::LOG,
     topic::TOPIC_DEFAULTS,
     groups::GROUPS,
+    share_groups::SHARE_GROUPS,
     transactions::TRANSACTIONS,
     replication::REPLICATION,
 ];

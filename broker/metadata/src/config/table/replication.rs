@@ -102,4 +102,13 @@ pub(super) static REPLICATION: &[ConfigDef] = &[
          --verify.",
     )
     .dynamic(ClusterWide),
+    broker(
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        Long,
+        Some("9223372036854775807"),
+        AtLeast(0),
+        "Bytes per second that this broker copies between its data directories. kafka-reassign-partitions sets it \
+         with --replica-alter-log-dirs-throttle and removes it with --verify.",
+    )
+    .dynamic(ClusterWide),
 ];

@@ -105,6 +105,14 @@ pub(in crate::config) const TOPIC: &[ConfigDef] = &[
          this time sees all deletions.",
     ),
     topic(
+        "errors.deadletterqueue.group.enable",
+        Boolean,
+        "false",
+        Any,
+        &[],
+        "Whether share groups may write dead letters to the topic.",
+    ),
+    topic(
         "file.delete.delay.ms",
         Long,
         "60000",
