@@ -7,6 +7,7 @@ pub mod bank;
 mod cluster;
 mod connection;
 mod http;
+pub mod jobs;
 mod kafka;
 pub mod manual;
 mod millrace;

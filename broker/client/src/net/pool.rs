@@ -30,6 +30,8 @@ pub enum ConnectionKind {
     Controller,
     /// Votes between controllers, which must not wait for anything else.
     Quorum,
+    /// Requests of a broker to the share coordinator, which wait for replication.
+    ShareState,
 }
 
 #[derive(Debug, Default)]

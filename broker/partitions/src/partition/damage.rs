@@ -59,7 +59,7 @@ impl Partition {
     }
 
     /// Verifies the batches that a read at `offset` returns, so that it stops before damage. Blocks on the disk.
-    pub(crate) fn verify(&self, offset: i64, max_bytes: usize) {
+    pub fn verify(&self, offset: i64, max_bytes: usize) {
         let log = &self.log;
         let is_known = || log.damaged_offsets().iter().any(|damaged| damaged.contains(&offset));
         if log.is_replicated() && (log.start_offset()..log.end_offset()).contains(&offset) && !is_known() {

@@ -148,6 +148,7 @@ impl Dev {
             format!("default.replication.factor={replicas}"),
             format!("offsets.topic.replication.factor={replicas}"),
             format!("transaction.state.log.replication.factor={replicas}"),
+            format!("share.coordinator.state.topic.replication.factor={replicas}"),
             format!("min.insync.replicas={}", replicas.div_ceil(2)),
         ];
         settings.extend(self.security().into_iter().flat_map(|security| security.settings(id)));

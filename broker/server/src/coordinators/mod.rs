@@ -8,9 +8,11 @@ mod internal_topic;
 mod marker_writer;
 mod runtime;
 mod shard;
+mod share_states;
 mod transactions;
 
 pub(crate) use self::groups::{Groups, run_timers};
 pub(crate) use self::marker_writer::MarkerWriter;
 pub(crate) use self::runtime::partition_for;
+pub(crate) use self::share_states::{ShareStates, StateRequest};
 pub(crate) use self::transactions::Transactions;

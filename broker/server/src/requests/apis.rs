@@ -15,8 +15,9 @@ use super::context::{RequestContext, Session};
 use super::execute::{Handled as H, execute};
 use super::{
     Services, acls, api_versions, cluster, configs, consumer_groups, controller, coordinators,
-    current_leader, disabled, envelope, fetch, group_offsets, groups, markers, metadata, partitions,
-    permissions, produce, quotas, replicas, throttling, topics, transactions, users, voters,
+    current_leader, disabled, envelope, fetch, group_offsets, groups, log_dirs, markers, metadata,
+    partitions, permissions, produce, quotas, replicas, share_fetch, share_groups, share_offsets,
+    share_states, streams_groups, throttling, topics, transactions, users, voters,
 };
 
 /// A row of the table.
@@ -75,12 +76,13 @@ apis! {
     ListOffsets:                 All,        Never,    PerResource,               |s, c, r| partitions::list_offsets(&s.partitions, &s.cpu_pool, c, r);
     OffsetForLeaderEpoch:        All,        Never,    PerResource,               |s, c, r| H::done(partitions::offset_for_leader_epoch(&s.partitions, &c.access, r));
     DeleteRecords:               All,        Never,    PerResource,               |s, c, r| H::pending(async move { partitions::delete_records(&s.partitions, &c.access, r).await });
-    DescribeLogDirs:             All,        Never,    Cluster(DESCRIBE),         |s, _, r| H::done(partitions::describe_log_dirs(&s.partitions, &r));
+    DescribeLogDirs:             All,        Never,    Cluster(DESCRIBE),         |s, _, r| H::done(log_dirs::describe_log_dirs(&s.partitions, &s.metadata.load(), &r));
+    AlterReplicaLogDirs:         All,        Never,    Cluster(ALTER),            |s, _, r| H::done(log_dirs::alter_replica_log_dirs(&s.partitions, &r));
     DescribeReplicas:            All,        Never,    NodeOr(DESCRIBE),          |s, c, r| H::pending(async move { replicas::describe_replicas(&s, &c, r).await });
     WriteTxnMarkers:             All,        Never,    NodeOr(ALTER),             |s, _, r| markers::write_txn_markers(&s.partitions, &s.groups, r);
     DescribeProducers:           All,        Never,    PerResource,               |s, c, r| H::done(partitions::describe_producers(&s.partitions, &c.access, r));
 
-    ApiVersions:                 All,        Never,    Anyone,                    |s, c, r| H::done(api_versions::api_versions(&s.metadata.load(), s.metadata.end_offset(), s.quorum.kraft_version(), &c, &r));
+    ApiVersions:                 All,        Never,    Anyone,                    |s, c, r| H::done(api_versions::api_versions(&s.metadata.load(), s.metadata.end_offset(), s.quorum.kraft_version(), s.quorum.node_id(), &c, &r));
     Metadata:                    All,        Never,    PerResource,               metadata::metadata;
     DescribeTopicPartitions:     All,        Never,    PerResource,               |s, c, r| H::done(metadata::describe_topic_partitions(&s.metadata, &s.config, &c, &r));
     DescribeCluster:             All,        Never,    PerResource,               |s, c, r| H::done(cluster::describe_cluster(&s.quorum, &s.metadata.load(), &c, &r));
@@ -97,6 +99,7 @@ apis! {
     AlterPartitionReassignments: All,        Required, Cluster(ALTER),            |s, c, r| H::pending(async move { topics::alter_partition_reassignments(&s.controller, &c, &r).await });
     ListPartitionReassignments:  All,        Allowed,  Cluster(DESCRIBE),         |s, _, r| H::done(list_partition_reassignments(&s.metadata.load(), &r));
     UnregisterBroker:            All,        Required, Cluster(ALTER),            |s, c, r| H::pending(async move { topics::unregister_broker(&s.controller, &c, &r).await });
+    UnregisterController:        All,        Required, Cluster(ALTER),            |s, c, r| H::pending(async move { topics::unregister_controller(&s.controller, &c, &r).await });
     UpdateFeatures:              All,        Required, Cluster(ALTER),            |s, c, r| H::pending(async move { topics::update_features(&s.controller, &c, &r).await });
 
     DescribeConfigs:             All,        Never,    PerResource,               |s, c, r| H::done(configs::describe_configs(&s.metadata, &s.config, &s.levels, &c.access, r));
@@ -104,7 +107,7 @@ apis! {
     AlterConfigs:                All,        Required, PerResource,               |s, c, r| H::pending(async move { configs::alter_configs(&s.controller, &c, r).await });
     IncrementalAlterConfigs:     All,        Required, PerResource,               |s, c, r| H::pending(async move { configs::incremental_alter_configs(&s.controller, &s.config, &s.levels, &c, r).await });
 
-    FindCoordinator:             All,        Never,    PerResource,               |s, c, r| H::pending(async move { coordinators::find_coordinator(&s.groups, &s.transactions, &s.metadata, &s.fetchers, &c, r).await });
+    FindCoordinator:             All,        Never,    PerResource,               |s, c, r| H::pending(async move { coordinators::find_coordinator(&s.groups, &s.transactions, &s.share_states, &s.metadata, &s.fetchers, &c, r).await });
     JoinGroup:                   All,        Never,    Group(READ),               |s, c, r| H::pending(async move { groups::join_group(&s.groups, &c, r).await });
     SyncGroup:                   All,        Never,    Group(READ),               |s, c, r| H::pending(async move { groups::sync_group(&s.groups, &c, r).await });
     Heartbeat:                   All,        Never,    Group(READ),               |s, _, r| H::pending(async move { groups::heartbeat(&s.groups, r).await });
@@ -114,10 +117,23 @@ apis! {
     DeleteGroups:                All,        Never,    PerResource,               |s, c, r| H::pending(async move { groups::delete_groups(&s.groups, &c.access, r).await });
     ConsumerGroupHeartbeat:      All,        Never,    PerResource,               |s, c, r| H::pending(async move { consumer_groups::heartbeat(&s.groups, &c, r).await });
     ConsumerGroupDescribe:       All,        Never,    PerResource,               |s, c, r| H::done(consumer_groups::describe(&s.groups, &c.access, r));
+    ShareGroupHeartbeat:         All,        Never,    PerResource,               |s, c, r| H::pending(async move { share_groups::heartbeat(&s.groups, &c, r).await });
+    ShareGroupDescribe:          All,        Never,    PerResource,               |s, c, r| H::done(share_groups::describe(&s.groups, &c.access, r));
+    ShareFetch:                  All,        Never,    PerResource,               |s, c, r| throttling::share_fetch(c, r, move |c, r| share_fetch::share_fetch(&s.queues, s.config.load().limits.fetch_bytes_max, &c, r).map(move |r| current_leader::add_to_share_fetch(&s.quorum, &s.metadata, &c, r)));
+    ShareAcknowledge:            All,        Never,    PerResource,               |s, c, r| share_fetch::share_acknowledge(&s.queues, &c.access, &r).map(move |r| current_leader::add_to_share_acknowledge(&s.quorum, &s.metadata, &c, r));
+    DescribeShareGroupOffsets:   All,        Never,    PerResource,               |s, c, r| H::pending(async move { share_offsets::describe(&s.groups, &c.access, r).await });
+    AlterShareGroupOffsets:      All,        Never,    PerResource,               |s, c, r| H::pending(async move { share_offsets::alter(&s.groups, &c.access, r).await });
+    DeleteShareGroupOffsets:     All,        Never,    PerResource,               |s, c, r| H::pending(async move { share_offsets::delete(&s.groups, &c.access, r).await });
     OffsetCommit:                All,        Never,    Group(READ),               |s, c, r| H::pending(async move { group_offsets::offset_commit(&s.groups, &s.metadata, &c, r).await });
     TxnOffsetCommit:             All,        Never,    PerResource,               |s, c, r| H::pending(async move { group_offsets::transactional::txn_offset_commit(&s.groups, &s.transactions, &s.partitions, &s.metadata, &c, r).await });
-    OffsetFetch:                 All,        Never,    PerResource,               |s, c, r| H::pending(async move { group_offsets::offset_fetch(&s.groups, &c, r).await });
+    OffsetFetch:                 All,        Never,    PerResource,               |s, c, r| H::pending(async move { group_offsets::offset_fetch(&s.groups, &s.metadata, &c, r).await });
     OffsetDelete:                All,        Never,    Group(DELETE),             |s, c, r| H::pending(async move { group_offsets::offset_delete(&s.groups, &s.metadata, &c.access, r).await });
+
+    InitializeShareGroupState:   All,        Never,    Cluster(CLUSTER_ACTION),   |s, _, r| share_states::handle::<share_states::InitializeShareGroupStateRequest>(&s.share_states, r);
+    ReadShareGroupState:         All,        Never,    Cluster(CLUSTER_ACTION),   |s, _, r| share_states::handle::<share_states::ReadShareGroupStateRequest>(&s.share_states, r);
+    WriteShareGroupState:        All,        Never,    Cluster(CLUSTER_ACTION),   |s, _, r| share_states::handle::<share_states::WriteShareGroupStateRequest>(&s.share_states, r);
+    DeleteShareGroupState:       All,        Never,    Cluster(CLUSTER_ACTION),   |s, _, r| share_states::handle::<share_states::DeleteShareGroupStateRequest>(&s.share_states, r);
+    ReadShareGroupStateSummary:  All,        Never,    Cluster(CLUSTER_ACTION),   |s, _, r| share_states::handle::<share_states::ReadShareGroupStateSummaryRequest>(&s.share_states, r);
 
     InitProducerId:              All,        Never,    PerResource,               |s, c, r| H::pending(async move { transactions::init_producer_id(&s.transactions, &s.metadata.load(), &c, r).await });
     AddPartitionsToTxn:          All,        Never,    PerResource,               |s, c, r| transactions::add_partitions_to_txn(Arc::clone(&s.transactions), s.metadata.load(), c, r);
@@ -125,6 +141,10 @@ apis! {
     EndTxn:                      All,        Never,    PerResource,               |s, c, r| transactions::end_txn(Arc::clone(&s.transactions), c, r);
     DescribeTransactions:        All,        Never,    PerResource,               |s, c, r| H::done(transactions::describe_transactions(&s.transactions, &c.access, r));
     ListTransactions:            All,        Never,    PerResource,               |s, c, r| H::pending(async move { s.cpu_pool.clone().run(move || transactions::list_transactions(&s.transactions, &c.access, r)).await });
+
+    StreamsGroupHeartbeat:       All,        Never,    Group(READ),               |_, _, r| H::done(streams_groups::heartbeat(&r));
+    StreamsGroupDescribe:        All,        Never,    PerResource,               |_, c, r| H::done(streams_groups::describe(&c.access, r));
+    StreamsGroupTopologyDescriptionUpdate: All, Never, Group(READ),               |_, _, r| H::done(streams_groups::update_topology_description(&r));
 
     SaslHandshake:               All,        Never,    Anyone,                    |_, _, r| H::done(disabled::sasl_handshake(&r));
     SaslAuthenticate:            All,        Never,    Anyone,                    |_, _, r| H::done(disabled::sasl_authenticate(&r));

@@ -1,9 +1,12 @@
-//! FindCoordinator, for groups and transactions.
+//! FindCoordinator, for groups, transactions and the state of share groups.
 
 use std::time::Duration;
 
+use millrace_coordinator::share::state::Key;
 use millrace_metadata::acls::{Operation, Resource};
-use millrace_metadata::image::{ClusterImage, EndpointImage, GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use millrace_metadata::image::{
+    ClusterImage, EndpointImage, GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
 use millrace_partitions::Fetchers;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::find_coordinator::{
@@ -15,22 +18,26 @@ use tracing::warn;
 use super::context::RequestContext;
 use super::current_leader::wait_for_elections;
 use super::listener_view::ListenerView;
-use crate::coordinators::{Groups, Transactions};
+use crate::coordinators::{Groups, ShareStates, Transactions};
 use crate::metadata::MetadataView;
 
 /// Key types.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
 /// The first version with several keys (KIP-699).
 const FIRST_WITH_KEYS: i16 = 4;
+/// The first version with share groups (KIP-932).
+const FIRST_WITH_SHARE: i16 = 6;
 
 static UNSUPPORTED: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// FindCoordinator: the broker that leads the key's partition of `__consumer_offsets` or `__transaction_state`. The first request
-/// creates the topic (`KafkaApis.getCoordinator`).
+/// FindCoordinator: the broker that leads the key's partition of `__consumer_offsets`, `__transaction_state` or
+/// `__share_group_state`. The first request creates the topic (`KafkaApis.getCoordinator`).
 pub(super) async fn find_coordinator(
     groups: &Groups,
     transactions: &Transactions,
+    share_states: &ShareStates,
     metadata: &MetadataView,
     fetchers: &Fetchers,
     context: &RequestContext,
@@ -42,7 +49,11 @@ pub(super) async fn find_coordinator(
     let check = |key: &String| match request.key_type {
         GROUP => context.access.check(Operation::DESCRIBE, Resource::group(key)),
         TRANSACTION => context.access.check(Operation::DESCRIBE, Resource::transactional_id(key)),
-        _ => Ok(()),
+        SHARE if context.api_version >= FIRST_WITH_SHARE => {
+            context.access.check(Operation::CLUSTER_ACTION, Resource::CLUSTER)?;
+            Key::parse(key).map(drop).ok_or(ErrorCode::INVALID_REQUEST)
+        }
+        _ => Err(ErrorCode::INVALID_REQUEST),
     };
     let allowed: Vec<_> = keys.iter().map(check).collect();
     let image = metadata.load();
@@ -57,6 +68,7 @@ pub(super) async fn find_coordinator(
     let image = match request.key_type {
         GROUP if is_needed => groups.ensure_topic().await,
         TRANSACTION if is_needed && supported.is_ok() => transactions.ensure_topic().await,
+        SHARE if is_needed => share_states.ensure_topic().await,
         _ => image,
     };
     let view = ListenerView::new(&image, context);
@@ -65,7 +77,10 @@ pub(super) async fn find_coordinator(
             GROUP => leader(view, GROUP_METADATA_TOPIC, groups.partition_of(&key)),
             TRANSACTION => supported
                 .and_then(|()| leader(view, TRANSACTION_STATE_TOPIC, transactions.partition_of(&key))),
-            _ => Err(ErrorCode::INVALID_REQUEST),
+            _ => {
+                let index = Key::parse(&key).and_then(|key| share_states.partition_of(&key));
+                leader(view, SHARE_GROUP_STATE_TOPIC, index)
+            }
         });
         match found {
             Ok((node_id, endpoint)) => Coordinator {

@@ -30,7 +30,7 @@ use self::tls::Certificates;
 use crate::authorization::Authorization;
 use crate::config::{LiveConfig, ServerConfig};
 use crate::controller::{ActiveController, ControllerChannel};
-use crate::coordinators::{Groups, Transactions};
+use crate::coordinators::{Groups, ShareStates, Transactions};
 use crate::descriptors;
 use crate::http::{self, HttpState};
 use crate::lifecycle::{self, BrokerLifecycle};
@@ -39,6 +39,7 @@ use crate::metadata::{MetadataLoader, PartitionPublisher};
 use crate::metrics::Metrics;
 use crate::quotas::Quotas;
 use crate::requests::{Services, TurnedAway, answer_without_cluster, create_configured_topics};
+use crate::share::{DeadLetters, Queues};
 use crate::watchdog::WatchedDisk;
 
 pub(crate) mod maintenance;
@@ -223,6 +224,7 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
     if settings.cluster.is_broker {
         open_partitions(services).await?;
         services.metadata_tasks.spawn(lifecycle::report_disabled_features(metadata.clone()));
+        services.share_states.load();
         services.groups.load();
         services.transactions.load();
     } else {
@@ -253,6 +255,8 @@ fn http_sources(services: &Services, certificates: Certificates) -> Arc<http::So
         partitions: Arc::clone(&services.partitions),
         fetch_sessions: Arc::clone(&services.fetch_sessions),
         groups: Arc::clone(&services.groups),
+        share_states: Arc::clone(&services.share_states),
+        queues: Arc::clone(&services.queues),
         transactions: Arc::clone(&services.transactions),
         metrics: Arc::clone(&services.metrics),
         connections: Arc::clone(&services.connections),
@@ -381,8 +385,21 @@ fn open_services(
         move || view.load(),
         move || live.load().replication,
     );
-    let groups =
-        Groups::new(Arc::clone(&partitions), metadata.clone(), Arc::clone(&controller), Arc::clone(config));
+    let share_states = ShareStates::new(
+        Arc::clone(&partitions),
+        Arc::clone(&peers),
+        metadata.clone(),
+        Arc::clone(&controller),
+        Arc::clone(config),
+    );
+    let groups = Groups::new(
+        Arc::clone(&partitions),
+        Arc::clone(&share_states),
+        Arc::clone(&peers),
+        metadata.clone(),
+        Arc::clone(&controller),
+        Arc::clone(config),
+    );
     let transactions = Transactions::new(
         Arc::clone(&partitions),
         Arc::clone(&groups),
@@ -393,6 +410,22 @@ fn open_services(
     );
     // Leave one thread for small requests.
     let cpu_threads = Handle::current().metrics().num_workers().saturating_sub(1).max(1);
+    let cpu_pool = CpuPool::new(cpu_threads);
+    let dead_letters = DeadLetters::new(
+        Arc::clone(&partitions),
+        Arc::clone(&peers),
+        metadata.clone(),
+        Arc::clone(&controller),
+        Arc::clone(config),
+        cpu_pool.clone(),
+    );
+    let queues = Queues::new(
+        Arc::clone(&partitions),
+        Arc::clone(&share_states),
+        dead_letters,
+        metadata.clone(),
+        Arc::clone(config),
+    );
     Ok(Arc::new(Services {
         fetch_sessions: Arc::new(FetchSessions::new(
             limits.fetch_sessions_max,
@@ -403,7 +436,8 @@ fn open_services(
             .map(|authorizer| Arc::new(Authorization::new(authorizer, metadata.clone()))),
         quotas: Arc::new(Quotas::new(&settings, metadata.clone(), Arc::clone(&metrics))),
         turned_away: TurnedAway::default(),
-        cpu_pool: CpuPool::new(cpu_threads),
+        cpu_pool,
+        queues,
         lifecycle: Arc::new(lifecycle),
         fetchers: Arc::new(fetchers),
         config: Arc::clone(config),
@@ -415,6 +449,7 @@ fn open_services(
         peers,
         partitions,
         groups,
+        share_states,
         transactions,
         levels,
         metrics,
@@ -567,8 +602,10 @@ async fn stop(services: &Services, tasks: TaskTracker, maintenance: Tasks) -> an
     info!("stopping");
     services.metrics.set_ready(false);
     services.partitions.wake_all();
+    services.queues.close();
     services.groups.close();
     services.transactions.close();
+    services.share_states.close();
     services.quotas.close();
     tasks.close();
     if tokio::time::timeout(DRAIN_MAX, tasks.wait()).await.is_err() {

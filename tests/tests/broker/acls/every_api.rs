@@ -168,8 +168,17 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::DescribeLogDirs => {
             c.send(
                 if version < 3 { OMITS } else { CLUSTER },
-                new!(describe_log_dirs::DescribeLogDirsRequest { topics: None }),
+                new!(describe_log_dirs_v5::DescribeLogDirsRequest { topics: None }),
             );
+        }
+        ApiKey::AlterReplicaLogDirs => {
+            let topics = vec![new!(alter_replica_log_dirs::AlterReplicaLogDirTopic {
+                name: n(),
+                partitions: vec![0]
+            })];
+            let dir =
+                new!(alter_replica_log_dirs::AlterReplicaLogDir { path: text("/other"), topics: topics });
+            c.send(CLUSTER, new!(alter_replica_log_dirs::AlterReplicaLogDirsRequest { dirs: vec![dir] }));
         }
         ApiKey::DescribeReplicas => {
             let replica = new!(describe_replicas::DescribeReplicasRequestReplica { topic_id: id });
@@ -287,9 +296,9 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
             }
         }
         ApiKey::FindCoordinator => {
-            for (error, key_type) in
-                [(GROUP, 0), (TRANSACTION, 1)].into_iter().take(if version == 0 { 1 } else { 2 })
-            {
+            // With the first version of each type of key.
+            let types = [(GROUP, 0, 0), (TRANSACTION, 1, 1), (CLUSTER, 2, 6)];
+            for (error, key_type, _) in types.into_iter().filter(|(.., first)| version >= *first) {
                 let (key, coordinator_keys) =
                     if version < 4 { (n(), Vec::new()) } else { (text(""), vec![n()]) };
                 c.send(
@@ -339,20 +348,150 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
             GROUP,
             new!(consumer_group_describe::ConsumerGroupDescribeRequest { group_ids: vec![n()] }),
         ),
-        ApiKey::DeleteGroups => {
-            c.send(GROUP, new!(delete_groups::DeleteGroupsRequest { groups_names: vec![n()] }))
+        ApiKey::ShareGroupHeartbeat => c.send(
+            GROUP,
+            new!(share_group_heartbeat::ShareGroupHeartbeatRequest {
+                group_id: n(),
+                member_id: text("member"),
+                subscribed_topic_names: Some(vec![n()]),
+            }),
+        ),
+        ApiKey::ShareFetch => {
+            let topic = new!(share_fetch::FetchTopic { topic_id: id, partitions: vec![Default::default()] });
+            let (group, member) = (Some(n()), Some(text("member")));
+            c.send(
+                GROUP,
+                new!(share_fetch::ShareFetchRequest {
+                    group_id: group,
+                    member_id: member,
+                    topics: vec![topic]
+                }),
+            );
         }
-        ApiKey::OffsetCommit => c.send(GROUP, commit(name, &[name], 0)),
+        ApiKey::ShareAcknowledge => c.send(
+            GROUP,
+            new!(share_acknowledge::ShareAcknowledgeRequest {
+                group_id: Some(n()),
+                member_id: Some(text("member")),
+                share_session_epoch: 1,
+            }),
+        ),
+        ApiKey::ShareGroupDescribe => {
+            c.send(GROUP, new!(share_group_describe::ShareGroupDescribeRequest { group_ids: vec![n()] }));
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            let group = new!(describe_share_group_offsets::DescribeShareGroupOffsetsRequestGroup {
+                group_id: n(),
+                topics: None
+            });
+            c.send(
+                GROUP,
+                new!(describe_share_group_offsets::DescribeShareGroupOffsetsRequest { groups: vec![group] }),
+            );
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            c.send(GROUP, new!(alter_share_group_offsets::AlterShareGroupOffsetsRequest { group_id: n() }));
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            c.send(GROUP, new!(delete_share_group_offsets::DeleteShareGroupOffsetsRequest { group_id: n() }));
+        }
+        ApiKey::DeleteGroups => {
+            c.send(GROUP, new!(delete_groups_v3::DeleteGroupsRequest { groups_names: vec![n()] }))
+        }
+        ApiKey::StreamsGroupHeartbeat => {
+            c.send(GROUP, new!(streams_group_heartbeat::StreamsGroupHeartbeatRequest { group_id: n() }))
+        }
+        ApiKey::StreamsGroupDescribe => {
+            c.send(GROUP, new!(streams_group_describe::StreamsGroupDescribeRequest { group_ids: vec![n()] }))
+        }
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => c.send(
+            GROUP,
+            new!(streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest {
+                group_id: n()
+            }),
+        ),
+        ApiKey::OffsetCommit => {
+            let partitions = vec![Default::default()];
+            let topic =
+                m::offset_commit_v10::OffsetCommitRequestTopic { name: n(), topic_id: id, partitions };
+            c.send(
+                GROUP,
+                new!(offset_commit_v10::OffsetCommitRequest { group_id: n(), topics: vec![topic] }),
+            );
+        }
         ApiKey::TxnOffsetCommit => {
             let partitions = vec![Default::default()];
-            let topic = m::txn_offset_commit::TxnOffsetCommitRequestTopic { name: n(), partitions };
+            let topic =
+                m::txn_offset_commit_v6::TxnOffsetCommitRequestTopic { name: n(), topic_id: id, partitions };
             c.send(
                 TRANSACTION,
-                new!(txn_offset_commit::TxnOffsetCommitRequest {
+                new!(txn_offset_commit_v6::TxnOffsetCommitRequest {
                     transactional_id: n(),
                     group_id: n(),
                     topics: vec![topic]
                 }),
+            );
+        }
+        ApiKey::InitializeShareGroupState => {
+            let topic = m::initialize_share_group_state::InitializeStateData {
+                topic_id: id,
+                partitions: vec![Default::default()],
+            };
+            c.send(
+                CLUSTER,
+                m::initialize_share_group_state::InitializeShareGroupStateRequest {
+                    group_id: n(),
+                    topics: vec![topic],
+                },
+            );
+        }
+        ApiKey::ReadShareGroupState => {
+            let topic = m::read_share_group_state::ReadStateData {
+                topic_id: id,
+                partitions: vec![Default::default()],
+            };
+            c.send(
+                CLUSTER,
+                m::read_share_group_state::ReadShareGroupStateRequest { group_id: n(), topics: vec![topic] },
+            );
+        }
+        ApiKey::WriteShareGroupState => {
+            let topic = m::write_share_group_state::WriteStateData {
+                topic_id: id,
+                partitions: vec![Default::default()],
+            };
+            c.send(
+                CLUSTER,
+                m::write_share_group_state::WriteShareGroupStateRequest {
+                    group_id: n(),
+                    topics: vec![topic],
+                },
+            );
+        }
+        ApiKey::DeleteShareGroupState => {
+            let topic = m::delete_share_group_state::DeleteStateData {
+                topic_id: id,
+                partitions: vec![Default::default()],
+            };
+            c.send(
+                CLUSTER,
+                m::delete_share_group_state::DeleteShareGroupStateRequest {
+                    group_id: n(),
+                    topics: vec![topic],
+                },
+            );
+        }
+        ApiKey::ReadShareGroupStateSummary => {
+            let topic = m::read_share_group_state_summary::ReadStateSummaryData {
+                topic_id: id,
+                partitions: vec![Default::default()],
+            };
+            c.send(
+                CLUSTER,
+                m::read_share_group_state_summary::ReadShareGroupStateSummaryRequest {
+                    group_id: n(),
+                    topics: vec![topic],
+                },
             );
         }
         ApiKey::WriteTxnMarkers => {
@@ -369,8 +508,8 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
             );
         }
         ApiKey::OffsetFetch => {
-            let group = new!(offset_fetch::OffsetFetchRequestGroup { group_id: n(), topics: None });
-            c.send(GROUP, new!(offset_fetch::OffsetFetchRequest { groups: vec![group] }));
+            let group = new!(offset_fetch_v10::OffsetFetchRequestGroup { group_id: n(), topics: None });
+            c.send(GROUP, new!(offset_fetch_v10::OffsetFetchRequest { groups: vec![group] }));
         }
         ApiKey::OffsetDelete => {
             let topic = new!(offset_delete::OffsetDeleteRequestTopic {
@@ -416,10 +555,13 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::Envelope => {
             c.send(CLUSTER, envelope(&m::describe_quorum::DescribeQuorumRequest::default(), 0))
         }
+        ApiKey::UnregisterController => {
+            c.send(CLUSTER, new!(unregister_controller::UnregisterControllerRequest { controller_id: 7 }))
+        }
         ApiKey::UnregisterBroker => {
             c.send(CLUSTER, new!(unregister_broker::UnregisterBrokerRequest { broker_id: 1 }))
         }
-        ApiKey::AddRaftVoter => c.send(CLUSTER, new!(add_raft_voter::AddRaftVoterRequest {})),
+        ApiKey::AddRaftVoter => c.send(CLUSTER, new!(add_raft_voter_v1::AddRaftVoterRequest {})),
         ApiKey::AllocateProducerIds => {
             c.send(CLUSTER, new!(allocate_producer_ids::AllocateProducerIdsRequest {}))
         }
@@ -431,7 +573,7 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
             c.send(CLUSTER, new!(assign_replicas_to_dirs::AssignReplicasToDirsRequest {}))
         }
         ApiKey::BeginQuorumEpoch => c.send(CLUSTER, new!(begin_quorum_epoch::BeginQuorumEpochRequest {})),
-        ApiKey::BrokerHeartbeat => c.send(CLUSTER, new!(broker_heartbeat::BrokerHeartbeatRequest {})),
+        ApiKey::BrokerHeartbeat => c.send(CLUSTER, new!(broker_heartbeat_v2::BrokerHeartbeatRequest {})),
         ApiKey::BrokerRegistration => {
             c.send(CLUSTER, new!(broker_registration::BrokerRegistrationRequest {}))
         }
@@ -495,7 +637,7 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
             new!(describe_transactions::DescribeTransactionsRequest { transactional_ids: vec![n()] }),
         ),
         ApiKey::ListTransactions => c.send(OMITS, new!(list_transactions::ListTransactionsRequest {})),
-        ApiKey::ApiVersions => c.send(OPEN, new!(api_versions::ApiVersionsRequest {})),
+        ApiKey::ApiVersions => c.send(OPEN, new!(api_versions_v5::ApiVersionsRequest {})),
         ApiKey::SaslHandshake => c.send(OPEN, new!(sasl_handshake::SaslHandshakeRequest {})),
         ApiKey::SaslAuthenticate => c.send(OPEN, new!(sasl_authenticate::SaslAuthenticateRequest {})),
         ApiKey::CreateDelegationToken => {

@@ -124,6 +124,8 @@ fn replay<S: CoordinatorShard>(
     let buffer_bytes = S::settings(coordinator.context()).load_buffer_bytes;
     // Changes that an earlier coordinator has acknowledged may be above this leader's high watermark.
     while next < partition.upper_bound(FetchIsolation::LogEnd) && coordinator.is_loading(leader_epoch) {
+        // A flipped bit would change the state unnoticed. Known damage fails the read until it is repaired.
+        partition.verify(next, buffer_bytes);
         let Some(range) = partition.read(next, buffer_bytes, true, FetchIsolation::LogEnd)? else {
             break;
         };

@@ -19,6 +19,7 @@ use millrace_metadata::image::ClusterImage;
 use millrace_partitions::{OffsetAndEpoch, Partitions};
 use millrace_protocol::{ErrorCode, Uuid};
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use self::coordinator::Coordinator;
 use self::timers::Wakeup;
@@ -69,9 +70,12 @@ impl<S: CoordinatorShard> Runtime<S> {
     /// # Errors
     /// `NOT_COORDINATOR`, `COORDINATOR_LOAD_IN_PROGRESS`.
     pub(super) async fn handle(&self, key: &str, input: S::Input) -> Result<S::Reply, ErrorCode> {
-        let reply = self.coordinator(key)?.handle(input)?;
-        // The sender is dropped only if the shard is unloaded.
-        reply.await.map_err(|_| ErrorCode::NOT_COORDINATOR)
+        self.start(key, input)?.await.map_err(|_| ErrorCode::NOT_COORDINATOR)
+    }
+
+    /// As [`Runtime::handle`], without waiting. The sender is dropped only if the shard is unloaded.
+    pub(super) fn start(&self, key: &str, input: S::Input) -> Result<oneshot::Receiver<S::Reply>, ErrorCode> {
+        self.coordinator(key)?.handle(input)
     }
 
     /// As [`Runtime::handle`], for a function of the shard whose records belong to a transaction. They must be atomic: if the
@@ -130,6 +134,10 @@ impl<S: CoordinatorShard> Runtime<S> {
     ) -> impl Iterator<Item = Result<T, ErrorCode>> {
         let results = self.coordinators().into_iter().map(move |coordinator| coordinator.read(&mut read));
         results.filter(|result| !matches!(result, Err(ErrorCode::NOT_COORDINATOR)))
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
     }
 
     pub(super) fn has_topic(&self) -> bool {
