@@ -1,5 +1,5 @@
-//! Brokers lose nothing while random faults hit them and clients in four languages produce and consume, and tellers
-//! make transfers in transactions.
+//! Brokers lose nothing while random faults hit them and clients in four languages produce and consume, tellers
+//! make transfers in transactions, and a share group works through a queue.
 //!
 //! The plan of faults comes from a seed, which is printed. Settings: `MILLRACE_FAULTS_SEED`, `MILLRACE_FAULTS_SECONDS` (30), and
 //! `MILLRACE_FAULTS_NONE=1` for a run without faults, in which Jepsen once found lost records (Bufstream 0.1.0). `make soak` runs
@@ -15,6 +15,7 @@ use fastrand::Rng;
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::messages::metadata::MetadataResponsePartition;
 use millrace_tests::bank::{BALANCES, Bank, JOURNAL};
+use millrace_tests::jobs::{JOBS, Jobs};
 use millrace_tests::{metric, until_within};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
@@ -31,6 +32,7 @@ use super::{GROUP, PARTITIONS, RECOVERY_MAX, SETTINGS, TOPIC, check_clients, com
 
 const OFFSETS: &str = "__consumer_offsets";
 const TRANSACTIONS: &str = "__transaction_state";
+const SHARE_STATES: &str = "__share_group_state";
 /// Their records change all the time, and each replica compacts them on its own.
 const CHANGING: [&str; 3] = [OFFSETS, TRANSACTIONS, BALANCES];
 const RACKS: [&str; 3] = ["a", "b", "c"];
@@ -96,7 +98,8 @@ struct Test {
     clients: Vec<Client>,
     keys: KeyWriter,
     bank: Bank,
-    /// Runs the bank.
+    jobs: Jobs,
+    /// Runs the bank and the jobs.
     runtime: Runtime,
     brokers: Brokers,
     target: Target,
@@ -118,6 +121,7 @@ impl Test {
                 "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector".to_owned(),
             );
             settings.push("transaction.state.log.num.partitions=5".to_owned());
+            settings.push("share.coordinator.state.topic.num.partitions=1".to_owned());
             settings.extend(is_synced.then(|| "log.flush.interval.messages=1".to_owned()));
             settings.extend(security.iter().flat_map(|security| security.settings(id)));
             settings
@@ -133,6 +137,7 @@ impl Test {
             (BULK, topics::BULK_PARTITIONS, topics::BULK_CONFIGS),
             (JOURNAL, 2, &[("segment.ms", "3000")]),
             (BALANCES, 1, topics::COMPACTED_CONFIGS),
+            (JOBS, 1, &[("segment.ms", "3000")]),
         ] {
             let replicas = (0..partitions).map(|first| [0, 1, 2].map(|next| (first + next) % count + 1));
             brokers.create_topic(topic, &replicas.collect::<Vec<_>>(), configs);
@@ -142,10 +147,12 @@ impl Test {
         let keys = KeyWriter::start(target.producer_config());
         let runtime = Runtime::new().unwrap();
         let bank = runtime.block_on(async { Bank::open(|| target.producer_config().client, Rng::new()) });
+        let jobs = runtime.block_on(Jobs::start(|| target.producer_config().client, Rng::new()));
         let mut test = Self {
             clients,
             keys,
             bank,
+            jobs,
             runtime,
             brokers,
             target,
@@ -213,7 +220,7 @@ impl Test {
                     &mut Rng::with_seed(seed),
                     data,
                     &backup(id),
-                    &[TOPIC, COMPACTED, BULK, OFFSETS, TRANSACTIONS],
+                    &[TOPIC, COMPACTED, BULK, OFFSETS, TRANSACTIONS, SHARE_STATES],
                 );
                 // The broker takes the files that it finds for durable, also in a later power loss.
                 self.brokers.disk(id).sync();
@@ -295,13 +302,18 @@ impl Test {
     fn finish(mut self) {
         self.wait_recovered();
         wait_repaired(&mut self.brokers, self.keys.settled(), self.bulk_records);
-        let Self { clients, keys, bank, runtime, mut brokers, target, security, bulk_records, .. } = self;
+        let Self { clients, keys, bank, jobs, runtime, mut brokers, target, security, bulk_records, .. } =
+            self;
         let settled = keys.settled();
         keys.stop();
         bank.close();
+        jobs.close();
         check_clients(clients, &target);
         let audit = runtime.block_on(async { tokio::time::timeout(RECOVERY_MAX, bank.audit()).await });
         println!("{} transfers, each whole and once", audit.expect("a transaction does not end"));
+        let audit = runtime.block_on(async { tokio::time::timeout(RECOVERY_MAX, jobs.audit()).await });
+        let (jobs, dead_letters) = audit.expect("the share group does not finish its jobs");
+        println!("{jobs} jobs finished, {dead_letters} of them with a dead letter");
         wait_repaired(&mut brokers, settled, bulk_records);
         // Without clients, they come to rest.
         wait_for(&mut brokers, "the replicas agree on groups, transactions and balances", |brokers| {
@@ -346,6 +358,8 @@ fn wait_repaired(brokers: &mut Brokers, settled: Settled, bulk_records: i64) {
                 }
                 compare_bytes(copies, &(start..committed.end))
             }
+            // A long run prunes it.
+            SHARE_STATES => compare_bytes(copies, &committed),
             _ => compare_bytes(copies, &(0..committed.end)),
         })
     });

@@ -15,11 +15,13 @@ pub(super) const METADATA: &str = "__cluster_metadata-0";
 /// The latest value of each key that is not deleted.
 pub(super) type Table = BTreeMap<Bytes, Bytes>;
 
-/// What the log cleaner may do to a partition.
+/// What the log cleaner or a coordinator may do to a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cleanup {
     Nothing,
     Compact,
+    /// Each replica may start at another offset.
+    Prune,
 }
 
 /// The batches of a replica, or its first damage.
@@ -93,6 +95,7 @@ pub(super) fn compare_replicas(
         let compared = match cleanup {
             Cleanup::Nothing => compare_bytes(previous, log),
             Cleanup::Compact => compare_compacted(previous, log),
+            Cleanup::Prune => compare_pruned(previous, log),
         };
         compared
             .map_err(|difference| format!("{partition} differs on the brokers {brokers:?}: {difference}"))?;
@@ -123,6 +126,13 @@ fn compare_bytes(one: &[Batch], other: &[Batch]) -> Result<(), String> {
         Some((one, other)) => Err(format!("{:?} / {:?}", one.header, other.header)),
         None => compare_ends(one, other),
     }
+}
+
+fn compare_pruned(one: &[Batch], other: &[Batch]) -> Result<(), String> {
+    let start =
+        [one, other].map(|log| log.first().map(|first| first.header.base_offset)).into_iter().max().flatten();
+    let skipped = |log: &[Batch]| log.partition_point(|batch| Some(batch.header.base_offset) < start);
+    compare_bytes(&one[skipped(one)..], &other[skipped(other)..])
 }
 
 fn compare_compacted(one: &[Batch], other: &[Batch]) -> Result<(), String> {

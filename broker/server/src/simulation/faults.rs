@@ -330,7 +330,8 @@ impl<'a> Injector<'a> {
         let read =
             consumed.iter().find(|(each, _)| each.to_string() == partition).map(|(_, values)| values.len());
         let is_unread = read.is_some_and(|read| stored.batch.header.next_offset() > read as i64)
-            || partition.starts_with(millrace_tests::bank::PREFIX);
+            || partition.starts_with(millrace_tests::bank::PREFIX)
+            || partition.contains(millrace_tests::jobs::JOBS);
         let field = if is_unread { Field::Records } else { self.random.choice(Field::ALL).unwrap() };
         let byte = stored.position + self.random.usize(field.bytes(stored.batch.bytes.len()));
         self.cluster.network.log(&format!("damage {field:?} of offset {}", stored.batch.header.base_offset));

@@ -27,6 +27,7 @@ use std::time::Duration;
 
 use millrace_client::{Admin, Client, FeatureChange, NewTopic, TopicPartition};
 use millrace_tests::bank::{self, Bank};
+use millrace_tests::jobs::{JOBS, Jobs};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
@@ -56,7 +57,7 @@ const SETTINGS: [&str; 4] = [
 ];
 
 /// The partitions during random faults.
-const PARTITIONS: [(&str, Cleanup); 8] = [
+const PARTITIONS: [(&str, Cleanup); 11] = [
     ("t-0", Cleanup::Nothing),
     ("t-1", Cleanup::Nothing),
     ("keys-0", Cleanup::Compact),
@@ -65,6 +66,9 @@ const PARTITIONS: [(&str, Cleanup); 8] = [
     ("bank-journal-1", Cleanup::Nothing),
     ("bank-balances-0", Cleanup::Compact),
     ("__transaction_state-0", Cleanup::Compact),
+    ("jobs-0", Cleanup::Nothing),
+    ("dlq.jobs-0", Cleanup::Nothing),
+    ("__share_group_state-0", Cleanup::Prune),
 ];
 
 #[test]
@@ -78,7 +82,14 @@ async fn random_faults(seed: u64) {
     let (flushes, has_low_limits) = (random.u32(..4) == 0, random.bool());
     let mut settings =
         [&SETTINGS[..], &["log.scan.interval.ms=4000", "log.cleaner.backoff.ms=1000"]].concat();
-    settings.push("transaction.state.log.num.partitions=1");
+    settings
+        .extend(["transaction.state.log.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"]);
+    if random.bool() {
+        settings.extend([
+            "share.coordinator.snapshot.update.records.per.snapshot=5",
+            "share.coordinator.state.topic.prune.interval.ms=1500",
+        ]);
+    }
     if flushes {
         settings.push("log.flush.interval.messages=1");
     }
@@ -110,6 +121,7 @@ async fn random_faults(seed: u64) {
     };
     create_with(&admin, topic("t", 2), &[&segments]).await;
     create_with(&admin, topic(bank::JOURNAL, 2), &[&segments]).await;
+    create_with(&admin, topic(JOBS, 1), &[&segments]).await;
     for name in ["keys", bank::BALANCES] {
         create_with(&admin, topic(name, 1), &[&topic::COMPACTED[1..], &[&segments]].concat()).await;
     }
@@ -118,6 +130,7 @@ async fn random_faults(seed: u64) {
         let level = [("transaction.version".to_owned(), 1)];
         admin.update_features(&level, FeatureChange::SafeDowngrade, false).await.unwrap();
     }
+    let jobs = Jobs::start(|| cluster.client(), random.fork()).await;
     let bank = Bank::open(|| cluster.client(), random.fork());
     let leaders = Arc::new(Mutex::new(Leaders::default()));
     let mut watchers = JoinSet::new();
@@ -142,6 +155,7 @@ async fn random_faults(seed: u64) {
 
     Injector::new(&mut cluster, &leaders, &consumed, flushes).inject(&kinds, end).await;
     bank.close();
+    jobs.close();
 
     let mut waits_for = "the producers";
     let recovery = async {
@@ -157,6 +171,8 @@ async fn random_faults(seed: u64) {
         commits.await.unwrap();
         waits_for = "the transactions";
         bank.audit().await;
+        waits_for = "the share group";
+        jobs.audit().await;
         waits_for = "the in-sync replicas";
         until(async || leaders.lock().are_in_sync(3, 3).then_some(())).await;
         (produced, table)
