@@ -1,5 +1,5 @@
-//! Async Kafka client: [`Client`], [`Admin`], [`Producer`], [`TransactionalProducer`] and [`Consumer`].
-//! Connects to any Kafka-compatible broker. Brokers use only [`net`].
+//! Async Kafka client: [`Client`], [`Admin`], [`Producer`], [`TransactionalProducer`], [`Consumer`] and
+//! [`ShareConsumer`]. Connects to any Kafka-compatible broker. Brokers use only [`net`].
 
 mod admin;
 mod backoff;
@@ -13,6 +13,7 @@ pub mod escape;
 mod group_protocol;
 pub mod net;
 mod producer;
+mod share_consumer;
 pub mod text;
 mod topic_partition;
 
@@ -21,14 +22,17 @@ pub use admin::{
     OpenTransaction, Placement, QuotaEntity, QuotaMatch, Sizes, TransactionDescription, TransactionListing,
     plan_drain, plan_moves, plan_rebalance, types::*,
 };
+pub use admin::{Compared, Comparison, Difference, plan_migration};
+pub use admin::{ShareGroupOffsets, ShareOffset};
 pub use backoff::Backoff;
 pub use client::{Client, Target};
 pub use cluster::{BrokerNode, ClusterView, PartitionView, TopicScope, TopicView};
 pub use cluster_ids::check_one_cluster;
-pub use config::{ClientConfig, ConsumerConfig, ProducerConfig};
+pub use config::{ClientConfig, ConsumerConfig, ProducerConfig, ShareConsumerConfig};
 pub use consumer::{Consumer, ConsumerRecord, FetchedBatch, Rebalance, TopicFilter};
 pub use error::ClientError;
 pub use millrace_protocol::records::{Header, TimestampType};
 pub use net::ApiVersionTable;
 pub use producer::{Delivery, Producer, Record, RecordMetadata, TransactionalProducer, partition_for_key};
+pub use share_consumer::{AcknowledgeType, ShareConsumer, ShareRecord};
 pub use topic_partition::{CommittedOffset, IsolationLevel, TopicPartition};

@@ -24,6 +24,7 @@ pub(crate) mod failure;
 pub(crate) mod groups;
 mod health;
 mod logs;
+mod migrate;
 mod offsets;
 mod passwords;
 pub(crate) mod payload;
@@ -75,10 +76,11 @@ pub enum CliCommand {
         "millrace consume orders --from-beginning",
         "millrace consume orders --from 90m --until-end --verbose",
         "millrace consume orders --group billing",
+        "millrace consume jobs --queue workers",
         "millrace consume orders:0 --from -10 --count 10 --format '%o %k %v\\n'",
     ])]
     Consume(Connected<consume::ConsumeArgs>),
-    /// List consumer groups, show their lag, reset their offsets
+    /// List consumer groups and queues, show their lag, reset their offsets
     #[command(aliases = ["group", "consumer-groups"])]
     #[command(after_help = examples!["millrace groups list", "millrace groups describe billing --watch"])]
     Groups(Connected<groups::GroupsArgs>),
@@ -86,7 +88,7 @@ pub enum CliCommand {
     #[command(alias = "transaction")]
     #[command(after_help = examples!["millrace transactions", "millrace transactions abort orders:3"])]
     Transactions(Connected<transactions::TransactionsArgs>),
-    /// Explain, show and change the settings of topics and brokers
+    /// Explain, show and change the settings of topics, groups and brokers
     #[command(alias = "configs")]
     #[command(after_help = examples![
         "millrace config explain retention.ms",
@@ -100,6 +102,9 @@ pub enum CliCommand {
     #[command(alias = "brokers")]
     #[command(after_help = examples!["millrace cluster", "millrace cluster health", "millrace cluster rebalance", "millrace cluster drain 3"])]
     Cluster(Connected<cluster::ClusterArgs>),
+    /// Move a running cluster from Apache Kafka to Millrace, or back
+    #[command(after_help = examples!["millrace migrate check -b kafka:9092", "millrace migrate -b kafka:9092 --throttle 50m"])]
+    Migrate(Connected<migrate::MigrateArgs>),
     /// Manage the users of a cluster
     #[command(alias = "user")]
     #[command(after_help = examples!["millrace users list"])]
@@ -204,6 +209,7 @@ impl CliCommand {
             Self::Config(command) => command.run(io, |_| RetryLimit::Call, config::run),
             Self::Offsets(command) => command.run(io, |_| RetryLimit::Read, offsets::run),
             Self::Cluster(command) => command.run(io, cluster::ClusterArgs::retry_limit, cluster::run),
+            Self::Migrate(command) => command.run(io, |_| RetryLimit::Call, migrate::run),
             Self::Users(command) => command.run(io, |_| RetryLimit::Call, users::run),
             Self::Apply { options } => report(io, &OutputArgs::default(), |_| Err(apply::run(&options))),
             Self::Logs(args) => report(io, &args.output, |screen| logs::run(&args, screen)),

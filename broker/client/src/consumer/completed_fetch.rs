@@ -61,6 +61,28 @@ impl FetchedBatch {
         self.body.header.next_offset()
     }
 
+    /// The records as slices of the response. Ends after the first error.
+    pub(crate) fn into_records(self) -> impl Iterator<Item = Result<ConsumerRecord, RecordsError>> {
+        let (leader_epoch, timestamp_type) =
+            (self.leader_epoch(), self.body.header.attributes.timestamp_type());
+        let Self { partition, body, first_offset } = self;
+        let records = body.into_records();
+        let records =
+            records.filter(move |record| record.as_ref().map_or(true, |it| it.offset >= first_offset));
+        records.map(move |record| {
+            record.map(|record| ConsumerRecord {
+                partition: partition.clone(),
+                offset: record.offset,
+                timestamp_ms: record.timestamp_ms,
+                timestamp_type,
+                leader_epoch,
+                key: record.key,
+                value: record.value,
+                headers: record.headers,
+            })
+        })
+    }
+
     pub(super) fn leader_epoch(&self) -> Option<i32> {
         Some(self.body.header.leader_epoch).filter(|epoch| *epoch >= 0)
     }
@@ -140,7 +162,7 @@ impl CompletedFetch {
 
     /// Whether a batch is a control batch or belongs to an aborted transaction. Every batch has to be checked
     /// in order, because the markers end the transactions.
-    fn is_skipped(&mut self, batch: &Batch) -> Result<bool, RecordsError> {
+    pub(crate) fn is_skipped(&mut self, batch: &Batch) -> Result<bool, RecordsError> {
         let (header, producer) = (batch.header, batch.header.producer_id);
         let has_started =
             |transaction: &mut AbortedTransaction| transaction.first_offset <= header.last_offset();

@@ -4,6 +4,8 @@ use millrace_tests::{MixedCluster, local_address, paths};
 
 use super::{Client, KAFKA, MILLRACE, SETTINGS};
 
+mod commands;
+
 const TRANSACTIONS: &str = "__transaction_state";
 const GROUPS: &str = "__consumer_offsets";
 
