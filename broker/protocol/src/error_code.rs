@@ -216,6 +216,9 @@ error_codes! {
     131 STREAMS_INVALID_TOPOLOGY_EPOCH false "The supplied topology epoch is invalid.";
     132 STREAMS_TOPOLOGY_FENCED false "The supplied topology epoch is outdated.";
     133 SHARE_SESSION_LIMIT_REACHED true "The limit of share sessions has been reached.";
+    134 GROUP_DELETION_FAILED false "The group could not be deleted.";
+    135 STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED false "The description of the topology could not be stored.";
+    136 CONTROLLER_ID_NOT_REGISTERED false "The given controller ID was not registered.";
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ pub mod header;
 pub mod message;
 pub mod messages;
 pub mod records;
+mod streams_key;
 pub mod wire;
 
 #[cfg(test)]
@@ -15,4 +16,5 @@ mod tests;
 pub use api_key::ApiKey;
 pub use error_code::ErrorCode;
 pub use message::{LogRecord, Message, Request, VersionRange, decode_from_bytes, encode_to_bytes};
+pub use streams_key::StreamsKey;
 pub use wire::Uuid;

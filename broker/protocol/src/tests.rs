@@ -21,19 +21,30 @@ use crate::wire::arbitrary::{Arbitrary, Entropy};
 const CASES: u32 = 128;
 const ENTROPY_BYTES_MAX: usize = 600;
 
-/// Versions that the crate does not have, because Kafka 4 removed them or 4.2 added them. The golden files cover them.
-const MISSING: [(&str, VersionRange); 6] = [
-    ("ProduceRequest", VersionRange { first: 0, last: 2 }),
-    ("ProduceResponse", VersionRange { first: 0, last: 2 }),
-    ("FetchRequest", VersionRange { first: 0, last: 3 }),
-    ("FetchResponse", VersionRange { first: 0, last: 3 }),
-    ("WriteTxnMarkersRequest", VersionRange { first: 2, last: 2 }),
-    ("WriteTxnMarkersResponse", VersionRange { first: 2, last: 2 }),
+/// Versions that the crate does not have, because Kafka 4 removed them or a release after 4.1 added them. The golden files cover
+/// them. A name without `Request` or `Response` means both.
+const MISSING: [(&str, &[i16]); 17] = [
+    ("Produce", &[0, 1, 2]),
+    ("Fetch", &[0, 1, 2, 3]),
+    ("ListOffsets", &[11]),
+    ("OffsetCommitRequest", &[10]),
+    ("OffsetFetchRequest", &[10]),
+    ("ApiVersions", &[5]),
+    ("WriteTxnMarkers", &[2]),
+    ("TxnOffsetCommit", &[6]),
+    ("DescribeLogDirs", &[5]),
+    ("DeleteGroups", &[3]),
+    ("BrokerHeartbeat", &[2]),
+    ("ShareFetch", &[2]),
+    ("ShareAcknowledge", &[2]),
+    ("AddRaftVoter", &[1]),
+    ("WriteShareGroupState", &[1]),
+    ("ReadShareGroupStateSummary", &[1]),
+    ("DescribeShareGroupOffsets", &[1]),
 ];
 
-/// Versions that are unstable in Kafka 4.1 (`latestVersionUnstable`). The crate has only their responses.
-const UNSTABLE: [(&str, i16); 3] =
-    [("OffsetCommitResponse", 10), ("OffsetFetchResponse", 10), ("InitProducerIdResponse", 6)];
+/// Versions that are unstable in Kafka (`latestVersionUnstable`). The crate has only their responses.
+const UNSTABLE: [(&str, i16); 1] = [("InitProducerIdResponse", 6)];
 
 /// Messages with a field that is null here and empty in the crate, in versions without the field. The encoding is the same.
 const NULL_WHERE_ABSENT: [(&str, VersionRange); 4] = [
@@ -197,7 +208,18 @@ macro_rules! apis {
     };
 }
 
-for_each_api!(apis);
+/// Passes the APIs that the crate has to `apis!`. It lacks those of Streams groups, and UnregisterController.
+macro_rules! common_apis {
+    ([$($kept:tt)*] $name:ident = 88, $module:ident :: $request:ident; $($rest:tt)*) => { common_apis! { [$($kept)*] $($rest)* } };
+    ([$($kept:tt)*] $name:ident = 89, $module:ident :: $request:ident; $($rest:tt)*) => { common_apis! { [$($kept)*] $($rest)* } };
+    ([$($kept:tt)*] $name:ident = 93, $($rest:tt)*) => { apis! { $($kept)* } };
+    ([$($kept:tt)*] $name:ident = $number:literal, $module:ident :: $request:ident; $($rest:tt)*) => {
+        common_apis! { [$($kept)* $name = $number, $module::$request;] $($rest)* }
+    };
+    ($($rows:tt)*) => { common_apis! { [] $($rows)* } };
+}
+
+for_each_api!(common_apis);
 
 #[test]
 fn headers() {
@@ -220,12 +242,14 @@ fn all_common_apis_and_versions_are_compared() {
     let compared: Vec<_> = pairs.iter().map(|(ours, _, _)| *ours).collect();
     let common: Vec<_> = k::ApiKey::iter().filter_map(|key| ApiKey::from_number(key as i16)).collect();
     assert_eq!(compared, common);
-    assert_eq!(compared, ApiKey::ALL.iter().copied().filter(|api| api.is_kafkas()).collect::<Vec<_>>());
+    let others = ApiKey::ALL.iter().filter(|api| api.is_kafkas() && !compared.contains(api));
+    assert_eq!(others.map(|api| api.number()).collect::<Vec<_>>(), [88, 89, 93, 94]);
 
     for pair in pairs.iter().flat_map(|(_, _, pairs)| pairs) {
         let missing: Vec<_> = pair.ours.iter().filter(|version| !pair.theirs.contains(*version)).collect();
-        let known = MISSING.iter().find(|(name, _)| *name == pair.name);
-        assert_eq!(missing, known.map_or(Vec::new(), |(_, range)| range.iter().collect()), "{}", pair.name);
+        let is_named = |name: &str| matches!(pair.name.strip_prefix(name), Some("" | "Request" | "Response"));
+        let known = MISSING.iter().find(|(name, _)| is_named(name));
+        assert_eq!(missing, known.map_or(&[][..], |(_, versions)| versions), "{}", pair.name);
 
         let newer: Vec<_> = pair.theirs.iter().filter(|version| !pair.ours.contains(*version)).collect();
         let unstable = UNSTABLE.iter().find(|(name, _)| *name == pair.name);

@@ -273,7 +273,7 @@ impl Connection {
         options: RequestOptions,
         build_request: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let version = self.version_for(R::API_KEY, options)?;
+        let version = self.version_of::<R>(options)?;
         let response = self.exchange(R::API_KEY, version, options, &build_request(version)).await?;
         let mut response: R::Response = self.decode(R::API_KEY, version, response)?;
         if let Some(throttle_ms @ 1..) = response.throttle_time_ms().copied() {
@@ -295,7 +295,7 @@ impl Connection {
         client_id: Option<&str>,
         request: &R,
     ) -> Result<Result<R::Response, ErrorCode>, ClientError> {
-        let (api, version) = (R::API_KEY, self.version_for(R::API_KEY, options)?);
+        let (api, version) = (R::API_KEY, self.version_of::<R>(options)?);
         let header = RequestHeader {
             request_api_key: api.number(),
             request_api_version: version,
@@ -326,7 +326,7 @@ impl Connection {
         let begin = || {
             let permit = Arc::clone(&self.in_flight_permits).try_acquire_owned();
             let permit = permit.map_err(|_| self.disconnected(api))?;
-            let version = self.version_for(api, options)?;
+            let version = self.version_of::<R>(options)?;
             Ok((version, self.write(api, version, options, &build_request(version), permit)?))
         };
         let (connection, started) = (Arc::clone(self), begin());
@@ -408,6 +408,12 @@ impl Connection {
         ClientError::TimedOut { what, after_ms: options.timeout.as_millis() as u64, last: None }
     }
 
+    /// A type of request may lack the newest versions of its API.
+    fn version_of<R: Request>(&self, options: RequestOptions) -> Result<i16, ClientError> {
+        let version_max = options.version_max.min(R::VERSIONS.last);
+        self.version_for(R::API_KEY, RequestOptions { version_max, ..options })
+    }
+
     fn version_for(&self, api: ApiKey, options: RequestOptions) -> Result<i16, ClientError> {
         let RequestOptions { version_min, version_max, .. } = options;
         let usable = self.versions.usable_up_to(api, version_max).filter(|usable| *usable >= version_min);
@@ -430,7 +436,7 @@ impl Connection {
             client_software_name: "millrace".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
-        let mut version = api.versions().last;
+        let mut version = ApiVersionsRequest::VERSIONS.last;
         for _ in 0..2 {
             let response = self.exchange(api, version, options, &request).await?;
             // The error code follows the correlation id in all versions.
@@ -442,7 +448,7 @@ impl Connection {
                 ClientError::check(api, response.error_code, self.address.to_string())?;
                 return Ok(versions);
             }
-            version = versions.usable(api).unwrap_or(0);
+            version = versions.usable_up_to(api, version).unwrap_or(0);
         }
         Err(self.unsupported(api, Some("it rejects the version that it advertised".to_owned())))
     }

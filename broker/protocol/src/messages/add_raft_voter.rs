@@ -21,7 +21,7 @@ pub struct Listener {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0", flexible = "0+")]
+#[message(versions = "0-1", flexible = "0+")]
 pub struct AddRaftVoterResponse {
     pub throttle_time_ms: i32,
     pub error_code: ErrorCode,

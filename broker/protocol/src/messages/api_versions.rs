@@ -12,7 +12,7 @@ pub struct ApiVersionsRequest {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0-4", flexible = "3+")]
+#[message(versions = "0-5", flexible = "3+")]
 pub struct ApiVersionsResponse {
     pub error_code: ErrorCode,
     pub api_keys: Vec<ApiVersion>,

@@ -16,7 +16,7 @@ pub struct BrokerHeartbeatRequest {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0-1", flexible = "0+")]
+#[message(versions = "0-2", flexible = "0+")]
 pub struct BrokerHeartbeatResponse {
     pub throttle_time_ms: i32,
     pub error_code: ErrorCode,

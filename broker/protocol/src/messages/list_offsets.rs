@@ -1,10 +1,10 @@
 //! ListOffsets: first offset at or after a timestamp. Special timestamps: -1 latest, -2 earliest, -3 largest timestamp
-//! (KIP-734), -4 earliest local, -5 latest tiered (KIP-405, KIP-1005).
+//! (KIP-734), -4 earliest local, -5 latest tiered (KIP-405, KIP-1005), -6 earliest that is not tiered yet (KIP-1023).
 
 use super::*;
 
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "1-10", flexible = "6+")]
+#[message(versions = "1-11", flexible = "6+")]
 pub struct ListOffsetsRequest {
     pub replica_id: i32,
     #[field(versions = "2+")]
@@ -29,7 +29,7 @@ pub struct ListOffsetsPartition {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "1-10", flexible = "6+")]
+#[message(versions = "1-11", flexible = "6+")]
 pub struct ListOffsetsResponse {
     #[field(versions = "2+", ignorable)]
     pub throttle_time_ms: i32,

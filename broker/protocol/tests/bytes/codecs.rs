@@ -23,12 +23,17 @@ pub(crate) struct MessageCodec {
 impl MessageCodec {
     fn of<M: Message + PartialEq + Debug>() -> Self {
         Self {
-            name: M::NAME,
+            name: kafka_name(M::NAME),
             versions: M::VERSIONS,
             decode: |reader, version| M::decode(reader, version).map(drop),
             round_trip: round_trip::<M>,
         }
     }
+}
+
+/// The name of a message without a suffix such as `V4`.
+pub(crate) fn kafka_name(name: &str) -> &str {
+    name.trim_end_matches(|letter: char| letter.is_ascii_digit()).trim_end_matches('V')
 }
 
 /// # Panics
@@ -87,6 +92,19 @@ macro_rules! others {
 others! {
     RequestHeader
     ResponseHeader
+    m::add_raft_voter::AddRaftVoterRequest
+    m::api_versions::ApiVersionsRequest
+    m::broker_heartbeat::BrokerHeartbeatRequest
+    m::delete_groups::DeleteGroupsRequest
+    m::delete_groups::DeleteGroupsResponse
+    m::describe_log_dirs::DescribeLogDirsRequest
+    m::describe_log_dirs::DescribeLogDirsResponse
+    m::offset_commit::OffsetCommitRequest
+    m::offset_commit::OffsetCommitResponse
+    m::offset_fetch::OffsetFetchRequest
+    m::offset_fetch::OffsetFetchResponse
+    m::txn_offset_commit::TxnOffsetCommitRequest
+    m::txn_offset_commit::TxnOffsetCommitResponse
     m::envelope::DefaultPrincipalData
     m::group_records::OffsetCommitKey
     m::group_records::OffsetCommitValue
@@ -108,6 +126,22 @@ others! {
     m::group_records::ConsumerGroupRegularExpressionValue
     m::group_records::ConsumerProtocolSubscription
     m::group_records::ConsumerProtocolAssignment
+    m::share_records::ShareGroupMemberMetadataKey
+    m::share_records::ShareGroupMemberMetadataValue
+    m::share_records::ShareGroupMetadataKey
+    m::share_records::ShareGroupMetadataValue
+    m::share_records::ShareGroupTargetAssignmentMetadataKey
+    m::share_records::ShareGroupTargetAssignmentMetadataValue
+    m::share_records::ShareGroupTargetAssignmentMemberKey
+    m::share_records::ShareGroupTargetAssignmentMemberValue
+    m::share_records::ShareGroupCurrentMemberAssignmentKey
+    m::share_records::ShareGroupCurrentMemberAssignmentValue
+    m::share_records::ShareGroupStatePartitionMetadataKey
+    m::share_records::ShareGroupStatePartitionMetadataValue
+    m::share_records::ShareSnapshotKey
+    m::share_records::ShareSnapshotValue
+    m::share_records::ShareUpdateKey
+    m::share_records::ShareUpdateValue
     m::transaction_records::TransactionLogKey
     m::transaction_records::TransactionLogValue
     m::metadata_records::RegisterBrokerRecord
@@ -136,6 +170,9 @@ others! {
     m::metadata_records::RemoveDelegationTokenRecord
     m::metadata_records::RegisterControllerRecord
     m::metadata_records::ClearElrRecord
+    m::metadata_records::UnregisterControllerRecord
+    m::metadata_records::RegisterBrokerRecordV4
+    m::metadata_records::BrokerRegistrationChangeRecordV3
     m::control_records::LeaderChangeMessage
     m::control_records::SnapshotHeaderRecord
     m::control_records::SnapshotFooterRecord

@@ -2,12 +2,13 @@
 //! neighbors of the same type.
 
 use std::collections::HashMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use crate::codecs::messages;
+use crate::codecs::{kafka_name, messages};
 
-const KAFKA: &str =
-    concat!(include_str!("../golden/fields-4.1.1.txt"), include_str!("../golden/fields-4.4.0.txt"));
+/// The classes of two releases. A released structure keeps the fields of the older one.
+const KAFKA: [&str; 2] =
+    [include_str!("../golden/fields-4.1.1.txt"), include_str!("../golden/fields-4.4.0.txt")];
 
 /// Fields that exist only in versions that are unstable in Kafka 4.1.
 const UNSTABLE: [(&str, &str); 8] = [
@@ -35,7 +36,9 @@ struct Declarations {
 }
 
 /// Kafka's structures by message and name.
-fn kafka() -> HashMap<(&'static str, &'static str), Fields> {
+type Classes = HashMap<(&'static str, &'static str), Fields>;
+
+fn kafka(release: &'static str) -> Classes {
     let structure = |line: &'static str| {
         let mut words = line.split(' ');
         let (message, name) = (words.next().expect("a message"), words.next().expect("a structure"));
@@ -43,10 +46,12 @@ fn kafka() -> HashMap<(&'static str, &'static str), Fields> {
             let (name, kind) = word.split_once(':').expect("a name and a type");
             (snake_case(name), kind.to_owned())
         };
-        let is_stable = |(field, _): &(String, String)| !UNSTABLE.contains(&(name, field.as_str()));
+        let is_stable = |(field, _): &(String, String)| {
+            release != KAFKA[0] || !UNSTABLE.contains(&(name, field.as_str()))
+        };
         ((message, name), words.map(field).filter(is_stable).collect())
     };
-    KAFKA.lines().map(structure).collect()
+    release.lines().map(structure).collect()
 }
 
 fn snake_case(name: &str) -> String {
@@ -103,53 +108,71 @@ fn is_same_type(ours: &str, theirs: &str) -> bool {
 }
 
 /// Compares a structure of `message` and its nested structures with Kafka's.
-fn compare(ours: &Declarations, message: &str, (our_name, their_name): (&str, &str)) {
-    let kafka = kafka();
+fn compare(
+    (ours, kafka): (&Declarations, &Classes),
+    message: &str,
+    (our_name, their_name): (&str, &str),
+) -> Result<(), String> {
     let fields = &ours.structures[our_name];
-    let theirs = kafka.get(&(message, their_name)).unwrap_or_else(|| {
-        panic!("Kafka's {message} has no structure {their_name}, but this crate has {our_name}")
-    });
+    let theirs = kafka.get(&(message, their_name)).ok_or(format!("Kafka has no structure {their_name}"))?;
     let names = |fields: &Fields| fields.iter().map(|(name, _)| name.clone()).collect::<Vec<_>>();
-    assert_eq!(names(fields), names(theirs), "{message}: {our_name}");
+    if names(fields) != names(theirs) {
+        return Err(format!("{our_name} has {:?}, but Kafka's has {:?}", names(fields), names(theirs)));
+    }
     for ((name, kind), (_, their_kind)) in fields.iter().zip(theirs) {
+        let difference = || Err(format!("{our_name}.{name} is {kind}, but Kafka's field is {their_kind}"));
         let bare = kind.trim_start_matches("Option<");
         let (element, their_element) = match (bare.strip_prefix("Vec<"), their_kind.strip_prefix("[]")) {
             (Some(element), Some(theirs)) => (element.trim_end_matches('>'), theirs),
             (None, None) => (bare.trim_end_matches('>'), their_kind.as_str()),
-            _ => panic!("{message}: {our_name}.{name} is {kind}, but Kafka's field is {their_kind}"),
+            _ => return difference(),
         };
         if ours.structures.contains_key(element) {
-            compare(ours, message, (element, their_element));
-        } else {
-            assert!(
-                is_same_type(element, their_element),
-                "{message}: {our_name}.{name} is {kind}, but Kafka's field is {their_kind}"
-            );
+            compare((ours, kafka), message, (element, their_element))?;
+        } else if !is_same_type(element, their_element) {
+            return difference();
         }
     }
+    Ok(())
+}
+
+fn source_dir() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("src")
 }
 
 fn sources() -> Vec<String> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let messages = root.join("messages").read_dir().expect("the declarations");
-    let paths = messages.map(|entry| entry.expect("a file").path()).chain([root.join("header.rs")]);
+    let messages = source_dir().join("messages").read_dir().expect("the declarations");
+    let paths = messages.map(|entry| entry.expect("a file").path()).chain([source_dir().join("header.rs")]);
     let paths = paths.filter(|path| !OWN.iter().any(|name| path.ends_with(name)));
     paths.map(|path| std::fs::read_to_string(path).expect("a source")).collect()
 }
 
+/// The structures of the file from which a newer version takes the unchanged ones.
+fn imported(source: &str) -> HashMap<String, Fields> {
+    let module = source.split_once("pub use super::").and_then(|(_, rest)| rest.split_once("::"));
+    let path = module.map(|(module, _)| source_dir().join(format!("messages/{module}.rs")));
+    let source = path.map(|path| std::fs::read_to_string(path).expect("a source"));
+    declarations(&source.unwrap_or_default()).structures
+}
+
 #[test]
 fn declarations_have_the_fields_of_kafkas_classes() {
+    let releases = KAFKA.map(kafka);
     for source in sources() {
-        let declarations = declarations(&source);
-        for message in &declarations.messages {
-            compare(&declarations, message, (message, message));
+        let mut ours = declarations(&source);
+        ours.structures = imported(&source).into_iter().chain(ours.structures).collect();
+        for message in &ours.messages {
+            let name = kafka_name(message);
+            let results = releases.each_ref().map(|kafka| compare((&ours, kafka), name, (message, name)));
+            assert!(results.iter().any(Result::is_ok), "{message}: {results:?}");
         }
     }
 }
 
 #[test]
 fn all_declared_messages_are_tested() {
-    let mut declared: Vec<_> = sources().iter().flat_map(|source| declarations(source).messages).collect();
+    let declared = sources().into_iter().flat_map(|source| declarations(&source).messages);
+    let mut declared: Vec<_> = declared.map(|name| kafka_name(&name).to_owned()).collect();
     let mut tested: Vec<_> = messages().into_iter().map(|codec| codec.name.to_owned()).collect();
     declared.sort_unstable();
     tested.sort_unstable();

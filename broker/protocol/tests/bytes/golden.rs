@@ -1,19 +1,23 @@
 //! Messages written by Kafka must decode, and encode to the same bytes.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 
-use crate::codecs::messages;
+use crate::codecs::{MessageCodec, messages};
 use crate::corpus::{hex, samples};
 
 #[test]
 fn messages_of_kafka_are_encoded_to_the_same_bytes() {
-    let messages: HashMap<_, _> = messages().into_iter().map(|codec| (codec.name, codec)).collect();
+    let messages = messages();
     for sample in samples() {
         let (name, version) = (sample.name, sample.version);
-        let codec = messages.get(name).unwrap_or_else(|| panic!("{name} is not in codecs.rs"));
-        let encoded = (codec.round_trip)(sample.bytes.clone(), version)
-            .unwrap_or_else(|error| panic!("{name} {version}: {error}: {}", hex(&sample.bytes)));
-        assert_eq!(hex(&encoded), hex(&sample.bytes), "{name} {version}");
+        let is_match = |codec: &&MessageCodec| codec.name == name && codec.versions.contains(version);
+        let codecs: Vec<_> = messages.iter().filter(is_match).collect();
+        assert!(!codecs.is_empty(), "{name} {version} is not in codecs.rs");
+        for codec in codecs {
+            let encoded = (codec.round_trip)(sample.bytes.clone(), version)
+                .unwrap_or_else(|error| panic!("{name} {version}: {error}: {}", hex(&sample.bytes)));
+            assert_eq!(hex(&encoded), hex(&sample.bytes), "{name} {version}");
+        }
     }
 }
 

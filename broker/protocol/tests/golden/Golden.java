@@ -34,6 +34,7 @@ public final class Golden {
         "org.apache.kafka.common.message.",
         "org.apache.kafka.common.metadata.",
         "org.apache.kafka.coordinator.group.generated.",
+        "org.apache.kafka.coordinator.share.generated.",
         "org.apache.kafka.coordinator.transaction.generated.",
         "org.apache.kafka.common.record.",
     };
@@ -108,7 +109,9 @@ public final class Golden {
         if (type instanceof Schema) {
             for (BoundField field : ((Schema) type).fields()) {
                 boolean isAssignment = message.equals("ConsumerGroupHeartbeatResponse") && field.def.name.equals("assignment");
-                if (NULLABLE_STRUCTURES.contains(field.def.name) || isAssignment) {
+                // Later versions of Kafka have a class for these.
+                boolean isNullable = field.def.type.getClass().getSimpleName().equals("NullableSchema");
+                if (NULLABLE_STRUCTURES.contains(field.def.name) || isAssignment || isNullable) {
                     boolean present = full || random.nextBoolean();
                     to.put((byte) (present ? 1 : -1));
                     if (!present) {

@@ -2,8 +2,9 @@
 
 use millrace_metadata::image::{ClusterImage, KRAFT_VERSION, SUPPORTED_FEATURES};
 use millrace_protocol::messages::api_versions::{
-    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+    ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
+use millrace_protocol::messages::api_versions_v5::ApiVersionsRequest;
 use millrace_protocol::{ApiKey, ErrorCode, VersionRange};
 
 use super::apis::api;
@@ -25,16 +26,12 @@ pub(super) fn api_versions(
     image: &ClusterImage,
     end_offset: i64,
     kraft_version: i16,
+    node_id: i32,
     context: &RequestContext,
     request: &ApiVersionsRequest,
 ) -> ApiVersionsResponse {
-    if context.api_version >= 3
-        && !(is_valid(&request.client_software_name) && is_valid(&request.client_software_version))
-    {
-        return ApiVersionsResponse {
-            error_code: ErrorCode::INVALID_REQUEST,
-            ..ApiVersionsResponse::default()
-        };
+    if let Err(error_code) = check(&image.cluster_id, node_id, context, request) {
+        return ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
     }
     // Older clients reject a lowest level of 0 (KAFKA-17011).
     let supported = SUPPORTED_FEATURES.iter().filter(|(_, min, _)| *min > 0 || context.api_version >= 4);
@@ -61,6 +58,26 @@ pub(super) fn api_versions(
         finalized_features_epoch: end_offset - 1,
         finalized_features: finalized.collect(),
         ..ApiVersionsResponse::default()
+    }
+}
+
+/// A client that has reached another broker than it expects must start again with its bootstrap servers (KIP-1242).
+fn check(
+    cluster_id: &str,
+    node_id: i32,
+    context: &RequestContext,
+    request: &ApiVersionsRequest,
+) -> Result<(), ErrorCode> {
+    let has_software = is_valid(&request.client_software_name) && is_valid(&request.client_software_version);
+    if context.api_version >= 3 && !has_software || request.cluster_id.is_some() != (request.node_id != -1) {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let is_misrouted =
+        request.cluster_id.as_deref().is_some_and(|id| (id, request.node_id) != (cluster_id, node_id));
+    if is_misrouted && !context.session.is_for_controller {
+        Err(ErrorCode::REBOOTSTRAP_REQUIRED)
+    } else {
+        Ok(())
     }
 }
 

@@ -4,22 +4,24 @@ pub(super) mod transactional;
 
 use std::collections::{HashMap, HashSet};
 
-use millrace_coordinator::{Commit, Input, Reply};
+use millrace_coordinator::{Commit, Input, Reply, Shard};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::ClusterImage;
-use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::offset_commit::{
+use millrace_protocol::messages::offset_commit_v10::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
 };
 use millrace_protocol::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use millrace_protocol::messages::offset_fetch::{
+use millrace_protocol::messages::offset_fetch::OffsetFetchResponsePartition;
+use millrace_protocol::messages::offset_fetch_v10::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
-    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
-    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
+    OffsetFetchResponseTopics,
 };
+use millrace_protocol::messages::{offset_commit, offset_fetch};
+use millrace_protocol::{ErrorCode, Uuid};
 
 use super::context::RequestContext;
 use super::groups::coordinate;
@@ -31,6 +33,8 @@ use crate::metadata::MetadataView;
 const FIRST_WITH_ERROR: i16 = 2;
 /// The first version of OffsetFetch with several groups (KIP-709).
 const FIRST_WITH_GROUPS: i16 = 8;
+/// The first version of OffsetCommit and OffsetFetch with topic ids instead of names (KIP-848).
+const FIRST_WITH_TOPIC_IDS: i16 = 10;
 
 /// OffsetCommit (`KafkaApis.handleOffsetCommitRequest`).
 pub(super) async fn offset_commit(
@@ -39,66 +43,95 @@ pub(super) async fn offset_commit(
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let group = request.group_id.clone();
-    commit_known(metadata, context, request, |commit| groups.handle(&group, Input::Commit(commit))).await
+    let (group, has_ids) = (request.group_id.clone(), context.api_version >= FIRST_WITH_TOPIC_IDS);
+    let send = |commit| groups.handle(&group, Input::Commit(commit));
+    commit_known(metadata, context, request, has_ids, send).await
 }
 
 /// Rejects the partitions that do not exist or that the client may not read. `send` takes the others to the coordinator.
+/// `has_ids` is whether the request has topic ids instead of names.
 async fn commit_known<F: Future<Output = Result<Reply, ErrorCode>>>(
     metadata: &MetadataView,
     context: &RequestContext,
-    mut request: OffsetCommitRequest,
+    request: OffsetCommitRequest,
+    has_ids: bool,
     send: impl FnOnce(Commit) -> F,
 ) -> OffsetCommitResponse {
     let image = metadata.load();
-    let (mut known, mut topic_ids, mut topics) = (Vec::new(), Vec::new(), Vec::new());
-    for OffsetCommitRequestTopic { name, partitions } in std::mem::take(&mut request.topics) {
-        let allowed = context.access.check_topic(Operation::READ, &name);
+    let (mut known, mut topics) = (Vec::new(), Vec::new());
+    for OffsetCommitRequestTopic { mut name, mut topic_id, partitions } in request.topics {
+        let allowed = resolve(&image, has_ids, &mut name, &mut topic_id)
+            .and_then(|()| context.access.check_topic(Operation::READ, &name));
         let (partitions, unknown): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|partition| {
             allowed.is_ok() && partition_exists(&image, &name, partition.partition_index)
         });
         if !unknown.is_empty() {
-            let partitions = unknown.iter().map(|partition| OffsetCommitResponsePartition {
-                partition_index: partition.partition_index,
-                error_code: allowed.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
-            });
-            let partitions = partitions.collect();
-            topics.push(OffsetCommitResponseTopic { name: name.clone(), partitions });
+            let topic = OffsetCommitRequestTopic { name: name.clone(), topic_id, partitions: unknown };
+            let code = allowed.err().unwrap_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            topics.extend(commit_response(&[topic], code));
         }
         if !partitions.is_empty() {
-            topic_ids.push(image.topics.by_name(&name).map(|topic| topic.id).unwrap_or_default());
-            known.push(OffsetCommitRequestTopic { name, partitions });
+            known.push(OffsetCommitRequestTopic { name, topic_id, partitions });
         }
     }
     if !known.is_empty() {
-        request.topics = known;
-        let mut failed = commit_response(&request, ErrorCode::NONE);
-        let commit = Commit { api_version: context.api_version, request, topic_ids };
-        let committed = match send(commit).await {
-            Ok(Reply::Commit(response)) => response.topics,
+        let mut committed = commit_response(&known, ErrorCode::NONE);
+        let topic_ids = known.iter().map(|topic| topic.topic_id).collect();
+        let known = known.into_iter().map(|topic| offset_commit::OffsetCommitRequestTopic {
+            name: topic.name,
+            partitions: topic.partitions,
+        });
+        let request = offset_commit::OffsetCommitRequest {
+            group_id: request.group_id,
+            generation_id_or_member_epoch: request.generation_id_or_member_epoch,
+            member_id: request.member_id,
+            group_instance_id: request.group_instance_id,
+            retention_time_ms: request.retention_time_ms,
+            topics: known.collect(),
+        };
+        match send(Commit { api_version: context.api_version, request, topic_ids }).await {
+            // The reply has the topics in the order of the request.
+            Ok(Reply::Commit(response)) => {
+                let pairs = committed.iter_mut().zip(response.topics);
+                pairs.for_each(|(topic, result)| topic.partitions = result.partitions);
+            }
             other => {
                 let code = other.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR);
-                let partitions = failed.iter_mut().flat_map(|topic| &mut topic.partitions);
+                let partitions = committed.iter_mut().flat_map(|topic| &mut topic.partitions);
                 partitions.for_each(|partition| partition.error_code = code);
-                failed
             }
-        };
+        }
         merge(&mut topics, committed, |topic| (&topic.name, &mut topic.partitions));
     }
     OffsetCommitResponse { topics, ..OffsetCommitResponse::default() }
 }
 
+/// Sets the name of a topic that a request names by id, or the reverse. An unknown name keeps the zero id.
+fn resolve(image: &ClusterImage, has_ids: bool, name: &mut String, id: &mut Uuid) -> Result<(), ErrorCode> {
+    if has_ids {
+        *name = image.topics.by_id(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name.to_string();
+    } else {
+        *id = topic_id(image, name);
+    }
+    Ok(())
+}
+
+fn topic_id(image: &ClusterImage, name: &str) -> Uuid {
+    image.topics.by_name(name).map(|topic| topic.id).unwrap_or_default()
+}
+
 /// The topics of a response with the same code for all partitions.
 pub(super) fn commit_response(
-    request: &OffsetCommitRequest,
+    topics: &[OffsetCommitRequestTopic],
     error_code: ErrorCode,
 ) -> Vec<OffsetCommitResponseTopic> {
-    let topics = request.topics.iter().map(|topic| {
+    let topics = topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| OffsetCommitResponsePartition {
             partition_index: partition.partition_index,
             error_code,
         });
-        OffsetCommitResponseTopic { name: topic.name.clone(), partitions: partitions.collect() }
+        let (name, topic_id) = (topic.name.clone(), topic.topic_id);
+        OffsetCommitResponseTopic { name, topic_id, partitions: partitions.collect() }
     });
     topics.collect()
 }
@@ -167,19 +200,21 @@ fn merge<T, P>(
 /// OffsetFetch. With `require_stable`, an offset that an open transaction will change is an error (KIP-447).
 pub(super) async fn offset_fetch(
     groups: &Groups,
+    metadata: &MetadataView,
     context: &RequestContext,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     if context.api_version >= FIRST_WITH_GROUPS {
         let mut fetched = Vec::new();
         for group in distinct(request.groups) {
-            fetched.push(fetch_group(groups, &context.access, &group, request.require_stable).await);
+            fetched.push(fetch_group(groups, metadata, context, &group, request.require_stable).await);
         }
         return OffsetFetchResponse { groups: fetched, ..OffsetFetchResponse::default() };
     }
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
             name: topic.name,
+            topic_id: Uuid::ZERO,
             partition_indexes: topic.partition_indexes,
         });
         topics.collect()
@@ -187,9 +222,10 @@ pub(super) async fn offset_fetch(
     let group =
         OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() };
     let group = distinct(vec![group]).pop().unwrap_or_default();
-    let mut fetched = fetch_group(groups, &context.access, &group, request.require_stable).await;
+    let mut fetched = fetch_group(groups, metadata, context, &group, request.require_stable).await;
     if fetched.error_code.is_err() && context.api_version < FIRST_WITH_ERROR {
-        fetched.topics = partition_errors(group.topics.iter().flatten(), fetched.error_code);
+        let topics = group.topics.iter().flatten();
+        fetched.topics = topics.map(|topic| partition_errors(topic, fetched.error_code)).collect();
     }
     let topics = fetched.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.into_iter().map(|partition| OffsetFetchResponsePartition {
@@ -211,41 +247,84 @@ pub(super) async fn offset_fetch(
 /// Topics that the client may not describe get an error if it has named them, and are omitted otherwise.
 async fn fetch_group(
     groups: &Groups,
-    access: &Access,
+    metadata: &MetadataView,
+    context: &RequestContext,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
-    let failed = |error_code| OffsetFetchResponseGroup {
+    let response = |error_code, topics| OffsetFetchResponseGroup {
         group_id: group.group_id.clone(),
+        topics,
         error_code,
-        ..OffsetFetchResponseGroup::default()
     };
+    let (access, has_ids) = (&context.access, context.api_version >= FIRST_WITH_TOPIC_IDS);
     if let Err(code) = access.check(Operation::DESCRIBE, Resource::group(&group.group_id)) {
-        return failed(code);
+        return response(code, Vec::new());
     }
-    let fetched = groups
-        .read_committed(&group.group_id, |shard| {
-            if require_stable { shard.fetch_stable_offsets(group) } else { shard.fetch_offsets(group) }
-        })
-        .await;
-    let mut fetched = fetched.unwrap_or_else(failed);
+    let image = metadata.load();
+    let (mut allowed, mut failed) = (Vec::new(), Vec::new());
+    for topic in group.topics.iter().flatten() {
+        let (mut name, mut id) = (topic.name.clone(), topic.topic_id);
+        let checked = resolve(&image, has_ids, &mut name, &mut id);
+        match checked.and_then(|()| access.check_topic(Operation::DESCRIBE, &name)) {
+            Ok(()) => {
+                let partition_indexes = topic.partition_indexes.clone();
+                allowed.push(offset_fetch::OffsetFetchRequestTopics { name, partition_indexes });
+            }
+            Err(code) => failed.push(partition_errors(topic, code)),
+        }
+    }
+    let request = offset_fetch::OffsetFetchRequestGroup {
+        group_id: group.group_id.clone(),
+        member_id: group.member_id.clone(),
+        member_epoch: group.member_epoch,
+        topics: group.topics.is_some().then_some(allowed),
+    };
+    let read = |shard: &Shard| {
+        let fetched =
+            if require_stable { shard.fetch_stable_offsets(&request) } else { shard.fetch_offsets(&request) };
+        let topics = fetched.topics.into_iter().map(|topic| {
+            let topic_id = if has_ids { topic_id(&image, &topic.name) } else { Uuid::ZERO };
+            let mut topic =
+                OffsetFetchResponseTopics { name: topic.name, topic_id, partitions: topic.partitions };
+            hide_earlier_topic(shard, &group.group_id, &mut topic);
+            topic
+        });
+        response(fetched.error_code, topics.collect())
+    };
+    let fetched = groups.read_committed(&group.group_id, read).await;
+    let mut fetched = fetched.unwrap_or_else(|code| response(code, Vec::new()));
     if fetched.error_code.is_ok() {
-        fetched.topics.retain(|topic| access.allows(Operation::DESCRIBE, Resource::topic(&topic.name)));
-        let named = group.topics.iter().flatten();
-        let denied = named.filter(|topic| access.check_topic(Operation::DESCRIBE, &topic.name).is_err());
-        fetched.topics.extend(partition_errors(denied, ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+        fetched.topics.retain(|topic| {
+            let is_deleted = has_ids && topic.topic_id.is_zero();
+            !is_deleted && access.allows(Operation::DESCRIBE, Resource::topic(&topic.name))
+        });
+        fetched.topics.extend(failed);
     }
     fetched
+}
+
+/// Hides the offsets of a deleted topic that had the same name. The coordinator removes them a moment later.
+fn hide_earlier_topic(shard: &Shard, group: &str, topic: &mut OffsetFetchResponseTopics) {
+    if topic.topic_id.is_zero() {
+        return;
+    }
+    for partition in &mut topic.partitions {
+        let committed = shard.committed_state().offset(group, &topic.name, partition.partition_index);
+        if committed.is_some_and(|committed| ![Uuid::ZERO, topic.topic_id].contains(&committed.topic_id)) {
+            *partition = no_offset(partition.partition_index, partition.error_code);
+        }
+    }
 }
 
 /// Removes duplicates, which could make a response much larger than its request.
 fn distinct(mut groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestGroup> {
     let mut with_all_topics = HashSet::new();
     groups.retain(|group| group.topics.is_some() || with_all_topics.insert(group.group_id.clone()));
-    let mut seen = HashMap::<(String, String), HashSet<i32>>::new();
+    let mut seen = HashMap::<(String, String, Uuid), HashSet<i32>>::new();
     for group in &mut groups {
         for topic in group.topics.iter_mut().flatten() {
-            let seen = seen.entry((group.group_id.clone(), topic.name.clone())).or_default();
+            let seen = seen.entry((group.group_id.clone(), topic.name.clone(), topic.topic_id)).or_default();
             topic.partition_indexes.retain(|index| seen.insert(*index));
         }
     }
@@ -253,19 +332,17 @@ fn distinct(mut groups: Vec<OffsetFetchRequestGroup>) -> Vec<OffsetFetchRequestG
 }
 
 /// An error for each partition.
-fn partition_errors<'a>(
-    topics: impl Iterator<Item = &'a OffsetFetchRequestTopics>,
-    error_code: ErrorCode,
-) -> Vec<OffsetFetchResponseTopics> {
-    let topics = topics.map(|topic| {
-        let partitions = topic.partition_indexes.iter().map(|index| OffsetFetchResponsePartitions {
-            partition_index: *index,
-            committed_offset: -1,
-            metadata: Some(String::new()),
-            error_code,
-            ..OffsetFetchResponsePartitions::default()
-        });
-        OffsetFetchResponseTopics { name: topic.name.clone(), partitions: partitions.collect() }
-    });
-    topics.collect()
+fn partition_errors(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) -> OffsetFetchResponseTopics {
+    let partitions = topic.partition_indexes.iter().map(|index| no_offset(*index, error_code)).collect();
+    OffsetFetchResponseTopics { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
+}
+
+fn no_offset(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
+    OffsetFetchResponsePartitions {
+        partition_index,
+        committed_offset: -1,
+        metadata: Some(String::new()),
+        error_code,
+        ..OffsetFetchResponsePartitions::default()
+    }
 }

@@ -1,6 +1,6 @@
-//! Requests about the logs of partitions: offsets, leader epochs, deletion of records, sizes, and producers.
+//! Requests about the logs of partitions: offsets, leader epochs, deletion of records, and producers.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,15 +8,11 @@ use millrace_log::{EpochEnd, OffsetAndTimestamp};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_partitions::fetch::READ_COMMITTED;
-use millrace_partitions::{DiskError, FetchIsolation, Partition, Partitions, Space};
+use millrace_partitions::{FetchIsolation, Partition, Partitions};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse,
     DeleteRecordsTopicResult,
-};
-use millrace_protocol::messages::describe_log_dirs::{
-    DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResponse, DescribeLogDirsResult,
-    DescribeLogDirsTopic,
 };
 use millrace_protocol::messages::describe_producers::{
     DescribeProducersRequest, DescribeProducersResponse, PartitionResponse, TopicResponse,
@@ -45,10 +41,13 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 /// The last offset in tiered storage (KIP-1005).
 const LATEST_TIERED: i64 = -5;
+/// The first offset that waits for its upload to tiered storage (KIP-1023).
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// The first versions of ListOffsets that support these timestamps, and leader epochs.
 const FIRST_WITH_MAX_TIMESTAMP: i16 = 7;
 const FIRST_WITH_EARLIEST_LOCAL: i16 = 8;
 const FIRST_WITH_LATEST_TIERED: i16 = 9;
+const FIRST_WITH_PENDING_UPLOAD: i16 = 11;
 const FIRST_WITH_EPOCH: i16 = 4;
 
 /// The offset in DeleteRecords that means the high watermark.
@@ -140,9 +139,10 @@ fn find_offset(
         MAX_TIMESTAMP => FIRST_WITH_MAX_TIMESTAMP,
         EARLIEST_LOCAL => FIRST_WITH_EARLIEST_LOCAL,
         LATEST_TIERED => FIRST_WITH_LATEST_TIERED,
+        EARLIEST_PENDING_UPLOAD => FIRST_WITH_PENDING_UPLOAD,
         _ => i16::MIN,
     };
-    if version < first_version || timestamp < LATEST_TIERED {
+    if version < first_version || timestamp < EARLIEST_PENDING_UPLOAD {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let at_offset = |offset, leader_epoch| OffsetAndTimestamp { timestamp_ms: -1, offset, leader_epoch };
@@ -159,7 +159,7 @@ fn find_offset(
             let start = partition.log_start_offset();
             Some(at_offset(start, partition.epoch_at(start)))
         }
-        LATEST_TIERED => None,
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => None,
         MAX_TIMESTAMP => partition.max_timestamp().map_err(|failure| failure.code)?.filter(is_stable),
         _ => partition.offset_at(timestamp).map_err(|failure| failure.code)?.filter(is_stable),
     };
@@ -258,51 +258,6 @@ fn delete_before(
     }
     let start = partition.delete_records(offset).map_err(|failure| failure.code)?;
     Ok((partition, start))
-}
-
-/// DescribeLogDirs: the data directories, with their partitions and sizes in bytes (KIP-113).
-pub(super) fn describe_log_dirs(
-    partitions: &Partitions,
-    request: &DescribeLogDirsRequest,
-) -> DescribeLogDirsResponse {
-    let requested: Option<HashSet<_>> = request.topics.as_ref().map(|topics| {
-        let partitions = topics
-            .iter()
-            .flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic.as_str(), *index)));
-        partitions.collect()
-    });
-    let results = partitions.partitions_by_dir().into_iter().map(|(data_dir, dir_partitions)| {
-        let mut topics = BTreeMap::<&str, Vec<_>>::new();
-        for partition in &dir_partitions {
-            if requested
-                .as_ref()
-                .is_none_or(|requested| requested.contains(&(partition.topic(), partition.index())))
-            {
-                topics.entry(partition.topic()).or_default().push(DescribeLogDirsPartition {
-                    partition_index: partition.index(),
-                    partition_size: i64::try_from(partition.size_bytes()).unwrap_or(i64::MAX),
-                    offset_lag: partition.replica_lag(),
-                    is_future_key: false,
-                });
-            }
-        }
-        let topics = topics
-            .into_iter()
-            .map(|(name, partitions)| DescribeLogDirsTopic { name: name.to_owned(), partitions });
-        let (space, error) = (data_dir.space(), partitions.disk_error(&data_dir));
-        DescribeLogDirsResult {
-            error_code: if error.is_none() { ErrorCode::NONE } else { ErrorCode::KAFKA_STORAGE_ERROR },
-            log_dir: data_dir.path().display().to_string(),
-            topics: topics.collect(),
-            total_bytes: space.map_or(-1, |space| space.size_bytes),
-            usable_bytes: match error {
-                // Distinguishes a full disk from a broken one.
-                Some(DiskError::Full { .. }) => 0,
-                _ => space.map_or(-1, Space::usable_bytes),
-            },
-        }
-    });
-    DescribeLogDirsResponse { results: results.collect(), ..DescribeLogDirsResponse::default() }
 }
 
 /// DescribeProducers: the idempotent producers of a partition, with their open transactions (KIP-664). Followers answer, too.

@@ -134,18 +134,18 @@ fn message(code: ErrorCode) -> Option<String> {
 }
 
 refusable! {
-    m::add_raft_voter::AddRaftVoterRequest: error_message,
+    m::add_raft_voter_v1::AddRaftVoterRequest: error_message,
     m::allocate_producer_ids::AllocateProducerIdsRequest,
     m::alter_partition::AlterPartitionRequest,
     m::alter_partition_reassignments::AlterPartitionReassignmentsRequest: error_message,
     m::assign_replicas_to_dirs::AssignReplicasToDirsRequest,
     m::begin_quorum_epoch::BeginQuorumEpochRequest,
-    m::broker_heartbeat::BrokerHeartbeatRequest,
+    m::broker_heartbeat_v2::BrokerHeartbeatRequest,
     m::broker_registration::BrokerRegistrationRequest,
     m::controller_registration::ControllerRegistrationRequest: error_message,
     m::describe_acls::DescribeAclsRequest: error_message,
     m::describe_client_quotas::DescribeClientQuotasRequest: error_message,
-    m::describe_log_dirs::DescribeLogDirsRequest,
+    m::describe_log_dirs_v5::DescribeLogDirsRequest,
     m::describe_quorum::DescribeQuorumRequest: error_message,
     m::describe_user_scram_credentials::DescribeUserScramCredentialsRequest: error_message,
     m::end_quorum_epoch::EndQuorumEpochRequest,
@@ -158,8 +158,11 @@ refusable! {
     m::offset_delete::OffsetDeleteRequest,
     m::remove_raft_voter::RemoveRaftVoterRequest: error_message,
     m::resign_replicas::ResignReplicasRequest,
+    m::streams_group_heartbeat::StreamsGroupHeartbeatRequest: error_message,
+    m::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest: error_message,
     m::sync_group::SyncGroupRequest,
     m::unregister_broker::UnregisterBrokerRequest: error_message,
+    m::unregister_controller::UnregisterControllerRequest: error_message,
     m::update_features::UpdateFeaturesRequest: error_message,
     m::update_raft_voter::UpdateRaftVoterRequest,
     m::vote::VoteRequest,
@@ -183,7 +186,7 @@ of_nodes! {
     m::alter_partition::AlterPartitionRequest: |it| [it.broker_id],
     m::assign_replicas_to_dirs::AssignReplicasToDirsRequest: |it| [it.broker_id],
     m::begin_quorum_epoch::BeginQuorumEpochRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.leader_id),
-    m::broker_heartbeat::BrokerHeartbeatRequest: |it| [it.broker_id],
+    m::broker_heartbeat_v2::BrokerHeartbeatRequest: |it| [it.broker_id],
     m::broker_registration::BrokerRegistrationRequest: |it| [it.broker_id],
     m::controller_registration::ControllerRegistrationRequest: |it| [it.controller_id],
     m::end_quorum_epoch::EndQuorumEpochRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.leader_id),
@@ -209,8 +212,10 @@ of_groups! {
     m::heartbeat::HeartbeatRequest,
     m::join_group::JoinGroupRequest,
     m::leave_group::LeaveGroupRequest,
-    m::offset_commit::OffsetCommitRequest,
+    m::offset_commit_v10::OffsetCommitRequest,
     m::offset_delete::OffsetDeleteRequest,
+    m::streams_group_heartbeat::StreamsGroupHeartbeatRequest,
+    m::streams_group_topology_description_update::StreamsGroupTopologyDescriptionUpdateRequest,
     m::sync_group::SyncGroupRequest,
 }
 
@@ -233,10 +238,16 @@ impl Refusable for m::alter_client_quotas::AlterClientQuotasRequest {
     }
 }
 
-impl Refusable for m::offset_commit::OffsetCommitRequest {
+impl Refusable for m::alter_replica_log_dirs::AlterReplicaLogDirsRequest {
     fn refuse(&self, error_code: ErrorCode, _: i16) -> Self::Response {
-        let topics = super::group_offsets::commit_response(self, error_code);
-        m::offset_commit::OffsetCommitResponse { topics, ..Default::default() }
+        super::log_dirs::respond(self, |_, _, _| error_code)
+    }
+}
+
+impl Refusable for m::offset_commit_v10::OffsetCommitRequest {
+    fn refuse(&self, error_code: ErrorCode, _: i16) -> Self::Response {
+        let topics = super::group_offsets::commit_response(&self.topics, error_code);
+        m::offset_commit_v10::OffsetCommitResponse { topics, ..Default::default() }
     }
 }
 

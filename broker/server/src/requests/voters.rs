@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
+use millrace_protocol::messages::add_raft_voter_v1::{AddRaftVoterRequest, AddRaftVoterResponse};
 use millrace_protocol::messages::control_records::Endpoint;
 use millrace_protocol::messages::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use millrace_protocol::messages::update_raft_voter::{
@@ -13,7 +13,7 @@ use millrace_quorum::Quorum;
 use millrace_replication::raft::{ReplicaKey, VoterChange};
 
 use super::context::RequestContext;
-use crate::controller::ControllerChannel;
+use crate::controller::{ControllerChannel, Wait};
 
 /// How long a request can wait until the change is possible.
 const TIMEOUT_MAX: Duration = Duration::from_secs(15);
@@ -29,7 +29,8 @@ pub(super) async fn add_raft_voter(
     let endpoints = endpoints.map(|it| Endpoint { name: it.name, host: it.host, port: it.port }).collect();
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX);
     let (change, cluster_id) = (VoterChange::Add(voter), request.cluster_id.as_deref());
-    let result = change_voters(quorum, controller, context, cluster_id, change, endpoints, timeout).await;
+    let wait = Wait { timeout, for_commit: request.ack_when_committed };
+    let result = change_voters(quorum, controller, context, cluster_id, change, endpoints, wait).await;
     let (error_code, error_message) = result.err().unzip();
     AddRaftVoterResponse {
         error_code: error_code.unwrap_or_default(),
@@ -48,7 +49,8 @@ pub(super) async fn remove_raft_voter(
     // Other nodes retry by themselves.
     let timeout = if context.session.is_for_controller { Duration::ZERO } else { TIMEOUT_MAX };
     let (change, cluster_id) = (VoterChange::Remove(voter), request.cluster_id.as_deref());
-    let result = change_voters(quorum, controller, context, cluster_id, change, Vec::new(), timeout).await;
+    let result =
+        change_voters(quorum, controller, context, cluster_id, change, Vec::new(), timeout.into()).await;
     let (error_code, error_message) = result.err().unzip();
     RemoveRaftVoterResponse {
         error_code: error_code.unwrap_or_default(),
@@ -68,7 +70,8 @@ pub(super) async fn update_raft_voter(
     let endpoints = endpoints.map(|it| Endpoint { name: it.name, host: it.host, port: it.port }).collect();
     let (change, cluster_id) = (VoterChange::Update(voter), request.cluster_id.as_deref());
     let result =
-        change_voters(quorum, controller, context, cluster_id, change, endpoints, Duration::ZERO).await;
+        change_voters(quorum, controller, context, cluster_id, change, endpoints, Duration::ZERO.into())
+            .await;
     let status = quorum.status();
     let (leader_id, host, port) = quorum.leader_address(status.leader).unwrap_or((-1, String::new(), 0));
     UpdateRaftVoterResponse {
@@ -86,7 +89,7 @@ async fn change_voters(
     cluster_id: Option<&str>,
     change: VoterChange,
     endpoints: Vec<Endpoint>,
-    timeout: Duration,
+    wait: Wait,
 ) -> Result<(), (ErrorCode, String)> {
     let rejected = |code: ErrorCode| (code, code.message().to_owned());
     quorum.check_cluster(cluster_id).map_err(rejected)?;
@@ -94,6 +97,6 @@ async fn change_voters(
     if context.session.is_for_controller && !quorum.is_active() {
         return Err(rejected(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
-    let changed = controller.change_voters(context.origin(), change, &endpoints, timeout).await;
+    let changed = controller.change_voters(context.origin(), change, &endpoints, wait).await;
     changed.map_err(|error| (error.code(), error.to_string()))
 }

@@ -10,7 +10,7 @@ use millrace_metadata::image::ClusterImage;
 use millrace_network::{
     Acceptor, BoundListener, Connections, Dispatched, Handler, Limits, Response, SaslListener,
 };
-use millrace_protocol::messages::api_versions::ApiVersionsRequest;
+use millrace_protocol::messages::api_versions_v5::ApiVersionsRequest;
 use millrace_protocol::{ApiKey, Message as _};
 use millrace_security::sasl::Mechanism;
 use tokio_util::sync::CancellationToken;
@@ -96,7 +96,7 @@ fn answer(node_id: i32, session: &Arc<Session>, frame: Bytes) -> Result<Response
         ApiKey::ApiVersions => {
             let request =
                 ApiVersionsRequest::decode(&mut body, api_version).map_err(|error| error.to_string())?;
-            let versions = api_versions(&ClusterImage::new(""), 0, 0, &context, &request);
+            let versions = api_versions(&ClusterImage::new(""), 0, 0, node_id, &context, &request);
             Response::new(api_key, api_version, correlation_id, &versions, Vec::new())
         }
         ApiKey::DescribeCluster => {

@@ -2,7 +2,7 @@
 //! does not have.
 
 use millrace_protocol::messages as m;
-use millrace_protocol::messages::api_versions::ApiVersionsRequest;
+use millrace_protocol::messages::api_versions_v5::ApiVersionsRequest;
 use millrace_protocol::{ApiKey, ErrorCode, Request};
 use millrace_tests::records::{batch, fetch_request, produce_request};
 use millrace_tests::{Connection, Millrace};
@@ -58,7 +58,8 @@ fn call_topic_apis(connection: &mut Connection, topic_id: millrace_protocol::Uui
         }],
         ..Default::default()
     });
-    call_all(connection, |_| m::describe_log_dirs::DescribeLogDirsRequest { topics: None });
+    call_all(connection, |_| m::describe_log_dirs_v5::DescribeLogDirsRequest { topics: None });
+    call_all(connection, |_| m::alter_replica_log_dirs::AlterReplicaLogDirsRequest::default());
     call_all(connection, |_| m::delete_records::DeleteRecordsRequest {
         topics: vec![m::delete_records::DeleteRecordsTopic {
             name: name(),
@@ -157,6 +158,11 @@ fn call_controller_apis(connection: &mut Connection) {
 
 /// Sends requests for features that are off.
 fn call_disabled_features(connection: &mut Connection) {
+    call_all(connection, |_| m::streams_group_heartbeat::StreamsGroupHeartbeatRequest::default());
+    call_all(connection, |_| m::streams_group_describe::StreamsGroupDescribeRequest {
+        group_ids: vec!["g".to_owned()],
+        ..Default::default()
+    });
     call_all(connection, |_| m::sasl_handshake::SaslHandshakeRequest::default());
     call_all(connection, |_| m::sasl_authenticate::SaslAuthenticateRequest::default());
     call_all(connection, |_| m::describe_acls::DescribeAclsRequest::default());
@@ -198,6 +204,7 @@ fn call_disabled_features(connection: &mut Connection) {
     });
     call_all(connection, |_| m::list_partition_reassignments::ListPartitionReassignmentsRequest::default());
     call_all(connection, |_| m::unregister_broker::UnregisterBrokerRequest { broker_id: 77 });
+    call_all(connection, |_| m::unregister_controller::UnregisterControllerRequest { controller_id: 77 });
     call_all(connection, |_| m::update_features::UpdateFeaturesRequest::default());
 }
 
@@ -221,6 +228,7 @@ fn api_versions_lists_the_served_apis() {
     for response in call_all(&mut connection, |version| ApiVersionsRequest {
         client_software_name: if version >= 3 { software() } else { String::new() },
         client_software_version: if version >= 3 { software() } else { String::new() },
+        ..Default::default()
     }) {
         assert_eq!(response.error_code, ErrorCode::NONE);
         let served: Vec<_> =

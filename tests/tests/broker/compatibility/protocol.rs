@@ -28,12 +28,11 @@ pub(super) const CASES: &[Case] = &[
             0,
         )
         .unwrap();
-        // Version 5 is newer than Kafka 4.1, and Millrace lacks it.
         let itself: Vec<_> = response
             .api_keys
             .iter()
             .filter(|api| api.api_key == 18)
-            .map(|api| (api.min_version, api.max_version.min(4)))
+            .map(|api| (api.min_version, api.max_version))
             .collect();
         format!("{:?}, {itself:?}, usable: {}", response.error_code, c.is_ready())
     }),

@@ -8,10 +8,10 @@ use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::GROUP_METADATA_TOPIC;
 use millrace_partitions::Partitions;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::offset_commit::{
+use millrace_protocol::messages::offset_commit_v10::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic, OffsetCommitResponseTopic,
 };
-use millrace_protocol::messages::txn_offset_commit::{
+use millrace_protocol::messages::txn_offset_commit_v6::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition,
     TxnOffsetCommitResponseTopic,
 };
@@ -25,6 +25,8 @@ use crate::requests::verification::{Protocol, Verification};
 
 /// The first version whose clients retry after COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
 const FIRST_WITH_LOAD_IN_PROGRESS: i16 = 2;
+/// The first version with topic ids instead of names (KIP-1319).
+const FIRST_WITH_TOPIC_IDS: i16 = 6;
 
 pub(in crate::requests) async fn txn_offset_commit(
     groups: &Groups,
@@ -47,9 +49,10 @@ pub(in crate::requests) async fn txn_offset_commit(
     };
     let request = offset_commit_request(request);
     let send = |commit| verify_and_commit(groups, partitions, &verification, commit);
+    let has_ids = context.api_version >= FIRST_WITH_TOPIC_IDS;
     let topics = match allowed {
-        Ok(()) => commit_known(metadata, context, request, send).await.topics,
-        Err(code) => commit_response(&request, code),
+        Ok(()) => commit_known(metadata, context, request, has_ids, send).await.topics,
+        Err(code) => commit_response(&request.topics, code),
     };
     response(topics, context.api_version)
 }
@@ -87,11 +90,15 @@ fn offset_commit_request(request: TxnOffsetCommitRequest) -> OffsetCommitRequest
             committed_leader_epoch: partition.committed_leader_epoch,
             committed_metadata: partition.committed_metadata,
         });
-        OffsetCommitRequestTopic { name: topic.name, partitions: partitions.collect() }
+        OffsetCommitRequestTopic {
+            name: topic.name,
+            topic_id: topic.topic_id,
+            partitions: partitions.collect(),
+        }
     });
     OffsetCommitRequest {
         group_id: request.group_id,
-        generation_id_or_member_epoch: request.generation_id,
+        generation_id_or_member_epoch: request.generation_id_or_member_epoch,
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         retention_time_ms: -1,
@@ -110,7 +117,11 @@ fn response(topics: Vec<OffsetCommitResponseTopic>, version: i16) -> TxnOffsetCo
                 code => code,
             },
         });
-        TxnOffsetCommitResponseTopic { partitions: partitions.collect(), name: topic.name }
+        TxnOffsetCommitResponseTopic {
+            partitions: partitions.collect(),
+            name: topic.name,
+            topic_id: topic.topic_id,
+        }
     });
     TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
 }
