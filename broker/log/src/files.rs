@@ -264,7 +264,9 @@ impl LogFile {
 
     /// Size of the file, or 0 if it does not exist.
     pub(crate) fn len(&self) -> Result<u64, LogError> {
-        let path = self.path();
+        // Under the lock, because a file that is being renamed must not look empty.
+        let state = self.state.lock();
+        let path = self.path_in(&state);
         match self.disk().stat(&path) {
             Ok(stat) => Ok(stat.len),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),

@@ -9,6 +9,7 @@ mod error;
 mod files;
 mod identity;
 mod index;
+mod latest;
 mod log;
 mod manager;
 mod names;
@@ -27,11 +28,15 @@ pub use epochs::EpochEnd;
 pub use error::LogError;
 pub use files::FilePool;
 pub use identity::MetaProperties;
+pub use latest::Latest;
 pub use log::{
     AppendInfo, CleanableRange, CompactionResult, FileRange, Log, OffsetAndTimestamp, OpenLog, ReadRequest,
     Repair, ScanProgress,
 };
-pub use manager::{CheckedDirs, Intervals, LogDir, LogManager, LogSpec, ManagerConfig, Replication};
+pub use manager::{
+    CheckedDirs, Intervals, LogDir, LogManager, LogMove, LogSpec, ManagerConfig, MoveError, MoveStep,
+    Replication,
+};
 pub use names::TopicPartition;
 pub use producers::ProducerSummary;
 pub use transactions::{

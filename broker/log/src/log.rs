@@ -1,6 +1,6 @@
 //! [`Log`]: the durable log of one partition (Kafka's `UnifiedLog`).
 //!
-//! Locks, in the order in which they are taken: `maintenance` (retention, compaction, truncation), `writer`
+//! Locks, in the order in which they are taken: `maintenance` (retention, compaction, truncation), a flush, `writer`
 //! (appends), `epochs`, then `view` and `position_cache`. No disk I/O happens under the last two. Readers take only these
 //! two, so they do not wait for appends.
 
@@ -8,6 +8,7 @@ mod append;
 mod compact;
 mod damage;
 mod flush;
+mod future;
 mod locks;
 mod maintenance;
 mod open;
@@ -24,6 +25,7 @@ mod view;
 pub use append::AppendInfo;
 pub use compact::{CleanableRange, CompactionResult};
 pub use damage::ScanProgress;
+pub(crate) use future::{FutureLog, rename_durably};
 pub use open::OpenLog;
 pub use read::{FileRange, OffsetAndTimestamp, ReadRequest};
 pub use repair::Repair;
@@ -45,13 +47,13 @@ use crate::files::FilePool;
 use crate::identity;
 use crate::producers::{ProducerSummary, Producers};
 use crate::segment::Segment;
-use crate::{LogError, TopicPartition};
+use crate::{Latest, LogError, TopicPartition};
 
 /// The log of one partition. All methods take `&self` and may be called concurrently.
 #[derive(Debug)]
 pub struct Log {
     partition: TopicPartition,
-    dir: Arc<Path>,
+    dir: Latest<Arc<Path>>,
     pool: Arc<FilePool>,
     config: RwLock<Arc<LogConfig>>,
     topic_id: Mutex<Option<Uuid>>,

@@ -4,6 +4,7 @@ mod checkpoints;
 mod clean_shutdown;
 mod directory;
 mod maintenance;
+mod moves;
 mod partitions;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,8 @@ use parking_lot::{Condvar, Mutex};
 use self::checkpoints::Checkpoint;
 use self::directory::{CheckedDir, Directory};
 use self::maintenance::{Cleaner, Maintenance};
+use self::moves::Moves;
+pub use self::moves::{LogMove, MoveError, MoveStep};
 pub use self::partitions::Replication;
 use self::partitions::{LogState, LogStates, parallel_map};
 use crate::config::LogConfig;
@@ -147,12 +150,14 @@ pub struct LogManager {
     metadata_dir_id: Option<Uuid>,
     threads_per_dir: AtomicUsize,
     dedupe_bytes_max: AtomicUsize,
+    cordoned: Mutex<Vec<PathBuf>>,
     states: Mutex<LogStates>,
     state_changed: Condvar,
     /// Directories of deleted partitions, and when to remove them.
     deleted_dirs: Mutex<Vec<(PathBuf, i64)>>,
     maintenance: Mutex<Maintenance>,
     cleaner: Mutex<Cleaner>,
+    moves: Moves,
 }
 
 impl LogManager {
@@ -173,6 +178,17 @@ impl LogManager {
         self.dedupe_bytes_max.store(dedupe_bytes_max, Ordering::Relaxed);
     }
 
+    /// Sets the data directories that get a new log only if no other one can (KIP-1066).
+    pub fn cordon(&self, paths: Vec<PathBuf>) {
+        *self.cordoned.lock() = paths;
+    }
+
+    /// Whether a data directory was passed to [`LogManager::cordon`].
+    #[must_use]
+    pub fn is_cordoned(&self, path: &Path) -> bool {
+        self.cordoned.lock().iter().any(|cordoned| cordoned == path)
+    }
+
     fn threads(&self) -> usize {
         self.threads_per_dir.load(Ordering::Relaxed).max(1) * self.directories.len()
     }
@@ -190,7 +206,8 @@ impl LogManager {
     ) -> Result<Self, LogError> {
         let CheckedDirs { disk, config, cluster_id, mut dirs } = checked;
         let cluster_id = cluster_id.unwrap_or_else(|| random_id().to_string());
-        let (states, outdated) = directory::find_partitions(&*disk, &mut dirs, topic_id)?;
+        let (mut states, outdated) = directory::find_partitions(&*disk, &mut dirs, topic_id)?;
+        let moving = moves::finish_interrupted(&*disk, &dirs, &mut states)?;
         let mut deleted_dirs = Vec::new();
         let mut directories = Vec::with_capacity(dirs.len());
         for dir in dirs {
@@ -206,6 +223,7 @@ impl LogManager {
             cluster_id,
             threads_per_dir: config.threads_per_dir.into(),
             dedupe_bytes_max: config.dedupe_bytes_max.into(),
+            cordoned: Mutex::default(),
             directories,
             _metadata_dir: metadata_dir,
             metadata_dir_id,
@@ -214,11 +232,13 @@ impl LogManager {
             deleted_dirs: Mutex::new(deleted_dirs),
             maintenance: Mutex::new(Maintenance::new(config.intervals, now_ms)),
             cleaner: Mutex::default(),
+            moves: Moves::default(),
             pool: FilePool::new(disk, config.open_files_max),
         };
         for (dir_index, partition) in outdated {
             manager.rename_stray_log(dir_index, &partition);
         }
+        manager.resume_moves(moving, now_ms);
         Ok(manager)
     }
 
@@ -333,6 +353,7 @@ impl LogManager {
     /// # Errors
     /// As [`LogManager::close`].
     pub fn close_in_epoch(&self, broker_epoch: i64) -> Result<(), LogError> {
+        *self.moves.is_closed.lock() = true;
         let mut result = Ok(());
         for (dir_index, directory) in self.directories.iter().enumerate() {
             let closed = self.close_directory(dir_index, broker_epoch);

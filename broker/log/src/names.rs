@@ -22,12 +22,22 @@ impl TopicPartition {
     /// deleted or moved (`-delete`, `-stray`, `-future`).
     #[must_use]
     pub fn from_dir_name(name: &str) -> Option<Self> {
-        if [DELETE_DIR_SUFFIX, STRAY_DIR_SUFFIX, "-future"].iter().any(|suffix| name.ends_with(suffix)) {
+        if [DELETE_DIR_SUFFIX, STRAY_DIR_SUFFIX, FUTURE_DIR_SUFFIX]
+            .iter()
+            .any(|suffix| name.ends_with(suffix))
+        {
             return None;
         }
         let (topic, partition) = name.rsplit_once('-')?;
         let partition: u32 = partition.parse().ok()?;
         (!topic.is_empty()).then(|| Self::new(topic, partition as i32))
+    }
+
+    /// The partition and the unique number in a name from [`TopicPartition::renamed_dir_name`].
+    pub(crate) fn from_renamed_dir_name(name: &str, suffix: &str) -> Option<(Self, u128)> {
+        let (partition, unique) = name.strip_suffix(suffix)?.rsplit_once('.')?;
+        let (partition, unique) = (Self::from_dir_name(partition)?, u128::from_str_radix(unique, 16).ok()?);
+        (partition.renamed_dir_name(unique, suffix) == name).then_some((partition, unique))
     }
 
     /// The name of the partition's directory.
@@ -56,6 +66,12 @@ pub(crate) const DELETE_DIR_SUFFIX: &str = "-delete";
 
 /// Suffix of the directory of a partition that belongs to no topic.
 pub(crate) const STRAY_DIR_SUFFIX: &str = "-stray";
+
+/// Suffix of the copy of a log that moves to another data directory.
+pub(crate) const FUTURE_DIR_SUFFIX: &str = "-future";
+
+/// Suffix of the directory of a log that its copy has replaced.
+pub(crate) const MOVED_DIR_SUFFIX: &str = "-moved";
 
 /// The type of a file, which its suffix names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -461,6 +461,11 @@ impl Partitions {
         failed
     }
 
+    /// Waits until a change of the table that is in progress has ended.
+    pub(crate) fn wait_for_changes(&self) {
+        drop(self.writer.lock());
+    }
+
     fn is_on_disk(&self, replica: &Replica) -> bool {
         let name = replica.partition().dir_name();
         self.data_dirs

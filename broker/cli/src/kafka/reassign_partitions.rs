@@ -1,12 +1,16 @@
-//! `kafka-reassign-partitions`: moves partitions to other brokers.
+//! `kafka-reassign-partitions`: moves partitions to other brokers and data directories.
+
+mod log_dirs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Parser};
 use millrace_client::{BrokerNode, ConfigResource, Reassignment, ResourceKind, TopicPartition};
 use serde::{Deserialize, Serialize};
 
+use self::log_dirs::LogDirs;
 use super::ClientArgs;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
@@ -26,7 +30,7 @@ pub(super) struct ReassignArgs {
     #[command(flatten)]
     action: Action,
     /// File with the new replicas, such as {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2]}],
-    /// "version": 1}
+    /// "version": 1}; a partition may also have "log_dirs": ["/data/2", "any"]
     #[arg(long, value_name = "FILE", required_unless_present_any = ["generate", "list"], verbatim_doc_comment)]
     reassignment_json_file: Option<PathBuf>,
     /// File with the topics to move, such as {"topics": [{"topic": "orders"}], "version": 1}
@@ -51,12 +55,18 @@ pub(super) struct ReassignArgs {
     /// Keep the throttles
     #[arg(long, conflicts_with_all = ["generate", "execute", "list"])]
     preserve_throttles: bool,
-    /// Only for replicas that move between directories, which is not supported yet
-    #[arg(long, hide = true)]
+    /// Limit for the data that each broker copies between its directories, in bytes per second; --verify removes it
+    #[arg(long, value_name = "BYTES", allow_negative_numbers = true)]
     replica_alter_log_dirs_throttle: Option<i64>,
-    /// Only for replicas that move between directories, which is not supported yet
-    #[arg(long, hide = true)]
-    timeout: Option<i64>,
+    /// How long to wait until moves between directories have started, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    timeout: i64,
+}
+
+impl ReassignArgs {
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(self.timeout.max(0).unsigned_abs())
+    }
 }
 
 #[derive(Debug, Args)]
@@ -118,21 +128,18 @@ pub(super) async fn run(args: ReassignArgs, io: &mut Io) -> Result<(), Failure> 
     // Report an invalid file before connecting.
     let file = args.reassignment_json_file.as_deref().unwrap_or(Path::new(""));
     let Action { generate, list, execute, verify, .. } = args.action;
-    let target = if generate || list { Assignment::new() } else { read_assignment(file)? };
-    if args.replica_alter_log_dirs_throttle.or(args.timeout).is_some() {
-        io.error_line("warning: --replica-alter-log-dirs-throttle and --timeout have no effect");
-    }
+    let (target, dirs) = if generate || list { Default::default() } else { read_assignment(file)? };
     let session = args.client.connect(io).await?;
     if list {
         list_reassignments(&session, io).await
     } else if generate {
         propose(&session, &args, io).await
     } else if execute {
-        start(&session, &args, target, io).await
+        start(&session, &args, target, dirs, io).await
     } else if verify {
-        show_progress(&session, &args, &target, io).await
+        show_progress(&session, &args, &target, &dirs, io).await
     } else {
-        cancel(&session, &args, &target, io).await
+        cancel(&session, &args, &target, &dirs, io).await
     }
 }
 
@@ -143,33 +150,44 @@ fn check_version(path: &Path, version: i32) -> Result<(), Failure> {
     Err(Failure::new(format!("{}: version {version} is not supported", path.display())))
 }
 
-fn read_assignment(path: &Path) -> Result<Assignment, Failure> {
+fn read_assignment(path: &Path) -> Result<(Assignment, LogDirs), Failure> {
     let file: ReassignmentFile = files::json(path)?;
     check_version(path, file.version)?;
     let invalid = |what: String| Err(Failure::new(format!("{}: {what}", path.display())));
-    let mut assignment = Assignment::new();
+    let (mut assignment, mut dirs) = (Assignment::new(), LogDirs::new());
     for PartitionReplicas { topic, partition, replicas, log_dirs } in file.partitions {
         let partition = TopicPartition::new(topic, partition);
         if replicas.is_empty() || replicas.iter().collect::<BTreeSet<_>>().len() < replicas.len() {
             return invalid(format!("{partition}: replicas must list at least one broker, each only once"));
         }
-        if log_dirs.iter().any(|dir| dir != ANY_LOG_DIR) {
-            return invalid(format!("{partition}: log_dirs is not supported; remove it"));
+        if log_dirs.len() != replicas.len() && log_dirs.iter().any(|dir| dir != ANY_LOG_DIR) {
+            return invalid(format!("{partition}: log_dirs must have a path or \"any\" for each replica"));
         }
+        let chosen = replicas.iter().zip(log_dirs).filter(|(_, dir)| dir != ANY_LOG_DIR);
+        dirs.extend(chosen.map(|(broker, dir)| ((partition.clone(), *broker), dir)));
         if assignment.insert(partition.clone(), replicas).is_some() {
             return invalid(format!("{partition} is listed twice"));
         }
     }
-    if assignment.is_empty() { invalid("the list of partitions is empty".to_owned()) } else { Ok(assignment) }
+    if assignment.is_empty() {
+        invalid("the list of partitions is empty".to_owned())
+    } else {
+        Ok((assignment, dirs))
+    }
 }
 
 /// The assignment in the format of the file.
-fn to_json(assignment: &Assignment) -> String {
+fn to_json(assignment: &Assignment, dirs: &LogDirs) -> String {
     let partitions = assignment.iter().map(|(partition, replicas)| PartitionReplicas {
         topic: partition.topic.to_string(),
         partition: partition.partition,
         replicas: replicas.clone(),
-        log_dirs: vec![ANY_LOG_DIR.to_owned(); replicas.len()],
+        log_dirs: replicas
+            .iter()
+            .map(|broker| {
+                dirs.get(&(partition.clone(), *broker)).map_or(ANY_LOG_DIR, String::as_str).to_owned()
+            })
+            .collect(),
     });
     let file = ReassignmentFile { version: supported_version(), partitions: partitions.collect() };
     serde_json::to_string(&file).unwrap_or_default()
@@ -250,8 +268,11 @@ async fn propose(session: &Session, args: &ReassignArgs, io: &mut Io) -> Result<
         });
         proposed.extend(replicas);
     }
-    io.lines(&format!("Current partition replica assignment\n{}\n", to_json(&current)));
-    io.lines(&format!("Proposed partition reassignment configuration\n{}", to_json(&proposed)));
+    io.lines(&format!("Current partition replica assignment\n{}\n", to_json(&current, &LogDirs::new())));
+    io.lines(&format!(
+        "Proposed partition reassignment configuration\n{}",
+        to_json(&proposed, &LogDirs::new())
+    ));
     Ok(())
 }
 
@@ -274,6 +295,7 @@ async fn start(
     session: &Session,
     args: &ReassignArgs,
     target: Assignment,
+    dirs: LogDirs,
     io: &mut Io,
 ) -> Result<(), Failure> {
     let admin = session.admin();
@@ -294,18 +316,27 @@ async fn start(
     if let Some(missing) = target.keys().find(|partition| !current.contains_key(partition)) {
         return Err(Failure::new(format!("Unable to find partition: {missing}")));
     }
+    let current_dirs = log_dirs::locate(session, &dirs).await?.current;
     io.lines(&format!(
         "Current partition replica assignment\n\n{}\n\nSave this to use as the --reassignment-json-file option during \
          rollback",
-        to_json(&current)
+        to_json(&current, &current_dirs)
     ));
-    if let Some(rate) = args.throttle {
+    // As in Kafka, a negative rate is no limit.
+    let dirs_rate = args.replica_alter_log_dirs_throttle.and_then(|rate| u64::try_from(rate).ok());
+    if args.throttle.or(dirs_rate).is_some() {
         io.line(
             "Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is \
              removed.",
         );
+    }
+    if let Some(rate) = args.throttle {
         throttle(session, &moves(&reassigning, &target, &current), rate).await?;
         io.line(format!("The inter-broker throttle limit was set to {rate} B/s"));
+    }
+    if let Some(rate) = dirs_rate {
+        log_dirs::throttle(session, &dirs, Some(rate)).await?;
+        io.line(format!("The replica-alter-dir throttle limit was set to {rate} B/s"));
     }
     let changes = target.iter().map(|(partition, replicas)| (partition.clone(), Some(replicas.clone())));
     let allows_factor_change = !args.disallow_replication_factor_change;
@@ -313,7 +344,7 @@ async fn start(
     check("Error reassigning partition(s):", results)?;
     let plural = plural(target.len());
     io.line(format!("Successfully started partition reassignment{plural} for {}", joined(target.keys())));
-    Ok(())
+    log_dirs::start(session, dirs, args.timeout(), io).await
 }
 
 fn check(
@@ -329,7 +360,12 @@ fn check(
 }
 
 /// Removes the throttles of all brokers and of the topics, because it is not known which brokers have copied records.
-async fn clear_throttles(session: &Session, target: &Assignment, io: &mut Io) -> Result<(), Failure> {
+async fn clear_throttles(
+    session: &Session,
+    target: &Assignment,
+    dirs: &LogDirs,
+    io: &mut Io,
+) -> Result<(), Failure> {
     let known = session.admin().describe_cluster().await?.brokers.into_iter().map(|broker| broker.id);
     let brokers: BTreeSet<i32> = known.chain(target.values().flatten().copied()).collect();
     let topics = topics_of(target);
@@ -342,6 +378,7 @@ async fn clear_throttles(session: &Session, target: &Assignment, io: &mut Io) ->
         .iter()
         .map(|id| (ConfigResource { kind: ResourceKind::Broker, name: id.to_string() }, delete(RATES)));
     alter_configs(session, of_brokers.collect()).await?;
+    log_dirs::throttle(session, dirs, None).await?;
     io.line(format!(
         "Clearing topic-level throttles on topic{} {}",
         plural(topics.len()),
@@ -356,6 +393,7 @@ async fn show_progress(
     session: &Session,
     args: &ReassignArgs,
     target: &Assignment,
+    dirs: &LogDirs,
     io: &mut Io,
 ) -> Result<(), Failure> {
     let reassigning = session.admin().list_partition_reassignments(None).await?;
@@ -375,9 +413,9 @@ async fn show_progress(
             )
         });
     }
-    io.line("");
-    if reassigning.is_empty() && !args.preserve_throttles {
-        clear_throttles(session, target, io).await?;
+    let is_moving = log_dirs::show_progress(session, dirs, io).await?;
+    if reassigning.is_empty() && !is_moving && !args.preserve_throttles {
+        clear_throttles(session, target, dirs, io).await?;
     }
     Ok(())
 }
@@ -386,6 +424,7 @@ async fn cancel(
     session: &Session,
     args: &ReassignArgs,
     target: &Assignment,
+    dirs: &LogDirs,
     io: &mut Io,
 ) -> Result<(), Failure> {
     let partitions: Vec<_> = target.keys().cloned().collect();
@@ -400,12 +439,18 @@ async fn cancel(
         let partitions = joined(reassigning.keys());
         io.line(format!("Successfully cancelled partition reassignment{plural} for: {partitions}"));
     }
-    // Kafka's tool prints no newline here.
-    io.print("None of the specified partition moves are active.");
+    let mut found = log_dirs::locate(session, dirs).await?;
+    found.current.retain(|replica, _| found.future.contains_key(replica));
+    if found.current.is_empty() {
+        // Kafka's tool prints no newline here.
+        io.print("None of the specified partition moves are active.");
+    }
+    // A move to the current directory ends the one in progress.
+    log_dirs::start(session, found.current, args.timeout(), io).await?;
     if args.preserve_throttles {
         return Ok(());
     }
-    clear_throttles(session, target, io).await
+    clear_throttles(session, target, dirs, io).await
 }
 
 #[cfg(test)]

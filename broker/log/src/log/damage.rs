@@ -18,7 +18,7 @@ use crate::segment::Segment;
 use crate::verify::{Cursor, Damage, Verified, Verifier};
 
 /// The suffix of files with records that were removed although they may have been acknowledged.
-const REMOVED_SUFFIX: &str = ".removed";
+pub(super) const REMOVED_SUFFIX: &str = ".removed";
 /// Limits for these files in the directory of a partition.
 const REMOVED_FILES_MAX: usize = 4;
 const REMOVED_BYTES_MAX: u64 = 256 << 20;

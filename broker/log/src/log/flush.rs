@@ -58,6 +58,13 @@ impl FlushState {
         Some(self.recovery_point()).filter(|offset| *offset < self.checkpoint_max.load(Ordering::Acquire))
     }
 
+    /// Runs `work` while no flush does.
+    pub(super) fn exclude<T>(&self, work: impl FnOnce() -> T) -> T {
+        let mut running = self.running.lock();
+        self.finished.wait_while(&mut running, |running| *running);
+        work()
+    }
+
     pub(super) fn file_created(&self) {
         self.has_new_files.store(true, Ordering::Release);
     }
@@ -246,14 +253,14 @@ impl Log {
         self.release_files();
     }
 
-    /// Sets the new directory of an abandoned log, so that remaining readers do not open the files of a new log in
+    /// Sets the directory in which readers open files. Those of an abandoned log must not open the files of a new log in
     /// the old directory.
     pub(crate) fn update_dir(&self, dir: &Arc<Path>) {
         let segments = self.view.read().segments.clone();
         segments.iter().for_each(|segment| segment.update_dir(dir));
     }
 
-    fn release_files(&self) {
+    pub(super) fn release_files(&self) {
         let segments = self.view.read().segments.clone();
         segments.iter().for_each(|segment| segment.close_files());
     }

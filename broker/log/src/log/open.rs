@@ -30,7 +30,7 @@ use crate::scan::{LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::{Segment, remove_segment};
 use crate::transactions::UnstableOffsets;
 use crate::verify::{Cursor, Verified, Verifier};
-use crate::{LogError, TopicPartition, identity};
+use crate::{Latest, LogError, TopicPartition, identity};
 
 /// Parameters of [`Log::open`]. The offsets come from the data directory's checkpoints.
 #[derive(Debug, Clone)]
@@ -465,7 +465,7 @@ impl Loader<'_> {
         view.assert_offsets(high_watermark);
         Log {
             partition: params.partition.clone(),
-            dir: params.dir.clone(),
+            dir: Latest::new(params.dir.clone()),
             pool: Arc::clone(self.pool),
             config: RwLock::new(Arc::clone(&params.config)),
             topic_id: Mutex::new(topic_id),

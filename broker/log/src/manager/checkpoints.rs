@@ -139,6 +139,15 @@ impl LogManager {
         Ok(())
     }
 
+    /// Writes the offsets of a log to the checkpoints of the directory that it is about to move to.
+    pub(super) fn add_to_checkpoints(&self, dir_index: usize, log: &Log) -> Result<(), LogError> {
+        let offsets = Checkpoint::ALL.map(|checkpoint| checkpoint.offset_of(log).unwrap_or(-1));
+        if let Some(checkpoints) = self.directories[dir_index].checkpoints() {
+            checkpoints.lock().unopened.insert(log.partition().clone(), offsets);
+        }
+        self.write_checkpoints_in(dir_index)
+    }
+
     /// Writes all checkpoints of a directory, which removes the entries of deleted partitions.
     pub(super) fn write_checkpoints_in(&self, dir_index: usize) -> Result<(), LogError> {
         Checkpoint::ALL

@@ -14,7 +14,7 @@ use super::{ManagerConfig, clean_shutdown};
 use crate::checkpoint::read_text;
 use crate::disk::{Disk, OpenMode};
 use crate::identity::{META_PROPERTIES, MetaProperties, random_id, read_topic_id};
-use crate::names::DELETE_DIR_SUFFIX;
+use crate::names::{DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX, MOVED_DIR_SUFFIX};
 use crate::{LogError, TopicPartition};
 
 /// The server opens the log of this topic itself.
@@ -37,6 +37,8 @@ pub(super) struct Contents {
     pub(super) partitions: Vec<TopicPartition>,
     /// Names of the directories of deleted partitions.
     pub(super) deleted: Vec<String>,
+    /// Names of the directories of logs that move between data directories.
+    pub(super) moving: Vec<String>,
     has_metadata_log: bool,
 }
 
@@ -207,6 +209,8 @@ impl Contents {
         for entry in entries.into_iter().filter(|entry| entry.is_dir) {
             if entry.name.ends_with(DELETE_DIR_SUFFIX) {
                 contents.deleted.push(entry.name);
+            } else if entry.name.ends_with(FUTURE_DIR_SUFFIX) || entry.name.ends_with(MOVED_DIR_SUFFIX) {
+                contents.moving.push(entry.name);
             } else if let Some(partition) = TopicPartition::from_dir_name(&entry.name) {
                 if partition.topic == METADATA_TOPIC {
                     contents.has_metadata_log = true;

@@ -139,7 +139,10 @@ impl LogManager {
     }
 
     fn dirtiest_log(&self, cleaner: &Cleaner, now_ms: i64) -> Option<(Arc<Log>, CleanableRange)> {
-        let cleanable = self.logs().into_iter().filter_map(|log| {
+        let mut logs = self.logs();
+        // The copy of a log that moves would start again after each compaction.
+        logs.retain(|log| !self.states.lock().is_moving(log.partition()));
+        let cleanable = logs.into_iter().filter_map(|log| {
             let range = log.cleanable(now_ms).unwrap_or_else(|error| {
                 tracing::warn!(partition = %log.partition(), %error, "cannot determine the dirty ratio");
                 None

@@ -1,6 +1,6 @@
 //! Opening, creating and deleting the logs of partitions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use parking_lot::MutexGuard;
 
 use super::checkpoints::Checkpoint;
 use super::directory::Directory;
+use super::moves::{RenamedDir, Target};
 use super::{LogDir, LogManager, LogSpec};
 use crate::files::remove_if_exists;
 use crate::identity::random_id;
@@ -39,6 +40,10 @@ pub(super) struct LogStates {
     pub(super) counts: Vec<usize>,
     /// Logs that ended before the offsets in the checkpoints.
     pub(super) shortened: HashSet<TopicPartition>,
+    /// Where logs should be moved or created.
+    pub(super) targets: BTreeMap<TopicPartition, Target>,
+    /// The old directories of logs that have moved.
+    pub(super) moved: BTreeMap<TopicPartition, RenamedDir>,
 }
 
 impl LogStates {
@@ -65,7 +70,7 @@ pub struct Replication {
 
 impl LogManager {
     /// Opens the log of a partition. A new log is created in the data directory that the metadata assigns, or else in
-    /// the one with the fewest partitions. The log of an earlier topic with the same name is renamed to `-stray`, as
+    /// the one of [`LogManager::move_log`] or with the fewest partitions. The log of an earlier topic with the same name is renamed to `-stray`, as
     /// in Kafka, and never deleted. Blocks on disk I/O.
     ///
     /// # Errors
@@ -137,7 +142,9 @@ impl LogManager {
     /// # Errors
     /// [`LogError::Storage`]. The log is closed, but its directory remains.
     pub fn delete(&self, partition: &TopicPartition, now_ms: i64) -> Result<(), LogError> {
+        let _no_move = self.moves.is_closed.lock();
         let mut states = self.lock_states(partition);
+        states.targets.remove(partition);
         let (dir_index, log) = match states.by_partition.get(partition) {
             Some(LogState::Open(dir_index, log)) => (*dir_index, Some(Arc::clone(log))),
             Some(LogState::Unopened(dir_index) | LogState::Failed(dir_index)) => (*dir_index, None),
@@ -183,6 +190,11 @@ impl LogManager {
     /// The directory for a new log.
     fn directory_for(&self, spec: &LogSpec, states: &LogStates) -> Result<usize, LogError> {
         let partition = &spec.partition;
+        if states.moved.contains_key(partition) && !self.are_all_online() {
+            return Err(LogError::Offline(format!(
+                "{partition} has moved to a data directory that is offline"
+            )));
+        }
         match spec.dir {
             LogDir::New => {}
             LogDir::Unassigned => {
@@ -193,10 +205,14 @@ impl LogManager {
             }
             LogDir::Id(id) => return self.directory_by_id(id, partition),
         }
+        if let Some(target) = states.targets.get(partition) {
+            return Ok(target.dir_index);
+        }
         let online = (0..self.directories.len()).filter(|&dir_index| self.directories[dir_index].is_online());
         online
             .min_by_key(|&dir_index| {
-                (self.directories[dir_index].failure().is_some(), states.counts[dir_index])
+                let directory = &self.directories[dir_index];
+                (directory.failure().is_some(), self.is_cordoned(directory.path()), states.counts[dir_index])
             })
             .ok_or_else(|| LogError::Offline("no data directory works".to_owned()))
     }

@@ -1,5 +1,7 @@
 //! Applies metadata changes to this broker: creates, configures and deletes the logs of its replicas.
 
+mod moves;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,8 +105,15 @@ impl PartitionPublisher {
     }
 
     fn follow_config(&self) {
-        let log = &self.config.load().log;
-        self.partitions.logs().reconfigure(log.recovery_threads_per_dir, log.cleaner.dedupe_bytes_max);
+        let (config, logs) = (self.config.load(), self.partitions.logs());
+        logs.reconfigure(config.log.recovery_threads_per_dir, config.log.cleaner.dedupe_bytes_max);
+        logs.cordon(config.cordoned_log_dirs.clone());
+    }
+
+    /// The ids of the data directories in `cordoned.log.dirs`.
+    pub(crate) fn cordoned_dirs(&self) -> Vec<Uuid> {
+        let config = self.config.load();
+        config.cordoned_log_dirs.iter().filter_map(|path| self.partitions.logs().dir_id(path)).collect()
     }
 
     /// Reopens offline partitions, for example after a full disk has space again. Returns whether any is online now.
