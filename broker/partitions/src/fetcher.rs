@@ -35,6 +35,8 @@ const CHANGE_INTERVAL: Duration = Duration::from_millis(200);
 const CHANGE_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(30);
 /// How often the fetcher checks whether throttled partitions can be copied again.
 const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
+/// How often the fetcher checks whether a Streams group still has members.
+const STREAMS_PAUSE: Duration = Duration::from_secs(1);
 /// How long the controller may take to decide about a leader that has closed its connection.
 const DECISION_MAX: Duration = Duration::from_secs(1);
 /// The first version with `replica_state`.
@@ -53,6 +55,8 @@ struct FollowedPartition {
     partition: Arc<Partition>,
     /// The position and the log start that the leader's fetch session contains.
     sent: Option<(FetchPosition, i64)>,
+    /// Whether that position is not the end of the log, because the records are only searched for Streams groups.
+    is_searching: bool,
     failures: u32,
 }
 
@@ -239,7 +243,15 @@ async fn fetch(
         .iter()
         .map(|(partition, _)| {
             let key = (partition.topic_id(), partition.index());
-            (key, FollowedPartition { partition: Arc::clone(partition), sent: None, failures: 0 })
+            (
+                key,
+                FollowedPartition {
+                    partition: Arc::clone(partition),
+                    sent: None,
+                    is_searching: false,
+                    failures: 0,
+                },
+            )
         })
         .collect();
     let node_id = fetchers.node_id;
@@ -261,6 +273,7 @@ async fn fetch(
         }
         let options = RequestOptions {
             version_min: FETCH_VERSION_MIN,
+            version_max: (fetchers.image)().replica_fetch_version(),
             ..RequestOptions::with_timeout(fetcher.config.fetch_wait_max + REQUEST_TIMEOUT)
         };
         // The broker may have registered again since the last request.
@@ -270,7 +283,7 @@ async fn fetch(
         let is_too_fast =
             fetchers.partitions.copied_from_leaders().add(fetcher.throttled_bytes, throttled_rate);
         fetcher.throttled_bytes = 0;
-        let request = fetcher.request(broker_epoch, is_too_fast);
+        let request = fetcher.request(&(fetchers.image)(), broker_epoch, is_too_fast);
         let response = match fetcher.connection.send_with(options, |_| request).await {
             Ok(response) => response,
             Err(error) => {
@@ -300,7 +313,7 @@ impl Fetcher {
 
     /// The next request: the partitions whose position has changed, and those that the leader must leave out. These include
     /// throttled ones if `is_too_fast`.
-    fn request(&mut self, broker_epoch: i64, is_too_fast: bool) -> FetchRequest {
+    fn request(&mut self, image: &ClusterImage, broker_epoch: i64, is_too_fast: bool) -> FetchRequest {
         let now = Instant::now();
         while let Some((until, key)) = self.paused.first().copied().filter(|(until, _)| *until <= now) {
             self.paused.remove(&(until, key));
@@ -321,6 +334,9 @@ impl Fetcher {
                 self.paused.insert((now + BACKOFF, (topic_id, index)));
                 continue;
             };
+            let guarded = followed.partition.guarded_position(&position, image, self.node_id);
+            followed.is_searching = guarded.is_some();
+            let position = guarded.unwrap_or(position);
             let log_start_offset = followed.partition.log_start_offset();
             followed.sent = Some((position, log_start_offset));
             let topic = topics.entry(topic_id).or_default();
@@ -394,13 +410,35 @@ impl Fetcher {
         let key = (topic_id, data.partition_index);
         let Some(followed) = self.followed.get_mut(&key) else { return Ok(()) };
         let Some((sent, sent_start)) = followed.sent else { return Ok(()) };
-        let partition = Arc::clone(&followed.partition);
+        let (partition, is_searching) = (Arc::clone(&followed.partition), followed.is_searching);
         let records =
             data.records.take().and_then(|records| records.in_memory().cloned()).unwrap_or_default();
         if partition.is_throttled_follower() {
             self.throttled_bytes += records.len();
         }
-        let has_failed = match partition.handle_fetched(&sent, &data, records) {
+        let has_records = data.error_code.is_ok() && data.diverging_epoch.epoch < 0;
+        let must_wait = if has_records {
+            partition.find_streams_groups(data.high_watermark, &records)
+        } else {
+            Ok(false)
+        };
+        let outcome = match (must_wait, data.error_code) {
+            (Err(failure), _) => Err(failure),
+            _ if !is_searching => partition.handle_fetched(&sent, &data, records),
+            (Ok(true), _) => {
+                self.pause(key, STREAMS_PAUSE);
+                return Ok(());
+            }
+            (_, ErrorCode::NONE) => Ok(FetchOutcome::Continue),
+            (_, ErrorCode::OFFSET_OUT_OF_RANGE) => {
+                if let Ok(start) = self.list_offset(&partition, &sent, EARLIEST).await? {
+                    partition.find_streams_groups_from(start);
+                }
+                Ok(FetchOutcome::Failed(data.error_code))
+            }
+            (_, code) => Ok(FetchOutcome::Failed(code)),
+        };
+        let has_failed = match outcome {
             Ok(FetchOutcome::Continue) => None,
             Ok(FetchOutcome::Truncated(lost)) => {
                 self.lost_records.inc_by(lost);
@@ -430,15 +468,15 @@ impl Fetcher {
         match has_failed {
             None => {
                 followed.failures = 0;
-                if partition.fetch_position() != Some(sent) || partition.log_start_offset() != sent_start {
+                if is_searching
+                    || partition.fetch_position() != Some(sent)
+                    || partition.log_start_offset() != sent_start
+                {
                     self.changed.insert(key);
                 }
             }
             Some(reason) => {
                 let pause = backoff(followed.failures, self.config.fetch_backoff_max);
-                self.paused.insert((Instant::now() + pause, key));
-                followed.sent = None;
-                self.forgotten.push(key);
                 followed.failures += 1;
                 // The first errors are normal while the leader applies the same change of the metadata.
                 if followed.failures > 5
@@ -446,9 +484,19 @@ impl Fetcher {
                 {
                     warn!(partition = %partition.log().partition(), suppressed, "cannot copy a partition: {reason}");
                 }
+                self.pause(key, pause);
             }
         }
         Ok(())
+    }
+
+    /// Leaves a partition out of the next requests.
+    fn pause(&mut self, key: Key, duration: Duration) {
+        self.paused.insert((Instant::now() + duration, key));
+        self.forgotten.push(key);
+        if let Some(followed) = self.followed.get_mut(&key) {
+            followed.sent = None;
+        }
     }
 
     /// The start or end of the leader's log.

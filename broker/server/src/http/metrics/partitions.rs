@@ -229,6 +229,11 @@ fn replicas<'a>(
         "Size of the logs of all replicas on this broker, in bytes.",
         held.iter().map(|partition| partition.size_bytes()).sum::<u64>(),
     );
+    exposition.write_gauge(
+        "millrace_replicas_waiting_for_streams_groups",
+        "Replicas of __consumer_offsets on this broker that stay out of sync, because a Streams group has members.",
+        held.iter().filter(|partition| partition.waits_for_streams_group()).count(),
+    );
     exposition.start_gauge(
         "kafka_server_replicafetchermanager_maxlag",
         "The largest number of committed records that this broker has not copied from a leader yet.",
