@@ -1,16 +1,16 @@
 //! `kafka-reassign-partitions` moves replicas between the data directories of a broker.
 
 use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::Ordering;
 
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use millrace_tests::records::{batch, produce, read_all};
-use millrace_tests::{Cluster, until};
+use millrace_tests::{Cluster, paths, until};
 use serde_json::json;
 
-use super::administration::while_producing;
-use super::health::{ok, output};
+use super::administration::{run, while_producing};
 
 /// The directories that broker 1 lists for `t-0`, with whether they have its future log.
 fn places(cluster: &Cluster) -> Vec<(String, bool)> {
@@ -49,38 +49,41 @@ fn a_replica_moves_between_directories_while_it_is_used() {
         assert_eq!(produced.error_code, ErrorCode::NONE);
     }
     assert_eq!(places(&cluster), [(a.clone(), false)]);
-    let (status, _, error) = output(&cluster, &command("/nowhere", "--execute"));
-    assert!(status == 1 && error.contains("log directory is not found"), "{error}");
+    let nowhere =
+        command("/nowhere", "--execute").replace("{brokers}", &cluster.broker(1).address.to_string());
+    let refused = Command::new(paths::millrace()).args(nowhere.split(' ')).output().unwrap();
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.status.code() == Some(1) && error.contains("log directory is not found"), "{error}");
 
     // The limit keeps the move in progress until it is cancelled.
     let slowly = "--execute --replica-alter-log-dirs-throttle 1";
-    let started = ok(&cluster, &command(&b, slowly));
+    let started = run(&cluster, &command(&b, slowly));
     assert!(started.contains(&format!(r#""log_dirs":["{a}"]"#)), "the file for a rollback: {started}");
-    assert!(ok(&cluster, &command(&b, "--verify")).contains("replica t-0-1 is still in progress"));
+    assert!(run(&cluster, &command(&b, "--verify")).contains("replica t-0-1 is still in progress"));
     until("the copy exists", || has_files(&b).then_some(()));
-    ok(&cluster, &command(&b, "--cancel"));
+    run(&cluster, &command(&b, "--cancel"));
     until("the copy is deleted", || (!has_files(&b)).then_some(()));
-    assert!(ok(&cluster, &command(&b, "--verify")).contains("is not being moved"));
+    assert!(run(&cluster, &command(&b, "--verify")).contains("is not being moved"));
 
-    ok(&cluster, &command(&b, slowly));
+    run(&cluster, &command(&b, slowly));
     until("the copy exists", || has_files(&b).then_some(()));
     cluster.broker_mut(1).process.kill();
     cluster.broker_mut(1).restart();
     assert_eq!(places(&cluster), [(a.clone(), false), (b.clone(), true)]);
     let produced = while_producing(&cluster, "t", |count| {
-        ok(&cluster, &command(&b, "--execute --replica-alter-log-dirs-throttle 1000000000"));
+        run(&cluster, &command(&b, "--execute --replica-alter-log-dirs-throttle 1000000000"));
         // That happens after the controller has recorded the new directory.
         until("the old directory is deleted", || (!has_files(&a)).then_some(()));
         let before = count.load(Ordering::Relaxed);
         until("records are written", || (count.load(Ordering::Relaxed) > before).then_some(()));
     });
-    let verified = ok(&cluster, &command(&b, "--verify"));
+    let verified = run(&cluster, &command(&b, "--verify"));
     assert!(
         verified.contains("replica t-0-1 completed successfully") && verified.contains("Clearing"),
         "{verified}"
     );
     let settings =
-        ok(&cluster, "kafka-configs --describe --entity-type brokers --bootstrap-server {brokers}");
+        run(&cluster, "kafka-configs --describe --entity-type brokers --bootstrap-server {brokers}");
     assert!(!settings.contains("replica.alter.log.dirs"), "{settings}");
 
     let records = read_all(&mut cluster.broker(1).connect(), "t");

@@ -37,6 +37,7 @@ public final class Golden {
         "org.apache.kafka.coordinator.share.generated.",
         "org.apache.kafka.coordinator.transaction.generated.",
         "org.apache.kafka.common.record.",
+        "org.apache.kafka.common.record.internal.",
     };
     private static final String[] WORDS = {"", "a", "logs", "events-0", "größe", "話題"};
 
