@@ -30,6 +30,8 @@ use crate::metadata::MetadataView;
 /// A topic id and a partition.
 pub(crate) type PartitionKey = (Uuid, i32);
 
+type GroupQueues = BTreeMap<PartitionKey, Arc<Queue>>;
+
 /// The sessions and queues of this broker.
 pub(crate) struct Queues {
     partitions: Arc<Partitions>,
@@ -39,7 +41,7 @@ pub(crate) struct Queues {
     config: Arc<LiveConfig>,
     sessions: Mutex<Sessions>,
     /// By group. Lock it before a queue.
-    queues: Mutex<BTreeMap<Arc<str>, BTreeMap<PartitionKey, Arc<Queue>>>>,
+    queues: Mutex<BTreeMap<Arc<str>, GroupQueues>>,
     /// Records by `AcknowledgeType`.
     acknowledged: [AtomicU64; 5],
     expired_locks: AtomicU64,

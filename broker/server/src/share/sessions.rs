@@ -27,7 +27,7 @@ pub(super) struct Sessions {
 }
 
 pub(crate) struct ShareSession {
-    pub(super) group: Arc<str>,
+    pub(crate) group: Arc<str>,
     member_id: String,
     pub(super) member: MemberNumber,
     /// Cancelled before the member's records are released, so that a waiting fetch acquires no more.

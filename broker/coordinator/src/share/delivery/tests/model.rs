@@ -76,7 +76,7 @@ impl Model {
             95..97 => self.write_late(),
             97 => self.log_start = (self.log_start + self.random.i64(0..10)).min(self.queue.end()),
             _ if self.queue.log.len() > 1 => {
-                drop(self.queue.log.remove(self.random.usize(..self.queue.log.len() - 1)))
+                _ = self.queue.log.remove(self.random.usize(..self.queue.log.len() - 1))
             }
             _ => {}
         }
@@ -126,7 +126,7 @@ impl Model {
             self.locks.remove(&offset);
             match kind {
                 Renew => {
-                    drop(self.locks.insert(offset, (member, self.queue.now_ms + DEFAULTS.lock_duration_ms)))
+                    _ = self.locks.insert(offset, (member, self.queue.now_ms + DEFAULTS.lock_duration_ms))
                 }
                 Accept | Reject => self.applied.push((offset, kind)),
                 Release | Gap => {}
