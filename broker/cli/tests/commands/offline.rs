@@ -43,6 +43,9 @@ fn usage_errors_have_status_two() {
         "cluster health --wait soon",
         "cluster rebalance --throttle 0",
         "cluster rebalance --cancel --dry-run",
+        "migrate --throttle 0",
+        "migrate check --properties -b nonsense:x",
+        "migrate check --ignore streams-groups",
     ] {
         let answer = millrace(line, b"");
         assert_eq!(answer.status, 2, "{line}: {answer:?}");
@@ -125,7 +128,7 @@ fn settings_are_explained_without_a_broker() {
     assert!(text.contains("604800000 (7 days)"), "{text}");
     assert!(millrace("config explain auto.create.topics.enable", b"").ok().contains("true or false"));
     let text = millrace("config explain consumer.session.timeout.ms", b"").ok();
-    assert!(text.contains("a setting of a group") && text.contains("--entity-type groups"), "{text}");
+    assert!(text.contains("a setting of a group") && text.contains("config set group GROUP"), "{text}");
     assert!(millrace("configs list", b"").ok().starts_with("KEY "));
     let err = millrace("config explain log.retention.m", b"").failed(2);
     assert_eq!(err, "error: no such key: log.retention.m; did you mean log.retention.ms?\n");

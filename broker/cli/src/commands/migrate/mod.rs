@@ -69,8 +69,8 @@ enum MigrateCommand {
     #[command(after_help = examples!["millrace migrate check -b kafka:9092", "millrace migrate check --properties >server.properties"])]
     Check {
         /// Print only the server.properties, and the findings on standard error
-        #[arg(long)]
-        properties: bool,
+        #[arg(long = "properties")]
+        only_properties: bool,
     },
 }
 
@@ -84,7 +84,9 @@ pub(super) async fn run(
         Some(_) if is_for_moves => {
             Err(Failure::usage("of the options of `millrace migrate`, `check` has only --ignore"))
         }
-        Some(MigrateCommand::Check { properties }) => run_check(session, &args, properties, screen).await,
+        Some(MigrateCommand::Check { only_properties }) => {
+            run_check(session, &args, only_properties, screen).await
+        }
         None => migrate(session, &args, screen).await,
     }
 }
