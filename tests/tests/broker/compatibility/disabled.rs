@@ -30,14 +30,6 @@ use super::{Case, PRESENT};
 const NOT_COMPARED: &[(&str, &[i16])] = &[
     ("DescribeReplicas, which only Millrace has", &[1000]),
     ("client metrics, which Kafka lists when a plug-in takes them", &[71, 72]),
-    ("streams groups", &[88, 89, 93]),
-    ("UnregisterController, which is newer than Kafka 4.1", &[94]),
-    ("share groups", &[76, 77, 78, 79, 83, 84, 85, 86, 87, 90, 91, 92]),
-    (
-        "these change something in Kafka with default settings: AlterReplicaLogDirs, \
-         AlterUserScramCredentials, UpdateFeatures, UnregisterBroker, AddRaftVoter, RemoveRaftVoter",
-        &[34, 51, 57, 64, 80, 81],
-    ),
 ];
 
 /// `ResourceType.TOPIC`, `PatternType.LITERAL`, `AclOperation.READ`, `AclPermissionType.ALLOW`.
@@ -51,8 +43,8 @@ const ANY: i8 = 1;
 pub(super) const CASES: &[Case] = &[
     ("disabled: listed APIs", |c| {
         let response = c.request(&ApiVersionsRequest::default(), 0);
-        let mut listed: Vec<_> = response.api_keys.iter().map(|api| api.api_key).collect();
-        listed.retain(|number| !NOT_COMPARED.iter().any(|(_, numbers)| numbers.contains(number)));
+        let mut listed: Vec<_> = response.api_keys.iter().map(|api| (api.api_key, api.max_version)).collect();
+        listed.retain(|(number, _)| !NOT_COMPARED.iter().any(|(_, numbers)| numbers.contains(number)));
         listed.sort_unstable();
         format!("{listed:?}")
     }),
