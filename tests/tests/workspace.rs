@@ -101,6 +101,7 @@ const SERVER_MODULES: &[&str] = &[
     "controller",
     "lifecycle",
     "coordinators",
+    "share",
     "replication",
     "watchdog",
     "http",
