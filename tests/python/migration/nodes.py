@@ -7,7 +7,7 @@ import socket
 
 from harness import java
 from harness.credentials import AUTHORIZER, commands, create_ca, issue, jaas, run, write_login
-from harness.paths import CACHE, MILLRACE
+from harness.paths import CACHE, MILLRACE, TESTS, kafka_libs
 from harness.ports import free_port
 from harness.process import Process
 from harness.waiting import until
@@ -24,12 +24,6 @@ def parse_properties(text):
     return dict(line.split("=", 1) for line in lines)
 
 
-def java_command(main_class, *arguments, is_large, libs=None):
-    """Kafka logs its warnings. Much data needs the optimizing compiler, which has the processor's AES instructions."""
-    argv = java.command(main_class, *arguments, heap="1g" if is_large else "512m", classpath=[CACHE / "java"], libs=libs)
-    return [word for word in argv if not (is_large and "TieredStopAtLevel" in word)]
-
-
 class Nodes:
     """`size` brokers of each kind, and as many controllers of Millrace. Nodes log in with PLAIN, the application with SCRAM."""
 
@@ -42,6 +36,15 @@ class Nodes:
         self.keystore = issue(self.ca, "node")
         self.admin = write_login(directory, self.ca, "PLAIN", "admin", "admin-secret")
         self.app = write_login(directory, self.ca, SCRAM, "app", "app-secret")
+        # Kafka's jars have no logger.
+        logger = TESTS / "java/org/slf4j/impl/StaticLoggerBinder.java"
+        run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-d", directory / "logger", "-cp", kafka_libs() / "*", logger)
+
+    def java_command(self, main_class, *arguments, libs=None):
+        """Much data needs the optimizing compiler, which uses the processor's AES instructions."""
+        classpath = [self.directory / "logger", CACHE / "java"]
+        argv = java.command(main_class, *arguments, heap="1g" if self.is_large else "512m", classpath=classpath, libs=libs)
+        return [word for word in argv if not (self.is_large and "TieredStopAtLevel" in word)]
 
     def servers(self, nodes):
         return ",".join(self.addresses[node] for node in nodes)
@@ -109,7 +112,7 @@ class Nodes:
             data.mkdir()
             directory_id = base64.urlsafe_b64encode(os.urandom(16)).decode().rstrip("=")
             (data / "meta.properties").write_text(f"version=1\ncluster.id={CLUSTER_ID}\nnode.id={node}\ndirectory.id={directory_id}\n")
-        argv = java_command("kafka.Kafka", self._write(node, self._settings(node)), is_large=self.is_large, libs=self.libs)
+        argv = self.java_command("kafka.Kafka", self._write(node, self._settings(node)), libs=self.libs)
         self.processes[node] = Process(argv, data.with_suffix(".log"))
 
     def start_millrace_broker(self, node, printed):

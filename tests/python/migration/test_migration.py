@@ -18,7 +18,7 @@ from harness.credentials import run
 from harness.paths import CACHE, MILLRACE, kafka_libs, require
 from harness.process import Process
 
-from .nodes import FIRST_CONTROLLER, LAST_CONTROLLER, SCRAM, Nodes, java_command
+from .nodes import FIRST_CONTROLLER, LAST_CONTROLLER, SCRAM, Nodes
 
 NEWEST = "4.4.0"
 # The default metadata.version of each release, and the kinds of groups that are on by default.
@@ -95,7 +95,7 @@ class Migration:
         self.wait_for_brokers(nodes.kafka)
         servers = nodes.servers(nodes.kafka + nodes.millrace)
         arguments = [servers, nodes.admin, nodes.app, min(nodes.size, 3), self.megabytes, self.groups, nodes.directory / "streams"]
-        argv = java_command("MigrationClients", *arguments, is_large=nodes.is_large)
+        argv = nodes.java_command("MigrationClients", *arguments)
         self.clients = Process(argv, nodes.directory / "clients.log", stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         self.ask("start")
         self.report(f"Kafka has {self.megabytes} MB; Kafka Streams and the groups {self.groups} run")
@@ -169,6 +169,7 @@ def migration(request, broker_kind, tmp_path):
     migration.close()
 
 
+@pytest.mark.long
 def test_a_cluster_moves_to_millrace_and_back(migration):
     nodes = migration.nodes
     migration.create_cluster()
