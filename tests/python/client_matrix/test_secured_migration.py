@@ -114,7 +114,6 @@ def cluster(broker_kind, tmp_path):
         process.kill()
 
 
-@pytest.mark.long
 def test_millrace_enforces_the_users_and_acls_of_kafka(cluster, tmp_path):
     cluster.start(CONTROLLER)
     cluster.start(KAFKA)
