@@ -206,7 +206,7 @@ error_codes! {
     121 INVALID_RECORD_STATE false "The record state is invalid. The acknowledgement of delivery could not be completed.";
     122 SHARE_SESSION_NOT_FOUND true "The share session was not found.";
     123 INVALID_SHARE_SESSION_EPOCH true "The share session epoch is invalid.";
-    124 FENCED_STATE_EPOCH false "The share coordinator rejected the request because the share-group state epoch did not match.";
+    124 FENCED_STATE_EPOCH false "The coordinator rejected the request because the state epoch did not match.";
     125 INVALID_VOTER_KEY false "The voter key doesn't match the receiving replica's key.";
     126 DUPLICATE_VOTER false "The voter is already part of the set of voters.";
     127 VOTER_NOT_FOUND false "The voter is not part of the set of voters.";

@@ -168,7 +168,47 @@ impl Caller {
 
 /// The responses of Apache Kafka 4.4.
 fn expected() -> Expect {
-    expect![[r#""#]]
+    expect![[r#"
+        find: NONE 1
+        find in version 5: INVALID_REQUEST -1
+        find an invalid key: INVALID_REQUEST -1
+        summary without state: NONE - epochs (0, 0), start -1, finished -1
+        read without state: INVALID_REQUEST Read operation on uninitialized share partition not allowed. epoch 0, start 0, []
+        write without state: INVALID_REQUEST Write operation on uninitialized share partition not allowed.
+        delete without state: NONE -
+        initialize partition -1: INVALID_REQUEST The partition id cannot be a negative number.
+        initialize partition 1: UNKNOWN_TOPIC_OR_PARTITION This server does not host this topic-partition.
+        initialize partition 0: NONE -
+        summary: NONE - epochs (2, 0), start -1, finished -1
+        read: NONE - epoch 2, start -1, []
+        write: NONE -
+        write overlaps: NONE -
+        read: NONE - epoch 2, start 7, [(7, 8, 2, 1), (9, 11, 0, 1), (12, 13, 0, 2), (14, 25, 4, 1), (30, 30, 3, 5)]
+        summary: NONE - epochs (2, 3), start 7, finished 4
+        read as an earlier leader: FENCED_LEADER_EPOCH The leader epoch in the request is older than the epoch on the broker. epoch 0, start 0, []
+        write as an earlier leader: FENCED_LEADER_EPOCH The leader epoch in the request is older than the epoch on the broker.
+        write in an earlier epoch: FENCED_STATE_EPOCH The coordinator rejected the request because the state epoch did not match.
+        initialize in an earlier epoch: FENCED_STATE_EPOCH The coordinator rejected the request because the state epoch did not match.
+        write without a leader epoch: INVALID_REQUEST The leader epoch cannot be a negative number.
+        write without a state epoch: INVALID_REQUEST The state epoch cannot be a negative number.
+        initialize without an epoch: INVALID_REQUEST The state epoch cannot be a negative number.
+        write late: NONE -
+        read: NONE - epoch 2, start 7, [(7, 8, 2, 1), (9, 11, 0, 1), (12, 13, 0, 2), (14, 25, 4, 1), (30, 30, 3, 5)]
+        summary: NONE - epochs (2, 3), start 7, finished 4
+        reset: NONE -
+        summary: NONE - epochs (3, 0), start 4, finished 0
+        delete: NONE -
+        summary: NONE - epochs (0, 0), start -1, finished -1
+        initialize again: NONE -
+        read: NONE - epoch 1, start 0, []
+        write: NONE -
+        write: NONE -
+        write: NONE -
+        write: NONE -
+        FENCED_LEADER_EPOCH The leader epoch in the request is older than the epoch on the broker. epoch 0, start 0, []
+        NONE - epoch 1, start 4, [(12, 12, 2, 1), (14, 14, 2, 1), (16, 16, 2, 1), (18, 18, 2, 1)]
+        NONE - epochs (1, 1), start 4, finished 1
+    "#]]
 }
 
 #[test]
