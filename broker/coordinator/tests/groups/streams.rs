@@ -44,52 +44,59 @@ fn tombstones(records: &[GroupRecord]) -> Vec<i16> {
     types.collect()
 }
 
-#[test]
-fn a_group_with_members_never_expires() {
-    let mut shard = loaded(false);
-    let written = shard.log.len();
-    shard.advance(2 * Settings::default().offsets_retention_ms);
-    assert_eq!((listed(&shard), offset(&shard)), (vec!["streams NotReady".to_owned()], Some(7)));
-    assert_eq!(shard.log.len(), written);
-}
+mod long {
+    use super::*;
 
-#[test]
-fn an_empty_group_expires_with_its_offsets() {
-    let (mut shard, settings) = (loaded(true), Settings::default());
-    let written = shard.log.len();
-    shard.advance(settings.offsets_retention_ms - 1);
-    assert_eq!((listed(&shard), offset(&shard)), (vec!["streams Empty".to_owned()], Some(7)));
-    shard.advance(settings.offsets_retention_check_interval_ms + 1);
-    assert_eq!(tombstones(&shard.log[written..]), [20, 17, 23]);
-    shard.restart();
-    assert_eq!((listed(&shard), offset(&shard)), (Vec::new(), None));
-}
-
-#[test]
-fn the_group_ends_before_its_id_is_deleted_or_gets_another_kind() {
-    type End = fn(&mut TestShard);
-    let delete: End = |shard| {
-        shard.send(Input::DeleteGroups(vec!["g".to_owned()]));
-    };
-    let classic: End = |shard| drop(shard.stable_pair(&Join::new()));
-    let consumer: End = |shard| {
-        let response = shard.consumer_heartbeat(ConsumerGroupHeartbeatRequest {
-            group_id: "g".to_owned(),
-            member_id: "a".to_owned(),
-            rebalance_timeout_ms: 30_000,
-            subscribed_topic_names: Some(vec!["t".to_owned()]),
-            topic_partitions: Some(Vec::new()),
-            ..Default::default()
-        });
-        assert!(response.error_code.is_ok(), "{response:?}");
-    };
-    for (end, kind) in [(delete, None), (classic, Some("classic")), (consumer, Some("consumer"))] {
+    #[test]
+    #[ignore = "long: make test-long"]
+    fn a_group_with_members_never_expires() {
         let mut shard = loaded(false);
         let written = shard.log.len();
-        end(&mut shard);
-        assert_eq!(tombstones(&shard.log[written..]), [22, 21, 20, 19, 17, 23], "{kind:?}");
+        shard.advance(2 * Settings::default().offsets_retention_ms);
+        assert_eq!((listed(&shard), offset(&shard)), (vec!["streams NotReady".to_owned()], Some(7)));
+        assert_eq!(shard.log.len(), written);
+    }
+
+    #[test]
+    #[ignore = "long: make test-long"]
+    fn an_empty_group_expires_with_its_offsets() {
+        let (mut shard, settings) = (loaded(true), Settings::default());
+        let written = shard.log.len();
+        shard.advance(settings.offsets_retention_ms - 1);
+        assert_eq!((listed(&shard), offset(&shard)), (vec!["streams Empty".to_owned()], Some(7)));
+        shard.advance(settings.offsets_retention_check_interval_ms + 1);
+        assert_eq!(tombstones(&shard.log[written..]), [20, 17, 23]);
         shard.restart();
-        assert_eq!(listed(&shard).first().and_then(|group| group.split(' ').next()), kind);
-        assert_eq!(offset(&shard), kind.map(|_| 7));
+        assert_eq!((listed(&shard), offset(&shard)), (Vec::new(), None));
+    }
+
+    #[test]
+    #[ignore = "long: make test-long"]
+    fn the_group_ends_before_its_id_is_deleted_or_gets_another_kind() {
+        type End = fn(&mut TestShard);
+        let delete: End = |shard| {
+            shard.send(Input::DeleteGroups(vec!["g".to_owned()]));
+        };
+        let classic: End = |shard| drop(shard.stable_pair(&Join::new()));
+        let consumer: End = |shard| {
+            let response = shard.consumer_heartbeat(ConsumerGroupHeartbeatRequest {
+                group_id: "g".to_owned(),
+                member_id: "a".to_owned(),
+                rebalance_timeout_ms: 30_000,
+                subscribed_topic_names: Some(vec!["t".to_owned()]),
+                topic_partitions: Some(Vec::new()),
+                ..Default::default()
+            });
+            assert!(response.error_code.is_ok(), "{response:?}");
+        };
+        for (end, kind) in [(delete, None), (classic, Some("classic")), (consumer, Some("consumer"))] {
+            let mut shard = loaded(false);
+            let written = shard.log.len();
+            end(&mut shard);
+            assert_eq!(tombstones(&shard.log[written..]), [22, 21, 20, 19, 17, 23], "{kind:?}");
+            shard.restart();
+            assert_eq!(listed(&shard).first().and_then(|group| group.split(' ').next()), kind);
+            assert_eq!(offset(&shard), kind.map(|_| 7));
+        }
     }
 }
