@@ -1,16 +1,21 @@
-//! What offsets and administration need from a group of either protocol (Kafka's `Group`).
+//! What offsets and administration need from a group of any kind (Kafka's `Group`).
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use millrace_protocol::{ErrorCode, Uuid};
+use millrace_protocol::messages::txn_offset_commit_v6::TxnOffsetCommitRequest;
+use millrace_protocol::{ErrorCode, Message, Uuid};
 
 use crate::consumer::ConsumerGroup;
 use crate::group::{CONSUMER_PROTOCOL_TYPE, Group, GroupState};
 use crate::record::GroupRecord;
 use crate::shard::Shard;
+use crate::share::members::ShareGroup;
 
 /// The first OffsetCommit version that supports GROUP_ID_NOT_FOUND (KIP-848).
 const FIRST_WITH_GROUP_ID_NOT_FOUND: i16 = 9;
+/// The TxnOffsetCommit versions that support GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
+const TRANSACTIONS_WITH_GROUP_ERRORS: RangeInclusive<i16> = 6..=TxnOffsetCommitRequest::VERSIONS.last;
 
 /// The protocol of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -19,6 +24,8 @@ pub enum GroupKind {
     Classic,
     /// ConsumerGroupHeartbeat (KIP-848); the coordinator computes the assignment.
     Consumer,
+    /// ShareGroupHeartbeat (KIP-932); members share partitions, and acknowledge single records.
+    Share,
 }
 
 impl GroupKind {
@@ -28,6 +35,7 @@ impl GroupKind {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Share => "share",
         }
     }
 }
@@ -36,6 +44,7 @@ impl GroupKind {
 pub(crate) enum AnyGroup<'a> {
     Classic(&'a Group),
     Consumer(&'a ConsumerGroup),
+    Share(&'a ShareGroup),
 }
 
 impl<'a> AnyGroup<'a> {
@@ -43,6 +52,7 @@ impl<'a> AnyGroup<'a> {
         match self {
             Self::Classic(group) => &group.id,
             Self::Consumer(group) => &group.id,
+            Self::Share(group) => &group.id,
         }
     }
 
@@ -50,6 +60,7 @@ impl<'a> AnyGroup<'a> {
         match self {
             Self::Classic(_) => GroupKind::Classic,
             Self::Consumer(_) => GroupKind::Consumer,
+            Self::Share(_) => GroupKind::Share,
         }
     }
 
@@ -57,6 +68,7 @@ impl<'a> AnyGroup<'a> {
         match self {
             Self::Classic(group) => group.state(),
             Self::Consumer(group) => group.state(),
+            Self::Share(group) => group.state(),
         }
     }
 
@@ -69,6 +81,7 @@ impl<'a> AnyGroup<'a> {
         match self {
             Self::Classic(group) => group.generation.protocol_type.as_deref().unwrap_or_default(),
             Self::Consumer(_) => CONSUMER_PROTOCOL_TYPE,
+            Self::Share(_) => GroupKind::Share.name(),
         }
     }
 
@@ -76,13 +89,16 @@ impl<'a> AnyGroup<'a> {
         match self {
             Self::Classic(group) => group.members.len(),
             Self::Consumer(group) => group.member_count(),
+            Self::Share(group) => group.member_count(),
         }
     }
 
+    /// Whether its committed offsets of this topic are in use.
     pub(crate) fn is_subscribed_to(self, topic: &str) -> bool {
         match self {
             Self::Classic(group) => group.is_subscribed_to(topic),
             Self::Consumer(group) => group.is_subscribed_to(topic),
+            Self::Share(_) => false,
         }
     }
 
@@ -90,7 +106,7 @@ impl<'a> AnyGroup<'a> {
     pub(crate) fn retention_start_ms(self, commit_timestamp_ms: i64) -> Option<i64> {
         match self {
             Self::Classic(group) => group.retention_start_ms(commit_timestamp_ms),
-            Self::Consumer(_) => Some(commit_timestamp_ms),
+            Self::Consumer(_) | Self::Share(_) => Some(commit_timestamp_ms),
         }
     }
 
@@ -99,6 +115,7 @@ impl<'a> AnyGroup<'a> {
         match self {
             Self::Classic(group) => vec![GroupRecord::group_tombstone(&group.id)],
             Self::Consumer(group) => group.tombstones(),
+            Self::Share(group) => group.tombstones(),
         }
     }
 }
@@ -116,6 +133,15 @@ pub(crate) struct Committer<'a> {
 }
 
 impl Committer<'_> {
+    /// Whether the sender knows GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH.
+    pub(crate) fn knows_group_errors(&self) -> bool {
+        if self.is_transactional {
+            TRANSACTIONS_WITH_GROUP_ERRORS.contains(&self.api_version)
+        } else {
+            self.api_version >= FIRST_WITH_GROUP_ID_NOT_FOUND
+        }
+    }
+
     /// Producers that know only the group id may commit at any time (KIP-447).
     pub(crate) fn is_anonymous_transaction(&self) -> bool {
         self.is_transactional && self.epoch < 0 && self.member_id.is_empty() && self.instance_id.is_none()
@@ -125,15 +151,18 @@ impl Committer<'_> {
 impl Shard {
     pub(crate) fn any_group(&self, id: &str) -> Option<AnyGroup<'_>> {
         let classic = self.groups.get(id).map(AnyGroup::Classic);
-        classic.or_else(|| self.committed.consumer_groups.get(id).map(AnyGroup::Consumer))
+        classic
+            .or_else(|| self.committed.consumer_groups.get(id).map(AnyGroup::Consumer))
+            .or_else(|| self.committed.share_groups.get(id).map(AnyGroup::Share))
     }
 
     pub(crate) fn all_groups(&self) -> impl Iterator<Item = AnyGroup<'_>> {
         let consumer = self.committed.consumer_groups.values().map(AnyGroup::Consumer);
-        self.groups.values().map(AnyGroup::Classic).chain(consumer)
+        let share = self.committed.share_groups.values().map(AnyGroup::Share);
+        self.groups.values().map(AnyGroup::Classic).chain(consumer).chain(share)
     }
 
-    /// Creates a classic group without members, unless a group of either kind has this id.
+    /// Creates a classic group without members, unless a group of any kind has this id.
     pub(crate) fn ensure_group(&mut self, id: &str) {
         if self.any_group(id).is_none() {
             let id: Arc<str> = id.into();
@@ -150,6 +179,7 @@ impl Shard {
         let Committer { member_id, instance_id, epoch, is_transactional, .. } = committer;
         match self.any_group(committer.group_id) {
             Some(AnyGroup::Consumer(group)) => group.check_commit(&committer, partitions),
+            Some(AnyGroup::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Some(AnyGroup::Classic(_)) if committer.is_anonymous_transaction() => Ok(()),
             Some(AnyGroup::Classic(group)) => match group.check_commit(member_id, instance_id, epoch) {
                 // A producer cannot wait for the assignment.
@@ -158,9 +188,7 @@ impl Shard {
             },
             // Consumers without group management and admin tools create the group by committing.
             None if epoch < 0 => Ok(()),
-            None if !is_transactional && committer.api_version >= FIRST_WITH_GROUP_ID_NOT_FOUND => {
-                Err(ErrorCode::GROUP_ID_NOT_FOUND)
-            }
+            None if committer.knows_group_errors() => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             None => Err(ErrorCode::ILLEGAL_GENERATION),
         }
     }

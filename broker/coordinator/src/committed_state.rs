@@ -4,11 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_protocol::StreamsKey;
 use millrace_protocol::messages::group_records::{GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
 
 use crate::consumer::{ConsumerGroup, ConsumerRecord};
 use crate::pending_offsets::PendingOffsets;
 use crate::record::GroupRecord;
+use crate::share::members::{ShareGroup, ShareGroupRecord};
+use crate::streams::StreamsGroups;
 
 /// Committed offsets of one group, by topic and partition.
 pub type Offsets = BTreeMap<Arc<str>, BTreeMap<i32, OffsetCommitValue>>;
@@ -28,6 +31,10 @@ pub struct CommittedState {
     groups: BTreeMap<Arc<str>, CommittedGroup>,
     /// Their offsets are in `groups`.
     pub(crate) consumer_groups: BTreeMap<Arc<str>, ConsumerGroup>,
+    /// They have no committed offsets.
+    pub(crate) share_groups: BTreeMap<Arc<str>, ShareGroup>,
+    /// Their offsets are in `groups`.
+    pub(crate) streams_groups: StreamsGroups,
     pub(crate) pending: PendingOffsets,
 }
 
@@ -69,6 +76,8 @@ impl CommittedState {
             }
             GroupRecord::GroupMetadata(key, None) => self.remove_metadata(&key.group),
             GroupRecord::Consumer(record) => self.replay_consumer(record),
+            GroupRecord::Share(record) => self.replay_share(record),
+            GroupRecord::Streams(key, value) => self.replay_streams(key, value.is_none()),
         }
     }
 
@@ -97,6 +106,32 @@ impl CommittedState {
                 group.replay(record);
                 self.consumer_groups.insert(Arc::clone(&group.id), group);
             }
+        }
+    }
+
+    fn replay_share(&mut self, record: &ShareGroupRecord) {
+        let id = record.group_id();
+        match (self.share_groups.get_mut(id), record) {
+            (Some(_), ShareGroupRecord::Group(_, None)) => drop(self.share_groups.remove(id)),
+            (Some(group), _) => group.replay(record),
+            // Compaction has removed the earlier records.
+            (None, _) if record.is_tombstone() => {}
+            (None, _) => {
+                self.remove_metadata(id);
+                let mut group = ShareGroup::new(id.into());
+                group.replay(record);
+                self.share_groups.insert(Arc::clone(&group.id), group);
+            }
+        }
+    }
+
+    fn replay_streams(&mut self, key: &StreamsKey, is_tombstone: bool) {
+        let existed = self.streams_groups.member_count(&key.group_id).is_some();
+        self.streams_groups.replay(key, is_tombstone);
+        if !is_tombstone {
+            self.group_mut(&key.group_id);
+        } else if existed && key.record_type == StreamsKey::GROUP {
+            self.remove_metadata(&key.group_id);
         }
     }
 

@@ -17,6 +17,9 @@ use crate::shard::Shard;
 
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
+/// The type of a Streams group, and its state if it has members but assigns no tasks.
+const STREAMS: &str = "streams";
+const NOT_READY: &str = "NotReady";
 /// The first version in which a group that does not exist is an error (KIP-1043).
 const FIRST_WITH_GROUP_ID_NOT_FOUND: i16 = 6;
 
@@ -46,12 +49,16 @@ impl Shard {
         };
         let (states, types) = (normalized(&request.states_filter), normalized(&request.types_filter));
         let listed = self.all_groups().filter_map(|group| {
-            let (state, kind) = (group.state().name(), group.kind().name());
+            let (state, kind, protocol_type) = match self.committed.streams_groups.member_count(group.id()) {
+                Some(0) => (GroupState::Empty.name(), STREAMS, STREAMS),
+                Some(_) => (NOT_READY, STREAMS, STREAMS),
+                None => (group.state().name(), group.kind().name(), group.protocol_type()),
+            };
             let is_selected = (states.is_empty() || states.contains(&state.to_lowercase()))
                 && (types.is_empty() || types.contains(kind));
             is_selected.then(|| ListedGroup {
                 group_id: group.id().to_string(),
-                protocol_type: group.protocol_type().to_owned(),
+                protocol_type: protocol_type.to_owned(),
                 group_state: state.to_owned(),
                 group_type: kind.to_owned(),
             })
@@ -59,12 +66,12 @@ impl Shard {
         listed.collect()
     }
 
-    /// Describes a classic group with its members. As in Kafka, a consumer group counts as not found.
+    /// Describes a classic group with its members. As in Kafka, another kind of group counts as not found.
     #[must_use]
     pub fn describe_group(&self, id: &str, api_version: i16) -> DescribedGroup {
         let group = match self.any_group(id) {
             Some(AnyGroup::Classic(group)) => group,
-            Some(AnyGroup::Consumer(_)) => return dead_group(id, api_version, "is not a classic group"),
+            Some(_) => return dead_group(id, api_version, "is not a classic group"),
             None => return dead_group(id, api_version, "not found"),
         };
         let protocol = group.generation.protocol.as_deref().filter(|_| group.state() == GroupState::Stable);
@@ -103,6 +110,10 @@ impl Shard {
             let error_code = match self.any_group(&group_id) {
                 None => ErrorCode::GROUP_ID_NOT_FOUND,
                 Some(group) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
+                // It was used after `ShareInput::DeleteOffsets`. Clients retry after this error.
+                Some(AnyGroup::Share(group)) if self.has_share_state(group) => {
+                    ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+                }
                 Some(group) => {
                     self.delete_group(group, outcome);
                     ErrorCode::NONE

@@ -10,7 +10,10 @@
 //! | `group.rs`, `member.rs` | a classic group with its generation; a member |
 //! | `join.rs`, `rebalance.rs`, `sync.rs` | the classic protocol |
 //! | `consumer/` | groups of the consumer protocol (KIP-848), and the conversion of groups |
-//! | `any_group.rs` | what both kinds of group have in common |
+//! | `share/members/` | the members of share groups (KIP-932) |
+//! | `share/state.rs` | the share coordinator, which stores what share groups have finished |
+//! | `streams.rs` | Streams groups (KIP-1071), which are kept but not served |
+//! | `any_group.rs` | what all kinds of group have in common |
 //! | `offsets.rs` | commit, fetch, delete, expire |
 //! | `describe.rs` | list, describe, delete groups; metrics |
 //! | `committed_state.rs`, `record.rs` | the replayed state; the records |
@@ -30,6 +33,8 @@ mod pending_offsets;
 mod rebalance;
 mod record;
 mod shard;
+pub mod share;
+mod streams;
 mod sync;
 mod timers;
 pub mod transactions;
@@ -44,3 +49,4 @@ pub use self::offsets::Commit;
 pub use self::outcome::{GroupEvent, Outcome, Reply, Token, append_error};
 pub use self::record::{GroupRecord, RecordDecodeError};
 pub use self::shard::{Input, Now, Settings, Shard};
+pub use self::share::members::{ShareCommand, ShareGroupRecord, ShareInput};

@@ -229,7 +229,8 @@ impl Shard {
         if group_id.is_empty() {
             return Err(ErrorCode::INVALID_GROUP_ID);
         }
-        let group = self.any_group(group_id).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
+        let group = self.any_group(group_id).filter(|group| !matches!(group, AnyGroup::Share(_)));
+        let group = group.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
         // Subscriptions are only known for consumers.
         if group.is_empty() || group.protocol_type() == CONSUMER_PROTOCOL_TYPE {
             Ok(())
@@ -259,11 +260,14 @@ impl Shard {
         outcome
     }
 
-    /// Deletes expired offsets, and empty groups without offsets.
+    /// Deletes expired offsets, and empty groups without offsets. As in Kafka, share groups never expire.
     pub(crate) fn expire_offsets(&self, wall_ms: i64, outcome: &mut Outcome) {
         let none = Offsets::new();
-        for group in self.all_groups() {
+        for group in self.all_groups().filter(|group| !matches!(group, AnyGroup::Share(_))) {
             let id = group.id();
+            if self.committed.streams_groups.member_count(id).is_some_and(|members| members > 0) {
+                continue;
+            }
             let offsets = self.committed.offsets(id).unwrap_or(&none);
             let mut remaining = self.committed.only_pending(id).count();
             for (topic, partitions) in offsets {

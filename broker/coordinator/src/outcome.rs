@@ -4,16 +4,20 @@ use std::fmt;
 use std::sync::Arc;
 
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::alter_share_group_offsets::AlterShareGroupOffsetsResponse;
 use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatResponse;
 use millrace_protocol::messages::delete_groups::DeletableGroupResult;
+use millrace_protocol::messages::delete_share_group_offsets::DeleteShareGroupOffsetsResponse;
 use millrace_protocol::messages::heartbeat::HeartbeatResponse;
 use millrace_protocol::messages::join_group::JoinGroupResponse;
 use millrace_protocol::messages::leave_group::LeaveGroupResponse;
 use millrace_protocol::messages::offset_commit::OffsetCommitResponse;
 use millrace_protocol::messages::offset_delete::OffsetDeleteResponse;
+use millrace_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatResponse;
 use millrace_protocol::messages::sync_group::SyncGroupResponse;
 
 use crate::record::GroupRecord;
+use crate::share::members::ShareCommand;
 
 /// The maximum length of the reasons that Kafka's clients send.
 const PRINTABLE_CHARS_MAX: usize = 255;
@@ -41,6 +45,14 @@ pub enum Reply {
     DeleteOffsets(OffsetDeleteResponse),
     /// To DeleteGroups, for the groups of one shard.
     DeleteGroups(Vec<DeletableGroupResult>),
+    /// To ShareGroupHeartbeat.
+    ShareHeartbeat(ShareGroupHeartbeatResponse),
+    /// To AlterShareGroupOffsets.
+    AlterShareOffsets(AlterShareGroupOffsetsResponse),
+    /// To DeleteShareGroupOffsets.
+    DeleteShareOffsets(DeleteShareGroupOffsetsResponse),
+    /// To the result of a [`ShareCommand`].
+    Executed,
 }
 
 impl Reply {
@@ -82,6 +94,27 @@ impl Reply {
                 *response = OffsetDeleteResponse { error_code: code, ..OffsetDeleteResponse::default() };
             }
             Self::DeleteGroups(results) => results.iter_mut().for_each(|result| result.error_code = code),
+            Self::ShareHeartbeat(_) | Self::AlterShareOffsets(_) | Self::DeleteShareOffsets(_) => {
+                self.set_share_error(code, None);
+            }
+            Self::Executed => {}
+        }
+    }
+
+    pub(crate) fn set_share_error(&mut self, error_code: ErrorCode, error_message: Option<String>) {
+        match self {
+            Self::ShareHeartbeat(response) => {
+                *response = ShareGroupHeartbeatResponse { error_code, error_message, ..Default::default() };
+            }
+            Self::AlterShareOffsets(response) => {
+                *response =
+                    AlterShareGroupOffsetsResponse { error_code, error_message, ..Default::default() };
+            }
+            Self::DeleteShareOffsets(response) => {
+                *response =
+                    DeleteShareGroupOffsetsResponse { error_code, error_message, ..Default::default() };
+            }
+            _ => {}
         }
     }
 }
@@ -113,7 +146,7 @@ pub enum GroupEvent {
         /// What started it.
         reason: String,
     },
-    /// All members have joined a new generation, or a consumer group has a new target assignment.
+    /// All members have joined a new generation, or a consumer or share group has a new target assignment.
     Joined {
         /// The group.
         group: Arc<str>,
@@ -137,6 +170,13 @@ pub enum GroupEvent {
         group: Arc<str>,
         /// `classic` or `consumer`.
         protocol: &'static str,
+    },
+    /// A command of a share group has failed.
+    StateFailed {
+        /// The group.
+        group: Arc<str>,
+        /// One of the errors.
+        code: ErrorCode,
     },
     /// The group's metadata is larger than the maximum record size.
     TooLarge {
@@ -163,6 +203,13 @@ impl fmt::Display for GroupEvent {
             Self::Converted { group, protocol } => {
                 write!(f, "group {} has changed to the {protocol} protocol", printable(group))
             }
+            Self::StateFailed { group, code } => {
+                write!(
+                    f,
+                    "cannot change the state of share group {} in __share_group_state: {code}",
+                    printable(group)
+                )
+            }
             Self::TooLarge { group } => {
                 write!(
                     f,
@@ -187,20 +234,24 @@ pub struct Outcome {
     pub records: Vec<GroupRecord>,
     /// To be sent after the records are committed.
     pub replies: Vec<(Token, Reply)>,
+    /// To be executed after the records are committed.
+    pub commands: Vec<ShareCommand>,
     /// For the log of the broker.
     pub events: Vec<GroupEvent>,
 }
 
 impl Outcome {
-    /// Whether the records change a consumer group, and must therefore be in one batch. Those that only delete may be split.
+    /// Whether the records change a consumer or share group, and must therefore be in one batch. Those that only delete may be
+    /// split.
     #[must_use]
     pub fn changes_consumer_group(&self) -> bool {
         let has_value = |record: &GroupRecord| match record {
             GroupRecord::Consumer(record) => !record.is_tombstone(),
+            GroupRecord::Share(record) => !record.is_tombstone(),
             GroupRecord::GroupMetadata(_, value) => value.is_some(),
-            GroupRecord::OffsetCommit(..) => false,
+            GroupRecord::OffsetCommit(..) | GroupRecord::Streams(..) => false,
         };
-        self.records.iter().any(|record| matches!(record, GroupRecord::Consumer(_)))
+        self.records.iter().any(|record| matches!(record, GroupRecord::Consumer(_) | GroupRecord::Share(_)))
             && self.records.iter().any(has_value)
     }
 

@@ -5,9 +5,10 @@ use millrace_protocol::messages::group_records::{
     GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue,
 };
 use millrace_protocol::wire::{DecodeError, EncodeError, Reader, Writer};
-use millrace_protocol::{LogRecord, Message};
+use millrace_protocol::{LogRecord, Message, StreamsKey};
 
 use crate::consumer::ConsumerRecord;
+use crate::share::members::ShareGroupRecord;
 
 /// The type of offset records before Kafka 0.8.2.
 const OLD_OFFSET_COMMIT_TYPE: i16 = 0;
@@ -19,6 +20,58 @@ const OFFSET_COMMIT_VERSION: i16 = 4;
 const EXPIRING_OFFSET_COMMIT_VERSION: i16 = 1;
 /// The version of group records in Kafka 4.1.
 const GROUP_METADATA_VERSION: i16 = 3;
+
+/// Declares the records of one kind of group, whose keys and values are in the module `r`. All values have version 0; later
+/// releases of Kafka only add tagged fields.
+macro_rules! record_enum {
+    ($(#[$enum_doc:meta])* $enum:ident { $($(#[$doc:meta])* $name:ident($key:ident, $value:ident),)* }) => {
+        $(#[$enum_doc])*
+        #[derive(Debug, Clone, PartialEq)]
+        pub enum $enum {
+            $($(#[$doc])* $name(r::$key, Option<r::$value>),)*
+        }
+
+        const _: () = {
+            use bytes::Bytes;
+            use millrace_protocol::wire::{EncodeError, Reader};
+            use millrace_protocol::{LogRecord, Message};
+
+            use $crate::record::{KEY_VERSION, RecordDecodeError, decode_value, encode_key, encode_value};
+
+            impl $enum {
+                pub(crate) fn group_id(&self) -> &str {
+                    match self {
+                        $(Self::$name(key, _) => &key.group_id,)*
+                    }
+                }
+
+                pub(crate) fn is_tombstone(&self) -> bool {
+                    match self {
+                        $(Self::$name(_, value) => value.is_none(),)*
+                    }
+                }
+
+                pub(crate) fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+                    match self {
+                        $(Self::$name(key, value) => Ok((encode_key(key)?, encode_value(value.as_ref(), 0)?)),)*
+                    }
+                }
+
+                /// `None` if `kind` is another type of record.
+                pub(crate) fn decode(kind: i16, key: &mut Reader, value: Option<Bytes>) -> Result<Option<Self>, RecordDecodeError> {
+                    $(if kind == r::$key::RECORD_TYPE {
+                        let key = r::$key::decode(key, KEY_VERSION).map_err(RecordDecodeError::Key)?;
+                        // The metadata of classic members must not keep a whole batch in memory.
+                        let value = value.map(|value| Bytes::copy_from_slice(&value));
+                        return Ok(Some(Self::$name(key, decode_value(value)?)));
+                    })*
+                    Ok(None)
+                }
+            }
+        };
+    };
+}
+pub(crate) use record_enum;
 
 /// A record that cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -40,6 +93,10 @@ pub enum GroupRecord {
     GroupMetadata(GroupMetadataKey, Option<GroupMetadataValue>),
     /// A change of a group of the consumer protocol.
     Consumer(ConsumerRecord),
+    /// A change of a share group.
+    Share(ShareGroupRecord),
+    /// A change of a Streams group, with the encoded value.
+    Streams(StreamsKey, Option<Bytes>),
 }
 
 impl GroupRecord {
@@ -72,15 +129,20 @@ impl GroupRecord {
                 Ok((encode_key(key)?, encode_value(value.as_ref(), GROUP_METADATA_VERSION)?))
             }
             Self::Consumer(record) => record.encode(),
+            Self::Share(record) => record.encode(),
+            Self::Streams(key, value) => Ok((key.encode()?, value.clone())),
         }
     }
 
-    /// Decodes a record; `None` for those of share and streams groups. The result does not share memory with
+    /// Decodes a record; `None` for an unknown type. The result does not share memory with
     /// `key` and `value`.
     ///
     /// # Errors
     /// [`RecordDecodeError`] if the fields are invalid.
     pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Self>, RecordDecodeError> {
+        if let Some(key) = StreamsKey::decode(key.clone()).map_err(RecordDecodeError::Key)? {
+            return Ok(Some(Self::Streams(key, value.map(|value| Bytes::copy_from_slice(&value)))));
+        }
         let mut reader = Reader::new(key);
         let kind = reader.read_i16().map_err(RecordDecodeError::Key)?;
         if kind == OffsetCommitKey::RECORD_TYPE || kind == OLD_OFFSET_COMMIT_TYPE {
@@ -95,6 +157,9 @@ impl GroupRecord {
                 member.assignment = Bytes::copy_from_slice(&member.assignment);
             }
             return Ok(Some(Self::GroupMetadata(key, value)));
+        }
+        if let Some(record) = ShareGroupRecord::decode(kind, &mut reader, value.clone())? {
+            return Ok(Some(Self::Share(record)));
         }
         Ok(ConsumerRecord::decode(kind, &mut reader, value)?.map(Self::Consumer))
     }
@@ -185,7 +250,7 @@ mod tests {
 
     #[test]
     fn skips_other_types_and_rejects_invalid_records() {
-        assert_eq!(GroupRecord::decode(Bytes::from_static(&[0, 11, 0, 1, b'g']), None), Ok(None));
+        assert_eq!(GroupRecord::decode(Bytes::from_static(&[0, 99, 0, 1, b'g']), None), Ok(None));
         let cut = GroupRecord::decode(Bytes::from_static(&[0, 2, 0, 9]), None);
         assert!(matches!(cut, Err(RecordDecodeError::Key(_))), "{cut:?}");
         let newer = GroupRecord::decode(Bytes::from_static(&[0, 2, 0, 0]), Some(Bytes::from_static(&[0, 9])));

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fastrand::Rng;
+use millrace_metadata::config::ShareGroupDefaults;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::heartbeat::HeartbeatRequest;
 use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -22,6 +23,7 @@ use crate::member::Client;
 use crate::offsets::Commit;
 use crate::outcome::{Outcome, Reply, Token};
 use crate::record::GroupRecord;
+use crate::share::members::{Activity, ShareInput};
 use crate::timers::{TimerKey, Timers};
 
 /// The first SyncGroup version that requires protocol type and protocol name (KIP-559).
@@ -60,6 +62,8 @@ pub struct Settings {
     pub record_bytes_max: usize,
     /// The settings of the consumer protocol.
     pub consumer: ConsumerSettings,
+    /// The settings of share groups.
+    pub share: ShareGroupDefaults,
 }
 
 impl Default for Settings {
@@ -75,6 +79,7 @@ impl Default for Settings {
             offsets_retention_check_interval_ms: 600_000,
             record_bytes_max: 1_000_000,
             consumer: ConsumerSettings::default(),
+            share: ShareGroupDefaults::default(),
         }
     }
 }
@@ -110,6 +115,8 @@ pub enum Input {
     DeleteOffsets(OffsetDeleteRequest),
     /// DeleteGroups for groups of this shard, without duplicates.
     DeleteGroups(Vec<String>),
+    /// A request for a share group.
+    Share(ShareInput),
 }
 
 /// The groups of one partition.
@@ -119,6 +126,7 @@ pub struct Shard {
     pub(crate) committed: CommittedState,
     /// The classic groups.
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
+    pub(crate) share_activities: BTreeMap<Arc<str>, Activity>,
     pub(crate) timers: Timers,
     pub(crate) metadata: Metadata,
     pub(crate) rng: Rng,
@@ -134,6 +142,7 @@ impl Shard {
             settings,
             committed: CommittedState::default(),
             groups: BTreeMap::new(),
+            share_activities: BTreeMap::new(),
             timers: Timers::default(),
             metadata: Metadata::default(),
             rng: Rng::with_seed(seed),
@@ -163,6 +172,7 @@ impl Shard {
             // The first commit of a group without members creates it.
             GroupRecord::OffsetCommit(key, Some(_)) => self.ensure_group(&key.group),
             GroupRecord::Consumer(record) => self.forget_deleted(record),
+            GroupRecord::Share(record) => self.after_share_record(record),
             _ => {}
         }
     }
@@ -199,6 +209,7 @@ impl Shard {
             let group = match &committed.metadata {
                 Some(value) => Group::from_record(Arc::clone(id), value),
                 None if self.committed.consumer_groups.contains_key(id) => continue,
+                None if self.committed.share_groups.contains_key(id) => continue,
                 None => Group::new(Arc::clone(id), None),
             };
             self.groups.insert(Arc::clone(id), group);
@@ -206,6 +217,7 @@ impl Shard {
         for group in self.committed.consumer_groups.clone().values() {
             self.start_timeouts(group, now);
         }
+        self.start_share_groups(now);
         let mut cx =
             Context { settings: &self.settings, timers: &mut self.timers, outcome: &mut outcome, now };
         for group in self.groups.values_mut() {
@@ -243,6 +255,11 @@ impl Shard {
 
     /// Handles the earliest due timer, if any. Replay the records and call this again until no timer is due.
     pub fn tick(&mut self, now: Now) -> Outcome {
+        let outcome = self.handle_timer(now);
+        self.end_streams_groups(outcome)
+    }
+
+    fn handle_timer(&mut self, now: Now) -> Outcome {
         let mut outcome = Outcome::default();
         let Some(key) = self.timers.pop_due(now.steady_ms) else { return outcome };
         let id = match &key {
@@ -250,6 +267,8 @@ impl Shard {
             TimerKey::Consumer(group, member, timeout) => {
                 return self.consumer_timed_out(Arc::clone(group), Arc::clone(member), *timeout, now);
             }
+            TimerKey::ShareSession(group, member) => return self.share_member_timed_out(group, member, now),
+            TimerKey::ShareCommand(group) => return self.next_share_command(group, now),
             TimerKey::Expiry => {
                 self.expire_offsets(now.wall_ms, &mut outcome);
                 let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);
@@ -262,7 +281,10 @@ impl Shard {
             TimerKey::Join(_) => group.join_expired(&mut cx),
             TimerKey::Sync(_) => group.sync_expired(&mut cx),
             TimerKey::Session(_, member) => group.session_expired(&mut cx, member),
-            TimerKey::Consumer(..) | TimerKey::Expiry => {}
+            TimerKey::Consumer(..)
+            | TimerKey::ShareSession(..)
+            | TimerKey::ShareCommand(_)
+            | TimerKey::Expiry => {}
         }
         outcome
     }
@@ -270,6 +292,11 @@ impl Shard {
     /// Handles a request. The reply with this `token` is in this outcome or in a later one. Replay the records
     /// before the next call, which depends on them.
     pub fn handle(&mut self, token: Token, input: Input, now: Now) -> Outcome {
+        let outcome = self.handle_input(token, input, now);
+        self.end_streams_groups(outcome)
+    }
+
+    fn handle_input(&mut self, token: Token, input: Input, now: Now) -> Outcome {
         let mut outcome = Outcome::default();
         let reply = match input {
             Input::Join { client, api_version, request } => {
@@ -288,6 +315,10 @@ impl Shard {
             Input::Commit(commit) => Reply::Commit(self.commit(commit, now, &mut outcome)),
             Input::DeleteOffsets(request) => Reply::DeleteOffsets(self.delete_offsets(request, &mut outcome)),
             Input::DeleteGroups(ids) => Reply::DeleteGroups(self.delete_groups(ids, &mut outcome)),
+            Input::Share(input) => match self.handle_share(token, input, now, &mut outcome) {
+                Some(reply) => reply,
+                None => return outcome,
+            },
         };
         outcome.reply(token, reply);
         outcome
@@ -302,6 +333,9 @@ impl Shard {
         now: Now,
         outcome: &mut Outcome,
     ) {
+        if self.committed.share_groups.contains_key(request.group_id.as_str()) {
+            return outcome.reply(token, Reply::join_error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, ""));
+        }
         let known = self.groups.contains_key(request.group_id.as_str());
         let consumer_group = self.committed.consumer_groups.get(request.group_id.as_str());
         let has_consumers = consumer_group.is_some_and(|group| group.member_count() > 0);

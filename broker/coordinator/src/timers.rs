@@ -16,6 +16,10 @@ pub(crate) enum TimerKey {
     Session(Arc<str>, Arc<str>),
     /// A timeout of a member of a consumer group.
     Consumer(Arc<str>, Arc<str>, Timeout),
+    /// Session timeout of a member of a share group.
+    ShareSession(Arc<str>, Arc<str>),
+    /// The next command of a share group.
+    ShareCommand(Arc<str>),
     /// Next check for expired offsets.
     Expiry,
 }

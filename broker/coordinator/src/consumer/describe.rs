@@ -16,7 +16,7 @@ const CONSUMER_MEMBER: i8 = 1;
 impl Shard {
     pub(super) fn consumer_group(&self, id: &str) -> Result<&ConsumerGroup, Rejection> {
         self.committed.consumer_groups.get(id).ok_or_else(|| {
-            let problem = if self.groups.contains_key(id) { "is not a consumer group" } else { "not found" };
+            let problem = if self.any_group(id).is_some() { "is not a consumer group" } else { "not found" };
             Rejection::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} {problem}."))
         })
     }

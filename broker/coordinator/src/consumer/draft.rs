@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use millrace_metadata::config::GroupConfig;
-use millrace_metadata::image::ClusterImage;
+use millrace_metadata::image::{ClusterImage, TopicImage};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::group_records as r;
 
@@ -28,6 +28,15 @@ pub(super) struct Refreshed {
     image_version: Option<u64>,
     /// The version of the topic names and the steady time at which each regular expression was resolved.
     regexes: OrdMap<String, (u64, i64)>,
+}
+
+/// FNV-1a of the ids and sizes of a group's topics; 0 without topics. Kafka computes another hash, so a group gets one more epoch
+/// when it moves between the two.
+pub(crate) fn metadata_hash<'a>(topics: impl IntoIterator<Item = &'a TopicImage>) -> i64 {
+    let bytes = topics
+        .into_iter()
+        .flat_map(|topic| topic.id.0.into_iter().chain(topic.partition_count().to_be_bytes()));
+    bytes.fold(0, |hash: i64, byte| (hash ^ i64::from(byte)).wrapping_mul(0x100_0000_01b3))
 }
 
 pub(super) struct Draft {
@@ -74,7 +83,7 @@ impl Shard {
         Ok(group)
     }
 
-    pub(super) fn fits_into_a_batch(&self, records: &[GroupRecord]) -> bool {
+    pub(crate) fn fits_into_a_batch(&self, records: &[GroupRecord]) -> bool {
         let sizes = records.iter().map(|record| Some(record.size_bytes()? + RECORD_OVERHEAD_BYTES));
         sizes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= self.settings.record_bytes_max)
     }
@@ -287,13 +296,9 @@ impl Draft {
         self.write(ConsumerRecord::Group(key, Some(value)));
     }
 
-    /// FNV-1a of the ids and sizes of the subscribed topics; 0 without topics. Kafka computes another hash, so a group gets one
-    /// more epoch when it moves between the two.
     fn metadata_hash(&self) -> i64 {
         let topics = self.group.topics().into_iter().filter_map(|name| self.image.topics.by_name(name));
-        let bytes =
-            topics.flat_map(|topic| topic.id.0.into_iter().chain(topic.partition_count().to_be_bytes()));
-        bytes.fold(0, |hash: i64, byte| (hash ^ i64::from(byte)).wrapping_mul(0x100_0000_01b3))
+        metadata_hash(topics.map(|topic| &**topic))
     }
 
     /// Computes the target assignment of a new group epoch, at most once in `consumer.assignment.interval.ms`.

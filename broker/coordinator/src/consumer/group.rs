@@ -17,22 +17,22 @@ use crate::any_group::Committer;
 use crate::group::GroupState;
 
 /// The epoch with which a member leaves.
-pub(super) const LEAVE_EPOCH: i32 = -1;
+pub(crate) const LEAVE_EPOCH: i32 = -1;
 /// The epoch of a static member that has left and will return.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 /// The first version of OffsetCommit with member epochs.
 const FIRST_COMMIT_WITH_MEMBER_EPOCH: i16 = 9;
 
 /// A topic id and the number of a partition.
-pub(super) type Partition = (Uuid, i32);
-pub(super) type Partitions = BTreeSet<Partition>;
+pub(crate) type Partition = (Uuid, i32);
+pub(crate) type Partitions = BTreeSet<Partition>;
 /// Partitions with the epoch in which the member received each (KIP-1251).
 pub(super) type PartitionEpochs = BTreeMap<Partition, i32>;
 /// What a member has told about itself. The topic names are sorted.
 pub(super) type Subscription = ConsumerGroupMemberMetadataValue;
 
 /// Groups sorted partitions by topic.
-pub(super) fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a Partition>) -> Vec<(Uuid, Vec<i32>)> {
+pub(crate) fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a Partition>) -> Vec<(Uuid, Vec<i32>)> {
     let mut topics: Vec<(Uuid, Vec<i32>)> = Vec::new();
     for (topic, index) in partitions {
         match topics.last_mut() {
@@ -44,7 +44,7 @@ pub(super) fn by_topic<'a>(partitions: impl IntoIterator<Item = &'a Partition>) 
 }
 
 /// The partitions of one topic.
-pub(super) fn of_topic(topic: Uuid, indexes: &[i32]) -> impl Iterator<Item = Partition> {
+pub(crate) fn of_topic(topic: Uuid, indexes: &[i32]) -> impl Iterator<Item = Partition> {
     indexes.iter().map(move |index| (topic, *index))
 }
 
@@ -362,8 +362,7 @@ impl ConsumerGroup {
         };
         if committer.epoch == *epoch || committer.epoch < *epoch && partitions.all(was_owned) {
             Ok(())
-        } else if committer.is_transactional {
-            // Producers do not know STALE_MEMBER_EPOCH.
+        } else if committer.is_transactional && !committer.knows_group_errors() {
             Err(ErrorCode::ILLEGAL_GENERATION)
         } else {
             Err(member.wrong_epoch())

@@ -113,13 +113,13 @@ impl Shard {
                     draft.upgrade(classic, &self.settings.consumer)?;
                 }
             }
-            None if epoch > 0 && !self.committed.consumer_groups.contains_key(id) => {
+            None if epoch > 0 && self.any_group(id).is_none() => {
                 return Err(Rejection::new(
                     ErrorCode::GROUP_ID_NOT_FOUND,
                     format!("Consumer group {id} not found."),
                 ));
             }
-            _ if epoch != 0 => {
+            _ if epoch != 0 || self.committed.share_groups.contains_key(id) => {
                 self.consumer_group(id)?;
             }
             _ => {}

@@ -33,7 +33,8 @@ use millrace_protocol::ErrorCode;
 
 pub use self::assignor::Assignor;
 use self::draft::Refreshed;
-pub(crate) use self::group::ConsumerGroup;
+pub(crate) use self::draft::metadata_hash;
+pub(crate) use self::group::{ConsumerGroup, LEAVE_EPOCH, Partition, Partitions, by_topic, of_topic};
 pub use self::heartbeat::ConsumerHeartbeat;
 pub use self::record::ConsumerRecord;
 pub use self::regex::TopicFilter;
@@ -76,7 +77,7 @@ impl Default for ConsumerSettings {
 /// The metadata of the cluster, and how much of it each group has seen. Kept in memory only.
 #[derive(Debug)]
 pub(crate) struct Metadata {
-    image: Arc<ClusterImage>,
+    pub(crate) image: Arc<ClusterImage>,
     versions: Versions,
     refreshed: HashMap<Arc<str>, Refreshed>,
 }
@@ -88,6 +89,13 @@ struct Versions {
     topic_names: u64,
 }
 
+impl Metadata {
+    /// Changes with each new image.
+    pub(crate) const fn version(&self) -> u64 {
+        self.versions.image
+    }
+}
+
 impl Default for Metadata {
     fn default() -> Self {
         let image = Arc::new(ClusterImage::new(""));
@@ -97,18 +105,18 @@ impl Default for Metadata {
 
 /// Why a request is rejected.
 #[derive(Debug)]
-struct Rejection {
-    code: ErrorCode,
-    message: String,
+pub(crate) struct Rejection {
+    pub(crate) code: ErrorCode,
+    pub(crate) message: String,
 }
 
 impl Rejection {
-    fn too_large() -> Self {
+    pub(crate) fn too_large() -> Self {
         let message = "The change of the group is larger than max.message.bytes of __consumer_offsets.";
         Self::new(ErrorCode::UNKNOWN_SERVER_ERROR, message)
     }
 
-    fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 }

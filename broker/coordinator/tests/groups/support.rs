@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_coordinator::{Client, Commit, GroupRecord, Input, Now, Outcome, Reply, Settings, Shard, Token};
+use millrace_coordinator::{
+    Client, Commit, GroupRecord, Input, Now, Outcome, Reply, Settings, Shard, ShareCommand, Token,
+};
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::messages::group_records::{ConsumerProtocolSubscription, GroupMetadataValue};
 use millrace_protocol::messages::heartbeat::HeartbeatRequest;
@@ -29,6 +31,8 @@ pub(crate) struct TestShard {
     /// How far the wall clock is ahead of it.
     pub(crate) wall_clock_offset_ms: i64,
     pub(crate) log: Vec<GroupRecord>,
+    /// Those that the test has not executed yet.
+    pub(crate) commands: Vec<ShareCommand>,
     pub(crate) image: Arc<ClusterImage>,
     settings: Settings,
     replies: BTreeMap<Token, Reply>,
@@ -116,6 +120,7 @@ impl TestShard {
             now_ms,
             wall_clock_offset_ms: 0,
             log: Vec::new(),
+            commands: Vec::new(),
             image: Arc::new(ClusterImage::new("")),
             settings,
             replies: BTreeMap::new(),
@@ -143,6 +148,7 @@ impl TestShard {
             self.inner.replay(&record);
             self.log.push(record);
         }
+        self.commands.extend(outcome.commands);
         for (token, reply) in outcome.replies {
             assert_eq!(self.replies.insert(token, reply), None, "{token:?} was answered twice");
         }
@@ -180,6 +186,7 @@ impl TestShard {
         );
         self.settings = settings;
         self.inner = shard;
+        self.commands.clear();
         self.inner.set_image(Arc::clone(&self.image));
         let outcome = self.inner.on_loaded(self.now());
         self.commit(outcome);

@@ -1,28 +1,30 @@
 //! The group coordinator: runs the state machine of `millrace-coordinator` on the partitions of `__consumer_offsets`, and
 //! creates that topic.
 
+mod share;
 mod transactions;
 
-use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use millrace_coordinator::{
     Assignor, ConsumerSettings, GroupEvent, GroupRecord, GroupSummary, Input, Now, Outcome, Reply, Settings,
-    Shard, Token,
+    Shard, ShareCommand, Token,
 };
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC};
+use millrace_network::Peers;
 use millrace_partitions::Partitions;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::Compression;
 use millrace_protocol::wire::EncodeError;
 use millrace_runtime::rate_limit::RateLimited;
+use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use super::internal_topic;
 use super::runtime::Runtime;
 use super::shard::{CoordinatorResult, CoordinatorShard, Producer, RuntimeSettings};
+use super::{ShareStates, internal_topic};
 use crate::config::{GroupsConfig, LiveConfig};
 use crate::controller::ControllerChannel;
 use crate::metadata::MetadataView;
@@ -30,10 +32,14 @@ use crate::metadata::MetadataView;
 static REBALANCE_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_millis(20));
 static GENERATION_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_millis(20));
 static MEMBER_LOST_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_millis(20));
+static STATE_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(1));
 static TOO_LARGE_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(1));
 
 pub(crate) struct Groups {
     runtime: Runtime<GroupShard>,
+    partitions: Arc<Partitions>,
+    share_states: Arc<ShareStates>,
+    peers: Arc<Peers>,
     controller: Arc<ControllerChannel>,
     metadata: MetadataView,
     config: Arc<LiveConfig>,
@@ -47,13 +53,18 @@ pub(crate) async fn run_timers(groups: Arc<Groups>) {
 impl Groups {
     pub(crate) fn new(
         partitions: Arc<Partitions>,
+        share_states: Arc<ShareStates>,
+        peers: Arc<Peers>,
         metadata: MetadataView,
         controller: Arc<ControllerChannel>,
         config: Arc<LiveConfig>,
     ) -> Arc<Self> {
         let view = metadata.clone();
-        let runtime = Runtime::new(partitions, move || view.load(), Arc::clone(&config));
-        Arc::new(Self { runtime, controller, metadata, config })
+        Arc::new_cyclic(|this| {
+            let context = Context { config: Arc::clone(&config), groups: this.clone() };
+            let runtime = Runtime::new(Arc::clone(&partitions), move || view.load(), context);
+            Self { runtime, partitions, share_states, peers, controller, metadata, config }
+        })
     }
 
     /// Starts to load the groups, if the topic exists.
@@ -123,25 +134,53 @@ impl Groups {
     }
 }
 
+struct Context {
+    config: Arc<LiveConfig>,
+    /// Executes the commands.
+    groups: Weak<Groups>,
+}
+
 /// The groups of one partition.
 struct GroupShard {
     groups: Shard,
     partition: i32,
+    /// Ends the commands of this shard. Its successor repeats them.
+    dropped: CancellationToken,
+}
+
+impl Drop for GroupShard {
+    fn drop(&mut self) {
+        self.dropped.cancel();
+    }
+}
+
+impl GroupShard {
+    /// Calls the state machine, and logs its events. Tombstones are not atomic, so that a group can be deleted or expire however
+    /// many offsets it has.
+    fn call(&mut self, call: impl FnOnce(&mut Shard) -> Outcome) -> CoordinatorResult<Self> {
+        let outcome = call(&mut self.groups);
+        let is_atomic = outcome.changes_consumer_group();
+        let Outcome { records, replies, commands, events } = outcome;
+        events.iter().for_each(log_event);
+        let commands = commands.into_iter().map(|command| (command, self.dropped.clone())).collect();
+        CoordinatorResult { records, is_atomic, replies, commands }
+    }
 }
 
 impl CoordinatorShard for GroupShard {
     const TOPIC: &'static str = GROUP_METADATA_TOPIC;
     const CONTENT: &'static str = "consumer groups";
+    /// Only clients wait for the commands of share groups, and their requests load the shard.
     const RELOADS_EAGERLY: bool = false;
 
-    type Context = Arc<LiveConfig>;
+    type Context = Context;
     type Input = Input;
     type Reply = Reply;
     type Record = GroupRecord;
-    type Command = Infallible;
+    type Command = (ShareCommand, CancellationToken);
 
-    fn settings(config: &Arc<LiveConfig>) -> RuntimeSettings {
-        let groups = &config.load().groups;
+    fn settings(context: &Context) -> RuntimeSettings {
+        let groups = &context.config.load().groups;
         let codec = u8::try_from(groups.offsets_compression).ok();
         let compression = codec.and_then(|codec| Compression::from_bits(codec).ok());
         RuntimeSettings {
@@ -151,8 +190,9 @@ impl CoordinatorShard for GroupShard {
         }
     }
 
-    fn new(config: &Arc<LiveConfig>, partition: i32, _leader_epoch: i32) -> Self {
-        Self { groups: Shard::new(settings(&config.load().groups), fastrand::u64(..)), partition }
+    fn new(context: &Context, partition: i32, _leader_epoch: i32) -> Self {
+        let groups = Shard::new(settings(&context.config.load().groups), fastrand::u64(..));
+        Self { groups, partition, dropped: CancellationToken::new() }
     }
 
     fn encode(record: &GroupRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
@@ -179,14 +219,17 @@ impl CoordinatorShard for GroupShard {
         if groups > 0 {
             info!(partition = self.partition, groups, records, "consumer groups loaded");
         }
-        result(self.groups.on_loaded(now))
+        self.call(|groups| groups.on_loaded(now))
     }
 
     /// Deletes the committed offsets of topics that were deleted, also if the topic was created again.
     fn on_topics_deleted(&mut self, image: &ClusterImage) -> CoordinatorResult<Self> {
-        result(self.groups.delete_topic_offsets(|name, id| {
+        let offsets = self.groups.delete_topic_offsets(|name, id| {
             image.topics.by_name(name).is_some_and(|topic| id.is_zero() || topic.id == id)
-        }))
+        });
+        let mut records = offsets.records;
+        records.extend(self.groups.forget_deleted_share_topics(image).records);
+        CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
     }
 
     fn set_record_bytes_max(&mut self, bytes: usize) {
@@ -199,7 +242,7 @@ impl CoordinatorShard for GroupShard {
 
     fn handle(&mut self, token: Token, input: Input, now: Now) -> CoordinatorResult<Self> {
         let is_commit = matches!(input, Input::Commit(_));
-        let result = result(self.groups.handle(token, input, now));
+        let result = self.call(|groups| groups.handle(token, input, now));
         CoordinatorResult { is_atomic: is_commit || result.is_atomic, ..result }
     }
 
@@ -208,7 +251,7 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn tick(&mut self, now: Now) -> CoordinatorResult<Self> {
-        result(self.groups.tick(now))
+        self.call(|groups| groups.tick(now))
     }
 
     fn unload(&mut self) -> Vec<(Token, Reply)> {
@@ -228,24 +271,23 @@ impl CoordinatorShard for GroupShard {
     fn waits_for_earlier_appends(reply: &Reply) -> bool {
         match reply {
             // A commit without records was rejected.
-            Reply::Join(_) | Reply::Heartbeat(_) | Reply::Leave(_) | Reply::Commit(_) => false,
+            Reply::Join(_) | Reply::Heartbeat(_) | Reply::Leave(_) | Reply::Commit(_) | Reply::Executed => {
+                false
+            }
             Reply::Sync(response) => response.error_code == ErrorCode::NONE,
             Reply::ConsumerHeartbeat(response) => response.error_code == ErrorCode::NONE,
-            Reply::DeleteOffsets(_) | Reply::DeleteGroups(_) => true,
+            Reply::ShareHeartbeat(response) => response.error_code == ErrorCode::NONE,
+            Reply::DeleteOffsets(_)
+            | Reply::DeleteGroups(_)
+            | Reply::AlterShareOffsets(_)
+            | Reply::DeleteShareOffsets(_) => true,
         }
     }
 
-    fn execute(_: &Arc<LiveConfig>, command: Infallible) {
-        match command {}
+    fn execute(context: &Context, (command, dropped): Self::Command) {
+        let Some(groups) = context.groups.upgrade() else { return };
+        tokio::spawn(async move { dropped.run_until_cancelled(groups.execute(command)).await });
     }
-}
-
-/// Logs the events. Tombstones are not atomic, so that a group can be deleted or expire however many offsets it has.
-fn result(outcome: Outcome) -> CoordinatorResult<GroupShard> {
-    let is_atomic = outcome.changes_consumer_group();
-    let Outcome { records, replies, events } = outcome;
-    events.iter().for_each(log_event);
-    CoordinatorResult { records, is_atomic, replies, commands: Vec::new() }
 }
 
 fn log_event(event: &GroupEvent) {
@@ -253,13 +295,14 @@ fn log_event(event: &GroupEvent) {
         GroupEvent::Rebalancing { .. } => &REBALANCE_LOG_LIMIT,
         GroupEvent::Joined { .. } | GroupEvent::Converted { .. } => &GENERATION_LOG_LIMIT,
         GroupEvent::MemberLost { .. } => &MEMBER_LOST_LOG_LIMIT,
+        GroupEvent::StateFailed { .. } => &STATE_LOG_LIMIT,
         GroupEvent::TooLarge { .. } => &TOO_LARGE_LOG_LIMIT,
     };
     let Some(suppressed) = limit.admit() else { return };
     let suppressed = Some(suppressed).filter(|count| *count > 0);
     match event {
         GroupEvent::TooLarge { .. } => error!(suppressed, "{event}"),
-        GroupEvent::MemberLost { .. } => warn!(suppressed, "{event}"),
+        GroupEvent::MemberLost { .. } | GroupEvent::StateFailed { .. } => warn!(suppressed, "{event}"),
         GroupEvent::Rebalancing { .. } | GroupEvent::Joined { .. } | GroupEvent::Converted { .. } => {
             info!(suppressed, "{event}")
         }
@@ -289,6 +332,7 @@ fn settings(config: &GroupsConfig) -> Settings {
             regex_refresh_interval_ms: config.consumer.regex_refresh_interval_ms,
             defaults: config.consumer.defaults,
         },
+        share: config.share.defaults,
         ..Settings::default()
     }
 }
@@ -308,6 +352,10 @@ mod tests {
     use crate::config::Inputs;
     use crate::coordinators::fixture::Fixture;
 
+    async fn start(config: LiveConfig) -> Fixture<GroupShard> {
+        Fixture::start(Context { config: Arc::new(config), groups: Weak::new() }).await
+    }
+
     fn join(member_id: &str) -> Input {
         let request = JoinGroupRequest {
             group_id: "g".to_owned(),
@@ -325,7 +373,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_rejected_change_of_a_group_unloads_the_shard_but_a_rejected_commit_does_not() {
         let config = LiveConfig::load_from(Inputs::default()).unwrap().0;
-        let mut fixture = Fixture::<GroupShard>::start(Arc::new(config)).await;
+        let mut fixture = start(config).await;
         fixture.config.segment.bytes = 1000;
         fixture.elect(1).await;
         let (runtime, too_long) = (Arc::clone(&fixture.runtime), "x".repeat(1000));
@@ -367,7 +415,7 @@ mod tests {
     async fn assignments_wait_for_earlier_appends_but_heartbeats_and_joins_do_not() {
         let overrides = vec!["group.initial.rebalance.delay.ms=0".to_owned()];
         let config = LiveConfig::load_from(Inputs { overrides, ..Inputs::default() }).unwrap().0;
-        let fixture = Fixture::<GroupShard>::start(Arc::new(config)).await;
+        let fixture = start(config).await;
         let joined = fixture.send(join("")).await;
         fixture.replicate().await;
         let Ok(Reply::Join(first)) = joined.await.unwrap() else { panic!("no member id") };

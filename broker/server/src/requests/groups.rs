@@ -3,10 +3,10 @@
 
 use std::collections::HashSet;
 
-use millrace_coordinator::{Client, Input, Reply};
+use millrace_coordinator::{Client, Input, Reply, ShareInput};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::delete_groups::{
+use millrace_protocol::messages::delete_groups_v3::{
     DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
 };
 use millrace_protocol::messages::describe_groups::{
@@ -145,18 +145,34 @@ pub(super) async fn delete_groups(
     access: &Access,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
+    let result = |group_id, error_code| DeletableGroupResult { group_id, error_code, error_message: None };
     let mut results = Vec::new();
     for group_id in distinct(request.groups_names) {
-        if let Err(error_code) = access.check(Operation::DELETE, Resource::group(&group_id)) {
-            results.push(DeletableGroupResult { group_id, error_code });
+        let prepared = match access.check(Operation::DELETE, Resource::group(&group_id)) {
+            Ok(()) => delete_share_state(groups, &group_id).await,
+            denied => denied,
+        };
+        if let Err(error_code) = prepared {
+            results.push(result(group_id, error_code));
             continue;
         }
         match coordinate!(groups, &group_id, Input::DeleteGroups(vec![group_id.clone()]), DeleteGroups) {
-            Ok(deleted) => results.extend(deleted),
-            Err(error_code) => results.push(DeletableGroupResult { group_id, error_code }),
+            Ok(deleted) => results.extend(deleted.into_iter().map(|it| result(it.group_id, it.error_code))),
+            Err(error_code) => results.push(result(group_id, error_code)),
         }
     }
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
+}
+
+/// Deletes the state of a share group, which must be gone before the group. Does nothing for other groups.
+async fn delete_share_state(groups: &Groups, id: &str) -> Result<(), ErrorCode> {
+    if groups.read(id, |shard| shard.share_partitions(id))?.is_none() {
+        return Ok(());
+    }
+    let input = Input::Share(ShareInput::DeleteOffsets { group_id: id.to_owned(), topics: None });
+    let response = coordinate!(groups, id, input, DeleteShareOffsets)?;
+    let mut codes = response.responses.iter().map(|topic| topic.error_code).chain([response.error_code]);
+    codes.find(|code| code.is_err()).map_or(Ok(()), Err)
 }
 
 /// Removes duplicates, which could make a response much larger than its request.

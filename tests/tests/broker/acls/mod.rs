@@ -5,6 +5,7 @@ mod consumer_groups;
 mod decisions;
 mod every_api;
 mod scenarios;
+mod share_groups;
 mod transactions;
 
 use std::net::{Ipv4Addr, SocketAddr};

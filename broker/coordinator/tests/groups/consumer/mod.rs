@@ -33,7 +33,7 @@ use millrace_protocol::{ErrorCode, Uuid, decode_from_bytes, encode_to_bytes};
 
 use crate::support::TestShard;
 
-type Partitions = BTreeSet<(char, i32)>;
+pub(crate) type Partitions = BTreeSet<(char, i32)>;
 
 /// The default `consumer.assignment.interval.ms`.
 const ASSIGNMENT_INTERVAL_MS: i64 = 1000;
@@ -48,7 +48,7 @@ fn parse(text: &str) -> Partitions {
     text.split_whitespace().map(|name| (name.chars().next().unwrap(), name[1..].parse().unwrap())).collect()
 }
 
-fn text(partitions: &Partitions) -> String {
+pub(crate) fn text(partitions: &Partitions) -> String {
     partitions.iter().map(|(topic, index)| format!("{topic}{index}")).collect::<Vec<_>>().join(" ")
 }
 
@@ -58,11 +58,11 @@ fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (char, Vec<i32>)> {
     topics.into_iter()
 }
 
-fn flatten<'a>(topics: impl Iterator<Item = (u8, &'a Vec<i32>)>) -> Partitions {
+pub(crate) fn flatten<'a>(topics: impl Iterator<Item = (u8, &'a Vec<i32>)>) -> Partitions {
     topics.flat_map(|(topic, indexes)| indexes.iter().map(move |index| (char::from(topic), *index))).collect()
 }
 
-fn names(topics: &str) -> Vec<String> {
+pub(crate) fn names(topics: &str) -> Vec<String> {
     topics.chars().map(String::from).collect()
 }
 
@@ -149,7 +149,7 @@ fn stable_pair() -> TestShard {
 }
 
 impl TestShard {
-    fn change_metadata(&mut self, records: &[MetadataRecord]) {
+    pub(crate) fn change_metadata(&mut self, records: &[MetadataRecord]) {
         self.image = Arc::new(self.image.apply(records).unwrap().0);
         self.inner.set_image(Arc::clone(&self.image));
     }
@@ -159,7 +159,7 @@ impl TestShard {
     }
 
     /// Creates or grows a topic.
-    fn set_partitions(&mut self, topic: char, count: i32) {
+    pub(crate) fn set_partitions(&mut self, topic: char, count: i32) {
         let (topic_id, known) = (topic_id(topic), self.partition_count(topic));
         let created =
             (known == 0).then(|| MetadataRecord::Topic(TopicRecord { name: topic.into(), topic_id }));
@@ -169,11 +169,11 @@ impl TestShard {
         self.change_metadata(&created.into_iter().chain((known..count).map(partition)).collect::<Vec<_>>());
     }
 
-    fn delete_topic(&mut self, topic: char) {
+    pub(crate) fn delete_topic(&mut self, topic: char) {
         self.change_metadata(&[MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id: topic_id(topic) })]);
     }
 
-    fn configure_group(&mut self, name: &str, value: &str) {
+    pub(crate) fn configure_group(&mut self, name: &str, value: &str) {
         let (name, value) = (name.into(), Some(value.into()));
         self.change_metadata(&[MetadataRecord::Config(ConfigRecord {
             resource_type: 32,
@@ -190,7 +190,7 @@ impl TestShard {
         response
     }
 
-    fn consumer_heartbeat(&mut self, request: Request) -> Response {
+    pub(crate) fn consumer_heartbeat(&mut self, request: Request) -> Response {
         self.heartbeat_with(request, TopicFilter::new(|_| true))
     }
 
@@ -214,7 +214,7 @@ impl TestShard {
     }
 
     /// Keeps the last record of each key.
-    fn compact(&mut self, keeps_tombstones: bool) {
+    pub(crate) fn compact(&mut self, keeps_tombstones: bool) {
         let mut seen = BTreeSet::new();
         self.log.reverse();
         self.log.retain(|record| {

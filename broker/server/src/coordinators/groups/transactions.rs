@@ -6,7 +6,7 @@ use millrace_partitions::OffsetAndEpoch;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::ProducerState;
 
-use super::{Groups, result};
+use super::Groups;
 use crate::coordinators::shard::{CoordinatorResult, Producer, VerifiedTransaction};
 
 impl Groups {
@@ -25,7 +25,7 @@ impl Groups {
         let reply =
             self.runtime.handle_in_transaction(&group, transaction, |shard, token, now| CoordinatorResult {
                 is_atomic: true,
-                ..result(shard.groups.commit_transactional(token, commit, now))
+                ..shard.call(|groups| groups.commit_transactional(token, commit, now))
             });
         reply.await
     }
