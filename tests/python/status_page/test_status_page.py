@@ -174,3 +174,26 @@ def test_it_shows_transactions_and_a_group_of_the_consumer_protocol(page, fixtur
     page.get_by_text("Caught up.").wait_for()
     page.get_by_text("consumer protocol, assignor uniform").wait_for()
     page.get_by_role("table", name="Partitions").get_by_text("ledger-1 (127.0.0.1)").wait_for()
+
+
+def test_it_shows_a_queue_with_its_members_and_waiting_dead_letters(page, fixture, request):
+    queue = f"workers {HOSTILE}"
+    fixture.run("topics", "create", "jobs", "--partitions", "1")
+    fixture.run("produce", "jobs", stdin="broken\n")
+    fixture.run("config", "set", "group", queue, "errors.deadletterqueue.topic.name=dlq.jobs")
+    fixture.run("groups", "reset", queue, "--queue", "--topic", "jobs", "--to", "earliest", "--yes")
+    queues = page.get_by_role("table", name="Queues")
+    queues.get_by_text("No consumer is running").wait_for()
+    argv = fixture.argv("consume", "jobs", "--queue", queue, "--reject")
+    request.addfinalizer(Process(argv, fixture.directory / "workers.log").kill)
+    page.get_by_text("queues whose dead letters cannot be stored: 1").wait_for()
+    queues.get_by_role("link", name=queue).click()
+    page.get_by_text("1 dead letter cannot be stored.").wait_for()
+    page.get_by_text("dead letters go to dlq.jobs").wait_for()
+    page.get_by_role("table", name="Members").get_by_text("127.0.0.1").wait_for()
+    assert page.locator("img").count() == 0, "names are shown as text"
+    assert not re.search(r"undefined|null|NaN", page.inner_text("main"))
+    assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
+
+    fixture.run("topics", "create", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")
+    page.get_by_text("Caught up.").wait_for()

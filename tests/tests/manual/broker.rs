@@ -1,8 +1,11 @@
 //! Generates the pages of APIs and metrics from the responses of running brokers.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use millrace_client::{Admin, Client, ClientConfig, CommittedOffset, TopicPartition};
+use millrace_client::{
+    Admin, Client, ClientConfig, CommittedOffset, ShareConsumer, ShareConsumerConfig, TopicPartition,
+};
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
 use millrace_tests::manual::{check_page, metrics_table, table};
@@ -90,11 +93,18 @@ fn the_page_of_metrics_is_current() {
     // The metric for errors exists after the first one.
     let response = records::produce(&mut cluster.broker(1).connect(), "missing", records::batch(&[b"a"]));
     assert!(response.error_code.is_err(), "{response:?}");
-    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut worker = runtime.block_on(async {
         let config = ClientConfig::new(&cluster.broker(1).address.to_string());
         let admin = Admin::new(Client::new(config).unwrap());
         let offsets = vec![(TopicPartition::new("orders", 0), CommittedOffset::at(0))];
         admin.alter_group_offsets("billing", offsets).await.unwrap().remove(0).1.unwrap();
+        let offsets = vec![(TopicPartition::new("orders", 0), 0)];
+        admin.alter_share_group_offsets("workers", offsets).await.unwrap().remove(0).1.unwrap();
+        ShareConsumer::new(ShareConsumerConfig::new(&brokers[0].to_string(), "workers"), ["orders"]).unwrap()
+    });
+    until("the worker holds a record", || {
+        runtime.block_on(worker.poll(Duration::from_millis(100))).unwrap().pop()
     });
 
     // The metrics of certificates need a listener with TLS, and a connection that it refuses.

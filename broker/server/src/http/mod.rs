@@ -4,6 +4,7 @@ mod fetcher;
 mod login;
 mod metrics;
 mod page;
+mod queues;
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -35,10 +36,11 @@ use self::metrics::{RecordTimes, scrape};
 pub(crate) use self::page::{Page, creating_topic, program};
 use crate::authorization::{Access, Authorization};
 use crate::config::LiveConfig;
-use crate::coordinators::{Groups, Transactions};
+use crate::coordinators::{Groups, ShareStates, Transactions};
 use crate::logging::LogLevels;
 use crate::metadata::MetadataView;
 use crate::metrics::Metrics;
+use crate::share::Queues;
 
 /// What the page, the probes and the metrics read.
 pub(crate) struct Sources {
@@ -51,6 +53,8 @@ pub(crate) struct Sources {
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) fetch_sessions: Arc<FetchSessions>,
     pub(crate) groups: Arc<Groups>,
+    pub(crate) share_states: Arc<ShareStates>,
+    pub(crate) queues: Arc<Queues>,
     pub(crate) transactions: Arc<Transactions>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) connections: Arc<Connections>,
@@ -151,11 +155,13 @@ fn is_behind(partition: &PartitionImage, broker: i32) -> bool {
 
 async fn get_metrics(State(state): State<HttpState>) -> Response {
     let mut record_times = Arc::clone(&state.record_times).lock_owned().await;
+    let mut queues = Vec::new();
     if let Some(sources) = state.sources.get() {
-        record_times.read_remote(sources).await;
+        queues = queues::read(sources).await;
+        record_times.read_remote(sources, &queues).await;
     }
     let body = blocking::run(move || {
-        scrape(&state.metrics, &mut record_times, state.sources.get().map(|sources| &**sources))
+        scrape(&state.metrics, &mut record_times, queues, state.sources.get().map(|sources| &**sources))
     });
     match body.await {
         Ok(body) => ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], body).into_response(),

@@ -10,6 +10,7 @@ mod log_text;
 mod memory_limit;
 mod page;
 mod page_cluster;
+mod page_queues;
 mod page_transactions;
 mod printed_commands;
 mod properties_file;

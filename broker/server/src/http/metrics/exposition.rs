@@ -100,6 +100,12 @@ impl Exposition {
         let _ = writeln!(self.text, "{name} {value}");
     }
 
+    /// Adds a counter without labels.
+    pub(super) fn write_counter(&mut self, name: &'static str, help: &str, value: u64) {
+        self.start_counter(name, help);
+        let _ = writeln!(self.text, "{name} {value}");
+    }
+
     pub(super) fn into_text(self) -> String {
         self.text
     }

@@ -3,8 +3,10 @@
 
 use std::sync::Arc;
 
+use millrace_coordinator::GroupKind;
+
 use super::exposition::{Exposition, Labels, gauge_pieces};
-use super::lag::{Lag, RecordTimes};
+use super::lag::{Lag, Lookup};
 use crate::http::Sources;
 
 struct Group {
@@ -90,9 +92,12 @@ pub(super) struct GroupMetrics {
 
 impl GroupMetrics {
     /// May read from the disk.
-    pub(super) fn read(sources: &Sources, record_times: &mut RecordTimes, now_ms: i64) -> Self {
+    pub(super) fn read(sources: &Sources, lookup: &mut Lookup<'_>, now_ms: i64) -> Self {
         let mut groups = Vec::new();
         sources.groups.for_each_summary(|group| {
+            if group.kind == GroupKind::Share {
+                return;
+            }
             let topics = group.offsets.iter().filter(|(_, offsets)| !offsets.is_empty());
             let topics = topics.map(|(topic, offsets)| {
                 let rows = offsets.iter().map(|(index, committed)| Row::new(*index, committed.offset));
@@ -101,8 +106,6 @@ impl GroupMetrics {
             let topics = topics.collect();
             groups.push(Group { name: group.group, members: group.members, topics });
         });
-        let image = sources.metadata.load();
-        let mut lookup = record_times.start_scrape(&image);
         for (topic, rows) in groups.iter_mut().flat_map(|group| group.topics.iter_mut()) {
             for row in rows {
                 if let Some(lag) = lookup.lag(sources, (topic, row.index), row.committed, now_ms) {
@@ -110,9 +113,7 @@ impl GroupMetrics {
                 }
             }
         }
-        let searches = lookup.searches;
-        record_times.finish_scrape(searches);
-        Self { cluster: Arc::clone(&image.cluster_id), groups }
+        Self { cluster: Arc::clone(&sources.metadata.load().cluster_id), groups }
     }
 
     /// The number of groups and committed offsets.

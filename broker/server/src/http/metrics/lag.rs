@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 
 use crate::http::Sources;
 use crate::http::fetcher::{Fetcher, Visibility};
+use crate::http::queues::Queue;
 
 /// Timeout for the requests for end offsets, and for all fetches together.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -158,7 +159,7 @@ pub(in crate::http) struct Lookup<'a> {
 impl RecordTimes {
     /// Asks other brokers about the partitions that groups of this broker read, and that have no replica here. Sends no
     /// request if all have one.
-    pub(in crate::http) async fn read_remote(&mut self, sources: &Arc<Sources>) {
+    pub(in crate::http) async fn read_remote(&mut self, sources: &Arc<Sources>, queues: &[Queue]) {
         let (image, node_id) = (sources.metadata.load(), sources.config.load().node_id);
         self.remote_ends.clear();
         if image.brokers.len() < 2 {
@@ -166,20 +167,24 @@ impl RecordTimes {
         }
         let mut by_leader: BTreeMap<i32, BTreeMap<Arc<str>, BTreeSet<i32>>> = BTreeMap::new();
         let (mut commits, has_transactions) = (Vec::new(), has_transactions(&image));
+        let mut add = |name: &Arc<str>, index: i32, offset: i64, needs_record: bool| {
+            let Some(topic) = image.topics.by_name(name) else { return };
+            if let Some(partition) = topic.partition(index).filter(|it| !it.replicas.contains(&node_id)) {
+                let topics = by_leader.entry(partition.leader).or_default();
+                topics.entry(Arc::clone(name)).or_default().insert(index);
+                commits.extend(needs_record.then_some((topic.id, index, offset)));
+            }
+        };
         sources.groups.for_each_summary(|group| {
             for (name, offsets) in &group.offsets {
-                let Some(topic) = image.topics.by_name(name) else { continue };
-                for (index, committed) in offsets {
-                    if let Some(partition) =
-                        topic.partition(*index).filter(|it| !it.replicas.contains(&node_id))
-                    {
-                        let topics = by_leader.entry(partition.leader).or_default();
-                        topics.entry(Arc::clone(name)).or_default().insert(*index);
-                        commits.extend(has_transactions.then_some((topic.id, *index, committed.offset)));
-                    }
-                }
+                offsets
+                    .iter()
+                    .for_each(|(index, committed)| add(name, *index, committed.offset, has_transactions));
             }
         });
+        for position in queues.iter().flat_map(|queue| &queue.positions).filter(|position| position.lag > 0) {
+            add(&position.topic, position.index, position.start_offset, true);
+        }
         let mut requests = JoinSet::new();
         for (leader, topics) in by_leader {
             let Some(address) = sources.peers.address(&image, leader) else { continue };

@@ -4,6 +4,7 @@ mod exposition;
 mod groups;
 mod lag;
 mod partitions;
+mod queues;
 mod quorum;
 mod tls;
 mod tokens;
@@ -21,7 +22,9 @@ use self::groups::GroupMetrics;
 pub(crate) use self::lag::RecordTimes;
 pub(super) use self::lag::{Lag, Lookup, RemoteSearches, Search, has_transactions};
 pub(super) use self::partitions::min_insync;
+use self::queues::QueueMetrics;
 use crate::http::Sources;
+use crate::http::queues::Queue;
 use crate::metrics::Metrics;
 use millrace_partitions::Partitions;
 use millrace_partitions::TopicMetrics;
@@ -34,6 +37,7 @@ const STREAMED_ABOVE: usize = 2000;
 pub(super) fn scrape(
     metrics: &Metrics,
     record_times: &mut RecordTimes,
+    queues: Vec<Queue>,
     sources: Option<&Sources>,
 ) -> prometheus::Result<Body> {
     let text = TextEncoder::new().encode_to_string(&metrics.registry().gather())?;
@@ -59,13 +63,18 @@ pub(super) fn scrape(
         partitions::write_metrics(&mut exposition, &image, &sources.partitions, &config, is_controller);
     let mut transactions = Exposition::default();
     transactions::write_metrics(&mut transactions, sources, now_ms());
-    let groups = GroupMetrics::read(sources, record_times, now_ms());
-    let size = partitions.size() + groups.size();
+    let mut lookup = record_times.start_scrape(&image);
+    let groups = GroupMetrics::read(sources, &mut lookup, now_ms());
+    let queues = QueueMetrics::read(sources, queues, &mut lookup, now_ms());
+    let searches = lookup.searches;
+    record_times.finish_scrape(searches);
+    let size = partitions.size() + groups.size() + queues.size();
     let pieces = [text, exposition.into_text()]
         .into_iter()
         .chain(partitions.into_pieces())
         .chain([transactions.into_text()])
-        .chain(groups.into_pieces());
+        .chain(groups.into_pieces())
+        .chain(queues.into_pieces());
     if size <= STREAMED_ABOVE {
         return Ok(pieces.collect::<String>().into());
     }

@@ -63,6 +63,8 @@ pub(super) fn topic(sources: &Sources, view: &View, name: &str, access: &Access)
 struct Position {
     /// Index of the member that the partition is assigned to.
     member: Option<usize>,
+    /// The number of members that it is assigned to. Only share groups have several.
+    readers: usize,
     /// Index of the member that has it when the group is stable.
     target: Option<usize>,
     committed: Option<Commit>,
@@ -72,6 +74,9 @@ struct Position {
 fn find_group(sources: &Sources, view: &View, name: &str) -> Result<(Description, Vec<Commit>), ErrorCode> {
     let local = sources.groups.read(name, |shard| {
         let offsets = shard.committed_state().offsets(name).map(commits);
+        if let Some(queue) = view.groups.get(name).filter(|group| group.is_queue()) {
+            return (Description::Share(shard.describe_share_group(name)), queue.commits.clone());
+        }
         let group = match shard.describe_consumer_group(name) {
             group if group.error_code.is_ok() => Description::Consumer(group),
             _ => Description::Classic(shard.describe_group(name, DESCRIBE_GROUPS_VERSION)),
@@ -106,9 +111,9 @@ pub(super) fn group(
 ) -> Result<Value, ErrorCode> {
     let (group, commits) = find_group(sources, view, name)?;
     let mut members = group.members();
-    // As ConsumerGroupDescribe, which refuses such a group.
+    // As ConsumerGroupDescribe and ShareGroupDescribe, which refuse such a group.
     let mut assigned = members.iter().flat_map(|member| member.partitions.iter().chain(&member.target));
-    let is_hidden = matches!(group, Description::Consumer(_))
+    let is_hidden = !matches!(group, Description::Classic(_))
         && assigned.any(|(topic, _)| !may_describe_topic(access, topic));
     if is_hidden {
         members.clear();
@@ -116,7 +121,8 @@ pub(super) fn group(
     let mut positions: BTreeMap<(String, i32), Position> = BTreeMap::new();
     for (at, member) in members.iter().enumerate() {
         for partition in &member.partitions {
-            positions.entry(partition.clone()).or_default().member = Some(at);
+            let position = positions.entry(partition.clone()).or_default();
+            (position.member, position.readers) = (Some(at), position.readers + 1);
         }
         for partition in &member.target {
             positions.entry(partition.clone()).or_default().target = Some(at);
@@ -127,10 +133,17 @@ pub(super) fn group(
         position.committed = Some(commit);
     }
     positions.retain(|(topic, _), _| may_describe_topic(access, topic));
-    let now_ms = now_ms();
+    let (now_ms, is_queue) = (now_ms(), matches!(group, Description::Share(_)));
+    let viewed = view.groups.get(name);
+    let dead_letters: HashMap<_, _> = viewed
+        .iter()
+        .flat_map(|it| &it.dead_letters)
+        .map(|it| ((&*it.topic, it.index), it.records))
+        .collect();
     let mut lag_by_member: HashMap<usize, Option<i64>> = HashMap::new();
     let mut partitions: Vec<(i64, Value)> = Vec::with_capacity(positions.len());
-    for ((topic, index), Position { member, target, committed }) in positions {
+    for ((topic, index), Position { member, readers, target, committed }) in positions {
+        let member = member.filter(|_| !is_queue);
         let lag = committed.as_ref().and_then(|commit| Some(view.lag(sources, lookup, commit, now_ms)?.0));
         let records = lag.map_or(0, |lag| lag.records);
         if let Some(member) = member {
@@ -141,8 +154,10 @@ pub(super) fn group(
             "topic": topic,
             "partition": index,
             "member": member,
+            "readers": readers,
+            "dead_letters": dead_letters.get(&(topic.as_str(), index)).copied().unwrap_or(0),
             "moves_to": target.filter(|_| target != member),
-            "committed": committed.as_ref().map(|committed| committed.offset),
+            "committed": committed.as_ref().map(|committed| committed.offset).filter(|offset| *offset >= 0),
             "last_commit_ms": committed.as_ref().and_then(|committed| committed.time_ms),
             "end": view.log(&topic, index).map(|log| log.end),
             "lag": lag.map(|lag| lag.records),
@@ -158,15 +173,17 @@ pub(super) fn group(
             "host": member.host.trim_start_matches('/'),
             "instance": member.instance,
             "partitions": member.partitions.len(),
-            "lag": lag_by_member.get(&at).copied().unwrap_or(Some(0)),
+            "lag": lag_by_member.get(&at).copied().unwrap_or((!is_queue).then_some(0)),
         })
     });
     let [_, state, assignor] = group.names();
+    let may_see_settings = access.allows(Operation::DESCRIBE_CONFIGS, Resource::group(name));
     Ok(json!({
         "name": name,
         "type": group.kind(),
         "state": state,
         "protocol": assignor,
+        "dead_letter_topic": viewed.and_then(|it| it.dead_letter_topic.as_ref()).filter(|_| may_see_settings),
         "members_hidden": is_hidden,
         "member_count": group.member_count(),
         "members": members.collect::<Vec<_>>(),

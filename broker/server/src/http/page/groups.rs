@@ -1,4 +1,4 @@
-//! The consumer groups of the cluster: how far each is behind, and why.
+//! The consumer groups and share groups of the cluster: how far each is behind, and why.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -26,7 +26,7 @@ const UNUSED_AFTER_MS: i64 = 24 * 3600 * 1000;
 /// Topics in the row of a group, the ones with the largest lag first.
 const TOPICS_SHOWN: usize = 2;
 
-/// A consumer group.
+/// A group.
 #[derive(Debug, Clone)]
 pub(super) struct GroupRow {
     pub(super) name: Arc<str>,
@@ -43,6 +43,9 @@ pub(super) struct GroupRow {
     seconds: Option<f64>,
     /// Whether its next record in some partition belongs to a transaction that has been open for too long.
     is_blocked: bool,
+    /// Records of a share group whose dead letters are not stored yet.
+    dead_letters: i64,
+    has_stuck_dead_letters: bool,
     /// Known only if this broker is the coordinator.
     last_commit_ms: Option<i64>,
     /// Records per second that the group has committed, and that producers have written to the same partitions.
@@ -64,6 +67,8 @@ pub(super) enum Cause {
     Stalled,
     /// The members wait for an open transaction.
     Blocked,
+    /// Dead letters cannot be stored.
+    DeadLetters,
     Rebalancing,
     NoMembers,
     /// No members, and no commit for a day.
@@ -83,6 +88,7 @@ impl Cause {
             Self::FallingBehind => "falling-behind",
             Self::Stalled => "stalled",
             Self::Blocked => "blocked",
+            Self::DeadLetters => "dead-letters",
             Self::Rebalancing => "rebalancing",
             Self::NoMembers => "no-members",
             Self::Unused => "unused",
@@ -92,7 +98,10 @@ impl Cause {
 
     /// Whether the group needs attention.
     pub(super) const fn is_problem(self) -> bool {
-        matches!(self, Self::FallingBehind | Self::Stalled | Self::Blocked | Self::NoMembers)
+        matches!(
+            self,
+            Self::FallingBehind | Self::Stalled | Self::Blocked | Self::DeadLetters | Self::NoMembers
+        )
     }
 
     /// Whether it is not known if the group needs attention.
@@ -109,14 +118,16 @@ pub(super) fn rows(
     sources: &Sources,
     view: &View,
     lookup: &mut Lookup<'_>,
-    rates: Option<Rates<'_>>,
+    [consumer_rates, queue_rates]: [Option<Rates<'_>>; 2],
     now_ms: i64,
 ) -> Vec<GroupRow> {
     let blocking = view.transactions.iter().filter(|transaction| transaction.is_problem(now_ms));
     let blocked: Blocked<'_> = blocking.map(|it| (&*it.topic, it.index, it.first_offset)).collect();
-    let groups = view.groups.values();
-    let mut rows: Vec<_> =
-        groups.map(|group| GroupRow::read(group, sources, view, &blocked, lookup, rates, now_ms)).collect();
+    let rows = view.groups.values().map(|group| {
+        let rates = if group.is_queue() { queue_rates } else { consumer_rates };
+        GroupRow::read(group, sources, view, &blocked, lookup, rates, now_ms)
+    });
+    let mut rows: Vec<_> = rows.collect();
     rows.sort_by_key(|group| {
         let tenths = group.seconds.map_or(0, |seconds| (seconds * 10.0) as i64);
         let is_unused = group.cause(now_ms) == Cause::Unused;
@@ -139,6 +150,8 @@ impl GroupRow {
             name: Arc::clone(&group.name),
             kind: group.kind,
             is_blocked: false,
+            dead_letters: group.dead_letters.iter().map(|waiting| waiting.records).sum(),
+            has_stuck_dead_letters: group.dead_letters.iter().any(|waiting| waiting.is_stuck),
             state: group.state.clone(),
             members: group.members,
             topics: Vec::new(),
@@ -193,6 +206,8 @@ impl GroupRow {
             lag,
             seconds: None,
             is_blocked: false,
+            dead_letters: 0,
+            has_stuck_dead_letters: false,
             last_commit_ms: None,
             rates: None,
             ..self.clone()
@@ -208,6 +223,7 @@ impl GroupRow {
             None => self.topics.is_empty(),
         };
         match (self.lag, self.rates) {
+            _ if self.has_stuck_dead_letters => Cause::DeadLetters,
             _ if self.members == 0 && is_unused => Cause::Unused,
             (Some(1..), _) if self.members == 0 => Cause::NoMembers,
             _ if self.unknown_partitions > 0 => Cause::Unknown,
@@ -236,6 +252,7 @@ impl GroupRow {
             "lag": self.lag,
             "unknown_partitions": self.unknown_partitions,
             "seconds": self.seconds,
+            "dead_letters": self.dead_letters,
             "last_commit_ms": self.last_commit_ms,
             "read": self.rates.map(|(read, _)| read),
             "written": self.rates.map(|(_, written)| written),
@@ -258,6 +275,8 @@ mod tests {
             name: "g".into(),
             kind: "classic",
             is_blocked: false,
+            dead_letters: 0,
+            has_stuck_dead_letters: false,
             state: "Stable".to_owned(),
             members: 3,
             topics: vec![("t".into(), 1000)],
@@ -278,6 +297,8 @@ mod tests {
             (GroupRow { rates: Some((0.0, 10.0)), ..group() }, Cause::Stalled),
             (GroupRow { rates: Some((0.0, 10.0)), seconds: Some(3.0), ..group() }, Cause::KeepingUp),
             (GroupRow { rates: Some((0.0, 10.0)), is_blocked: true, ..group() }, Cause::Blocked),
+            (GroupRow { dead_letters: 1, ..group() }, Cause::FallingBehind),
+            (GroupRow { has_stuck_dead_letters: true, members: 0, ..group() }, Cause::DeadLetters),
             (GroupRow { rates: None, ..group() }, Cause::NotMeasured),
             (GroupRow { state: "PreparingRebalance".to_owned(), ..group() }, Cause::Rebalancing),
             (GroupRow { members: 0, state: "Empty".to_owned(), ..group() }, Cause::NoMembers),

@@ -1,9 +1,11 @@
-//! The members of a group and their assignments, for both protocols.
+//! The members of a group and their assignments, for all kinds of group.
 
 use millrace_protocol::ErrorCode;
 use millrace_protocol::Message;
 use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
-use millrace_protocol::messages::{consumer_group_describe as consumer, describe_groups as classic};
+use millrace_protocol::messages::{
+    consumer_group_describe as consumer, describe_groups as classic, share_group_describe as share,
+};
 use millrace_protocol::wire::Reader;
 
 /// A coordinator's description of a group.
@@ -11,6 +13,7 @@ use millrace_protocol::wire::Reader;
 pub(super) enum Description {
     Classic(classic::DescribedGroup),
     Consumer(consumer::DescribedGroup),
+    Share(share::DescribedGroup),
 }
 
 pub(super) struct Member<'a> {
@@ -29,6 +32,7 @@ impl Description {
         match self {
             Self::Classic(group) => group.error_code,
             Self::Consumer(group) => group.error_code,
+            Self::Share(group) => group.error_code,
         }
     }
 
@@ -37,14 +41,16 @@ impl Description {
         match self {
             Self::Classic(group) => [&group.group_id, &group.group_state, &group.protocol_data],
             Self::Consumer(group) => [&group.group_id, &group.group_state, &group.assignor_name],
+            Self::Share(group) => [&group.group_id, &group.group_state, &group.assignor_name],
         }
     }
 
-    /// The value of `group.protocol`.
+    /// The type in ListGroups.
     pub(super) const fn kind(&self) -> &'static str {
         match self {
             Self::Classic(_) => "classic",
             Self::Consumer(_) => "consumer",
+            Self::Share(_) => "share",
         }
     }
 
@@ -52,6 +58,7 @@ impl Description {
         match self {
             Self::Classic(group) => group.members.len(),
             Self::Consumer(group) => group.members.len(),
+            Self::Share(group) => group.members.len(),
         }
     }
 
@@ -59,6 +66,7 @@ impl Description {
         match self {
             Self::Classic(group) => group.members.iter().map(Member::classic).collect(),
             Self::Consumer(group) => group.members.iter().map(Member::consumer).collect(),
+            Self::Share(group) => group.members.iter().map(Member::share).collect(),
         }
     }
 }
@@ -76,6 +84,20 @@ impl<'a> Member<'a> {
             client: &member.client_id,
             host: &member.client_host,
             instance: member.group_instance_id.as_deref(),
+            partitions: partitions.collect(),
+            target: Vec::new(),
+        }
+    }
+
+    fn share(member: &'a share::Member) -> Self {
+        let topics = member.assignment.topic_partitions.iter();
+        let partitions =
+            topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_name.clone(), *index)));
+        Self {
+            id: &member.member_id,
+            client: &member.client_id,
+            host: &member.client_host,
+            instance: None,
             partitions: partitions.collect(),
             target: Vec::new(),
         }

@@ -3,6 +3,7 @@
 
 mod brokers;
 mod commands;
+mod dead_letters;
 mod details;
 mod groups;
 mod members;
@@ -42,7 +43,7 @@ use self::view::View;
 use self::writes::ClusterRates;
 use super::login::{self, is_local};
 use super::metrics::RecordTimes;
-use super::{Client, HttpState};
+use super::{Client, HttpState, queues};
 use crate::authorization::Access;
 use crate::http::Sources;
 
@@ -196,11 +197,12 @@ async fn read_status(state: &HttpState, sources: Arc<Sources>) -> Arc<Status> {
     let refresh = tokio::spawn(async move {
         let previous = cache.status.take().map(|cached| cached.status);
         let image = sources.metadata.load();
-        let reports = remote::reports(&sources, &image).await;
+        let (reports, queues) = tokio::join!(remote::reports(&sources, &image), queues::read(&sources));
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
-        let mut view = blocking::in_place(|| View::new(&sources, image, reports));
+        let mut view = blocking::in_place(|| View::new(&sources, image, reports, queues));
         let previous_view = previous.as_ref().map(|status| &status.view);
         view.search_remote(&sources, previous_view).await;
+        dead_letters::find(&sources, &mut view, previous_view).await;
         view.transactions = transactions::find(&sources, &view, previous_view).await;
         let history = page.history.lock().clone();
         blocking::run(move || {
@@ -208,9 +210,10 @@ async fn read_status(state: &HttpState, sources: Arc<Sources>) -> Arc<Status> {
             let Cache { record_times, rates, status: cached } = &mut *cache;
             let local = (Sample::take(&sources), history);
             let previous = previous.as_ref().map(|status| &status.view);
-            let cluster = if view.is_cluster() { rates.update(&view, previous, &local.0) } else { None };
+            let needs_views = view.is_cluster() || view.groups.values().any(view::Group::is_queue);
+            let measured = if needs_views { rates.update(&view, previous, &local.0) } else { None };
             let mut lookup = record_times.start_scrape(&view.image);
-            let status = Arc::new(Status::read(&sources, view, &local, cluster.as_ref(), &mut lookup));
+            let status = Arc::new(Status::read(&sources, view, &local, measured.as_ref(), &mut lookup));
             let searches = lookup.searches;
             record_times.finish_scrape(searches);
             let age_max = STATUS_AGE_MAX

@@ -144,19 +144,21 @@ const perSecond = (number) => `${count(number)}/s`;
 function cause(group, now) {
   const commit = group.last_commit_ms && `last commit ${duration((now - group.last_commit_ms) / 1000)} ago`;
   const rates = `reads ${perSecond(group.read)}, ${perSecond(group.written)} are written`;
+  const isQueue = group.type === "share";
   const left = group.lag / (group.read - group.written);
   return {
     "caught-up": "Caught up",
-    "no-offsets": "No committed offsets yet",
+    "no-offsets": isQueue ? "No member has fetched yet" : "No committed offsets yet",
     "keeping-up": "Keeps up",
     "not-measured": "Behind; its speed is not known yet",
     "catching-up": `Catches up in about ${duration(left)}: ${rates}`,
     "falling-behind": `Falls behind: ${rates}`,
     stalled: `Does not advance: ${plural(group.members, "member")}${commit ? `, ${commit}` : ""}`,
     blocked: "Waits for an open transaction",
+    "dead-letters": `${plural(group.dead_letters, "dead letter")} cannot be stored`,
     rebalancing: group.type === "consumer" ? "Rebalancing: partitions move between members" : "Rebalancing: waits for members to join again",
     "no-members": `No consumer is running${commit ? `, ${commit}` : ""}`,
-    unknown: `Not known: no offsets from the leader of ${plural(group.unknown_partitions, "partition")}`,
+    unknown: `Not known: no offsets from the ${isQueue ? "leader or share coordinator" : "leader"} of ${plural(group.unknown_partitions, "partition")}`,
     unused: `Not in use${commit ? `, ${commit}` : ""}`,
   }[group.cause];
 }
@@ -263,8 +265,19 @@ function brokers(status) {
   return [h("div", { class: "title" }, h("h2", null, "Brokers"), controller), table("Brokers", columns.filter(Boolean), rows)];
 }
 
-function groupTable(groups, now) {
-  const columns = [["Group"], ["Behind", "number"], ["Records", "number wide"], ["Why", "why"], ["Members", "number wide"], ["Topics", "wide"]];
+/** A title and a table for the consumer groups, and the same for the share groups. Those without rows are left out. */
+function groupTables(list, now) {
+  const tables = [["Consumer groups", "Group", false], ["Queues", "Queue", true]]
+    .map(([title, kind, isQueue]) => [title, kind, list.rows.filter((group) => (group.type === "share") === isQueue)])
+    .filter(([, , rows]) => rows.length > 0);
+  return tables.map(([title, kind, rows]) => [
+    h("div", { class: "title" }, h("h2", null, title), h("span", { class: "muted" }, found({ rows, found: list.rows.length < list.found ? list.found : rows.length }))),
+    groupTable(title, kind, rows, now),
+  ]);
+}
+
+function groupTable(title, kind, groups, now) {
+  const columns = [[kind], ["Behind", "number"], ["Records", "number wide"], ["Why", "why"], ["Members", "number wide"], ["Topics", "wide"]];
   const rows = groups.map((group) => {
     const more = group.topic_count - group.topics.length;
     const topics = group.topics.flatMap((topic, at) => [at > 0 && ", ", link("topic", topic)]);
@@ -280,7 +293,7 @@ function groupTable(groups, now) {
       ],
     ];
   });
-  return table("Consumer groups", columns, rows, "groups");
+  return table(title, columns, rows, "groups");
 }
 
 function topicTable(topics, status) {
@@ -318,11 +331,8 @@ function overview(status) {
   const order = Object.entries(orders).map(([key, name]) => h("button", { type: "button", "data-order": key, "aria-pressed": `${view.order === key}` }, name));
   show(
     filter.value === "" && (status.restricted ? health(status, "Details of the brokers need the permission Describe on the cluster.") : [answers(status), numbers(status, process), brokers(status)]),
-    groups.found > 0 && [
-      h("div", { class: "title" }, h("h2", null, "Consumer groups"), h("span", { class: "muted" }, found(groups))),
-      groupTable(groups.rows, status.now_ms),
-      more(groups, "groups"),
-    ],
+    groupTables(groups, status.now_ms),
+    more(groups, "groups"),
     h("div", { class: "title" }, h("h2", null, "Topics"), h("span", { class: "muted" }, found(topics)), h("span", { class: "order muted" }, "Order: ", order)),
     filter.value !== "" || topics.rows.some((topic) => !topic.internal)
       ? topicTable(topics.rows, status)
@@ -371,8 +381,7 @@ async function showTopic(name) {
     heading("Topic", name),
     topic.settings.length > 0 && h("p", null, h("code", null, topic.settings.join("  "))),
     topic.transactions.filter((transaction) => transaction.problem).slice(0, view.partitions).map((transaction) => problem(transaction.problem)),
-    h("div", { class: "title" }, h("h2", null, "Consumer groups")),
-    topic.groups.length > 0 && groupTable(topic.groups, Date.now()),
+    topic.groups.length > 0 ? groupTables({ rows: topic.groups, found: topic.groups.length }, Date.now()) : h("div", { class: "title" }, h("h2", null, "Consumer groups")),
     missing ? h("p", { class: "warning" }, missing) : topic.groups.length === 0 && h("p", { class: "muted" }, "No group has committed offsets of this topic."),
     h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, found(partitions))),
     table("Partitions", columns, rows),
@@ -440,8 +449,47 @@ async function recordList(topic) {
   ];
 }
 
+/** The answer about a group, its members, and its partitions. `members` and `partitions` are tables. */
+function showMembers(kind, group, details, members, partitions) {
+  const { summary } = group;
+  show(
+    heading(kind, group.name),
+    summary && h("ul", { class: "answers" }, answer(summary.problem ? "warning" : summary.unknown ? "" : "good", `${cause(summary, Date.now())}.`, details)),
+    h("div", { class: "title" }, h("h2", null, "Members"), h("span", { class: "muted" }, count(group.member_count))),
+    group.members_hidden && h("p", { class: "muted" }, "Members need the permission Describe on all topics of the group."),
+    group.members.length > 0 && members,
+    h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, count(group.partition_count))),
+    partitions,
+  );
+  document.title = `${group.name} – Millrace`;
+}
+
+function showQueue(group) {
+  const members = group.members.map((member) => [member.id, [member.client || member.id, member.host, count(member.partitions)]]);
+  const partitions = group.partitions.map((row) => [
+    `${row.topic}-${row.partition}`,
+    [
+      [link("topic", row.topic), `-${row.partition}`],
+      row.lag ? duration(row.seconds) : "–",
+      count(row.lag),
+      group.members_hidden ? "–" : h("span", { class: row.readers === 0 && row.lag > 0 && "warning" }, count(row.readers)),
+      count(row.dead_letters),
+      count(row.committed),
+      count(row.end),
+    ],
+  ]);
+  const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Members", "number"], ["Dead letters waiting", "number wide"], ["Start", "number wide"], ["End", "number wide"]];
+  const details = [`Share group, state ${group.state}`, group.dead_letter_topic && [", dead letters go to ", link("topic", group.dead_letter_topic)]];
+  showMembers("Queue", group, details, table("Members", [["Client"], ["Host"], ["Partitions", "number"]], members), table("Partitions", columns, partitions));
+}
+
 async function showGroup(name) {
   const group = await get("api/group", { name });
+  if (group.type === "share") showQueue(group);
+  else showConsumerGroup(group);
+}
+
+function showConsumerGroup(group) {
   const now = Date.now();
   const who = (member) => (member ? `${member.client} (${member.host})` : group.member_count > 0 && !group.members_hidden ? "no member" : "–");
   const members = group.members.map((member) => [member.id, [member.client || member.id, member.host, count(member.partitions), count(member.lag)]]);
@@ -461,16 +509,8 @@ async function showGroup(name) {
     ],
   ]);
   const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Read by"], ["Committed", "number wide"], ["End", "number wide"], ["Last commit", "number wide"]];
-  show(
-    heading("Consumer group", name),
-    group.summary && h("ul", { class: "answers" }, answer(group.summary.problem ? "warning" : group.summary.unknown ? "" : "good", `${cause(group.summary, now)}.`, `State ${group.state}, ${group.type} protocol${group.protocol && `, assignor ${group.protocol}`}`)),
-    h("div", { class: "title" }, h("h2", null, "Members"), h("span", { class: "muted" }, count(group.member_count))),
-    group.members_hidden && h("p", { class: "muted" }, "Members need the permission Describe on all topics of the group."),
-    members.length > 0 && table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members),
-    h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, count(group.partition_count))),
-    table("Partitions", columns, partitions),
-  );
-  document.title = `${name} – Millrace`;
+  const details = `State ${group.state}, ${group.type} protocol${group.protocol && `, assignor ${group.protocol}`}`;
+  showMembers("Consumer group", group, details, table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members), table("Partitions", columns, partitions));
 }
 
 // Updates

@@ -44,6 +44,7 @@ pub(super) fn list(sources: &Sources, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_other_brokers(view);
     problems.of_controller(sources, view);
     problems.of_partitions(view, topics);
+    problems.of_dead_letters(view);
     problems.0.sort_by_key(|problem| problem.level != ERROR);
     problems.0
 }
@@ -186,6 +187,20 @@ impl Problems {
             (WARNING, "under-replicated partitions"),
             help,
         );
+    }
+
+    fn of_dead_letters(&mut self, view: &View) {
+        let stuck = || view.groups.values().filter(|group| group.dead_letters.iter().any(|it| it.is_stuck));
+        let Some(topic) = stuck().find_map(|group| group.dead_letter_topic.clone()) else { return };
+        let help = "The records are kept, and delivery stops when too many wait. The dead-letter topic must exist, have \
+                    errors.deadletterqueue.group.enable=true and the broker's prefix (dlq. by default), and accept writes.";
+        let text = format!(", such as those for {topic}");
+        self.0.push(Problem {
+            level: WARNING,
+            what: format!("queues whose dead letters cannot be stored: {}", stuck().count()),
+            help: help.to_owned(),
+            example: Some((topic, text)),
+        });
     }
 
     /// Adds a problem if `count` finds affected partitions in any topic. Names a user's topic if there is one.

@@ -12,17 +12,21 @@ use millrace_metadata::image::ClusterImage;
 use millrace_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::describe_groups::DescribeGroupsRequest;
 use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use millrace_protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+};
 use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
+use millrace_protocol::messages::share_group_describe::ShareGroupDescribeRequest;
 use millrace_protocol::{ErrorCode, Uuid};
 use tokio::time::{Instant, timeout_at};
 
 use super::brokers::Disks;
 use super::members::Description;
 use super::view::{Commit, Group, Log, Logs};
-use crate::http::Sources;
 use crate::http::metrics::has_transactions;
+use crate::http::{Sources, queues};
 
 /// How long a broker has for all requests of a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -113,43 +117,31 @@ impl Report {
         let listed = connection.send(ListGroupsRequest::default()).await?;
         let mut error_code = listed.error_code;
         let mut listed = listed.groups;
-        listed.sort_unstable_by(|a, b| a.group_id.cmp(&b.group_id));
+        // Share groups come last, because their offsets depend on further brokers.
+        let is_queue = |group: &ListedGroup| group.group_type.eq_ignore_ascii_case("share");
+        listed.sort_unstable_by(|a, b| (is_queue(a), &a.group_id).cmp(&(is_queue(b), &b.group_id)));
+        let (consumers, queues) = listed.split_at(listed.partition_point(|group| !is_queue(group)));
         let mut commit_count = 0;
-        for listed in listed.chunks(GROUPS_PER_REQUEST) {
+        for listed in consumers.chunks(GROUPS_PER_REQUEST).chain(queues.chunks(GROUPS_PER_REQUEST)) {
             if self.groups.len() >= GROUPS_MAX || commit_count >= COMMITS_MAX {
                 bail!("it has more than {GROUPS_MAX} groups or {COMMITS_MAX} committed offsets");
             }
             let described = describe(connection, listed).await?;
-            let groups = listed.iter().map(|group| OffsetFetchRequestGroup {
-                group_id: group.group_id.clone(),
-                topics: None,
-                ..Default::default()
-            });
-            let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
-            let mut offsets = connection.send(request).await?.groups;
+            let mut offsets = if is_queue(&listed[0]) {
+                start_offsets(connection, listed).await?
+            } else {
+                committed_offsets(connection, listed).await?
+            };
             for group in described {
                 let [name, state, _] = group.names();
-                let Some(at) = offsets.iter().position(|it| it.group_id == name) else { continue };
-                let offsets = offsets.swap_remove(at);
-                if let Some(code) =
-                    [group.error_code(), offsets.error_code].into_iter().find(|code| !code.is_ok())
+                let Some((offsets_error, commits)) = offsets.remove(name) else { continue };
+                if let Some(code) = [group.error_code(), offsets_error].into_iter().find(|code| !code.is_ok())
                 {
                     // A group that was just deleted is not missing.
                     if code != ErrorCode::GROUP_ID_NOT_FOUND {
                         error_code = code;
                     }
                     continue;
-                }
-                let mut commits = Vec::new();
-                for topic in offsets.topics {
-                    let name = Arc::<str>::from(topic.name);
-                    let committed = topic.partitions.into_iter().filter(|it| it.committed_offset >= 0);
-                    commits.extend(committed.map(|partition| Commit {
-                        topic: Arc::clone(&name),
-                        index: partition.partition_index,
-                        offset: partition.committed_offset,
-                        time_ms: None,
-                    }));
                 }
                 commit_count += commits.len();
                 self.groups.push(Group {
@@ -159,6 +151,7 @@ impl Report {
                     members: group.member_count(),
                     commits,
                     described: Some(group),
+                    ..Group::default()
                 });
             }
         }
@@ -167,12 +160,58 @@ impl Report {
     }
 }
 
-/// Describes each group with the API of its protocol. Brokers without the consumer protocol are not asked for it.
-async fn describe(connection: &Connection, listed: &[ListedGroup]) -> anyhow::Result<Vec<Description>> {
-    let [groups, group_ids] = [false, true].map(|is_consumer| {
-        let groups = listed.iter().filter(|it| it.group_type.eq_ignore_ascii_case("consumer") == is_consumer);
-        groups.map(|group| group.group_id.clone()).collect::<Vec<_>>()
+/// The error and the offsets of each group.
+type GroupOffsets = HashMap<String, (ErrorCode, Vec<Commit>)>;
+
+async fn committed_offsets(connection: &Connection, listed: &[ListedGroup]) -> anyhow::Result<GroupOffsets> {
+    let groups = listed.iter().map(|group| OffsetFetchRequestGroup {
+        group_id: group.group_id.clone(),
+        topics: None,
+        ..Default::default()
     });
+    let request = OffsetFetchRequest { groups: groups.collect(), ..Default::default() };
+    let groups = connection.send(request).await?.groups.into_iter().map(|group| {
+        let mut commits = Vec::new();
+        for topic in group.topics {
+            let name = Arc::<str>::from(topic.name);
+            let committed = topic.partitions.into_iter().filter(|it| it.committed_offset >= 0);
+            commits.extend(committed.map(|partition| Commit {
+                topic: Arc::clone(&name),
+                index: partition.partition_index,
+                offset: partition.committed_offset,
+                time_ms: None,
+                unfinished: None,
+            }));
+        }
+        (group.group_id, (group.error_code, commits))
+    });
+    Ok(groups.collect())
+}
+
+async fn start_offsets(connection: &Connection, listed: &[ListedGroup]) -> anyhow::Result<GroupOffsets> {
+    let groups = listed.iter().map(|group| DescribeShareGroupOffsetsRequestGroup {
+        group_id: group.group_id.clone(),
+        topics: None,
+    });
+    let request = DescribeShareGroupOffsetsRequest { groups: groups.collect() };
+    let groups = connection.send(request).await?.groups.into_iter().map(|group| {
+        let commits = queues::positions(group.topics).into_iter().map(Commit::from).collect();
+        (group.group_id, (group.error_code, commits))
+    });
+    Ok(groups.collect())
+}
+
+/// Describes each group with the API of its type. A broker is not asked for a type that it has not listed.
+async fn describe(connection: &Connection, listed: &[ListedGroup]) -> anyhow::Result<Vec<Description>> {
+    let [mut groups, mut group_ids, mut queues] = <[Vec<String>; 3]>::default();
+    for group in listed {
+        let ids = match group.group_type.to_lowercase().as_str() {
+            "consumer" => &mut group_ids,
+            "share" => &mut queues,
+            _ => &mut groups,
+        };
+        ids.push(group.group_id.clone());
+    }
     let mut described = Vec::new();
     if !groups.is_empty() {
         let response = connection.send(DescribeGroupsRequest { groups, ..Default::default() }).await?;
@@ -182,6 +221,11 @@ async fn describe(connection: &Connection, listed: &[ListedGroup]) -> anyhow::Re
         let response =
             connection.send(ConsumerGroupDescribeRequest { group_ids, ..Default::default() }).await?;
         described.extend(response.groups.into_iter().map(Description::Consumer));
+    }
+    if !queues.is_empty() {
+        let response =
+            connection.send(ShareGroupDescribeRequest { group_ids: queues, ..Default::default() }).await?;
+        described.extend(response.groups.into_iter().map(Description::Share));
     }
     Ok(described)
 }

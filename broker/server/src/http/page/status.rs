@@ -78,22 +78,27 @@ pub(super) fn health(sources: &Sources) -> Value {
 }
 
 impl Status {
-    /// `local` has the counters of this broker, and `cluster` those of all brokers once they are measured. May read from the
+    /// `local` has the counters of this broker, and `measured` those of all brokers and queues once they are known. May read from the
     /// disk to determine the lag in seconds.
     pub(super) fn read(
         sources: &Sources,
         view: View,
         local: &(Sample, History),
-        cluster: Option<&(Sample, History)>,
+        measured: Option<&(Sample, History)>,
         lookup: &mut Lookup<'_>,
     ) -> Self {
+        let cluster = measured.filter(|_| view.is_cluster());
         let (sample, history) = cluster.unwrap_or(local);
         let (base, local_base) = (history.base(), local.1.base());
         let rates = base.as_deref().map(|base| Rates { sample, base });
         let topics = view.image.topics.iter();
         let topics: Vec<_> = topics.map(|topic| TopicRow::read(topic, sources, &view, rates)).collect();
         let is_measured = cluster.is_some() || !view.is_cluster();
-        let group_rates = rates.filter(|rates| is_measured && sample.at - rates.base.at >= RATE_WINDOW_MIN);
+        let queue_base = measured.and_then(|(_, history)| history.base());
+        let queue_rates =
+            measured.zip(queue_base.as_deref()).map(|((sample, _), base)| Rates { sample, base });
+        let group_rates = [rates.filter(|_| is_measured), queue_rates]
+            .map(|rates| rates.filter(|rates| rates.sample.at - rates.base.at >= RATE_WINDOW_MIN));
         let groups = groups::rows(sources, &view, lookup, group_rates, now_ms());
         let local_rates = local_base.as_deref().map(|base| Rates { sample: &local.0, base });
         let throughput = rates.map(|rates| sample.throughput_since(rates.base)).unwrap_or_default();

@@ -4,16 +4,18 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use millrace_coordinator::Offsets;
+use millrace_coordinator::{GroupKind, GroupState, Offsets};
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC, PartitionImage};
 use millrace_partitions::FetchIsolation;
 use millrace_protocol::Uuid;
 
+use super::dead_letters::Waiting;
 use super::members::Description;
 use super::remote::Report;
 use super::transactions::Transaction;
 use crate::http::Sources;
 use crate::http::metrics::{Lag, Lookup, RemoteSearches, Search, has_transactions};
+use crate::http::queues::{Position, Queue};
 
 /// How many fetches from other brokers one view may use to find the first unread records of groups.
 const FETCHES_MAX: usize = 64;
@@ -31,11 +33,11 @@ pub(super) struct Log {
 /// Logs by topic id and partition.
 pub(super) type Logs = HashMap<(Uuid, i32), Log>;
 
-/// A consumer group on its coordinator.
-#[derive(Debug)]
+/// A group on its coordinator.
+#[derive(Debug, Default)]
 pub(super) struct Group {
     pub(super) name: Arc<str>,
-    /// `classic` or `consumer`.
+    /// `classic`, `consumer` or `share`.
     pub(super) kind: &'static str,
     pub(super) state: String,
     pub(super) members: usize,
@@ -43,16 +45,33 @@ pub(super) struct Group {
     pub(super) commits: Vec<Commit>,
     /// The members, if another broker is the coordinator.
     pub(super) described: Option<Description>,
+    pub(super) dead_letter_topic: Option<String>,
+    pub(super) dead_letters: Vec<Waiting>,
 }
 
-/// A committed offset.
+impl Group {
+    pub(super) fn is_queue(&self) -> bool {
+        self.kind == GroupKind::Share.name()
+    }
+}
+
+/// A committed offset, or the start offset of a share group.
 #[derive(Debug, Clone)]
 pub(super) struct Commit {
     pub(super) topic: Arc<str>,
     pub(super) index: i32,
+    /// Negative if it is not known.
     pub(super) offset: i64,
     /// Only the coordinator knows it.
     pub(super) time_ms: Option<i64>,
+    /// The lag of a share group, which may have finished records after `offset`.
+    pub(super) unfinished: Option<i64>,
+}
+
+impl From<Position> for Commit {
+    fn from(Position { topic, index, start_offset, lag }: Position) -> Self {
+        Self { topic, index, offset: start_offset, time_ms: None, unfinished: (lag >= 0).then_some(lag) }
+    }
 }
 
 /// The offsets of a group that this broker coordinates.
@@ -63,6 +82,7 @@ pub(super) fn commits(offsets: &Offsets) -> Vec<Commit> {
             index: *index,
             offset: committed.offset,
             time_ms: Some(committed.commit_timestamp),
+            unfinished: None,
         })
     });
     commits.collect()
@@ -91,6 +111,7 @@ impl View {
         sources: &Sources,
         image: Arc<ClusterImage>,
         mut reports: BTreeMap<i32, Report>,
+        queues: Vec<Queue>,
     ) -> Self {
         let node_id = sources.config.load().node_id;
         let (mut logs, mut groups, mut stable_ends) = (Logs::new(), BTreeMap::new(), HashMap::new());
@@ -115,10 +136,22 @@ impl View {
                 state: summary.state.name().to_owned(),
                 members: summary.members,
                 commits: commits(&summary.offsets),
-                described: None,
+                ..Group::default()
             };
             groups.insert(summary.group, group);
         });
+        for Queue { name, members, positions } in queues {
+            let state = if members == 0 { GroupState::Empty } else { GroupState::Stable };
+            let group = Group {
+                name: Arc::clone(&name),
+                kind: GroupKind::Share.name(),
+                state: state.name().to_owned(),
+                members,
+                commits: positions.into_iter().map(Commit::from).collect(),
+                ..Group::default()
+            };
+            groups.insert(name, group);
+        }
         let mut missing_coordinators = BTreeSet::new();
         if let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) {
             for (index, partition) in &topic.partitions {
@@ -181,8 +214,8 @@ impl View {
         commit: &Commit,
         now_ms: i64,
     ) -> Option<(Lag, i64)> {
-        let Commit { topic, index, offset, .. } = commit;
-        let log = self.log(topic, *index)?;
+        let Commit { topic, index, offset, unfinished, .. } = commit;
+        let log = self.log(topic, *index).filter(|_| *offset >= 0)?;
         let from = log.start.max(*offset);
         let search = if self.is_in_sync(topic, *index) {
             let partition = sources.partitions.replica(&**topic, *index);
@@ -190,7 +223,8 @@ impl View {
         } else {
             self.remote.get(self.image.topics.by_name(topic)?.id, *index, from)
         };
-        Some((search.lag(*offset, log.end, now_ms), search.offset))
+        let lag = search.lag(*offset, log.end, now_ms);
+        Some((Lag { records: lag.records.min(unfinished.unwrap_or(i64::MAX)), ..lag }, search.offset))
     }
 
     /// Finds the first unread records in the partitions that this broker does not have, starting with the largest lag. Only

@@ -1,5 +1,5 @@
 //! The rates of a cluster. Kafka's protocol has no request for a broker's counters, so writes are counted from the growth of
-//! the logs between two views. That happens only while a browser shows the page.
+//! the logs between two views. So is the progress of share groups. That happens only while a browser shows the page.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,8 +42,8 @@ impl ClusterRates {
         let groups = view.groups.values().map(|group| {
             let mut totals = GroupTotals::default();
             for commit in &group.commits {
-                if let Some(log) = view.log(&commit.topic, commit.index) {
-                    totals.add(commit.offset, log.end);
+                if let Some(log) = view.log(&commit.topic, commit.index).filter(|_| commit.offset >= 0) {
+                    totals.add(commit.unfinished.map_or(commit.offset, |lag| log.end - lag), log.end);
                 }
             }
             (Arc::clone(&group.name), totals)
