@@ -135,7 +135,7 @@ impl Admin {
         .await
     }
 
-    fn node(&self, id: i32) -> BrokerNode {
+    pub(super) fn node(&self, id: i32) -> BrokerNode {
         let known = self.client.cluster().brokers.get(&id).cloned();
         known.unwrap_or(BrokerNode { id, host: String::new(), port: 0, rack: None })
     }

@@ -11,6 +11,9 @@ use crate::topic_partition::{CommittedOffset, TopicPartition};
 /// One result for each item, in the order of the request.
 pub type ResultsByKey<K, T> = Vec<(K, Result<T, ClientError>)>;
 
+/// The type and the protocol type of share groups.
+pub(crate) const SHARE: &str = "share";
+
 /// A topic to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewTopic {
@@ -260,6 +263,14 @@ pub struct GroupListing {
     pub kind: String,
 }
 
+impl GroupListing {
+    /// Whether it is a share group. Those have calls of their own, such as [`crate::Admin::describe_share_groups`].
+    #[must_use]
+    pub fn is_share(&self) -> bool {
+        self.kind.eq_ignore_ascii_case(SHARE)
+    }
+}
+
 /// Groups, and errors of brokers that failed.
 #[derive(Debug, Clone, Default)]
 pub struct GroupListings {
@@ -286,7 +297,7 @@ pub struct GroupDescription {
     pub members: Vec<GroupMember>,
 }
 
-/// A group with what only the consumer protocol has (KIP-848).
+/// A group with what only the consumer protocol (KIP-848) and share groups have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupDetails {
     /// What both protocols have.
@@ -296,10 +307,14 @@ pub struct GroupDetails {
 }
 
 impl GroupDetails {
-    /// The type of the group: `classic` or `consumer`.
+    /// The type of the group: `classic`, `consumer` or `share`.
     #[must_use]
     pub fn kind(&self) -> &'static str {
-        if self.epochs.is_some() { "consumer" } else { "classic" }
+        match self.epochs {
+            None => "classic",
+            Some(_) if self.description.protocol_type == SHARE => SHARE,
+            Some(_) => "consumer",
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod consumer;
 mod producer;
 mod properties;
 mod sasl;
+mod share_consumer;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +20,7 @@ pub use producer::{
 };
 pub use properties::check_key_length;
 use properties::{Properties, invalid, rejected};
+pub use share_consumer::{AcquireMode, ShareConsumerConfig};
 
 use crate::backoff::Backoff;
 use crate::error::ClientError;

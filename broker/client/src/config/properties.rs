@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::sasl::LIBRDKAFKA_KEYS;
 use crate::error::ClientError;
 
-/// All properties of Kafka 4.1's producers, consumers and admin clients.
+/// All properties of Kafka's producers, consumers and admin clients.
 const KAFKA_KEYS: &str = include_str!("kafka-keys.txt");
 
 /// An unknown key that is at least this similar to a known one is a misspelling.

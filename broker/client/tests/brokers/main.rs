@@ -9,6 +9,7 @@ mod groups;
 mod limits;
 mod mixed;
 mod producing;
+mod sharing;
 mod support;
 mod transactions;
 
@@ -51,8 +52,15 @@ const SCENARIOS: &[Scenario] = scenarios![
     groups::a_static_member_returns_without_a_rebalance,
     groups::members_that_do_not_poll_are_removed,
     groups::disconnects_do_not_end_the_membership,
+    sharing::each_acknowledgement_has_a_result,
+    sharing::members_share_a_partition,
+    sharing::markers_of_transactions_are_finished,
+    sharing::the_id_of_a_consumer_group_is_an_error,
     mixed::java_members_share_partitions_with_ours,
 ];
+
+/// Other scenarios close the connections of the proxy, which would use up the deliveries of a record.
+const ALONE: &[Scenario] = scenarios![sharing::records_of_a_lost_session_are_delivered_again];
 
 const TRANSACTIONS: &[Scenario] = scenarios![
     transactions::records_and_offsets_are_committed_or_aborted_together,
@@ -67,6 +75,7 @@ const TRANSACTIONS: &[Scenario] = scenarios![
 fn against_millrace() {
     let cluster = Cluster::millrace();
     run_all(&[SCENARIOS, TRANSACTIONS].concat(), &cluster.broker);
+    run_all(ALONE, &cluster.broker);
 }
 
 #[test]
@@ -76,6 +85,7 @@ fn against_kafka() {
         return millrace_tests::paths::report_skipped("client-against-kafka", reason);
     };
     run_all(&[SCENARIOS, TRANSACTIONS].concat(), &cluster.broker);
+    run_all(ALONE, &cluster.broker);
 }
 
 #[test]
