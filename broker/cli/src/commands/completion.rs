@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use millrace_client::{Admin, Client, ClientConfig, ClientError, ListGroupsOptions, escape};
-use millrace_metadata::config::{broker_defs, topic_defs};
+use millrace_metadata::config::{GROUP_KEYS, SHARE_GROUP_KEYS, broker_defs, group_defs, topic_defs};
 
 use super::session::bootstrap_servers;
 use crate::properties;
@@ -34,9 +34,10 @@ pub(super) fn groups() -> ArgValueCandidates {
 /// Names of settings, followed by `suffix`.
 pub(super) fn settings(suffix: &'static str) -> ArgValueCandidates {
     ArgValueCandidates::new(move || {
-        let defs = topic_defs().chain(broker_defs());
-        defs.map(|def| CompletionCandidate::new(format!("{}{suffix}", def.name)).help(Some(def.doc.into())))
-            .collect()
+        let candidate = |name: &str| CompletionCandidate::new(format!("{name}{suffix}"));
+        let defs = topic_defs().chain(broker_defs()).chain(group_defs());
+        let group_keys = GROUP_KEYS.into_iter().chain(SHARE_GROUP_KEYS).map(|key| candidate(key.name));
+        defs.map(|def| candidate(def.name).help(Some(def.doc.into()))).chain(group_keys).collect()
     })
 }
 

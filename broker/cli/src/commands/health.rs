@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Partition, observe};
 use super::failure::Failure;
+use super::groups::share::{dead_letter_problems, share_groups};
 use super::replication::State;
 use super::screen::{Screen, Tone};
 use super::session::Session;
@@ -113,7 +114,12 @@ async fn check(session: &Session) -> Result<Report, Failure> {
         let entry = entries.into_iter().flatten().find(|entry| entry.name == "min.insync.replicas");
         in_sync_min.extend(entry.and_then(|entry| Some((topic.name, entry.value?.parse().ok()?))));
     }
-    Ok(report(&cluster, &in_sync_min))
+    let mut report = report(&cluster, &in_sync_min);
+    // The settings of one application do not make the cluster unhealthy: that would stop rolling restarts.
+    let shares = share_groups(session).await.unwrap_or_default().into_iter().map(|group| group.group);
+    let problems = dead_letter_problems(session, shares.collect()).await;
+    report.problems.extend(problems.into_iter().map(|problem| (Health::Healthy, problem)));
+    Ok(report)
 }
 
 /// `in_sync_min` has `min.insync.replicas` of the topics with under-replicated partitions.

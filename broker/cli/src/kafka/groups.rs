@@ -1,24 +1,21 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups, resets and deletes their offsets.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Parser};
-use jiff::Timestamp;
 use millrace_client::{
     ClientError, GroupDescription, GroupDetails, GroupListing, ListGroupsOptions, TopicPartition,
 };
 
-use super::{ClientArgs, offsets_csv, report};
+use super::reset_offsets::{Groups, ResetOptions, reset_offsets};
+use super::{ClientArgs, report};
 use crate::commands::failure::Failure;
 use crate::commands::groups::describe::group_descriptions;
 use crate::commands::groups::lag::{PartitionLag, partition_lags};
-use crate::commands::groups::reset::{self, Offsets};
-use crate::commands::position::{Position, Selection, selected_partitions};
+use crate::commands::groups::reset::GroupKind;
+use crate::commands::position::{Selection, selected_partitions};
 use crate::commands::session::Session;
 use crate::commands::table::{Cell, Table, left, shown_if};
-use crate::commands::units;
 use crate::io::Io;
 
 /// List, describe or delete consumer groups, reset or delete their offsets
@@ -32,25 +29,10 @@ pub(super) struct GroupsArgs {
     action: Action,
     #[command(flatten)]
     groups: Groups,
-    /// Topic, or some of its partitions such as orders:0,1; can be repeated
-    #[arg(long = "topic", value_name = "TOPIC[:0,1]", conflicts_with_all = ["list", "describe", "delete"])]
-    topics: Vec<Selection>,
-    /// All topics that the group has committed offsets for
-    #[arg(long, conflicts_with = "topics")]
-    all_topics: bool,
     #[command(flatten)]
     view: View,
     #[command(flatten)]
-    target: Target,
-    /// Show the new offsets without applying them
-    #[arg(long, conflicts_with = "execute")]
-    dry_run: bool,
-    /// Apply the new offsets
-    #[arg(long)]
-    execute: bool,
-    /// Print the new offsets as CSV for --from-file
-    #[arg(long)]
-    export: bool,
+    reset: ResetOptions,
     /// Timeout in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 30_000)]
     timeout: u64,
@@ -79,17 +61,6 @@ struct Action {
     validate_regex: Option<String>,
 }
 
-#[derive(Debug, Args)]
-#[group(multiple = false)]
-struct Groups {
-    /// Name of a group; can be repeated
-    #[arg(long, conflicts_with = "list")]
-    group: Vec<String>,
-    /// All groups
-    #[arg(long)]
-    all_groups: bool,
-}
-
 /// The columns of `--list` and `--describe`.
 #[derive(Debug, Args)]
 #[group(multiple = true)]
@@ -115,42 +86,6 @@ struct View {
     verbose: bool,
 }
 
-/// The new offsets for `--reset-offsets`.
-#[derive(Debug, Args)]
-#[group(multiple = false)]
-struct Target {
-    /// The first offset
-    #[arg(long)]
-    to_earliest: bool,
-    /// The end offset
-    #[arg(long)]
-    to_latest: bool,
-    /// The committed offset
-    #[arg(long)]
-    to_current: bool,
-    /// This offset
-    #[arg(long, value_name = "OFFSET")]
-    to_offset: Option<i64>,
-    /// The committed offset, moved by N records (negative: backwards)
-    #[arg(long, value_name = "N", allow_negative_numbers = true)]
-    shift_by: Option<i64>,
-    /// The first record at or after a time such as 2026-01-31T12:00:00.000 (UTC)
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    to_datetime: Option<i64>,
-    /// The first record of the last period, such as P1D or PT2H30M
-    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
-    by_duration: Option<Duration>,
-    /// The offsets in a CSV file with the columns topic, partition, offset; for several groups with the
-    /// group in front
-    #[arg(long, value_name = "FILE")]
-    from_file: Option<PathBuf>,
-}
-
-fn parse_time(text: &str) -> Result<i64, String> {
-    let time = text.parse::<Timestamp>().or_else(|_| format!("{text}Z").parse());
-    time.map(Timestamp::as_millisecond).map_err(|_| "use a time such as 2026-01-31T12:00:00.000".to_owned())
-}
-
 pub(super) async fn run(args: GroupsArgs, io: &mut Io) -> Result<(), Failure> {
     if let Some(regex) = &args.action.validate_regex {
         io.line(match regex_syntax::ast::parse::Parser::new().parse(regex) {
@@ -159,9 +94,8 @@ pub(super) async fn run(args: GroupsArgs, io: &mut Io) -> Result<(), Failure> {
         });
         return Ok(());
     }
-    let has_topics = !args.topics.is_empty() || args.all_topics || args.target.from_file.is_some();
-    if args.action.reset_offsets && !has_topics {
-        return Err(Failure::usage("--reset-offsets needs --topic or --all-topics"));
+    if args.action.reset_offsets {
+        args.reset.check_topics()?;
     }
     // Like Kafka's tool, this one exits with 0 if the cluster refuses the request.
     if let Err(failure) = run_action(&args, io).await {
@@ -171,13 +105,7 @@ pub(super) async fn run(args: GroupsArgs, io: &mut Io) -> Result<(), Failure> {
 }
 
 async fn run_action(args: &GroupsArgs, io: &mut Io) -> Result<(), Failure> {
-    let mut client = args.client.clone();
-    for (key, ms) in
-        [("default.api.timeout.ms", args.timeout), ("request.timeout.ms", args.timeout.min(30_000))]
-    {
-        client.command_property.push((key.to_owned(), ms.to_string()));
-    }
-    let session = client.connect(io).await?;
+    let session = args.client.connect_within(args.timeout, io).await?;
     if args.action.list {
         return list(&session, &args.view, io).await;
     }
@@ -190,9 +118,9 @@ async fn run_action(args: &GroupsArgs, io: &mut Io) -> Result<(), Failure> {
     if args.action.delete {
         delete(&session, groups, io).await
     } else if args.action.delete_offsets {
-        delete_offsets(&session, &groups[0], &args.topics, io).await
+        delete_offsets(&session, &groups[0], &args.reset.topics, io).await
     } else if args.action.reset_offsets {
-        reset_offsets(&session, args, &groups, io).await
+        reset_offsets(&session, GroupKind::Consumer, &args.reset, &args.groups, &groups, io).await
     } else {
         describe(&session, &args.view, &groups, io).await
     }
@@ -348,7 +276,7 @@ fn state_table(details: &GroupDetails, verbose: bool) -> Table {
 }
 
 /// `orders:0,1;payments:2`, or `-`.
-fn assignment(partitions: &[TopicPartition]) -> String {
+pub(super) fn assignment(partitions: &[TopicPartition]) -> String {
     let mut topics = BTreeMap::<&str, Vec<i32>>::new();
     for partition in partitions {
         topics.entry(&partition.topic).or_default().push(partition.partition);
@@ -400,99 +328,4 @@ async fn delete_offsets(
     ];
     io.print(format!("\n{}", Table::new(&results, &columns).render(false)));
     Ok(())
-}
-
-async fn reset_offsets(
-    session: &Session,
-    args: &GroupsArgs,
-    groups: &[String],
-    io: &mut Io,
-) -> Result<(), Failure> {
-    if !args.dry_run && !args.execute {
-        io.error_line("warning: this is a dry run; use --execute to apply the offsets");
-    }
-    // Nothing is committed until the offsets of all groups are known.
-    let mut plan = BTreeMap::new();
-    if let Some(path) = &args.target.from_file {
-        if !args.topics.is_empty() {
-            io.error_line("warning: --topic has no effect with --from-file");
-        }
-        plan = offsets_csv::read(session, path, groups, args.groups.all_groups, io).await?;
-    } else {
-        for group in groups {
-            plan.insert(group.clone(), new_offsets(session, args, group).await?);
-        }
-    }
-    for group in plan.keys() {
-        reset::check_members(session, group).await?;
-    }
-    let mut rows = Vec::new();
-    for (done, (group, offsets)) in plan.iter().enumerate() {
-        rows.extend(offsets.iter().map(|(partition, offset)| (group, partition.clone(), *offset)));
-        if args.execute {
-            reset::commit(session, group, offsets.clone()).await.map_err(|mut failure| {
-                if done > 0 {
-                    let reset = Vec::from_iter(plan.keys().take(done).map(String::as_str)).join(", ");
-                    failure.message = format!("group '{group}': {}; already reset: {reset}", failure.message);
-                }
-                failure
-            })?;
-        }
-    }
-    if args.export {
-        for (group, partition, offset) in rows {
-            let row =
-                offsets_csv::format_row((args.groups.group.len() != 1).then_some(group), &partition, offset);
-            // A file needs the exact names.
-            if io.is_terminal { io.line(row) } else { io.raw_line(row) }
-        }
-        return Ok(());
-    }
-    let columns = [
-        left("GROUP", |(group, ..): &(&String, TopicPartition, i64)| Cell::from(group)),
-        left("TOPIC", |(_, partition, _)| Cell::from(&partition.topic)),
-        left("PARTITION", |(_, partition, _)| partition.partition.into()),
-        left("NEW-OFFSET", |(.., offset)| Cell::from(offset)),
-    ];
-    io.print(format!("\n{}", Table::new(&rows, &columns).render(false)));
-    Ok(())
-}
-
-async fn new_offsets(session: &Session, args: &GroupsArgs, group: &str) -> Result<Offsets, Failure> {
-    let committed = reset::committed(session, group).await?;
-    let target = &args.target;
-    let partitions = reset::partitions(session, &args.topics, &committed).await?;
-    let position = if let Some(by) = target.shift_by {
-        return reset::shifted(session, &partitions, &committed, by).await;
-    } else if let Some(offset) = target.to_offset {
-        Position::Offset(offset)
-    } else if let Some(ms) = target.to_datetime {
-        Position::Time(ms)
-    } else if let Some(duration) = target.by_duration {
-        Position::Time(units::now_ms() - duration.as_millis() as i64)
-    } else if target.to_earliest {
-        Position::Earliest
-    } else {
-        Position::Latest
-    };
-    let mut offsets = position.offsets(session, &partitions).await?;
-    if target.to_current {
-        // Partitions without a committed offset keep the end offset.
-        offsets.iter_mut().for_each(|(partition, offset)| {
-            *offset = committed.get(partition).copied().unwrap_or(*offset);
-        });
-    }
-    Ok(offsets)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times_without_an_offset_are_utc() {
-        assert_eq!(parse_time("2026-01-31T12:00:00.000"), Ok(1_769_860_800_000));
-        assert_eq!(parse_time("2026-01-31T12:00:00.000+01:00"), Ok(1_769_857_200_000));
-        assert!(parse_time("yesterday").is_err());
-    }
 }

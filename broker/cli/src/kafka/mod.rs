@@ -1,5 +1,5 @@
-//! Kafka's command line tools under their own names, with the options, output and exit status of Kafka 4.1.
-//! Errors are one line on standard error.
+//! Kafka's command line tools under their own names, with the options, output and exit status of Kafka 4.1; those
+//! for share groups follow 4.4. Errors are one line on standard error.
 
 mod acls;
 mod api_versions;
@@ -15,6 +15,8 @@ mod offsets;
 mod offsets_csv;
 mod perf;
 mod reassign_partitions;
+mod reset_offsets;
+mod share_groups;
 mod topics;
 mod transactions;
 
@@ -70,6 +72,10 @@ pub enum Tool {
     Acls,
     /// `kafka-transactions`
     Transactions,
+    /// `kafka-share-groups`
+    ShareGroups,
+    /// `kafka-console-share-consumer`
+    ConsoleShareConsumer,
 }
 
 impl Tool {
@@ -95,6 +101,8 @@ impl Tool {
             "kafka-features" => Self::Features,
             "kafka-acls" => Self::Acls,
             "kafka-transactions" => Self::Transactions,
+            "kafka-share-groups" => Self::ShareGroups,
+            "kafka-console-share-consumer" => Self::ConsoleShareConsumer,
             _ => return None,
         })
     }
@@ -130,6 +138,8 @@ async fn dispatch(tool: Tool, arguments: &[String], io: &mut Io) -> Result<(), F
         Tool::Cluster => cluster::run(parse(arguments, io)?, io).await,
         Tool::Acls => acls::run(parse(arguments, io)?, io).await,
         Tool::Transactions => transactions::run(parse(arguments, io)?, io).await,
+        Tool::ShareGroups => share_groups::run(parse(arguments, io)?, io).await,
+        Tool::ConsoleShareConsumer => console_consumer::share::run(parse(arguments, io)?, io).await,
         Tool::Features => features::run(parse(arguments, io)?, io).await,
     }
 }
@@ -197,6 +207,17 @@ impl ClientArgs {
         let session = Session::retrying(self.properties()?)?;
         check_connection(session.client(), io).await?;
         Ok(session)
+    }
+
+    /// Like [`ClientArgs::connect`], for a tool with `--timeout`.
+    async fn connect_within(&self, timeout_ms: u64, io: &mut Io) -> Result<Session, Failure> {
+        let mut client = self.clone();
+        for (key, ms) in
+            [("default.api.timeout.ms", timeout_ms), ("request.timeout.ms", timeout_ms.min(30_000))]
+        {
+            client.command_property.push((key.to_owned(), ms.to_string()));
+        }
+        client.connect(io).await
     }
 }
 

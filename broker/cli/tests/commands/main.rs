@@ -13,6 +13,7 @@ mod logs;
 mod names;
 mod offline;
 mod perf;
+mod queues;
 mod records;
 mod settings;
 mod topics;

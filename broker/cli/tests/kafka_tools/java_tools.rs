@@ -35,6 +35,8 @@ pub(crate) fn class(tool: Tool) -> &'static str {
         Tool::Cluster => "org.apache.kafka.tools.ClusterTool",
         Tool::Acls => "org.apache.kafka.tools.AclCommand",
         Tool::Transactions => "org.apache.kafka.tools.TransactionsCommand",
+        Tool::ShareGroups => "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
+        Tool::ConsoleShareConsumer => "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
         Tool::Features => "org.apache.kafka.tools.FeatureCommand",
     }
 }

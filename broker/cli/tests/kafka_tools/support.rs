@@ -2,6 +2,7 @@
 //! compares the exit status and the normal output.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -132,8 +133,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Brokers {
     fn start() -> Option<Self> {
-        let libs = paths::kafka_4_1_libs();
-        let (Some(libs), Some(kafka)) = (libs, Kafka::start_4_1()) else {
+        Self::start_with(paths::kafka_4_1_libs(), Kafka::start_4_1())
+    }
+
+    /// With the broker and the tools of Kafka 4.4.
+    pub(crate) fn start_4_4() -> Option<Self> {
+        Self::start_with(paths::kafka_libs(), Kafka::start())
+    }
+
+    fn start_with(libs: Option<PathBuf>, kafka: Option<Kafka>) -> Option<Self> {
+        let (Some(libs), Some(kafka)) = (libs, kafka) else {
             paths::report_skipped("kafka-tools", "Kafka's jars are missing: run tests/setup");
             return None;
         };

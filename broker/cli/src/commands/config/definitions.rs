@@ -3,7 +3,7 @@
 use millrace_client::config::check_key_length;
 use millrace_metadata::config::{
     BrokerKey, ConfigDef, ConfigType, GroupKey, Scope, UpdateMode, Validator, broker_def, broker_defs,
-    classify_broker_key, nearest_name, topic_def, topic_defs,
+    classify_broker_key, group_def, nearest_name, topic_def, topic_defs,
 };
 use serde_json::{Value, json};
 
@@ -57,11 +57,13 @@ pub(super) fn explain(name: &str, screen: &mut Screen<'_>) -> Result<(), Failure
             return Ok(());
         }
         _ if !defs.is_empty() => defs.into_iter().map(explain_def).collect::<Vec<_>>().join("\n"),
+        // Before the ignored keys of brokers, which include some with the prefix `share.`.
+        _ if let Ok(key) = GroupKey::find(name) => explain_group_key(key),
+        _ if let Some(def) = group_def(name) => explain_group_def(def),
         Ok(BrokerKey::Ignored { reason }) => format!("{name} is accepted and has no effect: {reason}.\n"),
         Ok(BrokerKey::Unsupported { reason, .. }) => {
             format!("{name} is rejected unless it is empty or false: {reason}.\n")
         }
-        _ if let Ok(key) = GroupKey::find(name) => explain_group_key(key),
         _ => {
             let similar =
                 [Scope::Broker, Scope::Topic].into_iter().filter_map(|scope| nearest_name(name, scope));
@@ -77,7 +79,16 @@ pub(super) fn explain(name: &str, screen: &mut Screen<'_>) -> Result<(), Failure
 fn explain_group_key(GroupKey { name, default, min, max }: GroupKey) -> String {
     format!(
         "{name}, a setting of a group\n  default from  {default}\n  values        from {min} to {max}\n  changes       immediately, \
-         with `millrace kafka-configs --bootstrap-server BROKER --alter --entity-type groups --entity-name GROUP --add-config {name}=VALUE`\n"
+         with `millrace config set group GROUP {name}=VALUE`\n"
+    )
+}
+
+fn explain_group_def(def: &ConfigDef) -> String {
+    let ConfigDef { name, doc, kind, .. } = def;
+    let (default, values) = (default_text(def, "not set"), values(def));
+    format!(
+        "{name}, a setting of a group\n  {doc}\n  type          {kind}\n  default       {default}\n  values        {values}\n  \
+         changes       immediately, with `millrace config set group GROUP {name}=VALUE`\n"
     )
 }
 

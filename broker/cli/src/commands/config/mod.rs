@@ -1,4 +1,4 @@
-//! `millrace config`: explains, shows and changes settings of topics and brokers.
+//! `millrace config`: explains, shows and changes settings of topics, groups and brokers.
 
 mod definitions;
 
@@ -9,7 +9,7 @@ use millrace_client::{
     AlterConfigOp, AlterOp, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ResourceKind,
 };
-use millrace_metadata::config::{NO_EFFECT, UpdateMode, broker_def, topic_def};
+use millrace_metadata::config::{NO_EFFECT, UpdateMode, broker_def, group_def, topic_def};
 use millrace_protocol::ErrorCode;
 use serde::Serialize;
 use serde_json::json;
@@ -34,14 +34,14 @@ pub struct ConfigArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum ConfigCommand {
-    /// List all settings that exist, or those of a topic or broker that differ from their defaults
+    /// List all settings that exist, or those of a topic, group or broker that differ from their defaults
     #[command(after_help = examples!["millrace config list", "millrace config list topic orders"])]
     #[command(visible_alias = "ls", alias = "describe")]
     List {
         /// Type of resource (default: list all settings that exist, without a broker)
         #[arg(value_enum, requires = "name")]
         kind: Option<Kind>,
-        /// Topic name, broker id, or `default` for all brokers
+        /// Topic or group name, broker id, or `default` for all brokers
         #[arg(add = completion::topics())]
         name: Option<String>,
         /// List all topic settings instead of all broker settings
@@ -71,7 +71,7 @@ enum ConfigCommand {
         keys: Vec<String>,
     },
     /// Change settings
-    #[command(after_help = examples!["millrace config set topic orders retention.ms=7d retention.bytes=10GiB", "millrace config set broker default min.insync.replicas=2"])]
+    #[command(after_help = examples!["millrace config set topic orders retention.ms=7d retention.bytes=10GiB", "millrace config set broker default min.insync.replicas=2", "millrace config set group workers share.record.lock.duration.ms=45s"])]
     Set {
         #[command(flatten)]
         entity: Entity,
@@ -96,13 +96,13 @@ enum ConfigCommand {
     },
 }
 
-/// A topic or broker.
+/// A topic, group or broker.
 #[derive(Debug, Clone, Args)]
 struct Entity {
     /// Type of resource
     #[arg(value_enum)]
     kind: Kind,
-    /// Topic name, broker id, or `default` for all brokers
+    /// Topic or group name, broker id, or `default` for all brokers
     #[arg(add = completion::topics())]
     name: String,
 }
@@ -115,12 +115,16 @@ enum Kind {
     /// A broker, by id; `default` means all brokers
     #[value(alias = "brokers")]
     Broker,
+    /// A consumer group or share group, by name; it need not exist yet
+    #[value(aliases = ["groups", "queue"])]
+    Group,
 }
 
 impl Entity {
     fn resource(&self) -> Result<ConfigResource, Failure> {
         let (kind, name) = match self.kind {
             Kind::Topic => (ResourceKind::Topic, self.name.clone()),
+            Kind::Group => (ResourceKind::Group, self.name.clone()),
             Kind::Broker if self.name == "default" => (ResourceKind::Broker, String::new()),
             Kind::Broker if self.name.parse::<i32>().is_ok() => (ResourceKind::Broker, self.name.clone()),
             Kind::Broker => {
@@ -135,6 +139,7 @@ impl Entity {
     fn own_source(&self) -> ConfigSource {
         match (self.kind, self.name.as_str()) {
             (Kind::Topic, _) => ConfigSource::DynamicTopic,
+            (Kind::Group, _) => ConfigSource::DynamicGroup,
             (Kind::Broker, "default") => ConfigSource::DynamicDefaultBroker,
             (Kind::Broker, _) => ConfigSource::DynamicBroker,
         }
@@ -143,6 +148,7 @@ impl Entity {
     fn text(&self) -> String {
         match (self.kind, self.name.as_str()) {
             (Kind::Topic, name) => format!("topic '{name}'"),
+            (Kind::Group, name) => format!("group '{name}'"),
             (Kind::Broker, "default") => "all brokers".to_owned(),
             (Kind::Broker, id) => format!("broker {id}"),
         }
@@ -212,7 +218,7 @@ struct Setting {
     is_default: bool,
     read_only: bool,
     sensitive: bool,
-    /// Set on this topic or broker itself.
+    /// Set on this resource itself.
     #[serde(skip)]
     is_own: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -236,6 +242,7 @@ fn setting(entry: ConfigEntry, entity: &Entity) -> Setting {
     let definition = match entity.kind {
         Kind::Topic => topic_def(&entry.name),
         Kind::Broker => broker_def(&entry.name),
+        Kind::Group => group_def(&entry.name),
     };
     // New clusters set min.insync.replicas for all brokers, even to its default (KIP-966).
     let default = definition.and_then(|definition| definition.default);

@@ -30,7 +30,13 @@ impl Printer {
         }
     }
 
-    pub(super) fn print(&self, record: &ConsumerRecord, screen: &mut Screen<'_>) {
+    /// Only records of share groups have a delivery count.
+    pub(super) fn print(
+        &self,
+        record: &ConsumerRecord,
+        delivery_count: Option<i16>,
+        screen: &mut Screen<'_>,
+    ) {
         match self {
             Self::Value => {
                 let value = record.value.as_deref().unwrap_or(b"null");
@@ -40,10 +46,10 @@ impl Printer {
                 }
             }
             Self::Verbose => {
-                let line = verbose(record, screen);
+                let line = verbose(record, delivery_count, screen);
                 screen.styled_line(line);
             }
-            Self::Json => screen.json_line(&json_record(record)),
+            Self::Json => screen.json_line(&json_record(record, delivery_count)),
             Self::Template(template) => {
                 let bytes = template.render(record, screen.is_terminal());
                 screen.io().print(bytes);
@@ -52,14 +58,15 @@ impl Printer {
     }
 }
 
-fn verbose(record: &ConsumerRecord, screen: &Screen<'_>) -> String {
+fn verbose(record: &ConsumerRecord, delivery_count: Option<i16>, screen: &Screen<'_>) -> String {
     let position = screen.styled(format!("{}@{}", record.partition, record.offset), Tone::Name);
     let time = screen.styled(units::local_time(record.timestamp_ms), Tone::Faint);
     let content = payload::key_and_value(record.key.as_deref(), record.value.as_deref(), screen);
-    format!("{position}  {time}  {content}{}", payload::header_text(headers(record), screen))
+    let delivery = delivery_count.map(|count| format!("delivery {count}  ")).unwrap_or_default();
+    format!("{position}  {time}  {delivery}{content}{}", payload::header_text(headers(record), screen))
 }
 
-fn json_record(record: &ConsumerRecord) -> Value {
+fn json_record(record: &ConsumerRecord, delivery_count: Option<i16>) -> Value {
     let mut fields = Map::from_iter([
         ("topic".to_owned(), json!(&*record.partition.topic)),
         ("partition".to_owned(), json!(record.partition.partition)),
@@ -69,6 +76,7 @@ fn json_record(record: &ConsumerRecord) -> Value {
         ("timestamp_type".to_owned(), json!(format!("{:?}", record.timestamp_type))),
         ("headers".to_owned(), payload::headers(headers(record))),
     ]);
+    fields.extend(delivery_count.map(|count| ("delivery_count".to_owned(), json!(count))));
     payload::put(&mut fields, "key", record.key.as_deref());
     payload::put(&mut fields, "value", record.value.as_deref());
     Value::Object(fields)
@@ -214,8 +222,8 @@ mod tests {
         let (mut io, seen) = Io::captured(b"");
         let mut screen = Screen::new(&mut io, &OutputArgs { output, ..Default::default() });
         let printer = Printer::new(None, verbose, &screen);
-        printer.print(&record(), &mut screen);
-        printer.print(&ConsumerRecord { value: None, ..record() }, &mut screen);
+        printer.print(&record(), None, &mut screen);
+        printer.print(&ConsumerRecord { value: None, ..record() }, None, &mut screen);
         io.flush();
         seen.out()
     }

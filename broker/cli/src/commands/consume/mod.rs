@@ -1,6 +1,7 @@
 //! `millrace consume`.
 
 mod format;
+pub(crate) mod queue;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -41,6 +42,16 @@ pub struct ConsumeArgs {
     /// Join this consumer group: share partitions with its members and commit offsets
     #[arg(add = completion::groups(), short, long)]
     group: Option<String>,
+    /// Join this share group: take records from a queue, and accept each one when it is printed
+    #[arg(add = completion::groups(), short, long, value_name = "GROUP", alias = "share-group")]
+    #[arg(conflicts_with_all = ["group", "partitions", "isolation"])]
+    queue: Option<String>,
+    /// With --queue: release the records, so that they are delivered again
+    #[arg(long, conflicts_with = "reject")]
+    release: bool,
+    /// With --queue: reject the records
+    #[arg(long)]
+    reject: bool,
     /// Stop after N records
     #[arg(short = 'n', long, value_name = "N", aliases = ["num", "max-messages"])]
     count: Option<usize>,
@@ -77,6 +88,12 @@ pub(super) async fn run(
     }
     for topic in &mut args.topics {
         topic.partitions = topic.partitions.take().or_else(|| args.partitions.clone());
+    }
+    if let Some(group) = &args.queue {
+        return queue::run(session, group, &args, screen).await;
+    }
+    if args.release || args.reject {
+        return Err(Failure::usage("--release and --reject need --queue"));
     }
     let config = ConsumerConfig::from_properties(session.properties(&settings(&args)?))?;
     let mut consumer = Consumer::new(config).await?;
@@ -155,7 +172,7 @@ async fn print_records(
             break;
         }
         let records = poll(consumer, POLL_TIMEOUT, remaining, &mut signals).await?;
-        records.iter().for_each(|record| printer.print(record, screen));
+        records.iter().for_each(|record| printer.print(record, None, screen));
         screen.io().flush();
         remaining -= records.len();
     }

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use millrace_client::{ClientError, GroupDetails, GroupMember, ListGroupsOptions, MemberEpoch};
+use millrace_client::{ClientError, GroupDetails, GroupMember, ListGroupsOptions, MemberEpoch, ResultsByKey};
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 
 use super::lag::{GroupLag, PartitionLag, group_lag};
+use super::share::dead_letter_problems;
 use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::screen::{Screen, Tone};
@@ -41,7 +42,7 @@ pub(super) async fn run(
     // The lag of each group at the last refreshes, the latest first.
     let mut history = vec![Vec::new(); args.groups.len()];
     let mut groups = read(session, &args.groups).await?;
-    let mut newest = None;
+    let mut newest: Option<Session> = None;
     loop {
         for (lags, group) in history.iter_mut().zip(&groups) {
             match group.as_ref().ok().and_then(GroupLag::records) {
@@ -55,6 +56,10 @@ pub(super) async fn run(
             screen.io().print("\x1b[H\x1b[J");
         }
         show(&groups, &history, args, screen);
+        let shares = groups.iter().flatten().filter(|lag| lag.is_share()).map(|lag| lag.group.group.clone());
+        for problem in dead_letter_problems(newest.as_ref().unwrap_or(session), shares.collect()).await {
+            screen.warn(problem);
+        }
         screen.io().flush();
         if !args.watch || screen.io().is_broken() {
             return groups.into_iter().try_for_each(|group| group.map(drop));
@@ -73,7 +78,7 @@ type Described = Result<GroupLag, Failure>;
 /// Fails for a group that does not exist.
 async fn read(session: &Session, names: &[String]) -> Result<Vec<Described>, Failure> {
     let mut groups = Vec::with_capacity(names.len());
-    for (name, group) in session.admin().describe_group_details(names.to_vec()).await {
+    for (name, group) in describe_any(session, names.to_vec()).await {
         groups.push(match group {
             Err(error) if error.is_retriable() => {
                 Err(Failure::with_context(format!("group '{name}'"), error)
@@ -112,7 +117,7 @@ fn show(groups: &[Described], history: &[Vec<i64>], args: &DescribeArgs, screen:
         screen.fields(&fields);
         if !lag.partitions.is_empty() {
             screen.line("");
-            screen.table(&lag_table(&lag.partitions));
+            screen.table(&lag_table(lag));
         }
         if args.members && !lag.group.members.is_empty() {
             screen.line("");
@@ -132,7 +137,34 @@ fn trend(lags: &[i64]) -> Option<String> {
     })
 }
 
-/// Describes groups; fails for one that does not exist.
+/// Describes consumer groups and share groups.
+pub(super) async fn describe_any(
+    session: &Session,
+    names: Vec<String>,
+) -> ResultsByKey<String, GroupDetails> {
+    let mut groups = session.admin().describe_group_details(names).await;
+    let is_missing = |group: &Result<GroupDetails, ClientError>| match group {
+        Ok(group) => group.description.state == "Dead",
+        Err(error) => error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND),
+    };
+    let missing: Vec<_> = groups.iter_mut().filter(|(_, group)| is_missing(group)).collect();
+    let names = missing.iter().map(|(name, _)| name.clone()).collect();
+    for ((_, group), (_, share)) in
+        missing.into_iter().zip(session.admin().describe_share_groups(names).await)
+    {
+        // A broker without share groups does not support the request.
+        let is_unsupported = |error: &ClientError| {
+            matches!(error, ClientError::Unsupported { .. })
+                || error.code() == Some(ErrorCode::UNSUPPORTED_VERSION)
+        };
+        if !share.as_ref().is_err_and(is_unsupported) {
+            *group = share;
+        }
+    }
+    groups
+}
+
+/// Describes consumer groups; fails for one that does not exist.
 pub(crate) async fn group_descriptions(
     session: &Session,
     names: &[String],
@@ -144,7 +176,8 @@ pub(crate) async fn group_descriptions(
     Ok(groups)
 }
 
-async fn existing(
+/// The described group, or why it cannot be described.
+pub(crate) async fn existing(
     session: &Session,
     name: &str,
     group: Result<GroupDetails, ClientError>,
@@ -156,6 +189,13 @@ async fn existing(
         }
         _ => {
             let known = session.admin().list_groups(ListGroupsOptions::default()).await?.groups;
+            let is_other_type = |kind: &&String| !kind.is_empty();
+            if let Some(kind) =
+                known.iter().find(|it| it.group == name).map(|it| &it.kind).filter(is_other_type)
+            {
+                return Err(Failure::new(format!("group '{name}' is a {kind} group"))
+                    .hint("`millrace groups list` shows the type of each group"));
+            }
             Err(Failure::new(format!("there is no group '{name}'"))
                 .hint("`millrace groups list` lists all groups")
                 .suggest(name, known.iter().map(|group| group.group.as_str())))
@@ -227,18 +267,35 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
     fields
 }
 
-fn lag_table(partitions: &[PartitionLag]) -> Table {
+fn lag_table(group: &GroupLag) -> Table {
+    let is_share = group.is_share();
+    let rows: Vec<(&PartitionLag, &[GroupMember])> =
+        group.partitions.iter().map(|lag| (lag, &group.group.members[..])).collect();
     Table::new(
-        partitions,
+        &rows,
         &[
-            left("TOPIC", |lag| Cell::name(&lag.topic)),
-            right("PARTITION", |lag| lag.partition.into()),
-            right("COMMITTED", |lag| Cell::optional(lag.committed)),
-            right("END", |lag| if lag.is_deleted { Cell::optional(lag.end) } else { Cell::known(lag.end) }),
-            right("LAG", |lag| lag.records().map_or_else(Cell::unknown, |_| Cell::warn_unless_zero(lag.lag))),
-            right("LAG TIME", |lag| lag.records().map_or_else(Cell::unknown, |_| lag_time(lag.lag_seconds))),
-            left("CLIENT", |lag| Cell::optional(lag.client_id.as_ref())),
-            left("HOST", |lag| Cell::optional(lag.host.as_ref())),
+            left("TOPIC", |(lag, _)| Cell::name(&lag.topic)),
+            right("PARTITION", |(lag, _)| lag.partition.into()),
+            right(if is_share { "START" } else { "COMMITTED" }, |(lag, _)| Cell::optional(lag.committed)),
+            right(
+                "END",
+                |(lag, _)| if lag.is_deleted { Cell::optional(lag.end) } else { Cell::known(lag.end) },
+            ),
+            right("LAG", |(lag, _)| {
+                lag.records().map_or_else(Cell::unknown, |_| Cell::warn_unless_zero(lag.lag))
+            }),
+            right("LAG TIME", |(lag, _)| {
+                lag.records().map_or_else(Cell::unknown, |_| lag_time(lag.lag_seconds))
+            }),
+            shown_if(!is_share, left("CLIENT", |(lag, _)| Cell::optional(lag.client_id.as_ref()))),
+            shown_if(!is_share, left("HOST", |(lag, _)| Cell::optional(lag.host.as_ref()))),
+            shown_if(
+                is_share,
+                right("MEMBERS", |(lag, members)| {
+                    let partition = lag.name();
+                    members.iter().filter(|member| member.assignment.contains(&partition)).count().into()
+                }),
+            ),
         ],
     )
 }
@@ -246,15 +303,19 @@ fn lag_table(partitions: &[PartitionLag]) -> Table {
 fn member_table(lag: &GroupLag) -> Table {
     let rows: Vec<_> = lag.group.members.iter().map(|member| (member, member_epoch(lag, member))).collect();
     let has_epochs = lag.epochs.is_some();
+    let is_consumer_protocol = has_epochs && !lag.is_share();
     Table::new(
         &rows,
         &[
             left("CLIENT", |(member, _)| Cell::name(&member.client_id)),
             left("MEMBER", |(member, _)| Cell::toned(&member.member_id, Tone::Faint)),
-            left("INSTANCE", |(member, _)| Cell::optional(member.group_instance_id.as_ref())),
+            shown_if(
+                !lag.is_share(),
+                left("INSTANCE", |(member, _)| Cell::optional(member.group_instance_id.as_ref())),
+            ),
             left("HOST", |(member, _)| member.host.trim_start_matches('/').into()),
             shown_if(
-                has_epochs,
+                is_consumer_protocol,
                 left("TYPE", |(_, epoch)| {
                     Cell::known(
                         epoch
@@ -266,7 +327,7 @@ fn member_table(lag: &GroupLag) -> Table {
             shown_if(has_epochs, right("EPOCH", |(_, epoch)| Cell::optional(epoch.map(|it| it.epoch)))),
             right("PARTITIONS", |(member, _)| member.assignment.len().into()),
             shown_if(
-                has_epochs,
+                is_consumer_protocol,
                 right("TARGET", |(_, epoch)| Cell::optional(epoch.map(|it| it.target_assignment.len()))),
             ),
             left("SUBSCRIBED TO", |(member, epoch)| {
@@ -360,7 +421,7 @@ pub(super) mod tests {
         let (mut io, captured) = Io::captured(b"");
         let mut screen = Screen::new(&mut io, &OutputArgs::default());
         screen.fields(&fields(&lag));
-        screen.table(&lag_table(&lag.partitions));
+        screen.table(&lag_table(&lag));
         screen.table(&member_table(&lag));
         expect![[r#"
             group        billing

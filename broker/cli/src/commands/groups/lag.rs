@@ -10,6 +10,7 @@ use millrace_client::{
 use millrace_protocol::ErrorCode;
 use serde::Serialize;
 
+use super::share::share_lags;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
 use crate::commands::units;
@@ -19,7 +20,7 @@ use crate::commands::units;
 pub(crate) struct PartitionLag {
     pub(crate) topic: String,
     pub(crate) partition: i32,
-    /// The committed offset.
+    /// The committed offset, or the start offset of a share group.
     pub(crate) committed: Option<i64>,
     /// The leader epoch of the committed offset.
     #[serde(skip)]
@@ -39,7 +40,7 @@ pub(crate) struct PartitionLag {
 }
 
 impl PartitionLag {
-    fn name(&self) -> TopicPartition {
+    pub(super) fn name(&self) -> TopicPartition {
         TopicPartition::new(self.topic.as_str(), self.partition)
     }
 
@@ -53,13 +54,17 @@ impl PartitionLag {
 #[derive(Debug, Clone)]
 pub(super) struct GroupLag {
     pub(super) group: GroupDescription,
-    /// The type: `classic` or `consumer`.
+    /// The type: `classic`, `consumer` or `share`.
     pub(super) kind: &'static str,
     pub(super) epochs: Option<GroupEpochs>,
     pub(super) partitions: Vec<PartitionLag>,
 }
 
 impl GroupLag {
+    pub(super) fn is_share(&self) -> bool {
+        self.kind == "share"
+    }
+
     /// Records in all partitions that are not consumed yet; `None` if that is unknown for any.
     pub(super) fn records(&self) -> Option<i64> {
         self.partitions.iter().map(PartitionLag::records).sum()
@@ -133,9 +138,18 @@ async fn offset_differences(
     Ok(lags.collect())
 }
 
-/// Like [`partition_lags`], with the lag in seconds. Without a committed offset, all records count.
+/// The lag of a group of any type.
 pub(super) async fn group_lag(session: &Session, group: GroupDetails) -> Result<GroupLag, Failure> {
-    let mut lags = offset_differences(session, &group.description).await?;
+    let partitions = match group.kind() {
+        "share" => share_lags(session, &group.description).await?,
+        _ => consumer_lags(session, &group.description).await?,
+    };
+    Ok(GroupLag { kind: group.kind(), group: group.description, epochs: group.epochs, partitions })
+}
+
+/// Like [`partition_lags`], with the lag in seconds. Without a committed offset, all records count.
+async fn consumer_lags(session: &Session, group: &GroupDescription) -> Result<Vec<PartitionLag>, Failure> {
+    let mut lags = offset_differences(session, group).await?;
     let behind: Vec<_> = lags.iter().filter(|lag| lag.lag != Some(0)).map(PartitionLag::name).collect();
     let first = session.offsets(&behind, OffsetSpec::Earliest).await?;
     for lag in &mut lags {
@@ -148,7 +162,7 @@ pub(super) async fn group_lag(session: &Session, group: GroupDetails) -> Result<
     if let Some(error) = read_lags(session, &mut lags).await.into_iter().find(|error| !error.is_retriable()) {
         return Err(error.into());
     }
-    Ok(GroupLag { kind: group.kind(), group: group.description, epochs: group.epochs, partitions: lags })
+    Ok(lags)
 }
 
 /// Looks for the first unread record of each partition, and sets the lag in records and in time. Returns the errors.
@@ -170,7 +184,7 @@ async fn read_lags(session: &Session, lags: &mut [PartitionLag]) -> Vec<ClientEr
 }
 
 /// Zero without a lag; `None` if the record has no timestamp.
-fn lag_seconds(lag: Option<i64>, record_ms: Option<i64>, now_ms: i64) -> Option<f64> {
+pub(super) fn lag_seconds(lag: Option<i64>, record_ms: Option<i64>, now_ms: i64) -> Option<f64> {
     match (lag?, record_ms) {
         (0, _) => Some(0.0),
         (_, Some(record_ms)) if record_ms >= 0 => Some((now_ms - record_ms).max(0) as f64 / 1000.0),

@@ -3,6 +3,7 @@
 pub(crate) mod describe;
 pub(crate) mod lag;
 pub(crate) mod reset;
+pub(crate) mod share;
 
 use clap::{Args, Subcommand};
 use millrace_client::{GroupListing, ListGroupsOptions, TopicScope};
@@ -14,7 +15,7 @@ use super::screen::{Screen, Tone};
 use super::session::{RetryLimit, Session, has_leaders};
 use super::show_changes;
 use super::table::{Cell, Table, left, right};
-use describe::{group_descriptions, lag_time, state};
+use describe::{describe_any, existing, lag_time, state};
 use lag::{GroupLag, group_lag};
 
 /// The topic in which groups store their offsets. The leaders of its partitions are the coordinators.
@@ -29,7 +30,7 @@ pub struct GroupsArgs {
 
 #[derive(Debug, Clone, Subcommand)]
 enum GroupsCommand {
-    /// List consumer groups
+    /// List consumer groups and share groups (queues)
     #[command(after_help = examples!["millrace groups list", "millrace groups list billing --state Stable"])]
     #[command(visible_alias = "ls")]
     List(ListArgs),
@@ -37,8 +38,8 @@ enum GroupsCommand {
     #[command(after_help = examples!["millrace groups describe billing", "millrace groups describe billing --watch"])]
     #[command(alias = "info")]
     Describe(describe::DescribeArgs),
-    /// Reset the committed offsets of an inactive group
-    #[command(after_help = examples!["millrace groups reset billing --to earliest --dry-run", "millrace groups reset billing --topic orders --to 2026-01-31T12:00:00Z", "millrace groups reset billing --shift -100"])]
+    /// Reset the offsets of an inactive group
+    #[command(after_help = examples!["millrace groups reset billing --to earliest --dry-run", "millrace groups reset billing --topic orders --to 2026-01-31T12:00:00Z", "millrace groups reset billing --shift -100", "millrace groups reset workers --queue --topic jobs --to earliest"])]
     #[command(aliases = ["seek", "reset-offsets"])]
     Reset(reset::ResetArgs),
     /// Delete inactive groups and their committed offsets
@@ -120,7 +121,7 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
     }
     let names = listings.groups.iter().map(|group| group.group.clone()).collect();
     let mut rows: Vec<Row> = listings.groups.into_iter().map(|group| (group, None)).collect();
-    for ((_, lag), (_, group)) in rows.iter_mut().zip(session.admin().describe_group_details(names).await) {
+    for ((_, lag), (_, group)) in rows.iter_mut().zip(describe_any(session, names).await) {
         let Ok(group) = group else { continue };
         match group_lag(session, group).await {
             Ok(known) => *lag = Some(known),
@@ -182,7 +183,9 @@ fn table(rows: &[Row]) -> Table {
 
 async fn delete(session: &Session, args: DeleteArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     // Reports an unknown group before it asks for confirmation.
-    group_descriptions(session, &args.groups).await?;
+    for (name, group) in describe_any(session, args.groups.clone()).await {
+        existing(session, &name, group).await?;
+    }
     let question = format!("delete {} and all committed offsets?", args.groups.join(", "));
     screen.confirm(&question, args.yes)?;
     let results = session.admin().delete_groups(args.groups).await?;

@@ -1,4 +1,4 @@
-//! `millrace groups reset`, with functions for `kafka-consumer-groups --reset-offsets`.
+//! `millrace groups reset`, with functions for `--reset-offsets` of Kafka's tools.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use millrace_client::{CommittedOffset, TopicPartition};
 use serde::Serialize;
 
 use super::lag::committed_offsets;
+use super::share::start_offsets;
 use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::position::{Position, Selection, selected_partitions};
@@ -17,6 +18,13 @@ use crate::commands::units;
 
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// Consumer groups commit offsets, share groups have start offsets. Each kind has its own requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GroupKind {
+    Consumer,
+    Share,
+}
 
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["to", "shift"]))]
@@ -33,6 +41,9 @@ pub(super) struct ResetArgs {
     /// Shift offsets by N records (negative: backwards)
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     shift: Option<i64>,
+    /// If the group is new, create a share group instead of a consumer group
+    #[arg(long, alias = "share")]
+    queue: bool,
     /// Show the new offsets without applying them
     #[arg(long)]
     dry_run: bool,
@@ -50,8 +61,14 @@ struct OffsetChange {
 }
 
 pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let committed = committed(session, &args.group).await?;
-    check_members(session, &args.group).await?;
+    let kind = match session.admin().describe_share_groups(vec![args.group.clone()]).await.pop() {
+        Some((_, Ok(_))) => GroupKind::Share,
+        Some((_, Err(error))) if error.is_retriable() => return Err(error.into()),
+        _ if args.queue => GroupKind::Share,
+        _ => GroupKind::Consumer,
+    };
+    let committed = committed(session, kind, &args.group).await?;
+    check_members(session, kind, &args.group).await?;
     let partitions = partitions(session, &args.topics, &committed).await?;
     if partitions.is_empty() {
         return Err(Failure::new(format!("group '{}' has no committed offsets", args.group))
@@ -71,7 +88,7 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     if !args.dry_run {
         screen.io().flush();
         screen.confirm(&format!("Apply these offsets to group '{}'?", args.group), args.yes)?;
-        commit(session, &args.group, targets).await?;
+        commit(session, kind, &args.group, targets).await?;
     }
     if screen.is_json() {
         screen.json(&changes);
@@ -83,16 +100,26 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     Ok(())
 }
 
-/// The offsets that a group has committed.
-pub(crate) async fn committed(session: &Session, group: &str) -> Result<Offsets, Failure> {
+/// The offsets that a group has committed, or the start offsets of a share group.
+pub(crate) async fn committed(session: &Session, kind: GroupKind, group: &str) -> Result<Offsets, Failure> {
+    if kind == GroupKind::Share {
+        let offsets = start_offsets(session, group).await?.into_iter();
+        return Ok(offsets
+            .filter_map(|(partition, offset)| Some((partition, offset.start_offset?)))
+            .collect());
+    }
     let committed = committed_offsets(session, group).await?;
     Ok(committed.into_iter().map(|(partition, committed)| (partition, committed.offset)).collect())
 }
 
 /// Active members would overwrite the new offsets with their next commit, so the coordinator rejects them.
-pub(crate) async fn check_members(session: &Session, group: &str) -> Result<(), Failure> {
-    let described = session.admin().describe_groups(vec![group.to_owned()]).await?;
-    let members = described.into_iter().filter_map(|(_, group)| group.ok()).flat_map(|group| group.members);
+pub(crate) async fn check_members(session: &Session, kind: GroupKind, group: &str) -> Result<(), Failure> {
+    let described = match kind {
+        GroupKind::Consumer => session.admin().describe_group_details(vec![group.to_owned()]).await,
+        GroupKind::Share => session.admin().describe_share_groups(vec![group.to_owned()]).await,
+    };
+    let members =
+        described.into_iter().filter_map(|(_, group)| group.ok()).flat_map(|group| group.description.members);
     let mut clients: Vec<String> = members
         .map(|member| format!("{} at {}", member.client_id, member.host.trim_start_matches('/')))
         .collect();
@@ -132,9 +159,23 @@ pub(crate) async fn shifted(
 }
 
 /// Commits offsets for a group without members.
-pub(crate) async fn commit(session: &Session, group: &str, offsets: Offsets) -> Result<(), Failure> {
-    let offsets = offsets.into_iter().map(|(partition, offset)| (partition, CommittedOffset::at(offset)));
-    for (partition, result) in session.admin().alter_group_offsets(group, offsets.collect()).await? {
+pub(crate) async fn commit(
+    session: &Session,
+    kind: GroupKind,
+    group: &str,
+    offsets: Offsets,
+) -> Result<(), Failure> {
+    let results = match kind {
+        GroupKind::Consumer => {
+            let offsets =
+                offsets.into_iter().map(|(partition, offset)| (partition, CommittedOffset::at(offset)));
+            session.admin().alter_group_offsets(group, offsets.collect()).await?
+        }
+        // An empty request would create the group.
+        GroupKind::Share if offsets.is_empty() => return Ok(()),
+        GroupKind::Share => session.admin().alter_share_group_offsets(group, Vec::from_iter(offsets)).await?,
+    };
+    for (partition, result) in results {
         result
             .map_err(|error| Failure::with_context(format!("cannot set the offset of {partition}"), error))?;
     }

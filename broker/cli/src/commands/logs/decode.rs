@@ -1,5 +1,5 @@
-//! Decodes the records of `__consumer_offsets`, `__transaction_state` and `__cluster_metadata`, and control
-//! records, into JSON. Unknown record types are printed by number and in hexadecimal.
+//! Decodes the records of `__consumer_offsets`, `__transaction_state`, `__share_group_state` and `__cluster_metadata`,
+//! and control records, into JSON. Unknown record types are printed by number and in hexadecimal.
 
 use std::path::Path;
 
@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use millrace_protocol::messages::group_records as g;
 use millrace_protocol::messages::metadata_records as m;
+use millrace_protocol::messages::share_records as s;
 use millrace_protocol::messages::transaction_records as t;
 use millrace_protocol::wire::{DecodeError, Reader};
 use millrace_protocol::{LogRecord, Message, Uuid, decode_from_bytes};
@@ -27,6 +28,8 @@ pub(super) enum Decoder {
     Offsets,
     /// Records of __transaction_state
     Transactions,
+    /// Records of __share_group_state
+    ShareGroupState,
     /// Records of __cluster_metadata
     Metadata,
 }
@@ -41,6 +44,7 @@ impl Decoder {
         match topic_of(path).as_deref() {
             Some("__consumer_offsets") => Self::Offsets,
             Some("__transaction_state") => Self::Transactions,
+            Some("__share_group_state") => Self::ShareGroupState,
             Some("__cluster_metadata") => Self::Metadata,
             _ => Self::None,
         }
@@ -55,6 +59,7 @@ impl Decoder {
             Self::None => None,
             Self::Offsets => Some(offsets(key, value)),
             Self::Transactions => Some(transactions(key, value)),
+            Self::ShareGroupState => Some(share_group_state(key, value)),
             Self::Metadata => Some(metadata(value)),
         }
     }
@@ -137,6 +142,42 @@ fn offsets(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
             value,
             decode_value::<g::ConsumerGroupCurrentMemberAssignmentValue>,
         ),
+        Some(10) => record::<s::ShareGroupMemberMetadataKey>(
+            "ShareGroupMemberMetadata",
+            key,
+            value,
+            decode_value::<s::ShareGroupMemberMetadataValue>,
+        ),
+        Some(11) => record::<s::ShareGroupMetadataKey>(
+            "ShareGroupMetadata",
+            key,
+            value,
+            decode_value::<s::ShareGroupMetadataValue>,
+        ),
+        Some(12) => record::<s::ShareGroupTargetAssignmentMetadataKey>(
+            "ShareGroupTargetAssignmentMetadata",
+            key,
+            value,
+            decode_value::<s::ShareGroupTargetAssignmentMetadataValue>,
+        ),
+        Some(13) => record::<s::ShareGroupTargetAssignmentMemberKey>(
+            "ShareGroupTargetAssignmentMember",
+            key,
+            value,
+            decode_value::<s::ShareGroupTargetAssignmentMemberValue>,
+        ),
+        Some(14) => record::<s::ShareGroupCurrentMemberAssignmentKey>(
+            "ShareGroupCurrentMemberAssignment",
+            key,
+            value,
+            decode_value::<s::ShareGroupCurrentMemberAssignmentValue>,
+        ),
+        Some(15) => record::<s::ShareGroupStatePartitionMetadataKey>(
+            "ShareGroupStatePartitionMetadata",
+            key,
+            value,
+            decode_value::<s::ShareGroupStatePartitionMetadataValue>,
+        ),
         Some(16) => record::<g::ConsumerGroupRegularExpressionKey>(
             "ConsumerGroupRegularExpression",
             key,
@@ -144,6 +185,19 @@ fn offsets(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
             decode_value::<g::ConsumerGroupRegularExpressionValue>,
         ),
         number => undecoded(number.map_or("unknown", group_record_name), key, value),
+    }
+}
+
+fn share_group_state(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
+    let Some(key) = key else { return json!({ "key": null, "value": value.map(payload::hex) }) };
+    match record_type(key) {
+        Some(0) => {
+            record::<s::ShareSnapshotKey>("ShareSnapshot", key, value, decode_value::<s::ShareSnapshotValue>)
+        }
+        Some(1) => {
+            record::<s::ShareUpdateKey>("ShareUpdate", key, value, decode_value::<s::ShareUpdateValue>)
+        }
+        _ => undecoded("unknown", key, value),
     }
 }
 
@@ -240,12 +294,6 @@ fn member(member: &g::MemberMetadata, consumers: bool) -> Value {
 fn group_record_name(number: i16) -> &'static str {
     match number {
         9 => "ShareGroupPartitionMetadata",
-        10 => "ShareGroupMemberMetadata",
-        11 => "ShareGroupMetadata",
-        12 => "ShareGroupTargetAssignmentMetadata",
-        13 => "ShareGroupTargetAssignmentMember",
-        14 => "ShareGroupCurrentMemberAssignment",
-        15 => "ShareGroupStatePartitionMetadata",
         17..=23 => "StreamsGroup",
         _ => "unknown",
     }
@@ -340,6 +388,30 @@ messages! {
     g::TopicPartitions { topic_id, partitions, assignment_epochs }
     g::ConsumerGroupRegularExpressionKey { group_id, regular_expression }
     g::ConsumerGroupRegularExpressionValue { topics, version, timestamp }
+    s::ShareGroupMemberMetadataKey { group_id, member_id }
+    s::ShareGroupMemberMetadataValue { rack_id, client_id, client_host, subscribed_topic_names }
+    s::ShareGroupMetadataKey { group_id }
+    s::ShareGroupMetadataValue { epoch, metadata_hash }
+    s::ShareGroupTargetAssignmentMetadataKey { group_id }
+    s::ShareGroupTargetAssignmentMetadataValue { assignment_epoch, assignment_timestamp }
+    s::ShareGroupTargetAssignmentMemberKey { group_id, member_id }
+    s::ShareGroupTargetAssignmentMemberValue { topic_partitions }
+    s::TopicPartition { topic_id, partitions }
+    s::ShareGroupCurrentMemberAssignmentKey { group_id, member_id }
+    s::ShareGroupCurrentMemberAssignmentValue { member_epoch, previous_member_epoch, state, assigned_partitions }
+    s::TopicPartitions { topic_id, partitions }
+    s::ShareGroupStatePartitionMetadataKey { group_id }
+    s::ShareGroupStatePartitionMetadataValue { initializing_topics, initialized_topics, deleting_topics }
+    s::TopicPartitionsInfo { topic_id, topic_name, partitions }
+    s::TopicInfo { topic_id, topic_name }
+    s::ShareSnapshotKey { group_id, topic_id, partition }
+    s::ShareSnapshotValue {
+        snapshot_epoch, state_epoch, leader_epoch, start_offset, delivery_complete_count, create_timestamp,
+        write_timestamp, state_batches
+    }
+    s::ShareUpdateKey { group_id, topic_id, partition }
+    s::ShareUpdateValue { snapshot_epoch, leader_epoch, start_offset, delivery_complete_count, state_batches }
+    s::StateBatch { first_offset, last_offset, delivery_state, delivery_count }
     t::TransactionLogKey { transactional_id }
     t::TransactionLogValue {
         producer_id, previous_producer_id, next_producer_id, producer_epoch, next_producer_epoch,
@@ -520,8 +592,23 @@ mod tests {
         assert_eq!((&quota["type"], &quota["hex"]), (&json!("ClientQuotaRecord"), &json!("ab")));
         let cut = Decoder::Metadata.decode(None, Some(&value[..5]), false).unwrap();
         assert!(cut["undecodable"].is_string(), "{cut}");
-        let later = Decoder::Offsets.decode(Some(&[0, 10, 1]), Some(&[2]), false).unwrap();
-        assert_eq!(later["type"], "ShareGroupMemberMetadata");
+        let later = Decoder::Offsets.decode(Some(&[0, 17, 1]), Some(&[2]), false).unwrap();
+        assert_eq!(later["type"], "StreamsGroup");
+    }
+
+    #[test]
+    fn decodes_the_state_of_share_groups() {
+        let key = s::ShareUpdateKey { group_id: "workers".into(), partition: 3, ..Default::default() };
+        let value = s::ShareUpdateValue { start_offset: 42, ..Default::default() };
+        let key = [&[0, 1][..], &millrace_protocol::encode_to_bytes(&key, 0).unwrap()].concat();
+        let value = [&[0, 0][..], &millrace_protocol::encode_to_bytes(&value, 0).unwrap()].concat();
+        let decoder = Decoder::for_file(Path::new("__share_group_state-7/00000000000000000000.log"));
+        let decoded = decoder.decode(Some(&key), Some(&value), false).unwrap();
+        assert_eq!(
+            (&decoded["type"], &decoded["key"]["group_id"]),
+            (&json!("ShareUpdate"), &json!("workers"))
+        );
+        assert_eq!(decoded["value"]["start_offset"], 42, "{decoded}");
     }
 
     #[test]

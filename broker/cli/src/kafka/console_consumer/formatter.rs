@@ -25,8 +25,8 @@ pub(super) struct FormatterArgs {
     )]
     #[arg(hide_default_value = true)]
     formatter: String,
-    /// Formatter setting: print.timestamp, print.partition, print.offset, print.headers, print.key or
-    /// print.value (true or false); key.separator, line.separator, headers.separator, null.literal,
+    /// Formatter setting: print.timestamp, print.partition, print.offset, print.delivery, print.headers,
+    /// print.key or print.value (true or false); key.separator, line.separator, headers.separator, null.literal,
     /// key.deserializer, value.deserializer or headers.deserializer; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value, alias = "property")]
     formatter_property: Vec<(String, String)>,
@@ -76,10 +76,15 @@ impl Formatter {
         })
     }
 
-    /// Appends the formatted record to `out`.
-    pub(super) fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<(), String> {
+    /// Appends the formatted record to `out`. Only records of share groups have a delivery count.
+    pub(super) fn write(
+        &self,
+        record: &ConsumerRecord,
+        delivery_count: Option<i16>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
         match self {
-            Self::Fields(fields) => fields.write(record, out),
+            Self::Fields(fields) => fields.write(record, delivery_count, out),
             Self::Nothing => Ok(()),
             Self::Coordinator(kind) => coordinator_records::write(*kind, record, out),
         }
@@ -127,7 +132,12 @@ impl Fields {
         })
     }
 
-    fn write(&self, record: &ConsumerRecord, out: &mut Vec<u8>) -> Result<(), String> {
+    fn write(
+        &self,
+        record: &ConsumerRecord,
+        delivery_count: Option<i16>,
+        out: &mut Vec<u8>,
+    ) -> Result<(), String> {
         for (at, field) in self.fields.iter().enumerate() {
             match *field {
                 // The timestamp types have Kafka's names.
@@ -136,7 +146,10 @@ impl Fields {
                 }
                 "partition" => out.extend(format!("Partition:{}", record.partition.partition).bytes()),
                 "offset" => out.extend(format!("Offset:{}", record.offset).bytes()),
-                "delivery" => out.extend(b"Delivery:NOT_PRESENT"),
+                "delivery" => match delivery_count {
+                    Some(count) => out.extend(format!("Delivery:{count}").bytes()),
+                    None => out.extend(b"Delivery:NOT_PRESENT"),
+                },
                 "epoch" => out.extend(b"Epoch:NOT_PRESENT"),
                 "headers" => self.write_headers(record, out)?,
                 "key" => self.write_bytes(self.key, record.key.as_deref(), out)?,
@@ -201,7 +214,7 @@ mod tests {
             ],
         };
         let mut out = Vec::new();
-        Fields::new(&properties.collect(), false).unwrap().write(&record, &mut out).unwrap();
+        Fields::new(&properties.collect(), false).unwrap().write(&record, None, &mut out).unwrap();
         String::from_utf8(out).unwrap()
     }
 

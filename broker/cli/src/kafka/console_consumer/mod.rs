@@ -1,14 +1,15 @@
-//! `kafka-console-consumer`: prints records.
+//! `kafka-console-consumer`: prints records. `kafka-console-share-consumer` has the same formatters.
 
 mod coordinator_records;
 mod deserializer;
 mod formatter;
+pub(super) mod share;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser};
-use millrace_client::{Consumer, ConsumerConfig, TopicFilter, TopicPartition, TopicScope};
+use millrace_client::{Client, Consumer, ConsumerConfig, TopicFilter, TopicPartition, TopicScope};
 use regex::Regex;
 
 use super::{ClientArgs, check_connection, report, topic_pattern};
@@ -125,7 +126,7 @@ pub(super) async fn run(args: ConsoleConsumerArgs, io: &mut Io) -> Result<(), Fa
     let mut consumer = Consumer::new(ConsumerConfig::from_properties(args.properties()?)?).await?;
     subscribe(&mut consumer, &args)?;
     check_connection(consumer.client(), io).await?;
-    warn_if_missing(&consumer, args.source.topic.as_deref(), io).await;
+    warn_if_missing(consumer.client(), args.source.topic.as_deref(), io).await;
     let mut count = 0;
     let result = print_records(&mut consumer, &args, &formatter, &mut count, io).await;
     // Kafka's tool does not report errors of the last commit either.
@@ -138,10 +139,10 @@ pub(super) async fn run(args: ConsoleConsumerArgs, io: &mut Io) -> Result<(), Fa
 }
 
 /// Prints a warning if the topic does not exist. The consumer waits for it.
-async fn warn_if_missing(consumer: &Consumer, topic: Option<&str>, io: &mut Io) {
+async fn warn_if_missing(client: &Client, topic: Option<&str>, io: &mut Io) {
     let Some(topic) = topic else { return };
     let scope = TopicScope::Named(vec![topic.to_owned()]);
-    if let Ok(cluster) = consumer.client().metadata(scope).await
+    if let Ok(cluster) = client.metadata(scope).await
         && cluster.topic(topic).is_none()
     {
         io.error_line(format!("warning: there is no topic '{topic}' yet; waiting for it"));
@@ -192,7 +193,7 @@ async fn print_records(
         for (at, record) in records.iter().enumerate() {
             *count += 1;
             let mut line = Vec::new();
-            let written = formatter.write(record, &mut line);
+            let written = formatter.write(record, None, &mut line);
             io.print(&line);
             if let Err(message) = written {
                 let failure = Failure::new(format!("{}@{}: {message}", record.partition, record.offset));

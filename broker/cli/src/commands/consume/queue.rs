@@ -1,0 +1,150 @@
+//! `millrace consume --queue`, with functions for `kafka-console-share-consumer`. A record is acknowledged only after
+//! it was written to standard output.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use millrace_client::{
+    AcknowledgeType, OffsetSpec, ShareConsumer, ShareConsumerConfig, ShareRecord, TopicPartition,
+};
+
+use super::format::Printer;
+use super::{CLOSE_TIMEOUT, ConsumeArgs, POLL_TIMEOUT};
+use crate::commands::failure::Failure;
+use crate::commands::groups::share::share_offsets;
+use crate::commands::position::selected_partitions;
+use crate::commands::screen::Screen;
+use crate::commands::session::Session;
+use crate::commands::units;
+use crate::io::{STOP_TIMEOUT, Signals};
+use crate::properties::Properties;
+
+pub(super) async fn run(
+    session: &Session,
+    group: &str,
+    args: &ConsumeArgs,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    if args.from.is_some() {
+        let topic = args.topics.first().map_or("TOPIC", |selection| &selection.topic);
+        return Err(Failure::usage("with --queue, the group decides where to start")
+            .hint(format!("use `millrace groups reset {group} --queue --topic {topic} --to earliest`")));
+    }
+    if args.topics.iter().any(|topic| topic.partitions.is_some()) {
+        return Err(Failure::usage(
+            "--queue cannot be combined with a choice of partitions: the group assigns them",
+        ));
+    }
+    // Fails for unknown topics.
+    let partitions = selected_partitions(session, &args.topics).await?;
+    let mut ends = None;
+    if args.until_end {
+        let found = session.offsets(&partitions, OffsetSpec::Latest).await?;
+        // The end of a partition without a leader is unknown, so all its records must be finished.
+        let end = |partition: &TopicPartition| {
+            (partition.clone(), found.get(partition).copied().unwrap_or(i64::MAX))
+        };
+        ends = Some(partitions.iter().map(end).collect());
+    }
+    let config = config(session.properties(&[("group.id", group.to_owned())]))?;
+    let mut consumer =
+        ShareConsumer::new(config, args.topics.iter().map(|selection| selection.topic.clone()))?;
+    let printed = print_records(session, group, &mut consumer, args, ends, screen).await;
+    close(consumer, printed).await
+}
+
+async fn print_records(
+    session: &Session,
+    group: &str,
+    consumer: &mut ShareConsumer,
+    args: &ConsumeArgs,
+    ends: Option<BTreeMap<TopicPartition, i64>>,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let printer = Printer::new(args.format.clone(), args.verbose, screen);
+    let kind = acknowledge_type(args.release, args.reject);
+    let mut signals = screen.io().signals();
+    let (mut remaining, mut result) = (args.count.unwrap_or(usize::MAX), Ok(()));
+    while remaining > 0 {
+        let records = poll(consumer, POLL_TIMEOUT, remaining, &mut signals).await?;
+        records.iter().for_each(|it| printer.print(&it.record, Some(it.delivery_count), screen));
+        screen.io().flush();
+        if screen.io().is_broken() {
+            break;
+        }
+        remaining -= records.len();
+        if let Err(failure) = acknowledge(consumer, records.iter().map(|it| (it, kind)).collect()).await {
+            screen.warn(failure.message);
+            result = Err(Failure::new("some records were not acknowledged"));
+        }
+        if let Some(ends) = &ends
+            && has_reached_end(session, group, ends).await?
+        {
+            break;
+        }
+    }
+    result
+}
+
+/// Whether the group has finished all records before `ends`.
+async fn has_reached_end(
+    session: &Session,
+    group: &str,
+    ends: &BTreeMap<TopicPartition, i64>,
+) -> Result<bool, Failure> {
+    let offsets = match share_offsets(session, group).await {
+        Err(error) if error.is_retriable() => return Ok(false),
+        offsets => offsets?,
+    };
+    Ok(ends.iter().all(|(partition, end)| {
+        matches!(offsets.get(partition), Some(Ok(it)) if it.lag == Some(0) || it.start_offset >= Some(*end))
+    }))
+}
+
+/// The settings of a consumer that acquires no more records than it asks for. Others would lose a delivery attempt when
+/// the command ends.
+pub(crate) fn config(mut properties: Properties) -> Result<ShareConsumerConfig, Failure> {
+    properties.entry("share.acquire.mode".to_owned()).or_insert_with(|| "record_limit".to_owned());
+    Ok(ShareConsumerConfig::from_properties(properties)?)
+}
+
+pub(crate) fn acknowledge_type(release: bool, reject: bool) -> AcknowledgeType {
+    match (release, reject) {
+        (true, _) => AcknowledgeType::Release,
+        (_, true) => AcknowledgeType::Reject,
+        _ => AcknowledgeType::Accept,
+    }
+}
+
+/// Polls for at most `limit` records. A signal becomes a silent [`Failure`].
+pub(crate) async fn poll(
+    consumer: &mut ShareConsumer,
+    timeout: Duration,
+    limit: usize,
+    signals: &mut Signals,
+) -> Result<Vec<ShareRecord>, Failure> {
+    tokio::select! {
+        biased;
+        status = signals.next() => Err(Failure::silent(status)),
+        records = consumer.poll_at_most(limit, timeout) => Ok(records?),
+    }
+}
+
+/// Fails with the number of records whose acknowledgement is not confirmed.
+pub(crate) async fn acknowledge(
+    consumer: &ShareConsumer,
+    records: Vec<(&ShareRecord, AcknowledgeType)>,
+) -> Result<(), Failure> {
+    let errors: Vec<_> = consumer.acknowledge(records).await.into_iter().filter_map(Result::err).collect();
+    let Some(error) = errors.first() else { return Ok(()) };
+    let count = units::plural(errors.len() as i64, "record");
+    Err(Failure::new(format!("{count} may be delivered again, because the acknowledgement failed: {error}")))
+}
+
+/// Leaves the group after a command has ended with `result`.
+pub(crate) async fn close(consumer: ShareConsumer, result: Result<(), Failure>) -> Result<(), Failure> {
+    let is_interrupted = result.as_ref().is_err_and(|failure| failure.message.is_empty());
+    // No record depends on it: the coordinator also removes the member when its session expires.
+    let _left = consumer.close(if is_interrupted { STOP_TIMEOUT } else { CLOSE_TIMEOUT }).await;
+    result
+}

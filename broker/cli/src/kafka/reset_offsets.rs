@@ -1,0 +1,203 @@
+//! `--reset-offsets` of `kafka-consumer-groups` and `kafka-share-groups`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use jiff::Timestamp;
+use millrace_client::TopicPartition;
+
+use super::offsets_csv;
+use crate::commands::failure::Failure;
+use crate::commands::groups::reset::{self, GroupKind, Offsets};
+use crate::commands::position::{Position, Selection};
+use crate::commands::session::Session;
+use crate::commands::table::{Cell, Table, left};
+use crate::commands::units;
+use crate::io::Io;
+
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+pub(super) struct Groups {
+    /// Name of a group; can be repeated
+    #[arg(long, conflicts_with = "list")]
+    pub(super) group: Vec<String>,
+    /// All groups
+    #[arg(long)]
+    pub(super) all_groups: bool,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct ResetOptions {
+    /// Topic, or some of its partitions such as orders:0,1; can be repeated
+    #[arg(long = "topic", value_name = "TOPIC[:0,1]", conflicts_with_all = ["list", "describe", "delete"])]
+    pub(super) topics: Vec<Selection>,
+    /// All topics that the group has offsets for
+    #[arg(long, conflicts_with = "topics")]
+    all_topics: bool,
+    #[command(flatten)]
+    target: Target,
+    /// Show the new offsets without applying them
+    #[arg(long, conflicts_with = "execute")]
+    pub(super) dry_run: bool,
+    /// Apply the new offsets
+    #[arg(long)]
+    pub(super) execute: bool,
+    /// Print the new offsets as CSV for --from-file
+    #[arg(long)]
+    export: bool,
+}
+
+impl ResetOptions {
+    pub(super) fn check_topics(&self) -> Result<(), Failure> {
+        if self.topics.is_empty() && !self.all_topics && self.target.from_file.is_none() {
+            return Err(Failure::usage("--reset-offsets needs --topic or --all-topics"));
+        }
+        Ok(())
+    }
+}
+
+/// The new offsets for `--reset-offsets`.
+#[derive(Debug, Args)]
+#[group(multiple = false)]
+struct Target {
+    /// The first offset
+    #[arg(long)]
+    to_earliest: bool,
+    /// The end offset
+    #[arg(long)]
+    to_latest: bool,
+    /// The current offset
+    #[arg(long)]
+    to_current: bool,
+    /// This offset
+    #[arg(long, value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// The current offset, moved by N records (negative: backwards)
+    #[arg(long, value_name = "N", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+    /// The first record at or after a time such as 2026-01-31T12:00:00.000 (UTC)
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    to_datetime: Option<i64>,
+    /// The first record of the last period, such as P1D or PT2H30M
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
+    by_duration: Option<Duration>,
+    /// The offsets in a CSV file with the columns topic, partition, offset; for several groups with the
+    /// group in front
+    #[arg(long, value_name = "FILE")]
+    from_file: Option<PathBuf>,
+}
+
+fn parse_time(text: &str) -> Result<i64, String> {
+    let time = text.parse::<Timestamp>().or_else(|_| format!("{text}Z").parse());
+    time.map(Timestamp::as_millisecond).map_err(|_| "use a time such as 2026-01-31T12:00:00.000".to_owned())
+}
+
+/// Resets the offsets of `groups`, which `selection` names.
+pub(super) async fn reset_offsets(
+    session: &Session,
+    kind: GroupKind,
+    args: &ResetOptions,
+    selection: &Groups,
+    groups: &[String],
+    io: &mut Io,
+) -> Result<(), Failure> {
+    if !args.dry_run && !args.execute {
+        io.error_line("warning: this is a dry run; use --execute to apply the offsets");
+    }
+    // Nothing is committed until the offsets of all groups are known.
+    let mut plan = BTreeMap::new();
+    if let Some(path) = &args.target.from_file {
+        if !args.topics.is_empty() {
+            io.error_line("warning: --topic has no effect with --from-file");
+        }
+        plan = offsets_csv::read(session, path, groups, selection.all_groups, io).await?;
+    } else {
+        for group in groups {
+            plan.insert(group.clone(), new_offsets(session, kind, args, group).await?);
+        }
+    }
+    for group in plan.keys() {
+        reset::check_members(session, kind, group).await?;
+    }
+    let mut rows = Vec::new();
+    for (done, (group, offsets)) in plan.iter().enumerate() {
+        rows.extend(offsets.iter().map(|(partition, offset)| (group, partition.clone(), *offset)));
+        if args.execute {
+            reset::commit(session, kind, group, offsets.clone()).await.map_err(|mut failure| {
+                if done > 0 {
+                    let reset = Vec::from_iter(plan.keys().take(done).map(String::as_str)).join(", ");
+                    failure.message = format!("group '{group}': {}; already reset: {reset}", failure.message);
+                }
+                failure
+            })?;
+        }
+    }
+    if args.export {
+        for (group, partition, offset) in rows {
+            let row =
+                offsets_csv::format_row((selection.group.len() != 1).then_some(group), &partition, offset);
+            // A file needs the exact names.
+            if io.is_terminal { io.line(row) } else { io.raw_line(row) }
+        }
+        return Ok(());
+    }
+    let columns = [
+        left("GROUP", |(group, ..): &(&String, TopicPartition, i64)| Cell::from(group)),
+        left("TOPIC", |(_, partition, _)| Cell::from(&partition.topic)),
+        left("PARTITION", |(_, partition, _)| partition.partition.into()),
+        left("NEW-OFFSET", |(.., offset)| Cell::from(offset)),
+    ];
+    io.print(format!("\n{}", Table::new(&rows, &columns).render(false)));
+    Ok(())
+}
+
+async fn new_offsets(
+    session: &Session,
+    kind: GroupKind,
+    args: &ResetOptions,
+    group: &str,
+) -> Result<Offsets, Failure> {
+    let committed = reset::committed(session, kind, group).await?;
+    let target = &args.target;
+    let partitions = reset::partitions(session, &args.topics, &committed).await?;
+    let position = if let Some(by) = target.shift_by {
+        return reset::shifted(session, &partitions, &committed, by).await;
+    } else if let Some(offset) = target.to_offset {
+        Position::Offset(offset)
+    } else if let Some(ms) = target.to_datetime {
+        Position::Time(ms)
+    } else if let Some(duration) = target.by_duration {
+        Position::Time(units::now_ms() - duration.as_millis() as i64)
+    } else if target.to_earliest {
+        Position::Earliest
+    } else {
+        Position::Latest
+    };
+    let mut offsets = position.offsets(session, &partitions).await?;
+    if kind == GroupKind::Share
+        && let Some(partition) = partitions.iter().find(|partition| !offsets.contains_key(*partition))
+    {
+        return Err(Failure::new(format!("the leader of {partition} is not available")));
+    }
+    if target.to_current {
+        // Partitions without a committed offset keep the end offset.
+        offsets.iter_mut().for_each(|(partition, offset)| {
+            *offset = committed.get(partition).copied().unwrap_or(*offset);
+        });
+    }
+    Ok(offsets)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_without_an_offset_are_utc() {
+        assert_eq!(parse_time("2026-01-31T12:00:00.000"), Ok(1_769_860_800_000));
+        assert_eq!(parse_time("2026-01-31T12:00:00.000+01:00"), Ok(1_769_857_200_000));
+        assert!(parse_time("yesterday").is_err());
+    }
+}
