@@ -202,7 +202,7 @@ fn beat(group: &str, member: &str, member_epoch: i32) -> Request {
     Request { group_id: group.to_owned(), member_id: member.to_owned(), member_epoch, ..Default::default() }
 }
 
-fn joining(group: &str, member: &str) -> Request {
+pub(super) fn joining(group: &str, member: &str) -> Request {
     Request {
         rebalance_timeout_ms: 60_000,
         subscribed_topic_names: Some(vec![PRESENT.to_owned()]),
@@ -224,7 +224,7 @@ fn poll(connection: &mut Connection, request: &Request, is_done: impl Fn(&Respon
     until("the assignment is computed", || Some(send(connection, request)).filter(&is_done))
 }
 
-fn script(connection: &mut Connection, requests: impl IntoIterator<Item = Request>) -> String {
+pub(super) fn script(connection: &mut Connection, requests: impl IntoIterator<Item = Request>) -> String {
     requests.into_iter().map(|request| format(&send(connection, &request))).collect::<Vec<_>>().join(" | ")
 }
 
@@ -243,7 +243,7 @@ fn format(response: &Response) -> String {
     format!("epoch {}, every {} ms, {assigned:?}", response.member_epoch, response.heartbeat_interval_ms)
 }
 
-fn describe(connection: &mut Connection, group: &str) -> String {
+pub(super) fn describe(connection: &mut Connection, group: &str) -> String {
     let request = ConsumerGroupDescribeRequest { group_ids: vec![group.to_owned()], ..Default::default() };
     let mut group = ready(connection, &request, 1, |response| response.groups[0].error_code).groups.remove(0);
     if group.error_code.is_err() {
@@ -266,7 +266,7 @@ fn describe(connection: &mut Connection, group: &str) -> String {
     format!("{} {epochs:?} {} {:?}", group.group_state, group.assignor_name, members.collect::<Vec<_>>())
 }
 
-fn commit(
+pub(super) fn commit(
     connection: &mut Connection,
     group: &str,
     member: &str,

@@ -1,7 +1,9 @@
 //! Compares Millrace's responses, mostly to invalid requests, with those of Apache Kafka.
 //!
 //! `expected.txt` contains Kafka's response to each case. To update it, run `MILLRACE_BLESS=1 cargo test -p
-//! millrace-tests kafka_gives`. Intended differences have no case: strings that are not UTF-8 (Kafka replaces
+//! millrace-tests kafka_gives`. `MILLRACE_CASES` selects cases by the start of their names.
+//!
+//! Intended differences have no case: strings that are not UTF-8 (Kafka replaces
 //! the invalid bytes, Millrace closes the connection), null records (Kafka never responds), undefined
 //! codecs, configuration operations and byte counts (Kafka responds with UNKNOWN_SERVER_ERROR), and a batch that an
 //! idempotent producer repeats after more than four others (Kafka responds with OUT_OF_ORDER_SEQUENCE_NUMBER).
@@ -23,11 +25,14 @@ mod fetches;
 mod groups;
 mod idempotence;
 mod long;
+mod newest;
 mod produces;
 mod protocol;
 mod quorum;
 mod quotas;
 mod rebalances;
+mod share_fetches;
+mod share_groups;
 mod topics;
 mod transactions;
 
@@ -41,7 +46,7 @@ const PRESENT_RECORDS: i64 = 10;
 /// A broker that sends nothing for this time will not respond.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Parts of Kafka's error messages for which Millrace has the text of Kafka 4.1. It cannot cordon directories.
+/// Parts of Kafka's error messages for which Millrace has the text of Kafka 4.1.
 const OLDER_TEXTS: [(&str, &str); 2] = [
     (" or some brokers have all their log directories cordoned", ""),
     ("dynamically: [log.dirs]", "dynamically: Set(log.dirs)"),
@@ -63,8 +68,15 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         disabled::CASES,
         quotas::CASES,
         transactions::CASES,
+        share_groups::CASES,
+        share_fetches::CASES,
+        newest::CASES,
     ];
-    tables.into_iter().flatten()
+    tables.into_iter().flatten().filter(|(name, _)| is_selected(name))
+}
+
+fn is_selected(name: &str) -> bool {
+    std::env::var("MILLRACE_CASES").ok().is_none_or(|prefix| name.starts_with(&prefix))
 }
 
 /// Runs all cases against a broker; returns the responses by case name.
@@ -120,7 +132,7 @@ fn compare(responses: &BTreeMap<&str, String>) {
             None => writeln!(differences, "{name}\n  is not in expected.txt: {response}").unwrap(),
         }
     }
-    for name in expected.keys() {
+    for name in expected.keys().filter(|name| is_selected(name)) {
         writeln!(differences, "{name}\n  has no case, but is in expected.txt").unwrap();
     }
     assert!(differences.is_empty(), "\n{differences}");
@@ -141,8 +153,10 @@ fn kafka_gives_the_expected_responses() {
     };
     let responses = run_all(kafka.address);
     if std::env::var_os("MILLRACE_BLESS").is_some() {
-        let lines: String =
-            responses.iter().map(|(name, response)| format!("{name} => {response}\n")).collect();
+        let mut all = expected();
+        all.retain(|name, _| !is_selected(name));
+        all.extend(responses.iter().map(|(name, response)| ((*name).to_owned(), response.clone())));
+        let lines: String = all.iter().map(|(name, response)| format!("{name} => {response}\n")).collect();
         std::fs::write(expected_file(), lines).unwrap();
     }
     compare(&responses);
