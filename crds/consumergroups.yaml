@@ -39,6 +39,10 @@ spec:
     - jsonPath: .status.conditions[?(@.type=="Ready")].reason
       name: Reason
       type: string
+    - jsonPath: .spec.type
+      name: Type
+      priority: 1
+      type: string
     - jsonPath: .status.assignor
       name: Assignor
       priority: 1
@@ -49,7 +53,7 @@ spec:
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A consumer group of a BrokerCluster. Kafka creates the group when its first member joins. The operator monitors its lag, and can reset its offsets and scale the Deployment of its members.
+        description: A consumer group or share group of a BrokerCluster. The operator monitors its lag, and can set its configs, reset its offsets and scale the Deployment of its members.
         properties:
           spec:
             description: The expected group.
@@ -63,7 +67,7 @@ spec:
                     minimum: 1
                     type: integer
                   maxReplicas:
-                    description: Maximum number of members. There are never more than partitions, because further members would be idle.
+                    description: Maximum number of members. There are never more than partitions, because further members would be idle. A share group has at most the brokers' group.share.max.size instead, by default 200.
                     format: int32
                     maximum: 10000
                     minimum: 1
@@ -124,8 +128,21 @@ spec:
                 x-kubernetes-validations:
                 - message: clusterRef cannot change; create a new ConsumerGroup instead
                   rule: self == oldSelf
+              config:
+                additionalProperties:
+                  nullable: true
+                  x-kubernetes-preserve-unknown-fields: true
+                description: Group configs by Kafka's names, such as share.auto.offset.reset or consumer.session.timeout.ms. The operator sets a config back when another client changes it. A config that is removed here returns to the broker's default. Other configs, and those with the value null, are left alone.
+                maxProperties: 256
+                type: object
+              deadLetterTopic:
+                description: 'Topic that receives a copy of each record that a member of a share group rejects, or that reaches share.delivery.count.limit (default: such records are skipped). By default, its name must start with "dlq.". It needs the topic config errors.deadletterqueue.group.enable: true.'
+                maxLength: 249
+                minLength: 1
+                pattern: ^[a-zA-Z0-9._-]+$
+                type: string
               deletionPolicy:
-                description: 'Policy for the group when this resource is deleted: Retain keeps its committed offsets, Delete deletes the group as soon as it has no members (default: Retain).'
+                description: 'Policy for the group when this resource is deleted: Retain keeps its offsets and configs, Delete deletes the group with both as soon as it has no members (default: Retain).'
                 enum:
                 - Delete
                 - Retain
@@ -153,7 +170,7 @@ spec:
                 - message: at least one of records and seconds is required
                   rule: has(self.records) || has(self.seconds)
               offsetReset:
-                description: Reset of the committed offsets. It is applied once for each id, when the group has no members. Until then, the condition OffsetsReset contains the reason, and autoscaling adds no members.
+                description: Reset of the committed offsets, or of the start offsets of a share group. It is applied once for each id, when the group has no members. Until then, the condition OffsetsReset contains the reason, and autoscaling adds no members.
                 properties:
                   id:
                     description: 'Id of this reset. To reset the offsets again, set a new id. Remove offsetReset after it has completed: applied ids are kept only in the status, so a ConsumerGroup that is created again repeats the reset.'
@@ -211,9 +228,22 @@ spec:
                 maxItems: 256
                 type: array
                 x-kubernetes-list-type: set
+              type:
+                description: 'Type of the group (default: Consumer). Consumer: each partition has one member, with either group protocol. Share: a queue, whose members share partitions and acknowledge single records; needs topics. Cannot change.'
+                enum:
+                - Consumer
+                - Share
+                type: string
             required:
             - clusterRef
             type: object
+            x-kubernetes-validations:
+            - message: the type of the group cannot change; create a ConsumerGroup with another id instead
+              rule: (has(self.type) && self.type == 'Share') == (has(oldSelf.type) && oldSelf.type == 'Share')
+            - message: 'type: Share needs topics'
+              rule: '!has(self.type) || self.type != ''Share'' || (has(self.topics) && size(self.topics) > 0)'
+            - message: 'deadLetterTopic needs type: Share'
+              rule: '!has(self.deadLetterTopic) || (has(self.type) && self.type == ''Share'')'
           status:
             default:
               observedGeneration: -1
@@ -223,7 +253,7 @@ spec:
                 description: Assignment strategy of the members (partition.assignment.strategy), or with group.protocol=consumer the brokers' assignor (group.remote.assignor).
                 type: string
               conditions:
-                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. DeadLettersReady: the brokers can write to spec.deadLetterTopic. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -275,13 +305,18 @@ spec:
                 description: Id of the group in Kafka.
                 type: string
               lagRecords:
-                description: Approximate number of records between the committed offsets and the ends of the partitions; exact when it does not change. A partition in which only markers of transactions and aborted records follow has no lag. Exact values are in the metrics.
+                description: Approximate number of records between the committed offsets and the ends of the partitions; exact when it does not change. A partition in which only markers of transactions and aborted records follow has no lag. In a share group, the records that are not finished yet, including those that members work on. Exact values are in the metrics.
                 format: int64
                 type: integer
               lagSeconds:
                 description: Approximate age of the oldest unread record, in seconds; 0 if there is none.
                 format: int64
                 type: integer
+              managedConfig:
+                description: Names of the group configs that the operator has set.
+                items:
+                  type: string
+                type: array
               members:
                 description: Number of members.
                 format: int32

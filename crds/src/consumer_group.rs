@@ -1,10 +1,12 @@
 //! The resource `ConsumerGroup`.
 
+use std::collections::BTreeMap;
+
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterRef, Condition, DeletionPolicy};
+use crate::{ClusterRef, Condition, DeletionPolicy, Scalar};
 
 /// The expected group.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, CustomResource, KubeSchema)]
@@ -21,7 +23,7 @@ use crate::{ClusterRef, Condition, DeletionPolicy};
     status = "ConsumerGroupStatus",
     derive = "PartialEq",
     derive = "Default",
-    doc = "A consumer group of a BrokerCluster. Kafka creates the group when its first member joins. The operator monitors its lag, and can reset its offsets and scale the Deployment of its members.",
+    doc = "A consumer group or share group of a BrokerCluster. The operator monitors its lag, and can set its configs, reset its offsets and scale the Deployment of its members.",
     validation = Rule::new(
         "(has(self.spec.groupId) ? self.spec.groupId : self.metadata.name) == \
          (has(oldSelf.spec.groupId) ? oldSelf.spec.groupId : oldSelf.metadata.name)"
@@ -47,9 +49,18 @@ use crate::{ClusterRef, Condition, DeletionPolicy};
         type_ = "string",
         json_path = ".status.conditions[?(@.type==\"Ready\")].reason"
     ),
+    printcolumn(name = "Type", type_ = "string", json_path = ".spec.type", priority = 1),
     printcolumn(name = "Assignor", type_ = "string", json_path = ".status.assignor", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
 )]
+#[x_kube(validation = Rule::new(
+    "(has(self.type) && self.type == 'Share') == (has(oldSelf.type) && oldSelf.type == 'Share')"
+).message("the type of the group cannot change; create a ConsumerGroup with another id instead"))]
+#[x_kube(validation = Rule::new(
+    "!has(self.type) || self.type != 'Share' || (has(self.topics) && size(self.topics) > 0)"
+).message("type: Share needs topics"))]
+#[x_kube(validation = Rule::new("!has(self.deadLetterTopic) || (has(self.type) && self.type == 'Share')")
+    .message("deadLetterTopic needs type: Share"))]
 pub struct ConsumerGroupSpec {
     /// BrokerCluster that the group belongs to. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
@@ -59,6 +70,11 @@ pub struct ConsumerGroupSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1000))]
     pub group_id: Option<String>,
+    /// Type of the group (default: Consumer). Consumer: each partition has one member, with either group
+    /// protocol. Share: a queue, whose members share partitions and acknowledge single records; needs topics.
+    /// Cannot change.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub type_: Option<GroupType>,
     /// Names of the topics that the group is expected to read (default: all topics for which it committed
     /// offsets). Only these topics count for the lag. If the members do not read all of them, the group is
     /// reported as not Ready.
@@ -66,21 +82,43 @@ pub struct ConsumerGroupSpec {
     #[schemars(length(max = 256), inner(length(min = 1, max = 249), regex(pattern = r"^[a-zA-Z0-9._-]+$")))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub topics: Option<Vec<String>>,
+    /// Group configs by Kafka's names, such as share.auto.offset.reset or consumer.session.timeout.ms. The
+    /// operator sets a config back when another client changes it. A config that is removed here returns to
+    /// the broker's default. Other configs, and those with the value null, are left alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "crate::schema::nullable_configs")]
+    pub config: Option<BTreeMap<String, Option<Scalar>>>,
+    /// Topic that receives a copy of each record that a member of a share group rejects, or that reaches
+    /// share.delivery.count.limit (default: such records are skipped). By default, its name must start with
+    /// "dlq.". It needs the topic config errors.deadletterqueue.group.enable: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 249), regex(pattern = r"^[a-zA-Z0-9._-]+$"))]
+    pub dead_letter_topic: Option<String>,
     /// Limits for the lag. If one is exceeded, the condition Lagging is True, and the operator emits an
     /// Event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag: Option<LagLimits>,
-    /// Reset of the committed offsets. It is applied once for each id, when the group has no members. Until
-    /// then, the condition OffsetsReset contains the reason, and autoscaling adds no members.
+    /// Reset of the committed offsets, or of the start offsets of a share group. It is applied once for each
+    /// id, when the group has no members. Until then, the condition OffsetsReset contains the reason, and autoscaling adds no members.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offset_reset: Option<OffsetReset>,
     /// Limits for scaling the Deployment of the group's members by lag (default: disabled).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscaling: Option<GroupAutoscaling>,
-    /// Policy for the group when this resource is deleted: Retain keeps its committed offsets, Delete
-    /// deletes the group as soon as it has no members (default: Retain).
+    /// Policy for the group when this resource is deleted: Retain keeps its offsets and configs, Delete
+    /// deletes the group with both as soon as it has no members (default: Retain).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deletion_policy: Option<DeletionPolicy>,
+}
+
+/// How the members of a group divide the records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(transform = crate::schema::without_description)]
+pub enum GroupType {
+    /// By partition.
+    Consumer,
+    /// By record (KIP-932).
+    Share,
 }
 
 /// How far a group may be behind.
@@ -166,7 +204,7 @@ pub struct GroupAutoscaling {
     #[schemars(range(min = 0, max = 10_000))]
     pub min_replicas: Option<i32>,
     /// Maximum number of members. There are never more than partitions, because further members would be
-    /// idle.
+    /// idle. A share group has at most the brokers' group.share.max.size instead, by default 200.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_replicas: i32,
     /// Records of lag for each member.
@@ -221,6 +259,7 @@ pub struct ConsumerGroupStatus {
     pub assignor: Option<String>,
     /// Approximate number of records between the committed offsets and the ends of the partitions; exact
     /// when it does not change. A partition in which only markers of transactions and aborted records follow has no lag.
+    /// In a share group, the records that are not finished yet, including those that members work on.
     /// Exact values are in the metrics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_records: Option<i64>,
@@ -230,6 +269,9 @@ pub struct ConsumerGroupStatus {
     /// Partition with the largest lag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worst_partition: Option<WorstPartition>,
+    /// Names of the group configs that the operator has set.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub managed_config: Vec<String>,
     /// Last reset of offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub offset_reset: Option<OffsetResetStatus>,
@@ -241,6 +283,7 @@ pub struct ConsumerGroupStatus {
     pub desired_replicas: Option<i32>,
     /// Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds
     /// spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader.
+    /// DeadLettersReady: the brokers can write to spec.deadLetterTopic.
     /// OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops
     /// the operator for this resource.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -27,9 +27,9 @@ pub use broker_cluster::{
 pub use cluster_ref::ClusterRef;
 pub use condition::{Condition, ConditionStatus};
 pub use consumer_group::{
-    ConsumerGroup, ConsumerGroupSpec, ConsumerGroupStatus, GroupAutoscaling, LagLimits, OffsetPosition,
-    OffsetReset, OffsetResetHistory, OffsetResetStart, OffsetResetStatus, OffsetTarget, ScaleTarget,
-    ScaleTargetKind, WorstPartition,
+    ConsumerGroup, ConsumerGroupSpec, ConsumerGroupStatus, GroupAutoscaling, GroupType, LagLimits,
+    OffsetPosition, OffsetReset, OffsetResetHistory, OffsetResetStart, OffsetResetStatus, OffsetTarget,
+    ScaleTarget, ScaleTargetKind, WorstPartition,
 };
 pub use container::*;
 pub use listener::*;

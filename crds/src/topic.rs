@@ -136,7 +136,8 @@ pub struct TopicAutoscaling {
     #[schemars(range(min = 1))]
     pub bytes_in_per_partition: Option<i64>,
     /// Records of lag for each partition before partitions are added. The lag is that of the group that is
-    /// furthest behind in the topic, among groups with members and a ConsumerGroup resource.
+    /// furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do
+    /// not count, because they need no more partitions to grow.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub lag_per_partition: Option<i64>,

@@ -12,13 +12,15 @@ use std::time::Duration;
 use k8s_openapi::jiff::Timestamp;
 use millrace_client::ClientError;
 use millrace_crds::{ConditionStatus, ConsumerGroupStatus, PAUSE_ANNOTATION, TopicOrigin, TopicStatus};
+use millrace_metadata::config::DEAD_LETTER_ENABLE;
 
 use crate::check::{Checker, Finding, Resource, is_ours, notes, partition_limit_error};
 use crate::conditions::{LAGGING, READY};
 use crate::consumer_group::reset::{self, ResetState, target_offsets};
-use crate::consumer_group::{self, ValidatedGroup};
+use crate::consumer_group::status::unmanageable;
+use crate::consumer_group::{self, ValidatedGroup, config, initialize};
 use crate::entity::EntityResource;
-use crate::kafka::groups::{GroupObservation, commit};
+use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::manifests;
 use crate::problem::Problem;
@@ -224,31 +226,70 @@ impl Applier<'_> {
         Ok(row(is_ready, &ready.reason, detail))
     }
 
+    /// Sets the configs of a group, and the missing start offsets of a share group. Returns whether there are changes, and
+    /// the problem if the brokers reject them.
+    async fn prepare_group(
+        &self,
+        group: &ValidatedGroup,
+        observation: &mut Arc<GroupObservation>,
+    ) -> Result<(bool, Option<Problem>), ClientError> {
+        // Without Kubernetes, it is unknown which configs earlier manifests have set.
+        let changes = config::changes(group, &[], &observation.configs);
+        let mut problem = None;
+        if !changes.is_empty() {
+            (self.show)(&diff::group_configs(&group.id, &changes, self.color));
+            problem = config::apply(self.monitor, group, &changes, observation, self.dry_run).await?;
+        }
+        if problem.is_some() || !initialize::is_due(observation) {
+            return Ok((!changes.is_empty(), problem));
+        }
+        let offsets = initialize::start_offsets(self.monitor, group, observation).await?;
+        (self.show)(&diff::offsets(&group.id, observation, &offsets, self.color));
+        if !self.dry_run {
+            problem = initialize::apply(self.monitor, group, &offsets, observation).await?;
+        }
+        Ok((true, problem))
+    }
+
     async fn apply_group(&self, group: &ValidatedGroup, set: &ResourceSet) -> Result<Row, ClientError> {
         let mut observation = self.monitor.group(group.query(), true).await?;
-        if self.dry_run {
-            // Topics that would be created.
-            let is_planned = |name: &String| set.topics.iter().any(|topic| topic.name == *name);
-            Arc::make_mut(&mut observation).missing_topics.retain(|missing| !is_planned(missing));
+        if let Some(Problem { reason, message }) = unmanageable(group, &observation) {
+            let (name, reason) = (group.id.clone(), reason.to_owned());
+            return Ok(Row {
+                kind: "group",
+                name,
+                is_ready: false,
+                reason,
+                detail: message,
+                would_change: false,
+            });
         }
+        if self.dry_run {
+            assume_topics(Arc::make_mut(&mut observation), group, &set.topics);
+        }
+        let (mut has_changes, problem) = self.prepare_group(group, &mut observation).await?;
         let state = |observation: &GroupObservation| {
             group
                 .reset
                 .as_ref()
                 .map(|reset| reset::state(reset, &ConsumerGroupStatus::default(), observation))
         };
-        let (mut reset, mut would_change) = (state(&observation), false);
+        let mut reset = state(&observation);
         if let (Some(spec), Some(ResetState::Ready(partitions))) = (&group.reset, &reset)
             && self.reset_offsets
         {
-            would_change = self.dry_run;
+            has_changes = true;
             let admin = self.monitor.admin();
             let offsets = target_offsets(admin, spec, partitions, &observation).await?;
             (self.show)(&diff::offsets(&group.id, &observation, &offsets, self.color));
             if !self.dry_run {
-                commit(admin, &group.id, &offsets, &reset::metadata(&spec.id)).await?;
+                reset::apply(admin, group, spec, &offsets).await?;
                 observation = self.monitor.group(group.query(), true).await?;
-                reset = state(&observation);
+                reset = if group.is_share {
+                    Some(ResetState::Committed(offsets.len()))
+                } else {
+                    state(&observation)
+                };
             }
         }
         let input = consumer_group::status::StatusInput {
@@ -258,7 +299,7 @@ impl Applier<'_> {
             is_lag_constant: true,
             reset: reset.as_ref(),
             desired_replicas: None,
-            problem: None,
+            problem: problem.as_ref(),
         };
         let status =
             consumer_group::status::status(&ConsumerGroupStatus::default(), &input, Timestamp::now());
@@ -273,7 +314,8 @@ impl Applier<'_> {
             if condition.type_ == READY || !is_good {
                 reasons.push(condition.reason.as_str());
             }
-            if !is_good {
+            // Ready repeats the message about dead letters.
+            if !is_good && !detail.contains(&condition.message) {
                 let _ = write!(detail, "; {}", condition.message);
             }
         }
@@ -289,8 +331,22 @@ impl Applier<'_> {
             is_ready: status.conditions[0].status == ConditionStatus::True,
             reason: reasons.join(","),
             detail,
-            would_change,
+            would_change: self.dry_run && has_changes,
         })
+    }
+}
+
+/// Changes the observation of a dry run as if these topics had been applied.
+fn assume_topics(observation: &mut GroupObservation, group: &ValidatedGroup, topics: &[ValidatedTopic]) {
+    let planned = |name: &String| topics.iter().find(|topic| topic.name == *name);
+    observation.missing_topics.retain(|missing| planned(missing).is_none());
+    if let Some(state) = observation.share.as_mut().and_then(|share| share.dead_letters.as_mut())
+        && matches!(state, DeadLetterTopic::NotFound | DeadLetterTopic::NotEnabled)
+        && let Some(topic) = group.dead_letter_topic.as_ref().and_then(planned)
+    {
+        let value = topic.configs.get(DEAD_LETTER_ENABLE).and_then(Option::as_ref);
+        let is_enabled = value.is_some_and(|value| value.eq_ignore_ascii_case("true"));
+        *state = if is_enabled { DeadLetterTopic::Ready } else { DeadLetterTopic::NotEnabled };
     }
 }
 

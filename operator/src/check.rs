@@ -9,7 +9,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::core::cel::{CompiledSchema, Validator as CelValidator, compile_schema};
 use millrace_crds::{API_VERSION, BrokerCluster, ConsumerGroup, Topic, User};
 use millrace_metadata::config::{
-    BrokerKey, ConfigError, ConfigMap, classify_broker_key, is_disabled, validate_topic_configs,
+    BrokerKey, ConfigError, ConfigMap, GroupKey, classify_broker_key, group_def, is_disabled,
+    validate_topic_configs,
 };
 use millrace_metadata::controller::PARTITIONS_PER_REQUEST_MAX;
 use serde_json::{Map, Value, json};
@@ -217,12 +218,16 @@ pub fn partition_limit_error(added: usize) -> Option<String> {
     })
 }
 
-/// Topic and broker configs that Millrace rejects: misspelled names, invalid values and contradictions.
+/// Topic, group and broker configs that Millrace rejects: misspelled names, invalid values and contradictions.
 pub fn invalid_configs(manifests: &[Manifest]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for manifest in manifests.iter().filter(|manifest| is_ours(manifest)) {
         let errors = match Resource::parse(manifest) {
             Ok(Resource::Topic(topic)) => topic.validate().map(|topic| topic_config_errors(topic.configs)),
+            Ok(Resource::Group(group)) => group.validate().map(|group| {
+                let configs = group.configs.iter();
+                configs.filter_map(|(name, value)| group_config_error(name, value.as_ref()?)).collect()
+            }),
             Ok(Resource::Cluster(cluster)) => {
                 let configs = cluster.spec.config.iter().flatten();
                 Ok(configs
@@ -244,6 +249,16 @@ fn topic_config_errors(configs: BTreeMap<String, Option<String>>) -> Vec<ConfigE
     let each = configs.iter().map(|(name, value)| ConfigMap::unit(name.clone(), value.clone()));
     let errors: Vec<ConfigError> = each.filter_map(|config| validate_topic_configs(&config).err()).collect();
     if errors.is_empty() { validate_topic_configs(&configs).err().into_iter().collect() } else { errors }
+}
+
+/// The limits of numbers are not checked, because they are configs of the brokers.
+fn group_config_error(name: &str, value: &str) -> Option<ConfigError> {
+    if let Some(def) = group_def(name) {
+        return def.parse(value).err();
+    }
+    let is_number = value.trim().parse::<i32>().is_ok();
+    let invalid = || (!is_number).then(|| format!("{name} must be a whole number, not {value:?}"));
+    GroupKey::find(name).err().or_else(invalid).map(ConfigError::Conflict)
 }
 
 fn broker_config_error(name: &str, value: &str) -> Option<ConfigError> {
@@ -349,7 +364,7 @@ fn json_schema(schema: &Value) -> Value {
     Value::Object(converted)
 }
 
-/// Like the API server, removes fields that are null, except in a topic's config.
+/// Like the API server, removes fields that are null, except in a config.
 fn without_nulls(value: &Value) -> Value {
     match value {
         Value::Object(fields) => {

@@ -14,6 +14,7 @@ pub const PAUSED: &str = "Paused";
 pub const PROGRESSING: &str = "Progressing";
 pub const UPGRADING: &str = "Upgrading";
 pub const LAGGING: &str = "Lagging";
+pub const DEAD_LETTERS_READY: &str = "DeadLettersReady";
 pub const OFFSETS_RESET: &str = "OffsetsReset";
 pub const STORAGE_RESIZED: &str = "StorageResized";
 pub const PERSISTENT_STORAGE: &str = "PersistentStorage";

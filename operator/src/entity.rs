@@ -232,14 +232,33 @@ impl<C: Controller> Reconciler<'_, C> {
 impl<E: EntityResource> EntityReconciler<'_, E> {
     /// In a secured cluster of another namespace, a resource manages only what a User next to it may name.
     pub fn check_scope(&self, is_creator: bool) -> Result<(), Problem> {
-        let (entity, namespace) = (self.object.entity(), self.key.namespace.as_str());
-        let security = self.context.index.cluster(&entity.cluster).and_then(|cluster| cluster.security);
-        let Some(security) = security.filter(|_| namespace != entity.cluster.namespace) else {
+        self.check_name(E::ACL_KIND, &self.object.entity().name, is_creator)
+    }
+
+    /// Like [`Self::check_scope`], for topics that the resource refers to.
+    pub fn check_topics_in_scope<'t>(
+        &self,
+        mut topics: impl Iterator<Item = &'t String>,
+    ) -> Result<(), Problem> {
+        topics.try_for_each(|name| {
+            let topic = KafkaEntity { name: name.clone(), ..self.object.entity() };
+            self.check_name(
+                ResourceKind::TOPIC,
+                name,
+                self.context.index.has_created(&self.key.namespace, &topic),
+            )
+        })
+    }
+
+    fn check_name(&self, kind: ResourceKind, name: &str, is_creator: bool) -> Result<(), Problem> {
+        let (cluster, namespace) = (self.object.entity().cluster, self.key.namespace.as_str());
+        let security = self.context.index.cluster(&cluster).and_then(|cluster| cluster.security);
+        let Some(security) = security.filter(|_| namespace != cluster.namespace) else {
             return Ok(());
         };
         let (assigned, has_created) = (prefixes(&security), |_: &str| is_creator);
         let scope = Scope { namespace, prefixes: &assigned, has_created: &has_created };
-        let Some(reason) = scope.refusal_of_name(E::ACL_KIND, &entity.name, true) else { return Ok(()) };
+        let Some(reason) = scope.refusal_of_name(kind, name, true) else { return Ok(()) };
         Err(Problem::new(
             NOT_ALLOWED,
             format!("{reason}; the cluster assigns prefixes in spec.security.users"),

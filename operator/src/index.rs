@@ -271,7 +271,7 @@ impl ResourceIndex {
         self.users.enqueue(|user| user.cluster == *cluster);
     }
 
-    /// Notes whether a Topic has created its topic, and queues the Users whose rights may depend on that.
+    /// Notes whether a Topic has created its topic, and queues the Users and ConsumerGroups whose rights may depend on that.
     pub fn set_topic_creator(&self, topic: &ObjectKey, has_created: bool) {
         let mut creators = self.topic_creators.lock();
         let has_changed = if has_created { creators.insert(topic.clone()) } else { creators.remove(topic) };
@@ -279,16 +279,18 @@ impl ResourceIndex {
         if !has_changed {
             return;
         }
-        let users =
-            self.users.in_namespace(&topic.namespace, |user| user.cluster.namespace != topic.namespace);
-        if has_created {
-            self.user_queue.add(users);
-        } else if !users.is_empty() {
-            let queue = self.user_queue.clone();
-            tokio::spawn(async move {
-                tokio::time::sleep(REVOCATION_DELAY).await;
-                queue.add(users);
-            });
+        for claims in [&self.users, &self.groups] {
+            let affected =
+                claims.in_namespace(&topic.namespace, |it| it.cluster.namespace != topic.namespace);
+            if has_created {
+                claims.queue.add(affected);
+            } else if !affected.is_empty() {
+                let queue = claims.queue.clone();
+                tokio::spawn(async move {
+                    tokio::time::sleep(REVOCATION_DELAY).await;
+                    queue.add(affected);
+                });
+            }
         }
     }
 

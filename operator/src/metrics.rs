@@ -12,7 +12,7 @@ use prometheus::{
 };
 
 use crate::api::error::ReconcileError;
-use crate::kafka::groups::GroupObservation;
+use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
 use crate::kafka::monitor::{Health, TopicStats, now_ms};
 use crate::objects::ObjectState;
 use crate::resource::{ManagedResource, ObjectKey};
@@ -152,7 +152,7 @@ const TOPIC_SIZE: Gauge =
     ("millrace_topic_size_bytes", "Size on the disks of the partitions' leaders.", TOPIC);
 const TOPIC_LAG: Gauge = (
     "millrace_topic_lag_records",
-    "Largest lag of a ConsumerGroup with members in the topic, in records.",
+    "Largest lag of a ConsumerGroup with members in the topic, in records. Share groups do not count.",
     TOPIC,
 );
 const GROUP_MEMBERS: Gauge = ("millrace_consumer_group_members", "Members of the group.", GROUP);
@@ -160,7 +160,7 @@ const GROUP_RECORDS: Gauge =
     ("millrace_consumer_group_records_per_second", "Records read by the group per second.", GROUP);
 const GROUP_LAG: Gauge = (
     "millrace_consumer_group_lag_records",
-    "Records between the committed offsets and the ends of the partitions.",
+    "Records between the committed offsets and the ends of the partitions; unfinished records of a share group.",
     GROUP,
 );
 const GROUP_LAG_SECONDS: Gauge =
@@ -168,6 +168,11 @@ const GROUP_LAG_SECONDS: Gauge =
 const GROUP_LAGGING: Gauge = (
     "millrace_consumer_group_lagging",
     "1 if the group is further behind than its spec.maxLag; absent without maxLag.",
+    GROUP,
+);
+const GROUP_DEAD_LETTERS: Gauge = (
+    "millrace_consumer_group_dead_letters_ready",
+    "1 if the brokers can write to the spec.deadLetterTopic of a share group; absent without it.",
     GROUP,
 );
 const USER_CERTIFICATE_EXPIRY: Gauge = (
@@ -248,6 +253,12 @@ impl Gauges {
         self.set(GROUP_RECORDS, &labels, records_per_second)?;
         self.set(GROUP_LAG, &labels, group.lag_records().map(|lag| lag as f64))?;
         self.set(GROUP_LAG_SECONDS, &labels, group.lag_ms(now_ms()).map(|ms| ms as f64 / 1000.0))?;
+        let dead_letters = group.share.as_ref().and_then(|share| share.dead_letters.as_ref());
+        self.set(
+            GROUP_DEAD_LETTERS,
+            &labels,
+            dead_letters.map(|it| f64::from(*it == DeadLetterTopic::Ready)),
+        )?;
         self.set(GROUP_LAGGING, &labels, is_lagging.map(f64::from))
     }
 }

@@ -58,7 +58,7 @@ spec:
                     minimum: 1
                     type: integer
                   lagPerPartition:
-                    description: Records of lag for each partition before partitions are added. The lag is that of the group that is furthest behind in the topic, among groups with members and a ConsumerGroup resource.
+                    description: Records of lag for each partition before partitions are added. The lag is that of the group that is furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do not count, because they need no more partitions to grow.
                     format: int64
                     minimum: 1
                     type: integer

@@ -1,4 +1,4 @@
-//! Shows changes of topics and offsets as differences.
+//! Shows changes of topics, configs and offsets as differences.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,6 +7,7 @@ use millrace_client::TopicPartition;
 use owo_colors::OwoColorize;
 use similar::{ChangeTag, TextDiff};
 
+use crate::kafka::configs::ConfigChange;
 use crate::kafka::groups::GroupObservation;
 use crate::kafka::topics::TopicObservation;
 use crate::printable::printable;
@@ -59,6 +60,17 @@ pub(super) fn topic(
     render(&title, &before, &lines(partitions, replicas, &configs), color)
 }
 
+pub(super) fn group_configs(group: &str, changes: &[ConfigChange], color: bool) -> String {
+    let before = changes.iter().filter_map(|change| Some(line(&change.name, change.from.as_ref()?)));
+    let after = changes.iter().filter_map(|change| Some(line(&change.name, change.to.as_ref()?)));
+    render(
+        &format!("configs of group {group}"),
+        &before.collect::<String>(),
+        &after.collect::<String>(),
+        color,
+    )
+}
+
 pub(super) fn offsets(
     group: &str,
     current: &GroupObservation,
@@ -68,7 +80,8 @@ pub(super) fn offsets(
     let committed = |partition| current.positions.get(partition)?.committed;
     let before = new.keys().filter_map(|one| Some(line(one, committed(one)?)));
     let after = new.iter().map(|(partition, offset)| line(partition, offset));
-    let title = format!("committed offsets of group {group}");
+    let kind = if current.share.is_some() { "start" } else { "committed" };
+    let title = format!("{kind} offsets of group {group}");
     render(&title, &before.collect::<String>(), &after.collect::<String>(), color)
 }
 
@@ -100,7 +113,7 @@ mod tests {
     use millrace_client::NewTopic;
 
     use super::*;
-    use crate::kafka::configs::{Config, ConfigChange, ConfigType};
+    use crate::kafka::configs::{Config, ConfigType};
     use crate::kafka::topics::PartitionObservation;
 
     #[test]

@@ -111,24 +111,33 @@ pub async fn min_insync_replicas(
     Ok(MinInsyncReplicas { default, by_topic })
 }
 
-/// Sets `min.insync.replicas` of `__transaction_state`, which the brokers set only when they create the topic. Waits until each
-/// partition has that many replicas in sync, because transactions would stop otherwise.
+/// [`set_min_insync_replicas`] of `__transaction_state`.
 pub async fn set_transactions_min_insync_replicas(
     admin: &Admin,
     wanted: usize,
 ) -> Result<Option<ConfigChange>, ClientError> {
-    let names = || vec![TRANSACTIONS_TOPIC.to_owned()];
-    let configs = topics::configs(admin, names()).await.remove(TRANSACTIONS_TOPIC).transpose()?.flatten();
+    set_min_insync_replicas(admin, TRANSACTIONS_TOPIC, wanted).await
+}
+
+/// Sets `min.insync.replicas` of an internal topic, which the brokers set only when they create the topic. Waits until each
+/// partition has that many replicas in sync, because its coordinator would stop otherwise.
+pub async fn set_min_insync_replicas(
+    admin: &Admin,
+    name: &str,
+    wanted: usize,
+) -> Result<Option<ConfigChange>, ClientError> {
+    let names = || vec![name.to_owned()];
+    let configs = topics::configs(admin, names()).await.remove(name).transpose()?.flatten();
     let Some(mut configs) = configs else { return Ok(None) };
     let from = configs.remove(MIN_INSYNC_REPLICAS).and_then(|config| config.value);
     let change = ConfigChange { name: MIN_INSYNC_REPLICAS.to_owned(), from, to: Some(wanted.to_string()) };
     if change.from == change.to {
         return Ok(None);
     }
-    let topic = topics::describe(admin, names()).await?.remove(TRANSACTIONS_TOPIC).transpose()?.flatten();
+    let topic = topics::describe(admin, names()).await?.remove(name).transpose()?.flatten();
     if topic.is_none_or(|topic| topic.partitions.iter().any(|partition| partition.isr.len() < wanted)) {
         return Ok(None);
     }
-    topics::alter_configs(admin, TRANSACTIONS_TOPIC, vec![change.operation()], false).await?;
+    topics::alter_configs(admin, name, vec![change.operation()], false).await?;
     Ok(Some(change))
 }

@@ -11,14 +11,17 @@ use millrace_client::{Admin, BrokerNode, ClientError, ElectionType, Move, Reassi
 use millrace_crds::{Condition, ConditionStatus, REBALANCE_ANNOTATION, REBALANCE_STOP};
 
 use super::ValidatedCluster;
-use super::build::properties::{offsets_replicas, transactions_min_insync_replicas, transactions_replicas};
-use super::config::set_transactions_min_insync_replicas;
+use super::build::properties::{
+    offsets_replicas, share_state_min_insync_replicas, share_state_replicas,
+    transactions_min_insync_replicas, transactions_replicas,
+};
+use super::config::set_min_insync_replicas;
 use super::plan::replicas::Replicas;
 use super::reconcile::BrokerClusterController;
 use crate::api::error::ReconcileError;
 use crate::conditions::{REBALANCING, find, is_true};
 use crate::controller::Reconciler;
-use crate::kafka::cluster::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC, replica_sets};
+use crate::kafka::cluster::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, replica_sets};
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::kafka::topics::count;
 use state::State;
@@ -92,11 +95,7 @@ impl Reconciler<'_, BrokerClusterController> {
         let waiting = is_rebalancing
             .then(|| is_true(REBALANCING, "BrokersStarting", "waiting until all brokers are ready"));
         // Also before the brokers are ready, because a value that is too high blocks their restarts.
-        let has_transactions =
-            monitor.cluster().is_some_and(|it| it.replication.transactions_replicas.is_some());
-        if has_transactions && monitor.health() == Health::Reachable {
-            self.keep_transactions_min_insync_replicas(cluster, monitor).await;
-        }
+        self.keep_min_insync_replicas(cluster, monitor).await;
         let Some(observation) = monitor.cluster().filter(|_| is_ready) else { return Ok(waiting) };
         // The observation may still have removed brokers.
         let brokers = observation.brokers.iter().filter(|broker| broker.id < cluster.replicas);
@@ -108,6 +107,7 @@ impl Reconciler<'_, BrokerClusterController> {
         let internal = [
             (OFFSETS_TOPIC, replication.offsets_replicas, offsets_replicas(cluster)),
             (TRANSACTIONS_TOPIC, replication.transactions_replicas, transactions_replicas(cluster)),
+            (SHARE_STATE_TOPIC, replication.share_state_replicas, share_state_replicas(cluster)),
         ];
         let has_too_few = internal.iter().any(|(_, current, wanted)| current.is_some_and(|it| it < *wanted));
         if !is_rebalancing && !has_too_few {
@@ -171,21 +171,27 @@ impl Reconciler<'_, BrokerClusterController> {
         Ok(None)
     }
 
-    /// After an error, the status is written nevertheless.
-    async fn keep_transactions_min_insync_replicas(
-        &self,
-        cluster: &ValidatedCluster,
-        monitor: &ClusterMonitor,
-    ) {
-        let (admin, wanted) =
-            (monitor.admin().within(REQUEST_TIMEOUT), transactions_min_insync_replicas(cluster));
-        match set_transactions_min_insync_replicas(&admin, wanted).await {
-            Ok(Some(change)) => {
-                self.event("ConfigChanged", format!("topic {TRANSACTIONS_TOPIC}: {change}")).await
+    /// Of the internal topics. After an error, the status is written nevertheless.
+    async fn keep_min_insync_replicas(&self, cluster: &ValidatedCluster, monitor: &ClusterMonitor) {
+        let Some(observation) = monitor.cluster().filter(|_| monitor.health() == Health::Reachable) else {
+            return;
+        };
+        let (admin, replication) = (monitor.admin().within(REQUEST_TIMEOUT), &observation.replication);
+        for (topic, replicas, wanted) in [
+            (
+                TRANSACTIONS_TOPIC,
+                replication.transactions_replicas,
+                transactions_min_insync_replicas(cluster),
+            ),
+            (SHARE_STATE_TOPIC, replication.share_state_replicas, share_state_min_insync_replicas(cluster)),
+        ] {
+            if replicas.is_none() {
+                continue;
             }
-            Ok(None) => {}
-            Err(error) => {
-                tracing::warn!(cluster = %self.key, %error, "cannot configure {TRANSACTIONS_TOPIC}")
+            match set_min_insync_replicas(&admin, topic, wanted).await {
+                Ok(Some(change)) => self.event("ConfigChanged", format!("topic {topic}: {change}")).await,
+                Ok(None) => {}
+                Err(error) => tracing::warn!(cluster = %self.key, %error, "cannot configure {topic}"),
             }
         }
     }

@@ -21,7 +21,11 @@ pub fn notes(manifests: &[Manifest]) -> Vec<Finding> {
         // kubectl writes `creationTimestamp: null`.
         for field in fields.into_iter().filter(|field| field != "metadata.creationTimestamp") {
             let is_config = field.starts_with("spec.config.");
-            let effect = if is_config { "the topic keeps its value" } else { "it is ignored" };
+            let effect = match manifest.kind() {
+                _ if !is_config => "it is ignored",
+                "ConsumerGroup" => "the group keeps its value",
+                _ => "the topic keeps its value",
+            };
             notes.push(Finding::new(manifest, field, format!("the field is empty, so {effect}")));
         }
     }

@@ -116,6 +116,29 @@ fn validation_rules() {
 }
 
 #[test]
+fn share_groups() {
+    let queue = group("type: Share, topics: [jobs], deadLetterTopic: dlq.jobs");
+    check(&queue, &queue, expect![""]);
+    check(&group("type: Consumer"), &group(""), expect![""]);
+    let changed = expect![[r#"
+        m.yaml ConsumerGroup shop/readers spec: the type of the group cannot change; create a ConsumerGroup with another id instead
+    "#]];
+    check(&queue, &group(""), changed);
+    check(
+        &group("type: Share"),
+        "",
+        expect![[r#"
+        m.yaml ConsumerGroup shop/readers spec: type: Share needs topics
+    "#]],
+    );
+    let configs = "share.lock.ms: 1, share.delivery.count.limit: many, share.auto.offset.reset: none, \
+                   share.record.lock.duration.ms: 600000, share.isolation.level: null";
+    let invalid =
+        parse("m.yaml", &group(&format!("type: Share, topics: [jobs], config: {{{configs}}}"))).unwrap();
+    expect![[r#""#]].assert_eq(&lines(invalid_configs(&invalid)));
+}
+
+#[test]
 fn duplicate_list_items() {
     let listener = "{name: out, type: LoadBalancer, port: 9094, insecure: true}";
     let all = [

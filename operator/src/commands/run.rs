@@ -139,7 +139,7 @@ async fn run_as_leader(
     Ok(())
 }
 
-/// Runs until `stop`. Topics and ConsumerGroups come after the BrokerClusters, which they refer to. Users come last,
+/// Runs until `stop`. Topics come after the BrokerClusters, which they refer to. ConsumerGroups and Users come last,
 /// because their rights depend on Topics.
 async fn run_controllers(
     context: Arc<Context>,
@@ -153,8 +153,9 @@ async fn run_controllers(
     clusters.listed().await;
     controller.upgrades.start();
     let mut topics = start(&Arc::new(EntityController::<Topic>::new(Arc::clone(&context))), &stop);
+    topics.listed().await;
     let mut groups = start(&Arc::new(EntityController::<ConsumerGroup>::new(Arc::clone(&context))), &stop);
-    tokio::join!(topics.listed(), groups.listed());
+    groups.listed().await;
     is_ready.store(true, Ordering::Release);
     tracing::info!("watching all resources");
     let served = stop.run_until_cancelled(crds::wait_for_kinds(&context.client, &[User::KIND])).await;

@@ -47,10 +47,14 @@ impl Recommendations {
     }
 }
 
-/// More members than partitions would be idle. During a rebalance, brokers do not return the subscribed
-/// topics, so that there may be more partitions than observed.
+/// In a consumer group, more members than partitions would be idle. During a rebalance, brokers do not return
+/// the subscribed topics, so that there may be more partitions than observed.
 fn useful_members(spec: &GroupAutoscaling, group: &GroupObservation, current: i32) -> i32 {
     let (max, current) = (spec.max_replicas, current.min(spec.max_replicas));
+    if let Some(share) = &group.share {
+        // The brokers would refuse further members.
+        return share.members_max.unwrap_or(max).min(max);
+    }
     match group.partitions {
         None => current,
         Some(0) => max,
@@ -62,7 +66,7 @@ fn useful_members(spec: &GroupAutoscaling, group: &GroupObservation, current: i3
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::groups::Position;
+    use crate::kafka::groups::{Position, ShareSupport};
     use millrace_client::TopicPartition;
 
     fn spec(min: i32, max: i32) -> GroupAutoscaling {
@@ -138,6 +142,17 @@ mod tests {
         assert_eq!(first(&spec(1, 10), &one, 2), 1);
         let rebalancing = GroupObservation { state: "PreparingRebalance".into(), ..one };
         assert_eq!((first(&spec(1, 10), &rebalancing, 2), first(&spec(0, 10), &rebalancing, 0)), (2, 1));
+    }
+
+    #[test]
+    fn a_share_group_has_as_many_members_as_the_brokers_allow() {
+        let queue = |members_max| {
+            let share = Some(ShareSupport { members_max, ..ShareSupport::default() });
+            GroupObservation { share, ..group(&[50_000]) }
+        };
+        assert_eq!(first(&spec(0, 20), &queue(Some(200)), 0), 20);
+        assert_eq!(first(&spec(0, 300), &queue(Some(200)), 0), 200);
+        assert_eq!(first(&spec(0, 300), &queue(None), 0), 300);
     }
 
     #[test]

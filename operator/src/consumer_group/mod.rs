@@ -1,7 +1,9 @@
-//! Consumer groups: observe, validate, reset offsets, scale, report. `reconcile` and `scale` need
-//! Kubernetes; `crate::apply` uses the rest.
+//! Consumer groups and share groups: observe, validate, set configs and offsets, scale, report. `reconcile`
+//! and `scale` need Kubernetes; `crate::apply` uses the rest.
 
 pub mod autoscale;
+pub mod config;
+pub mod initialize;
 pub mod reconcile;
 pub mod reset;
 pub mod scale;

@@ -14,10 +14,14 @@ use tokio::sync::Semaphore;
 use super::autoscale::Recommendations;
 use super::reset::{self, ResetState};
 use super::scale::{replicas, set_replicas};
-use super::status::{INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status};
+use super::status::{
+    DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
+};
 use super::validate::{ValidatedGroup, ValidatedReset, group_id, validate};
+use super::{config, initialize};
 use crate::api::error::ReconcileError;
-use crate::conditions::{LAGGING, OFFSETS_RESET, READY, find};
+use crate::api::finalizer;
+use crate::conditions::{DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, find};
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
@@ -79,16 +83,34 @@ impl EntityResource for ConsumerGroup {
         group: &ValidatedGroup,
     ) -> Result<Action, ReconcileError> {
         reconciler.check_scope(false)?;
-        let needs_finalizer = reconciler.object.deletes_entity(&reconciler.status);
+        if group.is_share {
+            // The brokers write dead letters without asking for permissions.
+            reconciler.check_topics_in_scope(group.named_topics())?;
+        }
+        reconciler.take_over().await?;
+        let mut query = group.query();
+        query.has_configs |= !reconciler.status.managed_config.is_empty();
+        let observation = monitor.group(query, false).await;
+        let unmanageable = observation.as_ref().ok().and_then(|seen| unmanageable(group, seen));
+        // A group of another type is not deleted with this resource. After an error, its type is unknown.
+        let is_own =
+            if observation.is_ok() { unmanageable.is_none() } else { finalizer::is_set(reconciler.object) };
+        let needs_finalizer = is_own && reconciler.object.deletes_entity(&reconciler.status);
         if !reconciler.set_finalizer(needs_finalizer).await? {
             return Ok(Action::await_change());
         }
-        reconciler.take_over().await?;
-        let mut observation = monitor.group(group.query(), false).await?;
-        let (mut reset, mut problem) = (None, None);
+        if let Some(problem) = unmanageable {
+            return Err(problem.into());
+        }
+        let (mut observation, mut reset) = (observation?, None);
+        let mut problem = reconciler.set_configs(monitor, group, &mut observation).await?;
+        // The start depends on the configs, and members should not work without them.
+        if problem.is_none() && initialize::is_due(&observation) {
+            problem = reconciler.initialize(monitor, group, &mut observation).await?;
+        }
         if let Some(spec) = &group.reset {
             let (state, rejection) = reconciler.reset_offsets(monitor, group, spec, &mut observation).await?;
-            (reset, problem) = (Some(state), rejection);
+            (reset, problem) = (Some(state), problem.or(rejection));
         }
         // The status shows the lag even if the Deployment cannot be scaled.
         let (mut desired_replicas, mut failure) = (reconciler.status.desired_replicas, None);
@@ -106,7 +128,7 @@ impl EntityResource for ConsumerGroup {
             problem: problem.as_ref(),
         };
         let status = status(&reconciler.status, &input, Timestamp::now());
-        reconciler.publish_events(&status, &observation, reset.as_ref()).await;
+        reconciler.publish_events(group, &status, &observation, reset.as_ref()).await;
         reconciler.update_status(status).await?;
         failure.map_or_else(|| Ok(Action::requeue(requeue_after(group, &observation, now_ms()))), Err)
     }
@@ -130,12 +152,74 @@ impl EntityReconciler<'_, ConsumerGroup> {
         if self.status.group_id.is_none()
             && let Some((_, status)) = self.controller.predecessor(&self.object.entity())
         {
-            let ConsumerGroupStatus { group_id, offset_reset, offset_reset_history, .. } = status;
+            let ConsumerGroupStatus { group_id, managed_config, offset_reset, offset_reset_history, .. } =
+                status;
             let before = self.status.clone();
-            let status = ConsumerGroupStatus { group_id, offset_reset, offset_reset_history, ..before };
+            let status = ConsumerGroupStatus {
+                group_id,
+                managed_config,
+                offset_reset,
+                offset_reset_history,
+                ..before
+            };
             self.update_status(status).await?;
         }
         Ok(())
+    }
+
+    /// Updates the observation, and returns the problem if the brokers reject the configs.
+    async fn set_configs(
+        &mut self,
+        monitor: &ClusterMonitor,
+        group: &ValidatedGroup,
+        observation: &mut Arc<GroupObservation>,
+    ) -> Result<Option<Problem>, ReconcileError> {
+        let changes = config::changes(group, &self.status.managed_config, &observation.configs);
+        // First, so that the configs can be removed even if the operator stops.
+        self.record_configs(group, observation).await?;
+        if changes.is_empty() {
+            return Ok(None);
+        }
+        let problem = config::apply(monitor, group, &changes, observation, false).await?;
+        if problem.is_none() {
+            self.event("ConfigChanged", Vec::from_iter(changes.iter().map(ToString::to_string)).join(", "))
+                .await;
+            self.record_configs(group, observation).await?;
+        }
+        Ok(problem)
+    }
+
+    async fn record_configs(
+        &mut self,
+        group: &ValidatedGroup,
+        observation: &GroupObservation,
+    ) -> Result<(), ReconcileError> {
+        let managed_config = config::managed(group, &self.status.managed_config, &observation.configs);
+        if managed_config == self.status.managed_config {
+            return Ok(());
+        }
+        self.update_status(ConsumerGroupStatus { managed_config, ..self.status.clone() }).await
+    }
+
+    /// Sets the missing start offsets of a share group. Updates the observation, and returns the problem if the brokers
+    /// reject them.
+    async fn initialize(
+        &self,
+        monitor: &ClusterMonitor,
+        group: &ValidatedGroup,
+        observation: &mut Arc<GroupObservation>,
+    ) -> Result<Option<Problem>, ReconcileError> {
+        // Members may have come and gone since the last poll.
+        *observation = monitor.group(group.query(), true).await?;
+        let offsets = initialize::start_offsets(monitor, group, observation).await?;
+        if offsets.is_empty() {
+            return Ok(None);
+        }
+        let problem = initialize::apply(monitor, group, &offsets, observation).await?;
+        if problem.is_none() {
+            self.event("Initialized", format!("the group has started in {} partitions", offsets.len())).await;
+        }
+        Ok(problem)
     }
 
     /// Resets the offsets if that is possible now. Updates the observation, and returns the problem if the
@@ -161,8 +245,14 @@ impl EntityReconciler<'_, ConsumerGroup> {
         };
         let started = reset::status_before(&self.status, reset, observation, Timestamp::now());
         self.update_status(started).await?;
-        let metadata = reset::metadata(&reset.id);
-        let result = groups::commit(monitor.admin(), &group.id, &offsets, &metadata).await;
+        let result = reset::apply(monitor.admin(), group, reset, &offsets).await;
+        if group.is_share && result.is_ok() {
+            // Only the status can record this reset, so it is written before anything else can fail.
+            let state = ResetState::Committed(offsets.len());
+            self.update_status(reset::status_after(&self.status, reset, &state, Timestamp::now())).await?;
+            *observation = monitor.group(group.query(), true).await?;
+            return Ok((state, None));
+        }
         if let Err(error @ ClientError::Api { .. }) = &result {
             tracing::info!(group = group.id, %error, "the offset reset was rejected");
         } else {
@@ -239,6 +329,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
 
     async fn publish_events(
         &self,
+        group: &ValidatedGroup,
         status: &ConsumerGroupStatus,
         observation: &GroupObservation,
         reset: Option<&ResetState>,
@@ -265,8 +356,13 @@ impl EntityReconciler<'_, ConsumerGroup> {
         let is_described = |topic: &String| {
             index.topics.is_claimed(&KafkaEntity { cluster: cluster.clone(), name: topic.clone() })
         };
-        let is_expected = |ready: &&Condition| {
-            ready.reason == TOPIC_NOT_FOUND && observation.missing_topics.iter().all(is_described)
+        let is_expected = |ready: &&Condition| match ready.reason.as_str() {
+            TOPIC_NOT_FOUND => observation.missing_topics.iter().all(is_described),
+            DEAD_LETTERS_NOT_READY => {
+                find(&status.conditions, DEAD_LETTERS_READY).is_some_and(|it| it.reason == TOPIC_NOT_FOUND)
+                    && group.dead_letter_topic.iter().all(is_described)
+            }
+            _ => false,
         };
         self.warn_if_new(find(&status.conditions, READY).filter(|ready| !is_expected(ready))).await;
     }

@@ -8,6 +8,8 @@
 //! - without metadata and with the same checksum, it was not applied, and is started again;
 //! - otherwise, members have committed offsets since. Then it is unknown whether the reset was applied
 //!   before, and the status asks for a new id: a reset that is applied twice would skip or repeat records.
+//!
+//! Share groups have no metadata, so only the last two cases apply to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +18,9 @@ use k8s_openapi::jiff::Timestamp;
 use millrace_client::{Admin, ClientError, OffsetSpec, TopicPartition};
 use millrace_crds::{ConsumerGroupStatus, OffsetResetHistory, OffsetResetStart, OffsetResetStatus};
 
-use super::validate::{ResetTarget, ValidatedReset};
+use super::validate::{ResetTarget, ValidatedGroup, ValidatedReset};
 use crate::conditions::rfc3339;
-use crate::kafka::groups::{GroupObservation, Position, list_offsets};
+use crate::kafka::groups::{self, GroupObservation, Position, list_offsets};
 
 /// Maximum number of ids that the schema allows.
 const HISTORY_MAX: usize = 16;
@@ -112,6 +114,20 @@ pub async fn target_offsets(
     let offsets = positions
         .map(|(one, position)| (one.clone(), target_offset(reset.to, position, at_time.get(one).copied())));
     Ok(offsets.collect())
+}
+
+/// Sets the offsets of a reset in a group of either type.
+pub async fn apply(
+    admin: &Admin,
+    group: &ValidatedGroup,
+    reset: &ValidatedReset,
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Result<(), ClientError> {
+    if group.is_share {
+        groups::set_start_offsets(admin, &group.id, offsets).await
+    } else {
+        groups::commit(admin, &group.id, offsets, &metadata(&reset.id)).await
+    }
 }
 
 /// `at_time` is the first offset at or after the timestamp, or -1 if there is none.

@@ -2,20 +2,23 @@
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{Condition, ConditionStatus, ConsumerGroupStatus, WorstPartition};
+use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 
 use super::ValidatedGroup;
 use super::reset::{ResetState, status_after};
 use super::validate::ValidatedReset;
 use crate::conditions::{
-    LAGGING, OFFSETS_RESET, READY, find, has, is_false, is_true, is_unknown, set_conditions,
+    DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, find, has, is_false, is_true, is_unknown,
+    set_conditions,
 };
 use crate::kafka::connect::error_text;
-use crate::kafka::groups::{GroupObservation, STABLE};
+use crate::kafka::groups::{DeadLetterTopic, GroupObservation, STABLE};
 use crate::kafka::rates::with_hysteresis;
 use crate::problem::Problem;
 
 const PARTITIONS_UNKNOWN: &str = "PartitionsUnknown";
 pub const TOPIC_NOT_FOUND: &str = "TopicNotFound";
+pub const DEAD_LETTERS_NOT_READY: &str = "DeadLettersNotReady";
 pub const INTERRUPTED: &str = "Interrupted";
 
 #[derive(Debug)]
@@ -44,6 +47,7 @@ pub fn status(before: &ConsumerGroupStatus, input: &StatusInput<'_>, now: Timest
     };
     let mut conditions = vec![ready(input)];
     conditions.extend(lagging(input, before, now));
+    conditions.extend(dead_letters_ready(group, observation));
     let mut after = before.clone();
     if let (Some(reset), Some(state)) = (&group.reset, input.reset) {
         after = status_after(before, reset, state, now);
@@ -80,6 +84,53 @@ fn worst_partition(
     before.worst_partition.clone().filter(|_| is_same).or(worst)
 }
 
+/// Why the resource must leave the group and its members alone.
+pub fn unmanageable(group: &ValidatedGroup, observation: &GroupObservation) -> Option<Problem> {
+    if observation.share.as_ref().is_some_and(|share| !share.is_enabled) {
+        let message = "the cluster's feature share.version is off; when all brokers support it, turn it on with \
+                       kafka-features upgrade --feature share.version=2";
+        return Some(Problem::new("ShareGroupsDisabled", message));
+    }
+    observation.has_other_type.then(|| {
+        let wanted = if group.is_share { "Share" } else { "Consumer" };
+        let message = format!(
+            "group {:?} exists, but its type is not {wanted}; use another id, or delete that group",
+            group.id
+        );
+        Problem::new("GroupTypeConflict", message)
+    })
+}
+
+/// `None` without a dead-letter topic.
+fn dead_letters_ready(group: &ValidatedGroup, observation: &GroupObservation) -> Option<Condition> {
+    let topic = group.dead_letter_topic.as_ref()?;
+    let configured = observation.configs.get(DEAD_LETTER_TOPIC).and_then(|config| config.value.as_ref());
+    let (reason, message) = match observation.share.as_ref()?.dead_letters.as_ref()? {
+        DeadLetterTopic::Unsupported => (
+            "DeadLettersDisabled",
+            "rejected records are skipped until the cluster's feature share.version is 2".to_owned(),
+        ),
+        DeadLetterTopic::WrongPrefix(prefix) => {
+            ("WrongPrefix", format!("the brokers require that the name of {topic} starts with {prefix:?}"))
+        }
+        DeadLetterTopic::NotFound => (
+            TOPIC_NOT_FOUND,
+            format!("the cluster has no topic {topic}; create it with the config {DEAD_LETTER_ENABLE}: true"),
+        ),
+        DeadLetterTopic::NotEnabled => (
+            "TopicNotEnabled",
+            format!("topic {topic} does not accept dead letters; set its config {DEAD_LETTER_ENABLE}: true"),
+        ),
+        DeadLetterTopic::Ready if configured != Some(topic) => {
+            ("NotConfigured", format!("the group's configs do not name {topic} yet"))
+        }
+        DeadLetterTopic::Ready => {
+            return Some(is_true(DEAD_LETTERS_READY, "Ready", format!("dead letters go to {topic}")));
+        }
+    };
+    Some(is_false(DEAD_LETTERS_READY, reason, message))
+}
+
 fn ready(input: &StatusInput<'_>) -> Condition {
     let observation = input.observation;
     if let Some(problem) = input.problem {
@@ -93,8 +144,16 @@ fn ready(input: &StatusInput<'_>) -> Condition {
         let message = format!("the cluster has no topic {missing}; create it, or correct spec.topics");
         return is_false(READY, TOPIC_NOT_FOUND, message);
     }
+    if let Some(failed) =
+        dead_letters_ready(input.group, observation).filter(|it| it.status != ConditionStatus::True)
+    {
+        return is_false(READY, DEAD_LETTERS_NOT_READY, failed.message);
+    }
     if !observation.exists() {
         return is_true(READY, "NotJoined", "no member has joined the group yet");
+    }
+    if observation.members == 0 && input.group.is_share {
+        return is_true(READY, "Inactive", "the group has no members; new records wait for them");
     }
     if observation.members == 0 {
         return is_true(READY, "Inactive", "the group has committed offsets, but no members");

@@ -1,12 +1,13 @@
 //! Validates the spec of a ConsumerGroup. This repeats the rules of the schema: resources that are older than
 //! a rule do not follow it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{
-    ConsumerGroupSpec, GroupAutoscaling, LagLimits, OffsetPosition, OffsetReset, OffsetTarget,
+    ConsumerGroupSpec, GroupAutoscaling, GroupType, LagLimits, OffsetPosition, OffsetReset, OffsetTarget,
 };
+use millrace_metadata::config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 
 use crate::kafka::groups::GroupQuery;
 use crate::problem::Problem;
@@ -20,6 +21,10 @@ pub struct ValidatedGroup {
     pub max_lag: LagLimits,
     pub reset: Option<ValidatedReset>,
     pub autoscaling: Option<GroupAutoscaling>,
+    pub is_share: bool,
+    /// Including those for dead letters. Configs with the value `None` are left alone.
+    pub configs: BTreeMap<String, Option<String>>,
+    pub dead_letter_topic: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +58,20 @@ impl ValidatedGroup {
             Some(topics) => reset_topics.filter(|topic| !topics.contains(*topic)).cloned().collect(),
             None => BTreeSet::new(),
         };
-        GroupQuery { group: self.id.clone(), topics: self.topics.clone(), reset_topics }
+        GroupQuery {
+            group: self.id.clone(),
+            topics: self.topics.clone(),
+            reset_topics,
+            is_share: self.is_share,
+            has_configs: self.is_share || !self.configs.is_empty(),
+            dead_letter_topic: self.dead_letter_topic.clone(),
+        }
+    }
+
+    /// All topics that the spec names.
+    pub fn named_topics(&self) -> impl Iterator<Item = &String> {
+        let reset = self.reset.iter().flat_map(|reset| reset.topics.iter().flatten());
+        self.topics.iter().flatten().chain(reset).chain(&self.dead_letter_topic)
     }
 }
 
@@ -74,13 +92,55 @@ pub fn validate(object_name: &str, spec: &ConsumerGroupSpec) -> Result<Validated
             return Err(Problem::new("InvalidAutoscaling", message));
         }
     }
+    let (is_share, topics) =
+        (spec.type_ == Some(GroupType::Share), spec.topics.as_deref().unwrap_or_default());
+    if is_share && topics.is_empty() {
+        return Err(Problem::new("InvalidTopics", "type: Share needs topics"));
+    }
+    if let Some(target) = &spec.dead_letter_topic {
+        let invalid = |message: &str| Err(Problem::new("InvalidDeadLetterTopic", message));
+        if !is_share {
+            return invalid("deadLetterTopic needs type: Share");
+        }
+        if topics.contains(target) {
+            return invalid(
+                "deadLetterTopic must not be in topics, or rejected records would circle forever",
+            );
+        }
+    }
     Ok(ValidatedGroup {
         id: id.to_owned(),
         topics: spec.topics.as_ref().map(|topics| topics.iter().cloned().collect()),
         max_lag: spec.max_lag.clone().unwrap_or_default(),
         reset: spec.offset_reset.as_ref().map(reset).transpose()?,
         autoscaling: spec.autoscaling.clone(),
+        is_share,
+        configs: configs(spec, is_share)
+            .map_err(|message| Problem::new("InvalidConfig", format!("config: {message}")))?,
+        dead_letter_topic: spec.dead_letter_topic.clone(),
     })
+}
+
+fn configs(spec: &ConsumerGroupSpec, is_share: bool) -> Result<BTreeMap<String, Option<String>>, String> {
+    let mut configs = BTreeMap::new();
+    for (name, value) in spec.config.iter().flatten() {
+        // Only the field is checked against the topics of the namespace.
+        if name == DEAD_LETTER_TOPIC {
+            return Err(format!("set deadLetterTopic instead of {name}"));
+        }
+        if !is_share && (name.starts_with("share.") || name == DEAD_LETTER_COPY) {
+            return Err(format!("{name} needs type: Share"));
+        }
+        if is_share && name.starts_with("consumer.") {
+            return Err(format!("{name} has no effect with type: Share"));
+        }
+        configs.insert(name.clone(), value.as_ref().map(|value| value.config_value(name)).transpose()?);
+    }
+    if let Some(topic) = &spec.dead_letter_topic {
+        configs.insert(DEAD_LETTER_TOPIC.to_owned(), Some(topic.clone()));
+        configs.entry(DEAD_LETTER_COPY.to_owned()).or_insert_with(|| Some("true".to_owned()));
+    }
+    Ok(configs)
 }
 
 fn reset(spec: &OffsetReset) -> Result<ValidatedReset, Problem> {
@@ -130,6 +190,34 @@ mod tests {
             assert_eq!(target(invalid), Err("InvalidOffsetReset"), "{invalid}");
         }
         assert_eq!(check("groupId: ''"), Err("InvalidName"));
+    }
+
+    #[test]
+    fn a_dead_letter_topic_turns_copying_on_unless_the_config_says_otherwise() {
+        let copies = |config: &str| {
+            let group =
+                check(&format!("type: Share\ntopics: [a]\ndeadLetterTopic: dlq.a\n{config}")).unwrap();
+            assert_eq!(group.configs[DEAD_LETTER_TOPIC].as_deref(), Some("dlq.a"));
+            group.configs[DEAD_LETTER_COPY].clone().unwrap()
+        };
+        assert_eq!(
+            [copies(""), copies(&format!("config: {{{DEAD_LETTER_COPY}: false}}"))],
+            ["true", "false"]
+        );
+    }
+
+    #[test]
+    fn fields_must_fit_the_type() {
+        for (yaml, reason) in [
+            ("type: Share", "InvalidTopics"),
+            ("deadLetterTopic: dlq.a", "InvalidDeadLetterTopic"),
+            ("type: Share\ntopics: [dlq.a]\ndeadLetterTopic: dlq.a", "InvalidDeadLetterTopic"),
+            ("config: {share.delivery.count.limit: 3}", "InvalidConfig"),
+            ("type: Share\ntopics: [a]\nconfig: {consumer.session.timeout.ms: 50000}", "InvalidConfig"),
+            ("type: Share\ntopics: [a]\nconfig: {errors.deadletterqueue.topic.name: dlq.b}", "InvalidConfig"),
+        ] {
+            assert_eq!(check(yaml), Err(reason), "{yaml}");
+        }
     }
 
     #[test]

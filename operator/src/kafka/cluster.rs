@@ -16,6 +16,8 @@ use super::topics::{Reassignments, count, single_result};
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic in which coordinators store transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
+/// The topic in which coordinators store the state of share groups.
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterObservation {
@@ -74,7 +76,7 @@ pub struct ReplicationSummary {
     /// Partitions with fewer in-sync replicas than their replication factor. Replicas that a reassignment adds are not part
     /// of the replication factor (KIP-352).
     pub under_replicated: i32,
-    /// Topics with partitions that have a single replica, except for [`OFFSETS_TOPIC`] and [`TRANSACTIONS_TOPIC`].
+    /// Topics with partitions that have a single replica, except for internal topics.
     pub single_replica_topics: i32,
     /// The first of these topics.
     pub first_single_replica_topic: Option<String>,
@@ -82,6 +84,8 @@ pub struct ReplicationSummary {
     pub offsets_replicas: Option<usize>,
     /// The same for [`TRANSACTIONS_TOPIC`].
     pub transactions_replicas: Option<usize>,
+    /// The same for [`SHARE_STATE_TOPIC`].
+    pub share_state_replicas: Option<usize>,
 }
 
 impl ReplicationSummary {
@@ -98,7 +102,7 @@ impl ReplicationSummary {
         let behind = partitions.iter().filter(is_under_replicated).count();
         let single = partitions.iter().filter(|one| one.replicas.len() == 1);
         let mut topics: BTreeSet<&str> = single.map(|one| &*one.partition.topic).collect();
-        topics.retain(|topic| ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC].contains(topic));
+        topics.retain(|topic| ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].contains(topic));
         let fewest_replicas = |topic: &str| {
             partitions.iter().filter(|one| &*one.partition.topic == topic).map(|one| one.replicas.len()).min()
         };
@@ -108,6 +112,7 @@ impl ReplicationSummary {
             first_single_replica_topic: topics.first().map(|topic| (*topic).to_owned()),
             offsets_replicas: fewest_replicas(OFFSETS_TOPIC),
             transactions_replicas: fewest_replicas(TRANSACTIONS_TOPIC),
+            share_state_replicas: fewest_replicas(SHARE_STATE_TOPIC),
         }
     }
 }
@@ -199,6 +204,7 @@ mod tests {
             set("c", 0, &[0, 1], &[1]),
             set(OFFSETS_TOPIC, 0, &[0], &[0]),
             set(TRANSACTIONS_TOPIC, 0, &[0], &[0]),
+            set(SHARE_STATE_TOPIC, 0, &[0], &[0]),
         ];
         let expected = ReplicationSummary {
             under_replicated: 1,
@@ -206,6 +212,7 @@ mod tests {
             first_single_replica_topic: Some("a".into()),
             offsets_replicas: Some(1),
             transactions_replicas: Some(1),
+            share_state_replicas: Some(1),
         };
         assert_eq!(ReplicationSummary::new(&partitions), expected);
     }

@@ -1,4 +1,4 @@
-//! Observes many consumer groups with few requests, and changes single groups.
+//! Observes many groups with few requests, and changes single groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +13,17 @@ use super::connect::stable_text;
 use super::record_times::RecordTimes;
 use super::topics::{self, count, ignore_unknown_topic, single_result};
 
+mod configs;
 mod observation;
+mod share;
 
-pub use observation::{DEAD, GroupObservation, GroupQuery, NextRecord, Position, STABLE};
+pub use configs::{alter_configs, configs};
+pub use observation::{
+    DEAD, DeadLetterTopic, GroupObservation, GroupQuery, NextRecord, Position, STABLE, ShareState,
+    ShareSupport,
+};
+use share::ShareGroups;
+pub use share::set_start_offsets;
 
 /// Observes groups. `times` keeps timestamps between calls. Partitions that do not answer within the time
 /// limit of `admin` are missing only in the groups that read them.
@@ -24,11 +32,18 @@ pub async fn observe(
     queries: &[GroupQuery],
     times: &mut RecordTimes,
 ) -> Vec<Result<GroupObservation, ClientError>> {
-    let ids = Vec::from_iter(queries.iter().map(|query| query.group.clone()).collect::<BTreeSet<_>>());
-    let responses = tokio::try_join!(
-        describe(admin, ids.clone()),
-        admin.list_offsets_of_groups(ids),
-        partition_counts(admin, queries.iter().flat_map(GroupQuery::named_topics).cloned().collect())
+    let responses = async {
+        let ids = ids(queries, |query| !query.is_share);
+        tokio::try_join!(
+            describe(admin, ids.clone()),
+            admin.list_offsets_of_groups(ids),
+            partition_counts(admin, queries.iter().flat_map(GroupQuery::named_topics).cloned().collect())
+        )
+    };
+    let (responses, share_groups, configs) = tokio::join!(
+        responses,
+        ShareGroups::read(admin, queries),
+        configs(admin, ids(queries, |query| query.has_configs))
     );
     let (groups, offsets, mut counts) = match responses {
         Ok((groups, offsets, counts)) => (groups, BTreeMap::from_iter(offsets), counts),
@@ -36,7 +51,7 @@ pub async fn observe(
     };
     let mut read_topics = BTreeSet::new();
     for query in queries.iter().filter(|query| query.topics.is_none()) {
-        let group = groups.get(&query.group).and_then(|group| group.as_ref().ok()?.as_ref());
+        let group = groups.get(&query.group).and_then(|group| group.as_ref().ok()?.description());
         let offsets = offsets.get(&query.group).and_then(|offsets| offsets.as_ref().ok());
         read_topics.extend(topics_read(group, offsets).iter().map(ToString::to_string));
     }
@@ -46,10 +61,20 @@ pub async fn observe(
     let mut observations: Vec<Result<GroupObservation, ClientError>> = queries
         .iter()
         .map(|query| {
-            let missing = || Err(ClientError::Unknown { what: format!("group {}", query.group) });
-            let group = groups.get(&query.group).cloned().unwrap_or(Ok(None))?;
-            let offsets = offsets.get(&query.group).cloned().unwrap_or_else(missing)?;
-            Ok(observation(query, group, offsets, &counts))
+            let mut seen = if query.is_share {
+                share_groups.as_ref().map_err(Clone::clone)?.observation(query, &counts)?
+            } else {
+                match result_of(&groups, &query.group)? {
+                    // Brokers may refuse to return its offsets.
+                    Found::OtherType => observation(query, Found::OtherType, GroupOffsets::new(), &counts),
+                    group => observation(query, group, result_of(&offsets, &query.group)?, &counts),
+                }
+            };
+            // Brokers without share groups may have no configs of groups either.
+            if query.has_configs && seen.share.as_ref().is_none_or(|share| share.is_enabled) {
+                seen.configs = result_of(&configs, &query.group)?;
+            }
+            Ok(seen)
         })
         .collect();
     add_log_offsets(admin, &mut observations).await;
@@ -57,17 +82,56 @@ pub async fn observe(
     observations
 }
 
-/// `None` for a group that does not exist.
-type Descriptions = BTreeMap<String, Result<Option<GroupDescription>, ClientError>>;
+/// The ids of the selected queries, without duplicates.
+fn ids(queries: &[GroupQuery], is_selected: fn(&GroupQuery) -> bool) -> Vec<String> {
+    let ids = queries.iter().filter(|query| is_selected(query)).map(|query| query.group.clone());
+    Vec::from_iter(BTreeSet::from_iter(ids))
+}
+
+fn result_of<T: Clone>(
+    results: &BTreeMap<String, Result<T, ClientError>>,
+    name: &str,
+) -> Result<T, ClientError> {
+    results
+        .get(name)
+        .cloned()
+        .unwrap_or_else(|| Err(ClientError::Unknown { what: format!("the state of {name}") }))
+}
+
+/// What has the id of a group.
+#[derive(Debug, Clone, Default)]
+enum Found {
+    #[default]
+    Nothing,
+    OtherType,
+    Group(GroupDescription),
+}
+
+impl Found {
+    fn description(&self) -> Option<&GroupDescription> {
+        if let Self::Group(group) = self { Some(group) } else { None }
+    }
+}
+
+type Descriptions = BTreeMap<String, Result<Found, ClientError>>;
 
 async fn describe(admin: &Admin, groups: Vec<String>) -> Result<Descriptions, ClientError> {
-    let existing = |result: Result<GroupDescription, ClientError>| match result {
-        Ok(group) => Ok(Some(group).filter(|group| group.state != DEAD)),
-        Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(None),
-        Err(error) => Err(error),
-    };
     let described = admin.describe_groups(groups).await?;
-    Ok(described.into_iter().map(|(group, result)| (group, existing(result))).collect())
+    Ok(described.into_iter().map(|(group, result)| (group, found(result))).collect())
+}
+
+/// Only the message tells a group of another type from an unknown one (KIP-1043).
+fn found(described: Result<GroupDescription, ClientError>) -> Result<Found, ClientError> {
+    match described {
+        Ok(group) if group.state == DEAD => Ok(Found::Nothing),
+        Ok(group) => Ok(Found::Group(group)),
+        Err(ClientError::Api { code: ErrorCode::GROUP_ID_NOT_FOUND, message, .. }) => {
+            let endings = [" is not a classic group.", " is not a share group."];
+            let is_other = message.is_some_and(|text| endings.iter().any(|ending| text.ends_with(ending)));
+            Ok(if is_other { Found::OtherType } else { Found::Nothing })
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Partitions of each topic; `None` for a topic that does not exist.
@@ -102,14 +166,14 @@ fn subscribed(group: &GroupDescription) -> BTreeSet<Arc<str>> {
 
 fn observation(
     query: &GroupQuery,
-    group: Option<GroupDescription>,
+    group: Found,
     offsets: GroupOffsets,
     counts: &PartitionCounts,
 ) -> GroupObservation {
     let mut seen = GroupObservation { state: DEAD.to_owned(), ..GroupObservation::default() };
     let topics: BTreeSet<Arc<str>> = match &query.topics {
         Some(topics) => topics.iter().map(|topic| Arc::from(topic.as_str())).collect(),
-        None => topics_read(group.as_ref(), Some(&offsets)),
+        None => topics_read(group.description(), Some(&offsets)),
     };
     let partitions_of = |topic: &Arc<str>| Some(counts.get(&**topic)?.as_ref().ok()?.unwrap_or(0));
     seen.partitions = topics.iter().map(partitions_of).sum();
@@ -145,7 +209,8 @@ fn observation(
     for (partition, position) in &mut seen.positions {
         position.is_reset_only = query.reset_topics.contains(&*partition.topic);
     }
-    if let Some(group) = group {
+    seen.has_other_type = matches!(group, Found::OtherType);
+    if let Found::Group(group) = group {
         seen.members = count(group.members.len());
         seen.subscribed = subscribed(&group);
         (seen.state, seen.assignor) = (group.state, group.protocol);
@@ -259,11 +324,11 @@ pub async fn commit(
     results.into_iter().try_for_each(|(_, result)| result)
 }
 
-/// Deletes a group without members, if it exists.
+/// Deletes a group without members, if it exists, and its configs.
 pub async fn delete(admin: &Admin, group: &str) -> Result<(), ClientError> {
     match single_result(admin.delete_groups(vec![group.to_owned()]).await?) {
-        Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(()),
-        result => result,
+        Err(error) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => Err(error),
+        _ => configs::delete_configs(admin, group).await,
     }
 }
 
@@ -296,7 +361,7 @@ mod tests {
         let topics = Some(["t".to_owned()].into());
         let query = GroupQuery { group: "g".into(), topics, ..GroupQuery::default() };
         let observe = |offsets: GroupOffsets, count: Result<Option<i32>, ClientError>| {
-            observation(&query, None, offsets, &[("t".to_owned(), count)].into())
+            observation(&query, Found::Nothing, offsets, &[("t".to_owned(), count)].into())
         };
         let group = observe([(partition(1), Err(leaderless("t-1")))].into(), Ok(Some(2)));
         assert_eq!(group.positions.keys().cloned().collect::<Vec<_>>(), [partition(0)]);

@@ -275,11 +275,17 @@ impl ClusterMonitor {
         // A group that cannot be observed is monitored as well: its recovery is then reported.
         if observed.is_ok() || before.is_none() {
             let consumption = before.map(|group| group.consumption.clone()).unwrap_or_default();
-            let group =
+            let mut group =
                 MonitoredGroup::new(query, observed.as_ref().ok().cloned(), consumption, Instant::now());
+            group.awaited_topics.extend(before.into_iter().flat_map(|before| before.awaited_topics.clone()));
             state.groups.insert(group.query.group.clone(), group);
         }
         observed
+    }
+
+    /// Whether a topic of a monitored group has been missing at some time, so that it is younger than the group.
+    pub fn has_awaited(&self, group: &str, topic: &str) -> bool {
+        self.state.lock().groups.get(group).is_some_and(|group| group.awaited_topics.contains(topic))
     }
 
     /// Whether the lag of a group was the same in the last two polls.

@@ -8,7 +8,7 @@ use millrace_tests::{Millrace, Process, paths, until};
 use crate::fixture::{Fixture, Output, binary, group, output, topic};
 
 /// The row of a resource in the table at the end.
-fn row<'a>(output: &'a Output, name: &str) -> &'a str {
+pub(crate) fn row<'a>(output: &'a Output, name: &str) -> &'a str {
     let mut rows = output.out.lines().filter(|line| line.split_whitespace().nth(1) == Some(name));
     rows.next_back().unwrap_or_else(|| panic!("no row of {name}:\n{}{}", output.out, output.err))
 }

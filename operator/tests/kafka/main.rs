@@ -9,12 +9,13 @@ mod fixture;
 mod input;
 mod monitor;
 mod proxy;
+mod queues;
 mod throttle;
 mod transactions;
 mod users;
 
 use fixture::Fixture;
-use millrace_tests::{Kafka, Millrace, paths};
+use millrace_tests::{Kafka, Millrace, local_address, paths};
 
 /// Each scenario has its own topics and groups.
 const SCENARIOS: &[fn(&Fixture)] = &[
@@ -42,6 +43,8 @@ const SCENARIOS: &[fn(&Fixture)] = &[
     monitor::an_interrupted_reset_is_not_applied_twice,
     monitor::only_changes_are_reported,
     monitor::record_times_are_read_after_a_poll_has_dropped_the_metadata,
+    queues::a_queue_starts_before_its_first_member,
+    queues::a_group_of_another_type_is_left_alone,
     transactions::markers_and_aborted_records_are_no_lag,
     transactions::a_group_with_the_consumer_protocol_is_observed_and_reset,
 ];
@@ -60,7 +63,9 @@ fn against_millrace() {
 
 #[test]
 fn against_kafka() {
-    let Some(broker) = Kafka::start() else {
+    let state_topic = ["replication.factor", "min.isr", "num.partitions"];
+    let settings = state_topic.map(|name| format!("share.coordinator.state.topic.{name}=1"));
+    let Some(broker) = Kafka::start_at(local_address(), |_| settings.to_vec()) else {
         paths::report_skipped("operator-against-kafka", "Kafka's jars are not there; run tests/setup");
         return;
     };

@@ -3,6 +3,7 @@
 import json
 import re
 import time
+from collections import Counter
 from pathlib import Path
 
 from harness.waiting import until
@@ -36,8 +37,13 @@ def report(what, figure):
 def test_a_thousand_topics_with_ten_thousand_partitions(operator, shell, audit):
     with kafka_namespace(shell, "scale", CLUSTER) as kafka:
         manifests = (topic(f"t-{number:04}", partitions=PARTITIONS) for number in range(TOPICS))
+        started = time.monotonic()
         kafka.kubectl("create -f -", stdin="\n".join(manifests), deadline_s=240)
+        report("kubectl creates 1,000 Topics", f"{time.monotonic() - started:.0f} s")
         until(lambda: f"all topics are Ready, {ready(kafka)} are", lambda: ready(kafka) == TOPICS, 240, interval_s=0.5)
+        report("until all are Ready", f"{time.monotonic() - started:.0f} s")
+        # The time of a Topic also grows if it is rejected at first, or loses a leader later.
+        report("warnings meanwhile", dict(Counter(one["reason"] for one in kafka.all("events") if one["type"] == "Warning")))
         assert kafka.get("topic t-0000")["status"]["replicationFactor"] == 3
         report("slowest of 1,000 Topics, from its creation until it is Ready", f"{slowest_s(kafka):.0f} s")
 

@@ -39,6 +39,7 @@ def autoscaled(**spec):
 VALID = [
     topic(), topic(partitions=1, config={"retention.ms": 1, "preallocate": True, "segment.bytes": None}),
     topic(autoscaling={"maxPartitions": 8, "lagPerPartition": 1}), topic(topicName="With_All.of-them"), topic(deletionPolicy="Retain"),
+    group(type="Share", topics=["a"], deadLetterTopic="dlq.a", config={"share.delivery.count.limit": 3}), group(type="Consumer"),
     group(), group(maxLag={"seconds": 1}), offset_reset(position="Latest"), offset_reset(offset=0), offset_reset(shiftBy=-5), autoscaled(minReplicas=0),
     offset_reset(timestamp="2026-07-01T06:00:00Z"),
     cluster(), cluster(replicas=1, storage={"size": "1.5Gi"}), cluster(replicas=3, storage={"size": "1Gi"}), cluster(listeners=[NODE_PORT]), cluster(listeners=[LOAD_BALANCER]),
@@ -52,6 +53,7 @@ INVALID = [
     topic(topicName="a b"), topic(topicName="n" * 250), topic(autoscaling={"maxPartitions": 8}),
     topic(partitions=9, autoscaling={"maxPartitions": 8, "lagPerPartition": 1}), topic(deletionPolicy="Perhaps"),
     topic(replicationFactor=0),
+    group(type="Share"), group(type="Share", topics=[]), group(type="Streams"), group(deadLetterTopic="dlq.a"),
     group(maxLag={}), offset_reset(), offset_reset(offset=1, shiftBy=1), offset_reset(position="earliest"), offset_reset(timestamp="yesterday"), offset_reset(offset=-1),
     autoscaled(minReplicas=5), autoscaled(lagPerReplica=0), group(groupId=""), group(topics=["a", "a"]),
     cluster(replicas=0), cluster(replicas=3), cluster(storage={"size": "large"}), cluster(storage={"size": "0"}),
@@ -75,7 +77,7 @@ INVALID_FOR_CHECK = [
 CHANGES = [
     (topic(partitions=4, topicName="a"), [topic(partitions=3, topicName="a"), topic(partitions=4, topicName="b"), topic(partitions=4)]),
     (topic(), [topic().replace('"main"', '"other"'), topic(topicName="b")]),
-    (group(groupId="g"), [group(groupId="h"), group(), group(groupId="g").replace('"main"', '"other"')]),
+    (group(groupId="g"), [group(groupId="g", type="Share", topics=["a"]), group(groupId="h"), group(), group(groupId="g").replace('"main"', '"other"')]),
     (cluster(storage={"size": "2Gi", "className": "c"}), [
         cluster(), cluster(storage={"size": "1Gi", "className": "c"}), cluster(storage={"size": "2Gi", "className": "d"}),
         cluster(storage={"size": "2Gi"}),

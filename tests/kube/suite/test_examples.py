@@ -75,6 +75,15 @@ def test_autoscaling(kafka):
     kafka.wait_for("consumergroup analytics", "has two members", lambda group: group.get("status", {}).get("members") == 2, DEADLINE_S)
 
 
+@pytest.mark.long
+def test_queue(kafka):
+    """test_queues.py tests the autoscaler under load."""
+    kafka.apply(example("queue.yaml"))
+    kafka.wait_ready("consumergroup/thumbnails", deadline_s=DEADLINE_S)
+    kafka.produce("uploads", "cat.png")
+    until("a worker has done the job", lambda: "cat.png" in kafka.shell.try_run(f"kubectl -n {kafka.name} logs deployment/thumbnails").out, DEADLINE_S, 1)
+
+
 def test_outside_listener(kafka, local_node, tmp_path):
     node = kafka.kubectl("get pod main-broker-0 -o jsonpath={.status.hostIP}")
     kafka.apply(example("outside-listener.yaml").replace("nodes.example.com", node))

@@ -22,6 +22,8 @@ const OPERATOR_LISTENER: &str = "INTERNAL_OPERATOR";
 const OFFSETS_REPLICATION: &str = "offsets.topic.replication.factor";
 const TRANSACTIONS_REPLICATION: &str = "transaction.state.log.replication.factor";
 const TRANSACTIONS_MIN_ISR: &str = "transaction.state.log.min.isr";
+const SHARE_STATE_REPLICATION: &str = "share.coordinator.state.topic.replication.factor";
+const SHARE_STATE_MIN_ISR: &str = "share.coordinator.state.topic.min.isr";
 /// Of internal topics.
 const REPLICATION_MAX: usize = 3;
 
@@ -94,6 +96,8 @@ pub fn properties(cluster: &ValidatedCluster, broker: i32, advertised: &Advertis
     for (name, value) in [
         (TRANSACTIONS_REPLICATION, transactions_replicas(cluster)),
         (TRANSACTIONS_MIN_ISR, transactions_min_insync_replicas(cluster)),
+        (SHARE_STATE_REPLICATION, share_state_replicas(cluster)),
+        (SHARE_STATE_MIN_ISR, share_state_min_insync_replicas(cluster)),
     ] {
         if !cluster.static_configs.contains_key(name) {
             file.extend([name, "=", &value.to_string(), "\n"]);
@@ -102,8 +106,8 @@ pub fn properties(cluster: &ValidatedCluster, broker: i32, advertised: &Advertis
     file
 }
 
-/// The part of the file whose change restarts the brokers. The defaults for `__transaction_state` need no restart, because the
-/// operator also applies them to the existing topic.
+/// The part of the file whose change restarts the brokers. The defaults for `__transaction_state` and `__share_group_state` need
+/// no restart, because the operator also applies them to the existing topics.
 pub(super) fn restarting_properties(
     cluster: &ValidatedCluster,
     broker: i32,
@@ -167,13 +171,24 @@ pub fn transactions_replicas(cluster: &ValidatedCluster) -> usize {
     own_number(cluster, TRANSACTIONS_REPLICATION).unwrap_or_else(|| default_replicas(cluster))
 }
 
-/// `min.insync.replicas` of `__transaction_state`. With two replicas, Kafka's default of 2 would allow no broker to restart.
+/// `min.insync.replicas` of `__transaction_state`.
 pub fn transactions_min_insync_replicas(cluster: &ValidatedCluster) -> usize {
-    own_number(cluster, TRANSACTIONS_MIN_ISR).unwrap_or(if transactions_replicas(cluster) > 2 {
-        2
-    } else {
-        1
-    })
+    own_number(cluster, TRANSACTIONS_MIN_ISR).unwrap_or(default_min_insync(transactions_replicas(cluster)))
+}
+
+/// The number of replicas that the partitions of `__share_group_state` should have.
+pub fn share_state_replicas(cluster: &ValidatedCluster) -> usize {
+    own_number(cluster, SHARE_STATE_REPLICATION).unwrap_or_else(|| default_replicas(cluster))
+}
+
+/// `min.insync.replicas` of `__share_group_state`.
+pub fn share_state_min_insync_replicas(cluster: &ValidatedCluster) -> usize {
+    own_number(cluster, SHARE_STATE_MIN_ISR).unwrap_or(default_min_insync(share_state_replicas(cluster)))
+}
+
+/// With two replicas, Kafka's default of 2 would allow no broker to restart.
+fn default_min_insync(replicas: usize) -> usize {
+    if replicas > 2 { 2 } else { 1 }
 }
 
 fn own_number(cluster: &ValidatedCluster, name: &str) -> Option<usize> {

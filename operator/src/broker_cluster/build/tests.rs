@@ -375,20 +375,19 @@ fn only_clients_may_connect_to_a_listener_of_type_cluster_ip() {
 }
 
 #[test]
-fn the_topic_of_transactions_allows_a_broker_to_restart() {
-    let settings = |spec: &str| {
-        let file =
-            properties(&cluster(&format!("{{storage: {{size: 1Gi}}, {spec}}}")), 0, &Advertised::new());
-        let mut lines =
-            Vec::from_iter(file.lines().filter_map(|line| line.strip_prefix("transaction.state.log.")));
-        lines.sort_unstable();
-        lines.join(" ")
-    };
-    assert_eq!(settings("replicas: 2"), "min.isr=1 replication.factor=2");
-    assert_eq!(settings("replicas: 5"), "min.isr=2 replication.factor=3");
-    let own = |name: &str, value| {
-        settings(&format!("replicas: 5, config: {{transaction.state.log.{name}: {value}}}"))
-    };
-    assert_eq!(own("replication.factor", 2), "min.isr=1 replication.factor=2");
-    assert_eq!(own("min.isr", 1), "min.isr=1 replication.factor=3");
+fn internal_topics_allow_a_broker_to_restart() {
+    for prefix in ["transaction.state.log.", "share.coordinator.state.topic."] {
+        let settings = |spec: &str| {
+            let file =
+                properties(&cluster(&format!("{{storage: {{size: 1Gi}}, {spec}}}")), 0, &Advertised::new());
+            let mut lines = Vec::from_iter(file.lines().filter_map(|line| line.strip_prefix(prefix)));
+            lines.sort_unstable();
+            lines.join(" ")
+        };
+        assert_eq!(settings("replicas: 2"), "min.isr=1 replication.factor=2");
+        assert_eq!(settings("replicas: 5"), "min.isr=2 replication.factor=3");
+        let own = |name: &str, value| settings(&format!("replicas: 5, config: {{{prefix}{name}: {value}}}"));
+        assert_eq!(own("replication.factor", 2), "min.isr=1 replication.factor=2");
+        assert_eq!(own("min.isr", 1), "min.isr=1 replication.factor=3");
+    }
 }

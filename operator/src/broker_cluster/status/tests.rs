@@ -297,6 +297,7 @@ fn several_brokers_have_a_quorum_and_replicas() {
         first_single_replica_topic: Some("orders".into()),
         offsets_replicas: Some(3),
         transactions_replicas: None,
+        share_state_replicas: None,
     };
     let status = fixture.status();
     assert_eq!((status.quorum.as_deref(), status.under_replicated_partitions), (Some("1/3"), Some(4)));

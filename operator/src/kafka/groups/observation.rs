@@ -1,9 +1,11 @@
-//! The state of a consumer group, and its lag.
+//! The state of a consumer group or share group, and its lag.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_client::{ClientError, TopicPartition};
+
+use crate::kafka::configs::Configs;
 
 /// The state of a group that does not exist (`ClassicGroupState.DEAD`).
 pub const DEAD: &str = "Dead";
@@ -18,6 +20,10 @@ pub struct GroupQuery {
     pub topics: Option<BTreeSet<String>>,
     /// Other topics whose offsets are to be reset. Their lag does not count.
     pub reset_topics: BTreeSet<String>,
+    pub is_share: bool,
+    /// Whether to read the group's configs.
+    pub has_configs: bool,
+    pub dead_letter_topic: Option<String>,
 }
 
 impl GroupQuery {
@@ -47,11 +53,51 @@ pub struct GroupObservation {
     /// Topics with partitions that could not be observed, for example without a leader; with one of the
     /// errors.
     pub errors: BTreeMap<Arc<str>, ClientError>,
+    /// The id belongs to a group of another type than that of the query.
+    pub has_other_type: bool,
+    /// The configs that are set for the group, if the query asks for them.
+    pub configs: Configs,
+    /// `Some` for the query of a share group.
+    pub share: Option<ShareSupport>,
+}
+
+/// What the cluster allows a share group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ShareSupport {
+    /// Whether `share.version` is on.
+    pub is_enabled: bool,
+    /// `group.share.max.size`; `None` without the permission to read it.
+    pub members_max: Option<i32>,
+    /// `None` if the query names no dead-letter topic.
+    pub dead_letters: Option<DeadLetterTopic>,
+}
+
+/// Whether the brokers can write dead letters to a topic (KIP-1191).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DeadLetterTopic {
+    Ready,
+    /// `share.version` is too low.
+    Unsupported,
+    /// Its name does not start with this prefix of the brokers.
+    WrongPrefix(String),
+    NotFound,
+    /// It does not accept dead letters.
+    NotEnabled,
+}
+
+/// The state of a share group in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShareState {
+    /// The group has never been in the partition.
+    Missing,
+    /// With the number of unfinished records, if the brokers return it.
+    Exists(Option<i64>),
 }
 
 /// A group's position in a partition.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Position {
+    /// In a share group, the start offset: all records before it are finished.
     pub committed: Option<i64>,
     /// The text that was committed with the offset.
     pub metadata: String,
@@ -62,6 +108,8 @@ pub struct Position {
     pub next: NextRecord,
     /// The offset may be reset, but the lag does not count.
     pub is_reset_only: bool,
+    /// `Some` in a share group.
+    pub share: Option<ShareState>,
 }
 
 /// The next record that a group reads in a partition.
@@ -88,17 +136,27 @@ impl Position {
 
     /// Records that a member would read: the lag, or the whole partition if nothing was committed.
     fn unread(&self) -> i64 {
-        self.records_from(self.committed.unwrap_or(self.start))
+        match (self.share, self.committed) {
+            (Some(ShareState::Missing), _) => 0,
+            // Only a member can determine the start offset, and it would skip the records before.
+            (Some(_), None) => 1,
+            _ => self.records_from(self.committed.unwrap_or(self.start)),
+        }
     }
 
     fn records_from(&self, offset: i64) -> i64 {
-        if self.next == NextRecord::OnlyMarkers { 0 } else { (self.end - offset).max(0) }
+        match self.share {
+            _ if self.next == NextRecord::OnlyMarkers => 0,
+            // Kafka also counts deleted records, which no member would get.
+            Some(ShareState::Exists(Some(unfinished))) => unfinished.min(self.end - self.start).max(0),
+            _ => (self.end - offset).max(0),
+        }
     }
 
     /// The offset of the next record, if there is one.
     pub(super) fn next_offset(&self) -> Option<i64> {
         let next = self.committed.unwrap_or(self.start).max(self.start);
-        (next < self.end).then_some(next)
+        (next < self.end && self.share != Some(ShareState::Exists(Some(0)))).then_some(next)
     }
 }
 
@@ -204,6 +262,19 @@ mod tests {
         assert_eq!(group.lag_records(), Some(10 + 25), "records that retention deleted count, as in Kafka");
         assert_eq!(group.unread_records(), 10 + 15 + 25, "without a committed offset all records count");
         assert_eq!((group.lag_ms(10_000), worst(&group)), (Some(5_000), Some((3, 25))));
+    }
+
+    #[test]
+    fn only_unfinished_records_of_a_share_group_are_lag() {
+        let lags = |state, committed| {
+            let share = Position { share: Some(state), ..position(committed, 0, 100, NextRecord::None) };
+            (share.lag(), share.unread())
+        };
+        assert_eq!(lags(ShareState::Exists(Some(3)), Some(10)), (Some(3), 3));
+        assert_eq!(lags(ShareState::Exists(Some(900)), Some(10)), (Some(100), 100), "at most the log");
+        assert_eq!(lags(ShareState::Exists(None), Some(10)), (Some(90), 90), "Kafka 4.1 returns no lag");
+        assert_eq!(lags(ShareState::Exists(None), None), (None, 1), "one member determines the start");
+        assert_eq!(lags(ShareState::Missing, None), (None, 0));
     }
 
     #[test]

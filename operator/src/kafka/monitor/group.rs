@@ -1,6 +1,6 @@
 //! A monitored consumer group: its last observation, and how fast it reads.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -15,6 +15,8 @@ pub(super) struct MonitoredGroup {
     pub(super) query: GroupQuery,
     observation: Option<Arc<GroupObservation>>,
     pub(super) consumption: Consumption,
+    /// The topics of the query that have been missing at some time.
+    pub(super) awaited_topics: BTreeSet<String>,
     /// The lag was the same in the last two polls.
     pub(super) is_lag_constant: bool,
     /// The lag in milliseconds when the group was last reported.
@@ -65,6 +67,7 @@ impl MonitoredGroup {
         let is_failing = observation.as_ref().is_none_or(|group| !group.is_complete());
         Self {
             query,
+            awaited_topics: observation.iter().flat_map(|group| group.missing_topics.clone()).collect(),
             observation,
             consumption,
             is_lag_constant: false,
@@ -118,6 +121,7 @@ impl MonitoredGroup {
         let aged = lag_ms > self.reported_lag_ms + self.reported_lag_ms / 10;
         self.is_lag_constant = is_lag_constant;
         if changed {
+            self.awaited_topics.extend(group.missing_topics.iter().cloned());
             self.observation = Some(Arc::new(group));
         }
         let report = self.error.take().is_some() || changed || aged;
@@ -128,7 +132,7 @@ impl MonitoredGroup {
     }
 }
 
-/// The group with the largest lag in each topic, among groups with members.
+/// The group with the largest lag in each topic, among consumer groups with members.
 pub(super) fn largest_lags(groups: &HashMap<String, MonitoredGroup>) -> HashMap<String, GroupLag> {
     let mut largest = HashMap::<String, GroupLag>::new();
     for (id, group) in active(groups) {
@@ -147,11 +151,12 @@ pub(super) fn topics_with_unknown_lag(groups: &HashMap<String, MonitoredGroup>) 
     active(groups).flat_map(|(_, group)| group.errors.keys().cloned()).collect()
 }
 
+/// The groups that more partitions would help.
 fn active(
     groups: &HashMap<String, MonitoredGroup>,
 ) -> impl Iterator<Item = (&String, &Arc<GroupObservation>)> {
     let observed = groups.iter().filter_map(|(id, group)| Some((id, group.observation()?)));
-    observed.filter(|(_, group)| group.members > 0)
+    observed.filter(|(_, group)| group.members > 0 && group.share.is_none())
 }
 
 #[cfg(test)]

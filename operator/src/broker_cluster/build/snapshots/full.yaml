@@ -34,6 +34,8 @@ data:
     num.partitions=4
     transaction.state.log.replication.factor=1
     transaction.state.log.min.isr=1
+    share.coordinator.state.topic.replication.factor=1
+    share.coordinator.state.topic.min.isr=1
 metadata:
   labels:
     app.kubernetes.io/component: broker

@@ -57,6 +57,8 @@ data:
     listener.name.cloud.ssl.keystore.location=/var/run/secrets/millrace.dev/tls/issued.pem
     transaction.state.log.replication.factor=2
     transaction.state.log.min.isr=1
+    share.coordinator.state.topic.replication.factor=2
+    share.coordinator.state.topic.min.isr=1
   broker-1.properties: |
     # Written by millrace-operator from the BrokerCluster's spec.
     node.id=1
@@ -89,6 +91,8 @@ data:
     listener.name.internal_certificates.ssl.principal.mapping.rules=RULE:^CN=([^,=]+)$/$1/
     transaction.state.log.replication.factor=2
     transaction.state.log.min.isr=1
+    share.coordinator.state.topic.replication.factor=2
+    share.coordinator.state.topic.min.isr=1
 metadata:
   labels:
     app.kubernetes.io/component: broker

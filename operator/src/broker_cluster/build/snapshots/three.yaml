@@ -37,6 +37,8 @@ data:
     default.replication.factor=3
     transaction.state.log.replication.factor=3
     transaction.state.log.min.isr=2
+    share.coordinator.state.topic.replication.factor=3
+    share.coordinator.state.topic.min.isr=2
   broker-1.properties: |
     # Written by millrace-operator from the BrokerCluster's spec.
     node.id=1
@@ -54,6 +56,8 @@ data:
     default.replication.factor=3
     transaction.state.log.replication.factor=3
     transaction.state.log.min.isr=2
+    share.coordinator.state.topic.replication.factor=3
+    share.coordinator.state.topic.min.isr=2
   broker-2.properties: |
     # Written by millrace-operator from the BrokerCluster's spec.
     node.id=2
@@ -71,6 +75,8 @@ data:
     default.replication.factor=3
     transaction.state.log.replication.factor=3
     transaction.state.log.min.isr=2
+    share.coordinator.state.topic.replication.factor=3
+    share.coordinator.state.topic.min.isr=2
 metadata:
   labels:
     app.kubernetes.io/component: broker

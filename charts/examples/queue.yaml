@@ -1,0 +1,67 @@
+# A job queue with retries and dead letters. Its workers scale from zero to far more than the topic has partitions.
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: uploads
+spec:
+  clusterRef:
+    name: main
+  partitions: 1
+---
+apiVersion: millrace.dev/v1alpha1
+kind: Topic
+metadata:
+  name: dlq.uploads
+spec:
+  clusterRef:
+    name: main
+  partitions: 1
+  config:
+    errors.deadletterqueue.group.enable: true
+---
+apiVersion: millrace.dev/v1alpha1
+kind: ConsumerGroup
+metadata:
+  name: thumbnails
+spec:
+  clusterRef:
+    name: main
+  type: Share
+  topics: [uploads]
+  config:
+    # The queue includes the records that are older than the group.
+    share.auto.offset.reset: earliest
+    # A worker has a minute for a job, and a job has three attempts.
+    share.record.lock.duration.ms: 60000
+    share.delivery.count.limit: 3
+  # Gets the jobs that a worker rejects, and those whose last attempt has failed.
+  deadLetterTopic: dlq.uploads
+  maxLag:
+    seconds: 600
+  autoscaling:
+    targetRef:
+      name: thumbnails
+    minReplicas: 0
+    maxReplicas: 50
+    # One worker for every 100 unfinished jobs.
+    lagPerReplica: 100
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: thumbnails
+spec:
+  # No `replicas` here, and no HorizontalPodAutoscaler: the operator sets the number.
+  selector:
+    matchLabels:
+      app: thumbnails
+  template:
+    metadata:
+      labels:
+        app: thumbnails
+    spec:
+      containers:
+        # Replace this with your application.
+        - name: thumbnails
+          image: millrace:0.1.0
+          args: [consume, uploads, --queue, thumbnails, --bootstrap-server, "main-bootstrap:9092"]

@@ -1,0 +1,96 @@
+//! Gives a share group without members its start offsets. Brokers do that only for members, so the group would have no
+//! lag and never get any, or its first member would skip the records that wait.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millrace_client::{ClientError, TopicPartition};
+use millrace_metadata::config::ShareOffsetReset;
+use millrace_protocol::ErrorCode;
+
+use super::reset::target_offsets;
+use super::validate::{ResetTarget, ValidatedGroup, ValidatedReset};
+use crate::kafka::groups::{GroupObservation, ShareState, set_start_offsets};
+use crate::kafka::monitor::{ClusterMonitor, now_ms};
+use crate::problem::Problem;
+
+const OFFSET_RESET: &str = "share.auto.offset.reset";
+
+/// The partitions that need a start offset now. A topic waits until all its partitions can be observed.
+fn without_state(group: &GroupObservation) -> impl Iterator<Item = &TopicPartition> {
+    let missing = group.counted().filter(|(partition, position)| {
+        position.share == Some(ShareState::Missing) && !group.errors.contains_key(&partition.topic)
+    });
+    missing.filter(|_| group.members == 0).map(|(partition, _)| partition)
+}
+
+pub fn is_due(group: &GroupObservation) -> bool {
+    without_state(group).next().is_some()
+}
+
+/// The offsets by `share.auto.offset.reset`. Partitions and topics that are younger than the group start at their first record.
+pub async fn start_offsets(
+    monitor: &ClusterMonitor,
+    group: &ValidatedGroup,
+    observation: &GroupObservation,
+) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+    let with_state =
+        observation.counted().filter(|(_, position)| position.share != Some(ShareState::Missing));
+    let known = BTreeSet::from_iter(with_state.map(|(partition, _)| &partition.topic));
+    let (added, first): (BTreeSet<_>, BTreeSet<_>) = without_state(observation)
+        .cloned()
+        .partition(|one| known.contains(&one.topic) || monitor.has_awaited(&group.id, &one.topic));
+    let actual = || observation.configs.get(OFFSET_RESET)?.value.as_ref();
+    let configured = group.configs.get(OFFSET_RESET).and_then(Option::as_ref).or_else(actual);
+    let target = match configured.and_then(|text| ShareOffsetReset::parse(text.trim())) {
+        Some(ShareOffsetReset::Earliest) => ResetTarget::Earliest,
+        Some(ShareOffsetReset::ByDuration(ms)) => ResetTarget::Timestamp(now_ms().saturating_sub(ms).max(0)),
+        Some(ShareOffsetReset::Latest) | None => ResetTarget::Latest,
+    };
+    let mut offsets = BTreeMap::new();
+    for (partitions, to) in [(added, ResetTarget::Earliest), (first, target)] {
+        let reset = ValidatedReset { id: String::new(), to, topics: None };
+        offsets.extend(target_offsets(monitor.admin(), &reset, &partitions, observation).await?);
+    }
+    Ok(offsets)
+}
+
+/// Sets the offsets, and updates the observation. Returns the problem if the brokers reject them.
+pub async fn apply(
+    monitor: &ClusterMonitor,
+    group: &ValidatedGroup,
+    offsets: &BTreeMap<TopicPartition, i64>,
+    observation: &mut Arc<GroupObservation>,
+) -> Result<Option<Problem>, ClientError> {
+    match set_start_offsets(monitor.admin(), &group.id, offsets).await {
+        // If a member has joined meanwhile, the brokers initialize the partitions.
+        Err(error) if error.code() != Some(ErrorCode::NON_EMPTY_GROUP) => {
+            Problem::from_rejection(error).map(Some)
+        }
+        _ => {
+            *observation = monitor.group(group.query(), true).await?;
+            Ok(None)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::groups::Position;
+
+    fn group(state: ShareState) -> GroupObservation {
+        let position = Position { share: Some(state), ..Position::default() };
+        let positions = [(TopicPartition::new("jobs", 0), position)].into();
+        GroupObservation { positions, ..GroupObservation::default() }
+    }
+
+    #[test]
+    fn a_partition_that_may_have_a_start_offset_is_left_alone() {
+        assert!(is_due(&group(ShareState::Missing)));
+        assert!(!is_due(&group(ShareState::Exists(None))), "Kafka may have failed to read it");
+        assert!(!is_due(&GroupObservation { members: 1, ..group(ShareState::Missing) }));
+        let errors = [(Arc::from("jobs"), ClientError::Usage("jobs-1 has no leader".into()))].into();
+        assert!(!is_due(&GroupObservation { errors, ..group(ShareState::Missing) }));
+    }
+}

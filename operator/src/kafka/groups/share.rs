@@ -1,0 +1,138 @@
+//! Observes many share groups (KIP-932) with few requests, and sets their start offsets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use millrace_client::{
+    Admin, ClientError, CommittedOffset, ConfigResource, DescribeConfigsOptions, ResourceKind,
+    ShareGroupOffsets, TopicPartition,
+};
+use millrace_metadata::config::DEAD_LETTER_ENABLE;
+use millrace_protocol::ErrorCode;
+
+use super::observation::{DeadLetterTopic, GroupObservation, GroupQuery, ShareState, ShareSupport};
+use super::{Descriptions, PartitionCounts, found, ids, observation, result_of};
+use crate::kafka::configs::Configs;
+use crate::kafka::topics::{self, single_result};
+
+const SHARE_VERSION: &str = "share.version";
+/// The level of [`SHARE_VERSION`] that has dead letters.
+const DEAD_LETTERS_LEVEL: i16 = 2;
+const MEMBERS_MAX: &str = "group.share.max.size";
+const DEAD_LETTER_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
+const DEAD_LETTER_AUTO_CREATE: &str = "errors.deadletterqueue.auto.create.topics.enable";
+
+/// The responses for all share groups of one poll.
+#[derive(Default)]
+pub(super) struct ShareGroups {
+    level: i16,
+    broker_configs: BTreeMap<String, String>,
+    groups: Descriptions,
+    offsets: BTreeMap<String, Result<ShareGroupOffsets, ClientError>>,
+    /// `None` for a topic that does not exist.
+    dead_letter_topics: BTreeMap<String, Result<Option<Configs>, ClientError>>,
+}
+
+impl ShareGroups {
+    /// Sends no request unless there is a query for a share group.
+    pub(super) async fn read(admin: &Admin, queries: &[GroupQuery]) -> Result<Self, ClientError> {
+        let ids = ids(queries, |query| query.is_share);
+        if ids.is_empty() {
+            return Ok(Self::default());
+        }
+        let (features, _) = admin.describe_features().await?;
+        let level = features.iter().find(|it| it.name == SHARE_VERSION).map_or(0, |it| it.level);
+        if level == 0 {
+            return Ok(Self::default());
+        }
+        let targets = BTreeSet::from_iter(queries.iter().filter_map(|query| query.dead_letter_topic.clone()));
+        let (broker_configs, groups, offsets, dead_letter_topics) = tokio::join!(
+            broker_configs(admin),
+            admin.describe_share_groups(ids.clone()),
+            // For all partitions, because Kafka reports a named partition in the same way whether it has no state or its
+            // coordinator is unavailable.
+            admin.describe_share_group_offsets(ids),
+            topics::configs(admin, Vec::from_iter(targets))
+        );
+        let groups = groups.into_iter().map(|(id, group)| (id, found(group.map(|it| it.description))));
+        Ok(Self {
+            level,
+            broker_configs: broker_configs?,
+            groups: groups.collect(),
+            offsets: offsets.into_iter().collect(),
+            dead_letter_topics,
+        })
+    }
+
+    pub(super) fn observation(
+        &self,
+        query: &GroupQuery,
+        counts: &PartitionCounts,
+    ) -> Result<GroupObservation, ClientError> {
+        let (group, offsets) = match self.level {
+            0 => Default::default(),
+            _ => (result_of(&self.groups, &query.group)?, result_of(&self.offsets, &query.group)?),
+        };
+        let starts = offsets.iter().map(|(partition, offset)| {
+            (partition.clone(), offset.clone().map(|offset| offset.start_offset.map(CommittedOffset::at)))
+        });
+        let mut seen = observation(query, group, starts.collect(), counts);
+        for (partition, position) in &mut seen.positions {
+            position.share = Some(match offsets.get(partition) {
+                Some(offset) => ShareState::Exists(offset.as_ref().ok().and_then(|offset| offset.lag)),
+                None => ShareState::Missing,
+            });
+        }
+        seen.share = Some(ShareSupport {
+            is_enabled: self.level > 0,
+            members_max: self.broker_configs.get(MEMBERS_MAX).and_then(|value| value.parse().ok()),
+            dead_letters: query
+                .dead_letter_topic
+                .as_deref()
+                .map(|name| self.dead_letters(name))
+                .transpose()?,
+        });
+        Ok(seen)
+    }
+
+    fn dead_letters(&self, topic: &str) -> Result<DeadLetterTopic, ClientError> {
+        if self.level < DEAD_LETTERS_LEVEL {
+            return Ok(DeadLetterTopic::Unsupported);
+        }
+        if let Some(prefix) = self.broker_configs.get(DEAD_LETTER_PREFIX).filter(|it| !topic.starts_with(*it))
+        {
+            return Ok(DeadLetterTopic::WrongPrefix(prefix.clone()));
+        }
+        let is_on = |value: Option<&String>| value.is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+        Ok(match result_of(&self.dead_letter_topics, topic)? {
+            Some(configs) if is_on(configs.get(DEAD_LETTER_ENABLE).and_then(|it| it.value.as_ref())) => {
+                DeadLetterTopic::Ready
+            }
+            Some(_) => DeadLetterTopic::NotEnabled,
+            None if is_on(self.broker_configs.get(DEAD_LETTER_AUTO_CREATE)) => DeadLetterTopic::Ready,
+            None => DeadLetterTopic::NotFound,
+        })
+    }
+}
+
+/// The configs of a random broker, so that one that does not respond delays only some polls. Empty without the permission.
+async fn broker_configs(admin: &Admin) -> Result<BTreeMap<String, String>, ClientError> {
+    let Some(broker) = fastrand::choice(admin.describe_cluster().await?.brokers) else {
+        return Ok(BTreeMap::new());
+    };
+    let resource = ConfigResource { kind: ResourceKind::Broker, name: broker.id.to_string() };
+    match single_result(admin.describe_configs(vec![resource], DescribeConfigsOptions::default()).await?) {
+        Ok(entries) => Ok(entries.into_iter().filter_map(|entry| Some((entry.name, entry.value?))).collect()),
+        Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Ok(BTreeMap::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Sets the start offsets of a share group without members. Returns the first error.
+pub async fn set_start_offsets(
+    admin: &Admin,
+    group: &str,
+    offsets: &BTreeMap<TopicPartition, i64>,
+) -> Result<(), ClientError> {
+    let results = admin.alter_share_group_offsets(group, Vec::from_iter(offsets.clone())).await?;
+    results.into_iter().try_for_each(|(_, result)| result)
+}

@@ -1,0 +1,190 @@
+//! ConsumerGroups with `type: Share`.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use millrace_client::{AcknowledgeType, FeatureChange, ShareConsumer, ShareConsumerConfig, ShareRecord};
+use millrace_crds::GroupAutoscaling;
+use millrace_operator::consumer_group::autoscale::Recommendations;
+use millrace_operator::consumer_group::initialize;
+use millrace_operator::consumer_group::validate::{ValidatedGroup, validate};
+use millrace_operator::kafka::connect::connect;
+use millrace_operator::kafka::groups::{self, GroupObservation};
+use millrace_operator::kafka::monitor::ClusterMonitor;
+use millrace_operator::kafka::record_times::RecordTimes;
+use millrace_tests::{Millrace, until};
+
+use crate::apply::row;
+use crate::fixture::{Fixture, group, topic};
+
+const ACCEPTS: &str = "errors.deadletterqueue.group.enable";
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+fn queue(id: &str, topic: &str) -> ValidatedGroup {
+    let spec = format!("{{clusterRef: {{name: main}}, type: Share, topics: [{topic}]}}");
+    validate(id, &serde_yaml::from_str(&spec).unwrap()).unwrap()
+}
+
+fn observe(cluster: &Fixture, queue: &ValidatedGroup) -> GroupObservation {
+    cluster
+        .wait(groups::observe(&cluster.admin, &[queue.query()], &mut RecordTimes::default()))
+        .remove(0)
+        .unwrap()
+}
+
+fn until_lag(cluster: &Fixture, queue: &ValidatedGroup, lag: i64) -> GroupObservation {
+    until(&format!("the lag is {lag}"), || {
+        Some(observe(cluster, queue)).filter(|it| it.lag_records() == Some(lag))
+    })
+}
+
+fn members_wanted(seen: &GroupObservation) -> i32 {
+    let spec = GroupAutoscaling {
+        min_replicas: Some(0),
+        max_replicas: 500,
+        lag_per_replica: 1,
+        ..Default::default()
+    };
+    Recommendations::default().update(&spec, seen, 0, Instant::now())
+}
+
+/// Applies the manifests until the row of the group has this text. Brokers learn of changes with a delay.
+fn until_row(cluster: &Fixture, name: &str, text: &str) -> i32 {
+    until(&format!("{name} is {text}"), || {
+        Some(cluster.apply(&[])).filter(|output| row(output, name).contains(text)).map(|output| output.code)
+    })
+}
+
+pub(crate) fn a_queue_starts_before_its_first_member(cluster: &Fixture) {
+    let workers = queue("workers", "jobs");
+    cluster.create("jobs", 1);
+    cluster.produce("jobs", 0, 7);
+    let spec =
+        "type: Share, topics: [jobs], deadLetterTopic: dlq.jobs, config: {share.delivery.count.limit: 3}";
+    let dead_letters = topic("dlq.jobs", &format!("config: {{{ACCEPTS}: true}}"));
+    cluster.write(&(dead_letters.clone() + &group("workers", spec)));
+    let dry = cluster.dry_run(&[]);
+    assert_eq!(dry.code, 1, "{}{}", dry.out, dry.err);
+    for line in
+        ["+ share.delivery.count.limit: 3", "+ errors.deadletterqueue.topic.name: dlq.jobs", "+ jobs-0: 7"]
+    {
+        assert!(dry.out.contains(line), "{line} is not in\n{}", dry.out);
+    }
+    let seen = observe(cluster, &workers);
+    assert!(!seen.exists() && seen.configs.is_empty(), "a dry run changes nothing: {seen:?}");
+    assert_eq!(until_row(cluster, "workers", "Inactive"), 0);
+    assert_eq!(members_wanted(&until_lag(cluster, &workers, 0)), 0);
+    assert_eq!(cluster.dry_run(&[]).code, 0, "nothing changes the second time");
+
+    cluster.produce("jobs", 0, 300);
+    let seen = until_lag(cluster, &workers, 300);
+    assert_eq!((members_wanted(&seen), seen.lag_ms(i64::MAX / 2).is_some_and(|ms| ms > 0)), (200, true));
+
+    // The member keeps the first record, rejects the second, and accepts the others.
+    let config = ShareConsumerConfig::new(&cluster.servers, "workers");
+    let mut member = cluster.wait(async { ShareConsumer::new(config, ["jobs"]).unwrap() });
+    let mut records: Vec<ShareRecord> = Vec::new();
+    until("the member has all jobs", || {
+        records.extend(cluster.wait(member.poll(Duration::from_millis(200))).unwrap());
+        (records.len() >= 300).then_some(())
+    });
+    assert_eq!((records[0].record.offset, observe(cluster, &workers).lag_records()), (7, Some(300)));
+    let accepted = records[2..].iter().map(|record| (record, AcknowledgeType::Accept));
+    let acknowledgements = [(&records[1], AcknowledgeType::Reject)].into_iter().chain(accepted);
+    let results = cluster.wait(async { member.acknowledge(acknowledgements).await });
+    assert!(results.iter().all(Result::is_ok), "{results:?}");
+    let seen = until_lag(cluster, &workers, 1);
+    assert_eq!((seen.state.as_str(), seen.members, members_wanted(&seen)), ("Stable", 1, 1));
+
+    let again = format!("{spec}, offsetReset: {{id: a, to: {{offset: 300}}}}");
+    cluster.write(&(dead_letters + &group("workers", &again)));
+    assert!(row(&cluster.apply(&["--reset-offsets"]), "workers").contains("WaitingForMembers"));
+    cluster.wait(member.close(TIMEOUT)).unwrap();
+    until("the member has left", || (observe(cluster, &workers).members == 0).then_some(()));
+    let reset = cluster.apply(&["--reset-offsets"]);
+    assert!(reset.code == 0 && reset.out.contains("+ jobs-0: 300"), "{}{}", reset.out, reset.err);
+    until_lag(cluster, &workers, 7);
+
+    cluster.add_partitions("jobs", 2);
+    until("the partition exists", || (cluster.partitions("jobs") == 2).then_some(()));
+    cluster.produce("jobs", 1, 5);
+    assert!(cluster.apply(&[]).out.contains("+ jobs-1: 0"), "an added partition starts at its first record");
+    until_lag(cluster, &workers, 12);
+
+    cluster.wait(groups::delete(&cluster.admin, "workers")).unwrap();
+    until("the group and its configs are gone", || {
+        Some(observe(cluster, &workers)).filter(|seen| !seen.exists() && seen.configs.is_empty())
+    });
+}
+
+pub(crate) fn a_group_of_another_type_is_left_alone(cluster: &Fixture) {
+    cluster.create("typed", 1);
+    cluster.produce("typed", 0, 3);
+    cluster.commit("of-consumers", "typed", 0, 1);
+    let share = "type: Share, topics: [typed], config: {share.auto.offset.reset: earliest}";
+    cluster.write(&(group("of-consumers", share) + &group("of-shares", share)));
+    let applied = cluster.apply(&[]);
+    assert_eq!(applied.code, 1, "{}{}", applied.out, applied.err);
+    assert!(row(&applied, "of-consumers").contains("GroupTypeConflict"), "{}", applied.out);
+    assert!(observe(cluster, &queue("of-consumers", "typed")).configs.is_empty());
+    until_lag(cluster, &queue("of-shares", "typed"), 3);
+
+    cluster.write(&group("of-shares", "topics: [typed], offsetReset: {id: a, to: {position: Latest}}"));
+    let applied = cluster.apply(&["--reset-offsets"]);
+    assert!(row(&applied, "of-shares").contains("GroupTypeConflict"), "{}", applied.out);
+    until_lag(cluster, &queue("of-shares", "typed"), 3);
+}
+
+fn a_topic_that_was_missing_starts_at_its_first_record(cluster: &Fixture) {
+    let early = queue("early", "late");
+    let monitor = cluster
+        .wait(async { ClusterMonitor::start(connect(&cluster.servers).unwrap(), None, Arc::new(|_| {})) });
+    let observe = || cluster.wait(monitor.group(early.query(), true)).unwrap();
+    assert!(!initialize::is_due(&observe()));
+    cluster.create("late", 1);
+    cluster.produce("late", 0, 4);
+    let offsets = cluster.wait(initialize::start_offsets(&monitor, &early, &observe())).unwrap();
+    assert_eq!(Vec::from_iter(offsets.into_values()), [0]);
+}
+
+fn rejected_configs_keep_a_queue_from_starting(cluster: &Fixture) {
+    cluster.write(&group("eager", "type: Share, topics: [late], config: {share.delivery.count.limit: 1000}"));
+    assert_eq!(until_row(cluster, "eager", "InvalidConfig"), 1);
+    assert!(!observe(cluster, &queue("eager", "late")).exists());
+    cluster.write(&group("patient", "config: {consumer.session.timeout.ms: 50000}"));
+    assert_eq!([cluster.dry_run(&[]).code, cluster.apply(&[]).code, cluster.dry_run(&[]).code], [1, 0, 0]);
+}
+
+fn the_obstacles_to_dead_letters_and_queues_are_named(cluster: &Fixture) {
+    let write = |target: &str| {
+        cluster.write(&group("careful", &format!("type: Share, topics: [late], deadLetterTopic: {target}")));
+    };
+    let set_level = |level| {
+        let levels = [("share.version".to_owned(), level)];
+        cluster.wait(cluster.admin.update_features(&levels, FeatureChange::SafeDowngrade, false)).unwrap();
+    };
+    write("failures");
+    assert_eq!(until_row(cluster, "careful", "DeadLettersNotReady,WrongPrefix"), 1);
+    write("dlq.late");
+    assert_eq!(until_row(cluster, "careful", "DeadLettersNotReady,TopicNotFound"), 1);
+    cluster.create("dlq.late", 1);
+    assert_eq!(until_row(cluster, "careful", "DeadLettersNotReady,TopicNotEnabled"), 1);
+    cluster.set_config("dlq.late", ACCEPTS, "true");
+    assert_eq!(until_row(cluster, "careful", "Inactive"), 0);
+    set_level(1);
+    assert_eq!(until_row(cluster, "careful", "DeadLettersNotReady,DeadLettersDisabled"), 1);
+    set_level(0);
+    assert_eq!(until_row(cluster, "careful", "ShareGroupsDisabled"), 1);
+}
+
+#[test]
+fn obstacles() {
+    let broker = Millrace::start(&[
+        "offsets.topic.num.partitions=1",
+        "share.coordinator.state.topic.num.partitions=1",
+    ]);
+    let cluster = Fixture::new(&broker.address.to_string());
+    a_topic_that_was_missing_starts_at_its_first_record(&cluster);
+    rejected_configs_keep_a_queue_from_starting(&cluster);
+    the_obstacles_to_dead_letters_and_queues_are_named(&cluster);
+}

@@ -1,0 +1,139 @@
+"""ConsumerGroups with `type: Share`, in a secured cluster: autoscaling, configs, dead letters, resets and namespaces."""
+
+import json
+import re
+
+import pytest
+
+from harness.waiting import until
+from support.kafka import KafkaNamespace, group, kafka_namespace, topic
+from support.operator import metrics
+
+pytestmark = pytest.mark.long
+
+WORKERS = 20
+DEADLINE_S = 240
+ACCEPTS = {"errors.deadletterqueue.group.enable": True}
+CLUSTER = json.dumps({
+    "apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"},
+    "spec": {
+        "security": {}, "allowedNamespaces": ["queues-shop"], "podTemplate": {"terminationGracePeriodSeconds": 5},
+        "config": {"offsets.topic.num.partitions": 3, "share.coordinator.state.topic.num.partitions": 3},
+    },
+})  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def kafka(operator, shell):
+    with kafka_namespace(shell, "queues", CLUSTER) as kafka:
+        yield kafka
+
+
+def workers(kafka):
+    """A Deployment without pods, whose members print their jobs."""
+    arguments = ["kafka-console-share-consumer", "--bootstrap-server", kafka.bootstrap, "--topic", "jobs", "--group", "workers"]
+    container = {"name": "worker", "image": "millrace:0.1.0", "imagePullPolicy": "IfNotPresent", "args": arguments}
+    labels = {"app": "workers"}
+    return json.dumps({
+        "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "workers"},
+        "spec": {
+            "replicas": 0, "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
+        },
+    })  # fmt: skip
+
+
+def wait_status(kafka, name, **expected):
+    has_them = lambda one: expected.items() <= one.get("status", {}).items()
+    return kafka.wait_for(f"consumergroup {name}", f"has {expected}", has_them, DEADLINE_S)["status"]
+
+
+def configs(kafka, name):
+    described = kafka.tool(f"kafka-configs --describe --entity-type groups --entity-name {name}")
+    return dict(re.findall(r"^  (\S+)=(\S*) sensitive", described, re.M))
+
+
+def test_the_workers_of_one_partition_scale_from_zero_to_twenty_and_back(kafka):
+    scaling = {"targetRef": {"name": "workers"}, "minReplicas": 0, "maxReplicas": WORKERS, "lagPerReplica": 5}
+    queue = lambda seconds: group("workers", type="Share", topics=["jobs"], autoscaling=scaling | {"stabilizationSeconds": seconds})
+    # The window keeps the first workers until the last has started, however slowly that is.
+    kafka.apply("\n".join([workers(kafka), topic("jobs", partitions=1), queue(3600)]))
+    wait_status(kafka, "workers", state="Empty", lagRecords=0, desiredReplicas=0)
+    assert kafka.get("pods --selector app=workers")["items"] == []
+
+    jobs = [f"job-{number}" for number in range(1000)]
+    kafka.produce("jobs", *jobs[:200])
+    wait_status(kafka, "workers", desiredReplicas=WORKERS, members=WORKERS, lagRecords=0)
+    kafka.tool("kafka-console-producer --topic jobs --batch-size 100", stdin="".join(f"{job}\n" for job in jobs[200:]))
+    printed = lambda: re.findall(r"^\[pod/(\S+)/worker\] (job-\d+)$", kafka.kubectl("logs -l app=workers --tail -1 --prefix"), re.M)
+    until("every job is done", lambda: {job for _, job in printed()} == set(jobs), DEADLINE_S, 2)
+    assert len({pod for pod, job in printed() if job in jobs[200:]}) > 1, "one worker has done all jobs"
+
+    kafka.apply(queue(1))
+    wait_status(kafka, "workers", desiredReplicas=0, members=0, lagRecords=0)
+    kafka.wait_for("pods --selector app=workers", "are gone", lambda pods: not pods["items"], DEADLINE_S)
+    assert any("from 0 to 20: 200 records wait in 1 partitions" in message for _, message in kafka.events("workers"))
+
+
+def test_configs_dead_letters_reset_and_deletion(kafka, operator):
+    spec = {"type": "Share", "topics": ["mails"], "deletionPolicy": "Delete"}
+    limit, dead_letters = {"config": {"share.delivery.count.limit": 3}}, {"deadLetterTopic": "dlq.mails"}
+    kafka.apply("\n".join([topic("mails", partitions=1), group("senders", **spec, **limit, **dead_letters, maxLag={"records": 2})]))
+    kafka.wait_condition("consumergroup senders", "DeadLettersReady", "False", "TopicNotFound")
+    kafka.wait_condition("consumergroup senders", "Ready", "False", "DeadLettersNotReady")
+    kafka.apply(topic("dlq.mails", partitions=1, config=ACCEPTS))
+    kafka.wait_ready("consumergroup/senders")
+    assert re.search(r'^millrace_consumer_group_dead_letters_ready\{.*group="senders".* 1$', metrics(operator), re.M)
+
+    kafka.produce("mails", "a", "b", "c")
+    kafka.wait_condition("consumergroup senders", "Lagging", "True", "RecordsBehind")
+    kafka.tool("kafka-console-share-consumer --topic mails --group senders --reject --max-messages 3")
+    assert kafka.tool("kafka-console-consumer --topic dlq.mails --from-beginning --max-messages 3").split() == ["a", "b", "c"]
+    wait_status(kafka, "senders", lagRecords=0, members=0)
+
+    kafka.tool("kafka-configs --alter --entity-type groups --entity-name senders --add-config share.isolation.level=read_committed")
+    kafka.apply(group("senders", **spec, offsetReset={"id": "again", "to": {"shiftBy": -2}}))
+    kafka.wait_condition("consumergroup senders", "OffsetsReset", "True", "Done")
+    assert "managedConfig" not in wait_status(kafka, "senders", lagRecords=2)
+    assert configs(kafka, "senders") == {"share.isolation.level": "read_committed"}
+    assert kafka.tool("kafka-console-share-consumer --topic mails --group senders --max-messages 2").split() == ["b", "c"]
+    wait_status(kafka, "senders", lagRecords=0, members=0)
+
+    kafka.kubectl("delete consumergroup senders --timeout=60s")
+    assert "senders" not in kafka.tool("kafka-share-groups --list").split()
+    assert configs(kafka, "senders") == {}
+
+
+def test_a_group_of_another_type_is_not_deleted(kafka):
+    kafka.apply(topic("orders", partitions=1))
+    kafka.wait_ready("topic/orders")
+    kafka.produce("orders", "a")
+    kafka.tool("kafka-console-consumer --topic orders --group billing --from-beginning --max-messages 1")
+    kafka.apply(group("billing", type="Share", topics=["orders"], deletionPolicy="Delete"))
+    kafka.wait_condition("consumergroup billing", "Ready", "False", "GroupTypeConflict")
+    kafka.kubectl("delete consumergroup billing --timeout=60s")
+    assert "billing" in kafka.tool("kafka-consumer-groups --list").split()
+
+
+def test_another_namespace_uses_only_its_own_topics(kafka, shell):
+    shop, main = KafkaNamespace(shell, "queues-shop"), {"clusterRef": {"name": "main", "namespace": kafka.name}}
+    queue = lambda source, target: group("own", **main, groupId="queues-shop/own", type="Share", topics=[source], deadLetterTopic=target)
+
+    def refuses(name):
+        message = lambda: shop.condition("consumergroup own", "Ready").get("message", "")
+        until(message, lambda: f'topic "{name}" was not created by a Topic in namespace queues-shop' in message(), DEADLINE_S)
+        assert configs(kafka, "queues-shop/own") == {}
+
+    kafka.apply("\n".join([topic("salaries"), topic("dlq.salaries", config=ACCEPTS)]))
+    shell.run("kubectl create namespace queues-shop")
+    try:
+        shop.apply("\n".join([topic("carts", **main), queue("salaries", "dlq.carts")]))
+        refuses("salaries")
+        shop.apply(queue("carts", "dlq.salaries"))
+        refuses("dlq.salaries")
+        shop.apply(queue("carts", "dlq.carts"))
+        refuses("dlq.carts")
+        shop.apply(topic("dlq.carts", **main, config=ACCEPTS))
+        shop.wait_ready("consumergroup/own")
+    finally:
+        shell.run("kubectl delete namespace queues-shop --timeout=90s")
