@@ -137,7 +137,7 @@ metrics:
   rules:
     enabled: false
     labels: {}
-    # Lag in seconds that triggers an alert for groups without maxLag; 0 disables the alert.
+    # Lag in seconds that triggers an alert for groups without maxLag; 0 disables the alerts about such groups.
     lagSeconds: 300
     # Days before a certificate expires that trigger an alert. The operator renews its certificates 30 days before.
     certificateDays: 14

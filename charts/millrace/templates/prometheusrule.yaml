@@ -203,7 +203,39 @@ spec:
           annotations:
             summary: {{ "'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ $value | humanizeDuration }} behind'" }}
             runbook_url: {{ $runbook }}#millraceconsumergroupbehind
+        - alert: MillraceShareGroupBehind
+          expr: >-
+            max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_oldest_record_age_seconds) > {{ int $rules.lagSeconds }}
+            unless on (namespace, app_kubernetes_io_instance, group)
+            label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'a record of share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is not finished after {{ $value | humanizeDuration }}'" }}
+            runbook_url: {{ $runbook }}#millracesharegroupbehind
+        - alert: MillraceShareGroupWithoutMembers
+          expr: >-
+            sum by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_lag) > 0
+            and on (namespace, app_kubernetes_io_instance, group)
+            max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_members) == 0
+            unless on (namespace, app_kubernetes_io_instance, group)
+            label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'{{ $value }} records wait for share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }}, which has no members'" }}
+            runbook_url: {{ $runbook }}#millracesharegroupwithoutmembers
         {{- end }}
+        - alert: MillraceDeadLettersWaiting
+          expr: sum by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_dead_letters_waiting) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'{{ $value }} dead letters of share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} cannot be stored'" }}
+            runbook_url: {{ $runbook }}#millracedeadletterswaiting
         {{- /* helm upgrade --reuse-values does not add the defaults of new values. */}}
         {{- $days := int ($rules.certificateDays | default 14) }}
         - alert: MillraceCertificateExpiring

@@ -380,6 +380,82 @@ tests:
               summary: group free of a/main is 16m 40s behind
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
 
+  - name: A queue with an old record is behind, unless it has its own limit
+    interval: 1m
+    input_series:
+      - series: millrace_share_group_oldest_record_age_seconds{namespace="a", app_kubernetes_io_instance="main", group="stuck", topic="jobs", partition="0"}
+        values: 1000x20
+      - series: millrace_share_group_oldest_record_age_seconds{namespace="a", app_kubernetes_io_instance="main", group="stuck", topic="jobs", partition="1"}
+        values: 0x20
+      - series: millrace_share_group_oldest_record_age_seconds{namespace="a", app_kubernetes_io_instance="main", group="quick", topic="jobs", partition="0"}
+        values: 20x20
+      - series: millrace_share_group_oldest_record_age_seconds{namespace="a", app_kubernetes_io_instance="main", group="patient", topic="jobs", partition="0"}
+        values: 1000x20
+      - series: millrace_consumer_group_lagging{namespace="a", name="patient", cluster="main", group="patient"}
+        values: 0x20
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceShareGroupBehind
+      - eval_time: 10m
+        alertname: MillraceShareGroupBehind
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: stuck, severity: warning }
+            exp_annotations:
+              summary: a record of share group stuck of a/main is not finished after 16m 40s
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracesharegroupbehind
+
+  - name: A queue needs members only while it has lag
+    interval: 1m
+    input_series:
+      - series: millrace_share_group_lag{namespace="a", app_kubernetes_io_instance="main", group="left", topic="jobs", partition="0"}
+        values: 5x20
+      - series: millrace_share_group_lag{namespace="a", app_kubernetes_io_instance="main", group="left", topic="jobs", partition="1"}
+        values: 2x20
+      - series: millrace_share_group_members{namespace="a", app_kubernetes_io_instance="main", group="left"}
+        values: 0x20
+      - series: millrace_share_group_lag{namespace="a", app_kubernetes_io_instance="main", group="idle", topic="jobs", partition="0"}
+        values: 0x20
+      - series: millrace_share_group_members{namespace="a", app_kubernetes_io_instance="main", group="idle"}
+        values: 0x20
+      - series: millrace_share_group_lag{namespace="a", app_kubernetes_io_instance="main", group="scaled", topic="jobs", partition="0"}
+        values: 900x20
+      - series: millrace_share_group_members{namespace="a", app_kubernetes_io_instance="main", group="scaled"}
+        values: 0x2 20x18
+      - series: millrace_share_group_lag{namespace="a", app_kubernetes_io_instance="main", group="patient", topic="jobs", partition="0"}
+        values: 5x20
+      - series: millrace_share_group_members{namespace="a", app_kubernetes_io_instance="main", group="patient"}
+        values: 0x20
+      - series: millrace_consumer_group_lagging{namespace="a", name="patient", cluster="main", group="patient"}
+        values: 0x20
+    alert_rule_test:
+      - eval_time: 14m
+        alertname: MillraceShareGroupWithoutMembers
+      - eval_time: 16m
+        alertname: MillraceShareGroupWithoutMembers
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: left, severity: warning }
+            exp_annotations:
+              summary: 7 records wait for share group left of a/main, which has no members
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracesharegroupwithoutmembers
+
+  - name: Dead letters that wait for a moment are normal
+    interval: 1m
+    input_series:
+      - series: millrace_share_group_dead_letters_waiting{namespace="a", app_kubernetes_io_instance="main", group="blocked", topic="jobs", partition="0"}
+        values: 3x20
+      - series: millrace_share_group_dead_letters_waiting{namespace="a", app_kubernetes_io_instance="main", group="busy", topic="jobs", partition="0"}
+        values: 1 2 0 1 0 4 0 1 1 0 2
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceDeadLettersWaiting
+      - eval_time: 10m
+        alertname: MillraceDeadLettersWaiting
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: blocked, severity: warning }
+            exp_annotations:
+              summary: 3 dead letters of share group blocked of a/main cannot be stored
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracedeadletterswaiting
+
   - name: A resource that is not Ready is reported with its own namespace
     interval: 1m
     input_series:

@@ -7,7 +7,9 @@ use std::net::{SocketAddr, TcpStream};
 
 use millrace_client::{Admin, Client, ClientConfig, CommittedOffset, TopicPartition};
 use millrace_operator::kafka::connect::connect;
-use millrace_operator::kafka::groups::{self, GroupObservation, GroupQuery, Position};
+use millrace_operator::kafka::groups::{
+    self, DeadLetterTopic, GroupObservation, GroupQuery, Position, ShareSupport,
+};
 use millrace_operator::kafka::monitor::{Health, TopicStats};
 use millrace_operator::kafka::record_times::RecordTimes;
 use millrace_operator::metrics::{Gauges, Metrics};
@@ -101,7 +103,8 @@ fn metrics_of_the_operator() -> String {
     };
     let position = Position { committed: Some(0), ..Position::default() };
     let positions = [(TopicPartition::new("orders", 0), position)].into();
-    let group = GroupObservation { positions, ..GroupObservation::default() };
+    let share = Some(ShareSupport { dead_letters: Some(DeadLetterTopic::Ready), ..ShareSupport::default() });
+    let group = GroupObservation { positions, share, ..GroupObservation::default() };
     let mut gauges = Gauges::default();
     gauges.set_object("Topic", &key, &state).unwrap();
     gauges.set_cluster(&key, &Health::Reachable).unwrap();
@@ -239,6 +242,8 @@ fn all_panels_select_a_cluster() {
             "millrace_quorum_",
             "millrace_registered_",
             "millrace_replicas_",
+            "millrace_share_",
+            "millrace_dead_letters_",
         ];
         for selector in of_brokers.iter().flat_map(|name| queried.split(name).skip(1)) {
             let labels = selector.split_once('{').and_then(|(_, rest)| rest.split_once('}')).unwrap().0;

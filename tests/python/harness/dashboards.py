@@ -7,9 +7,11 @@ from .paths import REPOSITORY
 
 BOARD = REPOSITORY / "charts" / "millrace" / "dashboards" / "millrace.json"
 # Values for Grafana's variables.
-VARIABLES = {"$namespace": ".*", "$cluster": ".*", "$topic": ".*", "$group": ".*", "$__rate_interval": "2m"}
+VARIABLES = {"$namespace": ".*", "$cluster": ".*", "$topic": ".*", "$group": ".*", "$queue": ".*", "$__rate_interval": "2m"}
 # Panels without data in a cluster without TLS. `tests/kube/suite/test_users.py` tests them.
 SECURITY_PANELS = {"Time until certificates expire", "Failed logins", "Refused connections"}
+# Panels without data in a cluster without share groups. `tests/python/monitoring/test_monitoring.py` tests them.
+QUEUE_PANELS = {"Unfinished records", "Oldest unfinished record", "Members of queues", "Records in progress", "Waiting dead letters"}
 
 # Grafana 7589 (kafka_exporter), 11285 (Strimzi's exporter) and Strimzi's Kafka dashboard, for the topic `orders` and the
 # group `billing` of the cluster `main` in the namespace `metrics`.

@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from harness.dashboards import PUBLIC_QUERIES, SECURITY_PANELS, filled, has_value, queries
+from harness.dashboards import PUBLIC_QUERIES, QUEUE_PANELS, SECURITY_PANELS, filled, has_value, queries
 from harness.paths import MILLRACE, require
 from harness.prometheus import Prometheus, alert_rules
 from harness.waiting import until
@@ -36,7 +36,7 @@ def broker(broker_kind, new_broker, small_disk):
         pytest.skip("Kafka has no metrics in Prometheus' format")
     settings = {
         "log.dirs": small_disk / "data", "log.segment.bytes": 1 << 20, "log.segment.delete.delay.ms": 0,
-        "offsets.topic.num.partitions": 1,
+        "offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1,
     }  # fmt: skip
     return new_broker("monitored", **settings).start()
 
@@ -67,6 +67,29 @@ def test_a_consumer_group_that_is_behind(broker, prometheus):
     prometheus.wait_quiet(behind)
 
 
+@pytest.mark.long
+def test_a_queue_without_members_and_without_its_dead_letter_topic(broker, prometheus):
+    unserved, waiting = {"MillraceShareGroupBehind", "MillraceShareGroupWithoutMembers"}, {"MillraceDeadLettersWaiting"}
+    panels = {title: filled(query, queue="workers") for title, query in queries() if title in QUEUE_PANELS}
+    shown = lambda: {title: [value for _, value in prometheus.query(query)] for title, query in panels.items()}
+    wait_shown = lambda expected: until(lambda: f"the dashboard shows {expected}: {shown()}", lambda: expected.items() <= shown().items())
+    settings = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs"
+    millrace(broker, "topics", "create", "jobs")
+    millrace(broker, "kafka-configs", "--alter", "--entity-type", "groups", "--entity-name", "workers", "--add-config", settings)
+    millrace(broker, "groups", "reset", "workers", "--queue", "--topic", "jobs", "--to", "earliest", "--yes")
+    millrace(broker, "produce", "jobs", stdin="job\n" * 3)
+    prometheus.wait_firing(unserved)
+    wait_shown({"Unfinished records": [3], "Members of queues": [0]})
+    assert shown()["Oldest unfinished record"][0] > 2
+
+    millrace(broker, "consume", "jobs", "--queue", "workers", "--reject", "--count", "3")
+    prometheus.wait_firing(waiting)
+    wait_shown({"Waiting dead letters": [3], "Records in progress": [0]})
+    millrace(broker, "kafka-topics", "--create", "--topic", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")
+    prometheus.wait_quiet(unserved | waiting)
+    wait_shown({"Unfinished records": [0], "Oldest unfinished record": [0]})
+
+
 def test_a_full_disk(broker, prometheus):
     full = {"MillraceDiskLow", "MillraceStorageErrors", "MillraceProduceFailing", "MillracePartitionsOffline"}
     millrace(broker, "topics", "create", "large")
@@ -76,7 +99,7 @@ def test_a_full_disk(broker, prometheus):
     millrace(broker, "topics", "create", "further", "--partitions", "300")
     prometheus.wait_firing(full)
     shown = [(title, filled(query, __rate_interval="20s")) for title, query in queries() if not is_of_operator(query)]
-    shown = [(title, query) for title, query in shown if title not in SECURITY_PANELS]
+    shown = [(title, query) for title, query in shown if title not in SECURITY_PANELS | QUEUE_PANELS]
     shown += [("public dashboards", query) for query in PUBLIC_QUERIES]
     empty = lambda: [(title, query) for title, query in shown if not has_value(prometheus.query(query))]
     # The lag is unknown while partitions are offline.
