@@ -1,6 +1,6 @@
 // Sarama in the client matrix. The output format is described in tests/README.md. With `apply-topic NAME`
 // it creates a topic like topicctl does. `continuous NAME TOPIC [GROUP]` starts a continuous client.
-// `login sarama` and `login kafka-go` connect with credentials.
+// `login sarama` and `login kafka-go` connect with credentials. `franz-go` runs that client in the matrix.
 package main
 
 import (
@@ -20,6 +20,10 @@ func main() {
 		if err := applyTopic(os.Args[2]); err != nil {
 			log.Fatal(err)
 		}
+		return
+	}
+	if len(os.Args) == 2 && os.Args[1] == "franz-go" {
+		runFranzGo()
 		return
 	}
 	if len(os.Args) == 3 && os.Args[1] == "login" {
@@ -48,6 +52,7 @@ func main() {
 	capability("group-rebalance", groupRebalance)
 	capability("transactions", transactions)
 	lacks("consumer-protocol")
+	lacks("share-group")
 	capability("admin:list-topics", listTopics)
 	capability("admin:describe-cluster", describeCluster)
 	capability("admin:create-partitions", createPartitions)

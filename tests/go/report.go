@@ -15,7 +15,8 @@ import (
 const deadline = 60 * time.Second
 
 var (
-	version = saramaVersion()
+	title   = "Sarama (Go)"
+	version = versionOf("github.com/IBM/sarama")
 	answers = bufio.NewReader(os.Stdin)
 	failed  = false
 )
@@ -38,12 +39,12 @@ func capability(name string, scenario func() (string, error)) {
 		detail, failed = err.Error(), true
 	}
 	ok := err == nil
-	emit(line{"Sarama (Go)", version, name, &ok, detail, time.Since(started).Seconds()})
+	emit(line{title, version, name, &ok, detail, time.Since(started).Seconds()})
 }
 
 // lacks reports that Sarama does not have a capability.
 func lacks(name string) {
-	emit(line{"Sarama (Go)", version, name, nil, "the client does not support this", 0})
+	emit(line{title, version, name, nil, "the client does not support this", 0})
 }
 
 func emit(value any) {
@@ -87,10 +88,10 @@ func equal(got, expected any, what string) error {
 	return fmt.Errorf("%s: got %.300v, expected %.300v", what, got, expected)
 }
 
-func saramaVersion() string {
+func versionOf(module string) string {
 	info, _ := debug.ReadBuildInfo()
 	for _, dependency := range info.Deps {
-		if dependency.Path == "github.com/IBM/sarama" {
+		if dependency.Path == module {
 			return strings.TrimPrefix(dependency.Version, "v")
 		}
 	}

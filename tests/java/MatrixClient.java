@@ -7,6 +7,7 @@ public final class MatrixClient {
 
     public static void main(String[] arguments) {
         Report.Scenario consumerProtocol = ConsumerProtocolScenarios.start();
+        Report.Scenario shareGroup = ShareGroupScenarios.start();
         Report.capability("create-topic", Scenarios::createTopic);
         for (String codec : List.of("none", "gzip", "snappy", "lz4", "zstd")) {
             Report.capability("produce:" + codec, () -> Scenarios.produceCodec(codec));
@@ -20,6 +21,7 @@ public final class MatrixClient {
         Report.capability("transactions", () -> TransactionScenarios.transactions("transactions", ConsumerProtocolScenarios.CLASSIC));
         admin();
         Report.capability("consumer-protocol", consumerProtocol);
+        Report.capability("share-group", shareGroup);
         Report.capability("broker-restart", Scenarios::brokerRestart);
         System.exit(Report.anyFailed() ? 1 : 0);
     }
@@ -48,6 +50,11 @@ public final class MatrixClient {
         Report.capability("admin:remove-members", GroupAdminScenarios::removeMembers);
         Report.capability("admin:delete-group", GroupAdminScenarios::deleteGroup);
         Report.capability("admin:group-configs", ConsumerProtocolScenarios::groupConfigs);
+        Report.capability("admin:alter-share-group-offsets", ShareGroupScenarios::alterOffsets);
+        Report.capability("admin:list-share-group-offsets", ShareGroupScenarios::listOffsets);
+        Report.capability("admin:describe-share-group", ShareGroupScenarios::describeGroup);
+        Report.capability("admin:delete-share-group-offsets", ShareGroupScenarios::deleteOffsets);
+        Report.capability("admin:delete-share-group", ShareGroupScenarios::deleteGroup);
         Report.capability("admin:list-transactions", TransactionScenarios::listTransactions);
         Report.capability("admin:describe-transactions", TransactionScenarios::describeTransactions);
         Report.capability("admin:fence-producers", TransactionScenarios::fenceProducers);

@@ -6,15 +6,15 @@ from harness import java
 from harness.paths import CACHE, TESTS, python_of
 
 CODECS = ["none", "gzip", "snappy", "lz4", "zstd"]
-# Capabilities that every client must report.
+# Capabilities that a client must report, unless it runs only some.
 CORE = ["create-topic", *(f"produce:{codec}" for codec in CODECS), "idempotent", "group-rebalance", "broker-restart"]
-CORE += ["commit-resume", "seek-by-timestamp", "transactions", "consumer-protocol"]
-CLASSIC_ONLY = frozenset({"consumer-protocol"})
+CORE += ["commit-resume", "seek-by-timestamp", "transactions", "consumer-protocol", "share-group"]
+CLASSIC_ONLY = frozenset({"consumer-protocol", "share-group"})
 
 
 @dataclasses.dataclass(frozen=True)
 class Client:
-    """`needs` are parts of tests/setup, `cannot` are capabilities that the client lacks."""
+    """`needs` are parts of tests/setup, `cannot` are capabilities that the client lacks, `runs` those that its program reports."""
 
     name: str
     title: str
@@ -24,6 +24,7 @@ class Client:
     cannot: frozenset = frozenset()
     env: dict = dataclasses.field(default_factory=dict)
     overrides: dict = dataclasses.field(default_factory=dict)
+    runs: frozenset = frozenset(CORE)
 
     def argv(self):
         return [str(part) for part in self.command]
@@ -48,8 +49,9 @@ CLIENTS = [
         "Java (Apache Kafka)",
         tuple(java.command("MatrixClient", classpath=[CACHE / "java"])),
         ("kafka-libs", "java"),
-        27,
+        32,
     ),
     Client("kafkajs", "kafkajs", ("node", CACHE / "node" / "matrix.mjs"), ("node", "node-client"), 14, CLASSIC_ONLY),
     Client("sarama", "Sarama (Go)", (CACHE / "bin" / "matrix-go",), ("go",), 17, CLASSIC_ONLY),
+    Client("franz-go", "franz-go (Go)", (CACHE / "bin" / "matrix-go", "franz-go"), ("go",), 0, runs=frozenset({"share-group"})),
 ]

@@ -13,7 +13,7 @@ from harness import segments
 from harness.paths import require
 from harness.process import Process
 
-from .clients import CLIENTS, CODECS, CORE
+from .clients import CLIENTS, CODECS
 
 DEADLINE_S = 400
 
@@ -104,9 +104,10 @@ def test_client(client, new_broker, output):
     # The expected gaps are listed here, so that a client's script cannot skip a capability unnoticed.
     cannot = {name for name, line in reports.items() if line["ok"] is None}
     assert cannot == client.cannot, f"has no call for {cannot}, known: {client.cannot}"
-    assert set(CORE) <= set(reports), f"not reported: {set(CORE) - set(reports)}"
+    assert client.runs <= set(reports), f"not reported: {client.runs - set(reports)}"
     admin = [name for name in reports if name.startswith("admin:")]
     assert len(admin) == client.admin_calls, f"{len(admin)} admin calls, known: {client.admin_calls}"
-    assert run.restarts == 1, "expected one broker restart"
-    check_files(broker, reports)
+    if "broker-restart" in client.runs:
+        assert run.restarts == 1, "expected one broker restart"
+        check_files(broker, reports)
     print(f"{client.title}: {len(reports)} capabilities in {time.monotonic() - started:.0f} s")

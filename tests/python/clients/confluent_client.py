@@ -5,6 +5,7 @@ import os
 import confluent_kafka
 import consumer_protocol
 import scenarios
+import share_group
 from confluent_kafka import ConsumerGroupTopicPartitions, IsolationLevel, KafkaError, TopicPartition
 from confluent_kafka import Consumer as RdConsumer
 from confluent_kafka import Producer as RdProducer
@@ -328,4 +329,5 @@ class Client:
 if __name__ == "__main__":
     client = Client()
     client.scenario_consumer_protocol = consumer_protocol.start(Client)
+    client.scenario_share_group = share_group.start(Client())
     scenarios.run(client)

@@ -330,6 +330,10 @@ def no_consumer_protocol(_client):
     raise Cannot("the client has only the classic protocol")
 
 
+def no_share_group(_client):
+    raise Cannot("the client has no share consumer")
+
+
 def capabilities(client):
     """The capabilities in order, as (name, function)."""
     yield "create-topic", create_topic
@@ -344,6 +348,7 @@ def capabilities(client):
         if name.startswith("admin_"):
             yield "admin:" + name.removeprefix("admin_").replace("_", "-"), lambda client, name=name: getattr(client, name)()
     yield "consumer-protocol", no_consumer_protocol
+    yield "share-group", no_share_group
     yield "broker-restart", broker_restart
 
 

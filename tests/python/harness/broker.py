@@ -131,6 +131,9 @@ class KafkaBroker(Broker):
             "transaction.state.log.num.partitions": 5,
             "transaction.state.log.replication.factor": 1,
             "transaction.state.log.min.isr": 1,
+            "share.coordinator.state.topic.num.partitions": 5,
+            "share.coordinator.state.topic.replication.factor": 1,
+            "share.coordinator.state.topic.min.isr": 1,
             # As in Kafka's default server.properties.
             "group.initial.rebalance.delay.ms": 0,
             **self.overrides,
