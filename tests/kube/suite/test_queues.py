@@ -50,7 +50,7 @@ def wait_status(kafka, name, **expected):
 
 def configs(kafka, name):
     described = kafka.tool(f"kafka-configs --describe --entity-type groups --entity-name {name}")
-    return dict(re.findall(r"^  (\S+)=(\S*) sensitive", described, re.M))
+    return dict(re.findall(r"^  (\S+)=(\S*) sensitive", described, re.MULTILINE))
 
 
 def test_the_workers_of_one_partition_scale_from_zero_to_twenty_and_back(kafka):
@@ -65,7 +65,7 @@ def test_the_workers_of_one_partition_scale_from_zero_to_twenty_and_back(kafka):
     kafka.produce("jobs", *jobs[:200])
     wait_status(kafka, "workers", desiredReplicas=WORKERS, members=WORKERS, lagRecords=0)
     kafka.tool("kafka-console-producer --topic jobs --batch-size 100", stdin="".join(f"{job}\n" for job in jobs[200:]))
-    printed = lambda: re.findall(r"^\[pod/(\S+)/worker\] (job-\d+)$", kafka.kubectl("logs -l app=workers --tail -1 --prefix"), re.M)
+    printed = lambda: re.findall(r"^\[pod/(\S+)/worker\] (job-\d+)$", kafka.kubectl("logs -l app=workers --tail -1 --prefix"), re.MULTILINE)
     until("every job is done", lambda: {job for _, job in printed()} == set(jobs), DEADLINE_S, 2)
     assert len({pod for pod, job in printed() if job in jobs[200:]}) > 1, "one worker has done all jobs"
 
@@ -83,7 +83,7 @@ def test_configs_dead_letters_reset_and_deletion(kafka, operator):
     kafka.wait_condition("consumergroup senders", "Ready", "False", "DeadLettersNotReady")
     kafka.apply(topic("dlq.mails", partitions=1, config=ACCEPTS))
     kafka.wait_ready("consumergroup/senders")
-    assert re.search(r'^millrace_consumer_group_dead_letters_ready\{.*group="senders".* 1$', metrics(operator), re.M)
+    assert re.search(r'^millrace_consumer_group_dead_letters_ready\{.*group="senders".* 1$', metrics(operator), re.MULTILINE)
 
     kafka.produce("mails", "a", "b", "c")
     kafka.wait_condition("consumergroup senders", "Lagging", "True", "RecordsBehind")

@@ -7,7 +7,15 @@ import subprocess
 import pytest
 
 from harness.cluster import Cluster
-from harness.dashboards import QUEUE_PANELS, SECURITY_PANELS, filled, has_value, legend, panels, stat
+from harness.dashboards import (
+    QUEUE_PANELS,
+    SECURITY_PANELS,
+    filled,
+    has_value,
+    legend,
+    panels,
+    stat,
+)
 from harness.paths import MILLRACE, require
 from harness.prometheus import Prometheus, alert_rules
 from harness.waiting import until
