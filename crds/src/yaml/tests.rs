@@ -61,7 +61,7 @@ fn every_field_is_documented() {
 }
 
 #[test]
-fn only_topic_configs_are_nullable() {
+fn only_configs_are_nullable() {
     let mut nullable = Vec::new();
     for (kind, schema) in schemas() {
         every_property(&schema, &kind, &mut |path, property| {
@@ -70,7 +70,7 @@ fn only_topic_configs_are_nullable() {
             }
         });
     }
-    assert_eq!(nullable, ["Topic.spec.config"]);
+    assert_eq!(nullable, ["Topic.spec.config", "ConsumerGroup.spec.config"]);
 }
 
 #[test]

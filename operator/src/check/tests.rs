@@ -135,7 +135,11 @@ fn share_groups() {
                    share.record.lock.duration.ms: 600000, share.isolation.level: null";
     let invalid =
         parse("m.yaml", &group(&format!("type: Share, topics: [jobs], config: {{{configs}}}"))).unwrap();
-    expect![[r#""#]].assert_eq(&lines(invalid_configs(&invalid)));
+    expect![[r#"
+        m.yaml ConsumerGroup shop/readers spec.config: Invalid value none for configuration share.auto.offset.reset: share.auto.offset.reset must be earliest, latest or by_duration:PnDTnHnMn.nS
+        m.yaml ConsumerGroup shop/readers spec.config: share.delivery.count.limit must be a whole number, not "many"
+        m.yaml ConsumerGroup shop/readers spec.config: Unknown group config name: share.lock.ms
+    "#]].assert_eq(&lines(invalid_configs(&invalid)));
 }
 
 #[test]

@@ -6,7 +6,15 @@ import re
 import socket
 
 from harness import java
-from harness.credentials import AUTHORIZER, commands, create_ca, issue, jaas, run, write_login
+from harness.credentials import (
+    AUTHORIZER,
+    commands,
+    create_ca,
+    issue,
+    jaas,
+    run,
+    write_login,
+)
 from harness.paths import CACHE, MILLRACE, TESTS, kafka_libs
 from harness.ports import free_port
 from harness.process import Process

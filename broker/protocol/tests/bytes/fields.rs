@@ -22,6 +22,9 @@ const UNSTABLE: [(&str, &str); 8] = [
     ("InitProducerIdResponse", "ongoing_txn_producer_epoch"),
 ];
 
+/// A field that only the withdrawn version 0 had.
+const WITHDRAWN: (&str, &str) = ("ShareFetchRequest", "partition_max_bytes");
+
 /// The files with messages that Kafka does not have.
 const OWN: [&str; 2] = ["describe_replicas.rs", "resign_replicas.rs"];
 
@@ -47,7 +50,8 @@ fn kafka(release: &'static str) -> Classes {
             (snake_case(name), kind.to_owned())
         };
         let is_stable = |(field, _): &(String, String)| {
-            release != KAFKA[0] || !UNSTABLE.contains(&(name, field.as_str()))
+            (release != KAFKA[0] || !UNSTABLE.contains(&(name, field.as_str())))
+                && (message, field.as_str()) != WITHDRAWN
         };
         ((message, name), words.map(field).filter(is_stable).collect())
     };

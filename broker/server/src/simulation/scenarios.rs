@@ -582,7 +582,12 @@ async fn replaced_leader(mut cluster: Cluster) {
         cluster.network.cut(*other, old);
     }
     cluster.start_broker(others[0]);
-    let new = until(async || leader().await.filter(|leader| *leader != old)).await;
+    // The admin client may be connected to the old leader, which does not learn of the election.
+    let new = until(async || {
+        let leader = describe(others[1]).await.topics[0].partitions[0].leader_id;
+        HostId::try_from(leader).ok().filter(|leader| *leader != old)
+    })
+    .await;
     until(async || (produce(new, 1).await == ErrorCode::NONE).then_some(())).await;
 
     assert_eq!(describe(old).await.brokers.len(), 3, "the returned broker may be the new leader");

@@ -681,6 +681,38 @@ spec:
           annotations:
             summary: 'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ $value | humanizeDuration }} behind'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
+        - alert: MillraceShareGroupBehind
+          expr: >-
+            max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_oldest_record_age_seconds) > 300
+            unless on (namespace, app_kubernetes_io_instance, group)
+            label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'a record of share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is not finished after {{ $value | humanizeDuration }}'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracesharegroupbehind
+        - alert: MillraceShareGroupWithoutMembers
+          expr: >-
+            sum by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_lag) > 0
+            and on (namespace, app_kubernetes_io_instance, group)
+            max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_members) == 0
+            unless on (namespace, app_kubernetes_io_instance, group)
+            label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+          for: 15m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $value }} records wait for share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }}, which has no members'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracesharegroupwithoutmembers
+        - alert: MillraceDeadLettersWaiting
+          expr: sum by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_dead_letters_waiting) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: '{{ $value }} dead letters of share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} cannot be stored'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracedeadletterswaiting
         - alert: MillraceCertificateExpiring
           expr: min by (namespace, app_kubernetes_io_instance, listener, store) (millrace_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
           for: 10m

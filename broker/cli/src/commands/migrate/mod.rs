@@ -66,7 +66,7 @@ pub struct MigrateArgs {
 #[derive(Debug, Clone, Subcommand)]
 enum MigrateCommand {
     /// List what stands in the way, and print the settings of the new brokers; changes nothing
-    #[command(after_help = examples!["millrace migrate check -b kafka:9092", "millrace migrate check --properties >server.properties"])]
+    #[command(after_help = examples!["millrace migrate check -b kafka:9092", "millrace migrate check --properties"])]
     Check {
         /// Print only the server.properties, and the findings on standard error
         #[arg(long = "properties")]

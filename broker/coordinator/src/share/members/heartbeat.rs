@@ -129,10 +129,8 @@ fn check_request(request: &ShareGroupHeartbeatRequest) -> Result<(), Rejection> 
     let is_blank = |text: &str| text.trim().is_empty();
     let has_topics = request.subscribed_topic_names.as_ref().is_some_and(|names| !names.is_empty());
     let mistakes = [
-        (
-            !(1..=MEMBER_ID_CHARS_MAX).contains(&request.member_id.encode_utf16().count()),
-            "Invalid member id in the request.",
-        ),
+        // Kafka gives no reason for this one.
+        (!(1..=MEMBER_ID_CHARS_MAX).contains(&request.member_id.encode_utf16().count()), ""),
         (is_blank(&request.member_id), "MemberId can't be empty."),
         (is_blank(&request.group_id), "GroupId can't be empty."),
         (request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty."),

@@ -96,7 +96,7 @@ impl Shard {
             }
         };
         result.unwrap_or_else(|Rejection { code, message }| {
-            failed.set_share_error(code, Some(message));
+            failed.set_share_error(code, Some(message).filter(|message| !message.is_empty()));
             Some(failed)
         })
     }

@@ -1,3 +1,5 @@
+//! Tests of the state of share groups.
+
 use bytes::Bytes;
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
@@ -40,6 +42,7 @@ impl Coordinator {
         let topic = TopicRecord { name: "t".to_owned(), topic_id: TOPIC };
         let partition = PartitionRecord {
             topic_id: TOPIC,
+            partition_id: 0,
             replicas: vec![1],
             isr: vec![1],
             leader: 1,
