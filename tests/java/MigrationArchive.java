@@ -30,7 +30,7 @@ final class MigrationArchive {
         new Topic("app-lz4", "lz4", 10),
         new Topic("app-zstd", "zstd", 10),
         new Topic(TABLE, "none", 20));
-    /** Each value has so many random bytes, and a tenth more that can be compressed. */
+    /** The random bytes in each value. It has a tenth more that can be compressed. */
     private static final int RANDOM_BYTES = 1000;
 
     private record Topic(String name, String codec, int percent) {}

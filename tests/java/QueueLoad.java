@@ -25,7 +25,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * <ul>
  *   <li>{@code fill COUNT BYTES} produces records.
  *   <li>{@code start MEMBERS POLL_RECORDS JOB_MS} creates members. With 0 records they have the default settings.
- *   <li>{@code work COUNT} lets them accept at least so many records. They do not poll before or after.
+ *   <li>{@code work COUNT} lets them accept at least COUNT records. They do not poll before or after.
  *   <li>{@code stop} closes them.
  * </ul>
  */

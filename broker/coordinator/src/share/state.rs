@@ -157,7 +157,7 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// An empty shard that writes a snapshot of a key after so many updates.
+    /// An empty shard that writes a snapshot of a key after this number of updates.
     #[must_use]
     pub fn new(updates_per_snapshot: usize) -> Self {
         Self { entries: BTreeMap::new(), updates_per_snapshot, record_bytes_max: usize::MAX, end_offset: 0 }

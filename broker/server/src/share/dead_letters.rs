@@ -47,7 +47,7 @@ pub(crate) struct DeadLetter {
 /// Some dead letters may not be stored. The reason has been logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Incomplete {
-    /// So many of the first ones are stored. Sending them again would duplicate them.
+    /// How many are stored, from the first on. Sending them again would duplicate them.
     pub(crate) stored: usize,
 }
 

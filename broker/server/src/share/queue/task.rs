@@ -79,7 +79,7 @@ impl Queue {
                     && state.commits.is_empty()
                     && state.delivery.as_ref().is_none_or(Delivery::is_idle)
                 {
-                    // Under the same lock, so that nobody subscribes in between.
+                    // Under the same lock, so that no session subscribes in between.
                     return *state.ended.insert(ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 }
                 let check = (stored.is_none() || state.checks_done < state.checks_requested)

@@ -101,7 +101,7 @@ impl Queue {
         assert_eq!(response.results[0].partitions[0].error_code, ErrorCode::NONE);
     }
 
-    /// Waits until partition 0 has this stored start offset, and so many finished offsets after it.
+    /// Waits until partition 0 has this stored start offset, and this number of finished offsets after it.
     pub(super) fn wait_for_progress(&self, start_offset: i64, finished: i32) {
         use m::read_share_group_state_summary::{
             PartitionData, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
