@@ -118,3 +118,58 @@ fn a_new_leader_sends_the_dead_letters_of_the_old_one_kafka_20672() {
     assert!(!queue.delivery.is_idle());
     assert_eq!(queue.fetch(A, 10), [(0, 0, 1), (2, 2, 1), (4, 5, 1)]);
 }
+
+#[test]
+fn acknowledgements_of_deleted_records_do_not_move_the_start_offset_back_kafka_19859() {
+    let mut queue = Queue::new(&[10]);
+    queue.fetch_exactly(A, 4);
+    queue.delivery.skip(0..7);
+    queue.ack(A, 0, 1, Accept).unwrap();
+    assert_eq!(queue.write().start_offset, 2);
+    queue.ack(A, 2, 3, Accept).unwrap();
+    assert_eq!(queue.write().start_offset, 7);
+    queue.ack(A, 0, 3, Release).unwrap();
+    assert_eq!((queue.delivery.start_offset(), queue.fetch(B, 10)), (7, vec![(7, 9, 1)]));
+}
+
+#[test]
+fn expiry_and_retention_during_a_write_bring_no_record_back_kafka_19476() {
+    let mut queue = Queue::new(&[3]);
+    queue.fetch(A, 3);
+    queue.ack(A, 0, 0, Release).unwrap();
+    queue.ack(A, 2, 2, Accept).unwrap();
+    let in_flight = queue.delivery.take_changes().unwrap();
+    queue.delivery.skip(0..1);
+    assert_eq!(queue.pass(30_000), 1);
+    queue.stored.write(&in_flight);
+    queue.delivery.committed();
+    assert_eq!(queue.fetch(B, 10), [(1, 1, 2)]);
+    queue.write();
+    queue.change_leader();
+    assert_eq!(queue.fetch(B, 10), [(1, 1, 2)]);
+}
+
+#[test]
+fn records_without_attempts_take_no_locks_from_a_new_leader_nats_4427_kafka_17210() {
+    let mut queue = Queue::new(&[1, 99, 200]);
+    queue.settings = DeliverySettings { locks_max: 100, delivery_count_limit: 2, ..DEFAULTS };
+    queue.fetch(A, 1);
+    for count in 1..=2 {
+        assert_eq!(queue.fetch(B, 500), [(1, 99, count)]);
+        queue.leave(B);
+    }
+    queue.write();
+    queue.change_leader();
+    assert_eq!(queue.fetch(B, 500), [(0, 0, 1), (100, 198, 1)]);
+}
+
+#[test]
+fn delivery_continues_with_more_unfinished_records_than_locks_nats_4112_6093() {
+    let mut queue = Queue::new(&[200, 200]);
+    queue.fetch(A, 200);
+    queue.settings.locks_max = 100;
+    assert_eq!((queue.pass(30_000), queue.delivery.acquired()), (200, 0));
+    assert_eq!(queue.fetch(B, 500), [(0, 199, 2)]);
+    queue.ack(B, 0, 100, Accept).unwrap();
+    assert_eq!(queue.fetch(B, 500), [(200, 200, 1)]);
+}
