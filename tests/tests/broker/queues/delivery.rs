@@ -2,6 +2,7 @@
 
 mod member;
 
+use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,10 +12,11 @@ use millrace_protocol::messages::share_fetch::{FetchPartition, ForgottenTopic, S
 use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_tests::{
-    Cluster, Millrace, RawProducer, local_address, metric, records, until, wait_for_replicas,
+    Cluster, Millrace, RawProducer, jobs, local_address, metric, records, until, wait_for_replicas,
 };
 
 use self::member::{ACCEPT, Queue, REJECT, RELEASE, RENEW, delivered, error};
+use super::dead_letters::{ENABLE, SMALL, letters};
 
 const OK: ErrorCode = ErrorCode::NONE;
 
@@ -203,6 +205,16 @@ fn a_fetch_waits_for_its_minimum_of_bytes(broker: &Millrace) {
     assert_eq!(queue.member("less").fetch(1), [(0, 1)]);
     queue.produce(200);
     assert!(member.receive().len() >= 200);
+
+    // The bytes are in two segments.
+    broker.create_topic("segments", &[("segment.bytes", "1048576")]);
+    let queue = Queue::of(broker.address, "segments");
+    queue.initialize(&[broker.address], 1, 0);
+    for _ in 0..2 {
+        let batch = records::batch(&[vec![0_u8; 600_000].as_slice()]);
+        assert_eq!(records::produce(&mut broker.connect(), "segments", batch).error_code, OK);
+    }
+    assert_eq!(delivered(&queue.member("a").fetch_with(1, |it| it.min_bytes = 1_000_000)).len(), 1);
 }
 
 fn read_committed_delivers_only_committed_records(broker: &Millrace) {
@@ -448,4 +460,58 @@ fn a_new_leader_continues_without_the_accepted_records() {
     queue.address = cluster.broker(next).address;
     let mut member = queue.member("a");
     assert_eq!((member.fetch(10), member.acknowledge(0, &[ACCEPT])), (vec![(0, 1), (2, 2)], OK));
+
+    // Java's consumer would reject the damaged job, although the follower has it (apache/kafka#21569).
+    produce_damaged(cluster.broker(next), "jobs");
+    assert_eq!(error(&member.fetch_with(10, |_| {})), ErrorCode::KAFKA_STORAGE_ERROR);
+}
+
+/// Appends a record, and changes its value in the leader's file.
+fn produce_damaged(leader: &Millrace, topic: &str) {
+    assert_eq!(records::produce(&mut leader.connect(), topic, records::batch(&[b"intact"])).error_code, OK);
+    let path = leader.data.join(format!("{topic}-0/{:020}.log", 0));
+    let position = std::fs::read(&path).unwrap().windows(6).position(|bytes| bytes == b"intact").unwrap();
+    let file = std::fs::File::options().write(true).open(path).unwrap();
+    file.write_all_at(b"broken", position as u64).unwrap();
+}
+
+#[test]
+fn a_damaged_record_without_a_replica_does_not_block_dead_letters() {
+    let broker = Millrace::start(&SMALL);
+    broker.create_topic("dlq.jobs", &[ENABLE]);
+    let queue = Queue::create(&broker, "jobs", &jobs::settings("dlq.jobs"));
+    produce_damaged(&broker, "jobs");
+    queue.produce(1);
+    let mut member = queue.member("a");
+    assert_eq!((error(&member.fetch_with(2, |_| {})), member.acknowledge(0, &[REJECT, REJECT])), (OK, OK));
+    let values = Vec::from_iter(letters(broker.address, "dlq.jobs", 2).into_iter().map(|it| it.value));
+    assert_eq!(values, [None, Some(bytes::Bytes::from_static(b"job"))]);
+}
+
+#[test]
+fn waiting_dead_letters_need_no_member_after_a_crash_rabbitmq_12625() {
+    let mut broker = Millrace::start(&SMALL);
+    let queue = Queue::create(&broker, "jobs", &jobs::settings("dlq.jobs"));
+    queue.produce(1);
+    let mut member = queue.member("a");
+    assert_eq!((member.fetch(1).len(), member.acknowledge(0, &[REJECT])), (1, OK));
+    broker.process.kill();
+    broker.restart();
+    broker.create_topic("dlq.jobs", &[ENABLE]);
+    queue.wait_for_progress(1, 0);
+    assert_eq!(records::read_all(&mut broker.connect(), "dlq.jobs"), [(0, "job".into())]);
+}
+
+#[test]
+fn a_group_that_rejects_its_own_dead_letter_gets_no_new_one_pulsar_20667() {
+    let broker = Millrace::start(&SMALL);
+    broker.create_topic("dlq.jobs", &[ENABLE]);
+    let queue = Queue::of(broker.address, "dlq.jobs");
+    queue.configure(&jobs::settings("dlq.jobs"));
+    queue.initialize(&[broker.address], 1, 0);
+    queue.produce(1);
+    let mut member = queue.member("a");
+    assert_eq!((member.fetch(1).len(), member.acknowledge(0, &[REJECT])), (1, OK));
+    queue.wait_for_progress(1, 0);
+    assert_eq!(records::read_all(&mut broker.connect(), "dlq.jobs").len(), 1);
 }
