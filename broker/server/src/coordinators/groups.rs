@@ -339,12 +339,17 @@ fn settings(config: &GroupsConfig) -> Settings {
 
 #[cfg(test)]
 mod tests {
-    use millrace_coordinator::{Client, Commit, ConsumerHeartbeat, TopicFilter};
+    use millrace_coordinator::{Client, Commit, ConsumerHeartbeat, ShareGroupRecord, TopicFilter};
+    use millrace_protocol::Uuid;
     use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
     use millrace_protocol::messages::heartbeat::HeartbeatRequest;
     use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+    use millrace_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
     use millrace_protocol::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    };
+    use millrace_protocol::messages::share_records::{
+        ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue, TopicPartitionsInfo,
     };
     use millrace_protocol::messages::sync_group::SyncGroupRequest;
 
@@ -367,6 +372,40 @@ mod tests {
             ..JoinGroupRequest::default()
         };
         Input::Join { client: Client { id: "c".to_owned(), host: "h".to_owned() }, api_version: 4, request }
+    }
+
+    /// A forgotten topic is initialized again, which skips its unfinished records.
+    #[tokio::test]
+    async fn a_share_group_keeps_a_topic_that_an_image_from_before_the_election_lacks() {
+        let config = Arc::new(LiveConfig::load_from(Inputs::default()).unwrap().0);
+        let mut shard = GroupShard::new(&Context { config, groups: Weak::new() }, 0, 5);
+        let with_state = |initialized_topics| {
+            let key = ShareGroupStatePartitionMetadataKey { group_id: "g".to_owned() };
+            let value = ShareGroupStatePartitionMetadataValue { initialized_topics, ..Default::default() };
+            GroupRecord::Share(ShareGroupRecord::Topics(key, Some(value)))
+        };
+        let jobs = TopicPartitionsInfo {
+            topic_id: Uuid([1; 16]),
+            topic_name: "jobs".to_owned(),
+            partitions: vec![0],
+        };
+        shard.replay(0, None, &with_state(vec![jobs]));
+        for (leader_epoch, expected) in [(4, Vec::new()), (5, vec![with_state(Vec::new())])] {
+            let topic_id = Uuid([7; 16]);
+            let records = [
+                TopicRecord { name: GROUP_METADATA_TOPIC.to_owned(), topic_id }.into(),
+                PartitionRecord {
+                    topic_id,
+                    partition_id: 0,
+                    replicas: vec![1],
+                    leader_epoch,
+                    ..Default::default()
+                }
+                .into(),
+            ];
+            let image = ClusterImage::new("c").apply(&records).unwrap().0;
+            assert_eq!(shard.on_topics_deleted(&image).records, expected, "leader epoch {leader_epoch}");
+        }
     }
 
     /// A change of a group also changes timers and members, which the log would then lack.
