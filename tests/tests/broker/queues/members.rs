@@ -72,6 +72,7 @@ fn a_share_group_follows_its_topics_survives_a_crash_and_is_deleted_with_its_sta
         [stored_start(&mut client, "g", "absent", 0), stored_start(&mut client, "g", "jobs", 5)],
         [-1; 2]
     );
+    assert_eq!(stored_start(&mut client, "", "jobs", 0), -1);
 
     let (member, topics) = (("g", "a"), ["jobs", "mail"]);
     join(&mut client, member, &topics, 2);
