@@ -462,6 +462,17 @@ mod tests {
     }
 
     #[test]
+    fn a_kraft_broker_may_still_have_the_address_of_zookeeper() {
+        // Kafka 4 hides the value, because it does not know the setting.
+        for value in ["zk:2181", "?"] {
+            assert_eq!(
+                with_settings(&format!("process.roles=broker\nzookeeper.connect={value}"), None),
+                [""; 0]
+            );
+        }
+    }
+
+    #[test]
     fn what_millrace_cannot_serve_blocks_only_the_way_there() {
         let group = |name: &str, state: &str| GroupListing {
             group: name.to_owned(),

@@ -194,6 +194,46 @@ mod tests {
     }
 
     #[test]
+    fn an_added_partition_that_is_only_on_new_brokers_gets_the_original_factor() {
+        let survey = Survey::example(&[&[11], &[12, 13]]);
+        assert_eq!(steps(&survey, &journal(&PLANNED[..1])), ["t-1 [12, 13] to [12]"]);
+    }
+
+    /// The way back for one partition. Only the brokers `running` run, and their replicas are in sync.
+    fn way_back(replicas: &[i32], running: &[i32]) -> Survey {
+        let mut survey = Survey { is_back: true, ..Survey::example(&[replicas]) };
+        survey.millrace.retain(|id| running.contains(id));
+        let cluster = Arc::make_mut(&mut survey.cluster);
+        cluster.brokers.retain(|id, _| running.contains(id));
+        let view = &mut Arc::make_mut(cluster.topics.get_mut("t").unwrap()).partitions[0];
+        view.isr.retain(|id| running.contains(id));
+        view.leader = view.isr.first().copied();
+        survey
+    }
+
+    #[test]
+    fn the_way_back_does_not_wait_for_a_stopped_broker() {
+        // The topic was created when both kinds of brokers were running.
+        let mixed = journal(&[(&[1, 11], &[12, 11])]);
+        assert_eq!(steps(&way_back(&[1, 11, 12], &[1, 2]), &mixed), ["t-0 [1, 11, 12] to [1, 2]"]);
+        assert_eq!(steps(&way_back(&[1, 11, 12], &[1, 2, 11]), &mixed), ["t-0 [1, 11, 12] undo [1, 11]"]);
+        let failure = plan(&way_back(&[1, 11], &[2, 11]), &journal(&PLANNED[..1]), false).unwrap_err();
+        assert_eq!(failure.message, "t-0 cannot return to brokers [1], because none of them is in sync");
+    }
+
+    #[test]
+    fn the_way_back_does_not_cancel_the_only_replicas_in_sync() {
+        let (all, journal) = ([1, 2, 11, 12], journal(&[(&[1, 2], &[11, 12])]));
+        let while_adding = |running: &[i32]| {
+            let adding = Reassignment { replicas: all.to_vec(), adding: vec![11, 12], removing: Vec::new() };
+            Survey { moving: [(TopicPartition::new("t", 0), adding)].into(), ..way_back(&all, running) }
+        };
+        assert_eq!(steps(&while_adding(&[1, 11]), &journal), ["t-0 [1, 2, 11, 12] undo [1, 2]"]);
+        let failure = plan(&while_adding(&[3, 11]), &journal, false).unwrap_err();
+        assert_eq!(failure.message, "t-0 cannot return to brokers [1, 2], because none of them is in sync");
+    }
+
+    #[test]
     fn a_move_to_a_stopped_broker_is_refused_or_planned_again() {
         let mut survey = Survey::example(&HALF_DONE);
         Arc::make_mut(&mut survey.cluster).brokers.remove(&13);
