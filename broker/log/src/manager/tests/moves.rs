@@ -109,6 +109,37 @@ fn the_copy_follows_truncation_and_retention() {
     assert_eq!(fixture.names("/b/t-0").iter().filter(|name| name.contains(".log")).count(), segments);
 }
 
+/// The size of the batches in the copy.
+fn future_bytes(fixture: &Fixture) -> u64 {
+    let name = fixture.names("/b").into_iter().find(|name| name.ends_with("-future")).unwrap();
+    let dir = format!("/b/{name}");
+    let files = fixture.names(&dir).into_iter().filter(|name| name.contains(".log"));
+    files.map(|name| fixture.disk.stat(&Path::new(&dir).join(name)).unwrap().len).sum()
+}
+
+#[test]
+fn retention_frees_the_space_of_the_copy() {
+    let (fixture, logs, log) = moving();
+    (0..6).for_each(|_| assert_eq!(step(&logs), MoveStep::Copied(STEP_BYTES)));
+    log.delete_records(14).unwrap();
+    assert!(log.apply_retention(NOW_MS).unwrap() > 0);
+    assert_eq!(step(&logs), MoveStep::Copied(STEP_BYTES));
+    assert_eq!(future_bytes(&fixture), logs.moves()[0].copied_bytes);
+}
+
+#[test]
+fn a_move_that_starts_again_needs_space_for_one_copy_only() {
+    let (fixture, logs, log) = moving();
+    (0..6).for_each(|_| assert_eq!(step(&logs), MoveStep::Copied(STEP_BYTES)));
+    logs.close().unwrap();
+    drop((logs, log));
+    let logs = fixture.open();
+    let log = open_log(&logs).unwrap();
+    let has_space = |_: &Path, bytes: u64| future_bytes(&fixture) + bytes <= log.size_bytes();
+    assert!((0..100).any(|_| logs.continue_moves(STEP_BYTES, has_space, NOW_MS) == MoveStep::Moved(t())));
+    assert_complete(&log, "after the move");
+}
+
 #[test]
 fn a_crash_at_any_point_loses_no_flushed_record() {
     for (changes, power) in (0..).flat_map(|changes| [(changes, true), (changes, false)]) {
