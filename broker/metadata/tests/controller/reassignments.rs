@@ -13,6 +13,7 @@ use millrace_protocol::messages::alter_partition_reassignments::{
 };
 use millrace_protocol::messages::elect_leaders::ElectLeadersRequest;
 use millrace_protocol::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use millrace_protocol::messages::metadata_records::BrokerRegistrationChangeRecordV3;
 use millrace_protocol::messages::unregister_broker::UnregisterBrokerRequest;
 
 use super::*;
@@ -249,4 +250,19 @@ fn only_a_stopped_broker_is_unregistered() {
     assert_eq!(unregister(&mut image, 2), ErrorCode::NONE);
     assert!(image.broker(2).is_none());
     assert_eq!((partition(&image).replicas, partition(&image).isr), (vec![1, 2], vec![1]));
+}
+
+#[test]
+fn a_cordoned_broker_keeps_its_replicas_but_is_assigned_no_others() {
+    let image = cluster_with(&[1, 2]);
+    let cordon = |broker_id: i32| BrokerRegistrationChangeRecordV3 {
+        broker_id,
+        broker_epoch: image.broker(broker_id).expect("registered").epoch,
+        cordoned_log_dirs: Some(vec![directory(broker_id)]),
+        ..Default::default()
+    };
+    let (mut image, _) = image.apply(&[cordon(2).into(), cordon(3).into()]).expect("valid");
+    assert!(create(&mut image, vec![manual("u", &[(0, &[1, 2])])]).contains("directories are cordoned"));
+    assert_eq!(try_reassign(&mut image, Some(&[1, 3])), ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    reassign(&mut image, &[1, 2, 4]);
 }
