@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use millrace_metadata::acls::{AclFilter, Operation, ResourceKind};
+use millrace_metadata::acls::{Acl, AclFilter, Operation, ResourceKind};
+use millrace_metadata::config::DEAD_LETTER_TOPIC;
 use millrace_protocol::header::{RequestHeader, request_header_version, response_header_version};
 use millrace_protocol::messages as m;
 use millrace_protocol::{ApiKey, Request, Uuid, decode_from_bytes, encode_to_bytes};
 use millrace_tests::{Connection, Kafka, Millrace, local_address, metadata, paths, records, until};
 
-use super::{ADMIN, AUTHORIZER, GUEST, OPEN_AT_FIRST, allow, connect, errors, restrict};
+use super::{ADMIN, AUTHORIZER, GUEST, OPEN_AT_FIRST, allow, connect, deny, errors, restrict};
 
 const TOPIC: &str = "TOPIC_AUTHORIZATION_FAILED";
 const GROUP: &str = "GROUP_AUTHORIZATION_FAILED";
@@ -738,6 +739,73 @@ fn start() -> (Millrace, SocketAddr) {
         "offsets.topic.num.partitions=2",
     ];
     (Millrace::start_at(address, &settings), controller)
+}
+
+#[test]
+fn naming_a_dead_letter_topic_needs_write_on_it() {
+    const GROUP_CONFIGS: i8 = 32;
+    const SET: i8 = 0;
+    const DELETE: i8 = 1;
+    let (broker, controller) = start();
+    let mut admin = connect(ADMIN, broker.address);
+    restrict(&mut admin);
+    let of_guest = [
+        allow(GUEST, Operation::ALTER_CONFIGS, ResourceKind::GROUP, "own"),
+        allow(GUEST, Operation::READ, ResourceKind::TOPIC, "*"),
+        allow(GUEST, Operation::WRITE, ResourceKind::TOPIC, "dlq.own*"),
+        deny(GUEST, Operation::WRITE, ResourceKind::TOPIC, "dlq.own-closed"),
+    ];
+    let of_envelopes = of_guest.clone().map(|acl| Acl {
+        principal: "User:mallory".to_owned(),
+        host: ADMIN.to_owned(),
+        ..acl
+    });
+    super::create_acls(&mut admin, &[of_guest, of_envelopes].concat());
+    let mut stored = || {
+        let resource = new!(describe_configs::DescribeConfigsResource {
+            resource_type: GROUP_CONFIGS,
+            resource_name: "own".to_owned(),
+            configuration_keys: Some(vec![DEAD_LETTER_TOPIC.to_owned()])
+        });
+        let request = new!(describe_configs::DescribeConfigsRequest { resources: vec![resource] });
+        admin.request(&request, 4).results[0].configs[0].value.clone().unwrap_or_default()
+    };
+    // The operation (none for AlterConfigs), the value, the error, and the setting afterwards.
+    let cases = [
+        (Some(SET), "dlq.own-a", "", "dlq.own-a"),
+        (Some(SET), "dlq.theirs", TOPIC, "dlq.own-a"),
+        (Some(SET), "dlq.own-closed ", TOPIC, "dlq.own-a"),
+        (Some(DELETE), "dlq.theirs", "", ""),
+        (None, " dlq.own-b", "", "dlq.own-b"),
+        (None, "dlq.theirs", TOPIC, "dlq.own-b"),
+        (None, "", "", ""),
+    ];
+    let callers = [
+        ("clients", Caller::new(GUEST, broker.address, false, false)),
+        ("controllers", Caller::new(GUEST, controller, true, false)),
+        ("envelopes", Caller::new(ADMIN, controller, true, true)),
+    ];
+    for (path, mut caller) in callers {
+        for (operation, topic, error, after) in cases {
+            let (name, value) = (DEAD_LETTER_TOPIC.to_owned(), Some(topic.to_owned()));
+            let (resource_type, resource_name) = (GROUP_CONFIGS, "own".to_owned());
+            if let Some(config_operation) = operation {
+                use m::incremental_alter_configs as api;
+                let configs = vec![api::AlterableConfig { name, config_operation, value }];
+                let resources = vec![api::AlterConfigsResource { resource_type, resource_name, configs }];
+                caller.send(error, api::IncrementalAlterConfigsRequest { resources, validate_only: false });
+            } else {
+                use m::alter_configs as api;
+                let configs = vec![api::AlterableConfig { name, value }];
+                let resources = vec![api::AlterConfigsResource { resource_type, resource_name, configs }];
+                caller.send(error, api::AlterConfigsRequest { resources, validate_only: false });
+            }
+            let (_, response) = caller.responses.pop().unwrap();
+            let case = format!("{operation:?} {topic:?} for {path}: {response}");
+            assert_eq!(errors(&response).concat(), error, "{case}");
+            until(&format!("the setting is {after:?} after {case}"), || (stored() == after).then_some(()));
+        }
+    }
 }
 
 #[test]
