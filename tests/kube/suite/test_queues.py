@@ -115,6 +115,31 @@ def test_a_group_of_another_type_is_not_deleted(kafka):
     assert "billing" in kafka.tool("kafka-consumer-groups --list").split()
 
 
+def test_a_group_of_another_type_that_appears_later_is_not_deleted(kafka):
+    resources = lambda **spec: "\n".join([
+        group("of-consumers", type="Share", topics=["absent"], deletionPolicy="Delete", **spec),
+        group("of-shares", deletionPolicy="Delete", **spec),
+    ])  # fmt: skip
+    kafka.apply("\n".join([topic("parcels", partitions=1), resources()]))
+    kafka.wait_ready("topic/parcels")
+    kafka.wait_condition("consumergroup of-consumers", "Ready", "False", "TopicNotFound")
+    kafka.wait_condition("consumergroup of-shares", "Ready", "True", "NotJoined")
+    # With an invalid spec, the resources keep their finalizers, as they do while the operator is down.
+    kafka.apply(resources(config={"errors.deadletterqueue.topic.name": "dlq.parcels"}))
+    for name in ["of-consumers", "of-shares"]:
+        kafka.wait_condition(f"consumergroup {name}", "Ready", "False", "InvalidConfig")
+        assert kafka.get(f"consumergroup {name}")["metadata"]["finalizers"]
+
+    kafka.produce("parcels", "a")
+    kafka.tool("kafka-console-consumer --topic parcels --group of-consumers --from-beginning --max-messages 1")
+    kafka.tool("kafka-configs --alter --entity-type groups --entity-name of-shares --add-config share.auto.offset.reset=earliest")
+    kafka.tool("kafka-console-share-consumer --topic parcels --group of-shares --max-messages 1")
+    kafka.kubectl("delete consumergroup of-consumers of-shares --timeout=60s")
+    assert "of-consumers" in kafka.tool("kafka-consumer-groups --list").split()
+    assert "of-shares" in kafka.tool("kafka-share-groups --list").split()
+    assert configs(kafka, "of-shares") == {"share.auto.offset.reset": "earliest"}
+
+
 def test_another_namespace_uses_only_its_own_topics(kafka, shell):
     shop, main = KafkaNamespace(shell, "queues-shop"), {"clusterRef": {"name": "main", "namespace": kafka.name}}
     queue = lambda source, target: group("own", **main, groupId="queues-shop/own", type="Share", topics=[source], deadLetterTopic=target)
