@@ -1,11 +1,13 @@
-//! Reads for share groups. Their leader chooses single records, so it needs the offsets of each batch. It reads only headers.
+//! Reads for share groups. Their leader chooses single records, so it needs the offsets of each batch. It decodes only headers.
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_log::{AbortedTransaction, FileRange, ReadRequest};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{BATCH_HEADER_BYTES, BatchHeader};
+use millrace_runtime::blocking;
 
 use super::{FetchIsolation, Partition};
 use crate::waiters::Waiters;
@@ -18,6 +20,8 @@ const SMALL_BATCH_BYTES: usize = 2048;
 const WINDOW_BYTES: usize = 32 << 10;
 /// A `read_committed` read lists all aborted transactions in its range, even if one record is wanted.
 const COMMITTED_BYTES_MAX: usize = 1 << 20;
+/// How much is verified at a time. With the batch that exceeds it, it usually fits into the 1 MiB that the log reads for that.
+const VERIFY_BYTES: usize = 960 << 10;
 
 /// Parameters of [`Partition::read_headers`].
 #[derive(Debug, Clone, Copy)]
@@ -71,6 +75,40 @@ impl Partition {
             self.verify(offset, max_bytes);
         }
         found
+    }
+
+    /// As [`Partition::read_headers`], but stops before damage that another replica can repair. A member would reject such records,
+    /// which finishes them. Each batch is verified once: the reader keeps `verified_end`, the offset up to which that is done.
+    ///
+    /// # Errors
+    /// As [`Partition::read_headers`].
+    pub fn read_verified_headers(
+        &self,
+        request: &HeadersRequest,
+        verified_end: &AtomicI64,
+    ) -> Result<Option<(FileRange, Vec<FoundBatch>)>, Failure> {
+        // Before the read, so that the read knows all damage before this offset.
+        let start = verified_end.load(Ordering::Acquire).max(request.offset);
+        let Some((range, batches)) = self.read_headers(request)? else { return Ok(None) };
+        let end = batches.last().map_or(start, |batch| batch.offsets.end);
+        if start < end && self.log.is_replicated() {
+            let verify = || {
+                let mut offset = start;
+                // The segment may just have been deleted. Sending the records reports errors of the disk.
+                while offset < end
+                    && let Ok(progress) = self.log.verify(offset, VERIFY_BYTES as u64)
+                {
+                    offset = progress.next_offset.max(offset + 1);
+                }
+                offset
+            };
+            let offset = if range.len > VERIFY_BYTES { blocking::in_place(verify) } else { verify() };
+            verified_end.fetch_max(offset, Ordering::AcqRel);
+            if !self.log.damaged_offsets().is_empty() {
+                return self.read_headers(request);
+            }
+        }
+        Ok(Some((range, batches)))
     }
 
     /// Waits until the high watermark advances, the leader changes or the partition is removed. `has_changed` is called once,

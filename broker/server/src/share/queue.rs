@@ -4,7 +4,7 @@
 mod task;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use millrace_coordinator::share::delivery::{
@@ -31,6 +31,8 @@ pub(super) struct Queue {
     pub(super) partition: Arc<Partition>,
     /// When the queue has started. The share coordinator refuses it after a later leader has read the state.
     leader_epoch: i32,
+    /// See [`Partition::read_verified_headers`].
+    verified_end: AtomicI64,
     state: Mutex<State>,
     /// The fetches that wait for records.
     fetches: Notify,
@@ -113,6 +115,7 @@ impl Queue {
             group,
             leader_epoch: partition.leader_epoch(),
             partition,
+            verified_end: AtomicI64::new(0),
             state: Mutex::new(State { subscribers: 1, checks_requested: 1, ..State::default() }),
             fetches: Notify::new(),
             writer: Notify::new(),
@@ -261,7 +264,7 @@ impl Subscription {
         let (queue, isolation) = (&*self.queue, isolation(config));
         let (records_max, min_one_batch) = (limits.records_max.min(config.record_locks_max), limits.is_first);
         let request = HeadersRequest { offset, records_max, bytes_max, min_one_batch, isolation };
-        let (mut file, batches) = match queue.partition.read_headers(&request) {
+        let (mut file, batches) = match queue.partition.read_verified_headers(&request, &queue.verified_end) {
             Ok(Some(found)) => found,
             Ok(None) => return Ok(Attempt::Nothing),
             // The start of the log has just moved.

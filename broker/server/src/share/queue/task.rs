@@ -171,6 +171,7 @@ impl Queue {
         if stored.replace(found) != Some(found) {
             state.unload(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             state.delivery = Some(delivery);
+            self.verified_end.store(0, Ordering::Release);
             self.dead_letters.notify_one();
         }
         state.checks_done = check;
