@@ -67,7 +67,7 @@ impl Draft {
     }
 
     /// The batch with `offset`, or the next one if compaction has removed it. `None` if retention has. A damaged batch is an
-    /// error, because it may be repaired.
+    /// error if another replica may repair it.
     fn read(&self, offset: i64) -> Result<Option<Batch>, Failure> {
         let range = match self.source.read(offset, 1, true, FetchIsolation::LogEnd) {
             Err(failure) if failure.code == ErrorCode::OFFSET_OUT_OF_RANGE => None,
@@ -76,6 +76,9 @@ impl Draft {
         let Some(range) = range else { return Ok(None) };
         let batch = Batch::parse(&range.read_to_bytes()?).and_then(|batch| batch.check_crc().map(|()| batch));
         if batch.is_err() {
+            if !self.source.log().is_replicated() {
+                return Ok(None);
+            }
             // Starts the repair.
             self.source.verify(offset, 1);
         }
