@@ -97,7 +97,10 @@ impl DeadLetters {
         letters: &[DeadLetter],
     ) -> Result<(), Incomplete> {
         let group = self.config.load().groups.share.defaults.of(&self.metadata.load(), group_id);
-        let Some(name) = group.dead_letter_topic else { return Ok(()) };
+        // The records of the dead-letter topic are there already. Copies would be delivered and copied again without end.
+        let Some(name) = group.dead_letter_topic.filter(|name| name.as_str() != source.topic()) else {
+            return Ok(());
+        };
         let fail = |stored, Failure { code, message, .. }| {
             if let Some(suppressed) = FAILURES.admit() {
                 let reason = message.as_deref().unwrap_or(code.message());
