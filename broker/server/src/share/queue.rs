@@ -233,6 +233,10 @@ impl Queue {
             return if state.ended.is_some() { usize::MAX } else { 0 };
         };
         drop(state);
+        // A read ends with its segment, and only the last segment grows.
+        if offset < self.partition.log().active_segment_offset() {
+            return usize::MAX;
+        }
         let found = self.partition.read(offset, usize::MAX, true, isolation(config));
         found.map_or(usize::MAX, |range| range.map_or(0, |range| range.len))
     }
