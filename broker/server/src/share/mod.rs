@@ -4,6 +4,7 @@
 mod dead_letters;
 mod fetch;
 mod queue;
+mod resume;
 mod sessions;
 
 use std::collections::BTreeMap;
@@ -82,7 +83,7 @@ impl Queues {
         metadata: MetadataView,
         config: Arc<LiveConfig>,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        let queues = Arc::new(Self {
             partitions,
             states,
             dead_letters,
@@ -93,7 +94,9 @@ impl Queues {
             acknowledged: Default::default(),
             expired_locks: AtomicU64::new(0),
             tasks: Tasks::default(),
-        })
+        });
+        queues.tasks.spawn(Arc::clone(&queues).resume_dead_letters());
+        queues
     }
 
     /// Whether the cluster has share groups.

@@ -75,9 +75,11 @@ impl Queue {
         loop {
             let (changes, commits, check) = {
                 let state = &mut *self.state.lock();
+                // Until the state is loaded, it is unknown whether dead letters wait.
+                let has_no_dead_letters = || queues.config(&self.group).dead_letter_topic.is_none();
                 if state.subscribers == 0
                     && state.commits.is_empty()
-                    && state.delivery.as_ref().is_none_or(Delivery::is_idle)
+                    && state.delivery.as_ref().map_or_else(has_no_dead_letters, Delivery::is_idle)
                 {
                     // Under the same lock, so that no session subscribes in between.
                     return *state.ended.insert(ErrorCode::NOT_LEADER_OR_FOLLOWER);
