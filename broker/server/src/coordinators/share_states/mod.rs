@@ -136,7 +136,10 @@ impl ShareStates {
         &self,
         request: ReadShareGroupStateSummaryRequest,
     ) -> ReadShareGroupStateSummaryResponse {
-        if self.metadata.load().topics.by_name(SHARE_GROUP_STATE_TOPIC).is_none() {
+        // Coordinators return no results for an empty group id, which would be retried.
+        if request.group_id.is_empty()
+            || self.metadata.load().topics.by_name(SHARE_GROUP_STATE_TOPIC).is_none()
+        {
             return request.answer_all(&Ok(uninitialized()));
         }
         self.call(request).await
