@@ -116,7 +116,7 @@ async fn run_action(args: &GroupsArgs, io: &mut Io) -> Result<(), Failure> {
     groups.sort();
     groups.dedup();
     if args.action.delete {
-        delete(&session, groups, io).await
+        delete_groups(&session, "consumer", groups, Vec::new(), io).await
     } else if args.action.delete_offsets {
         delete_offsets(&session, &groups[0], &args.reset.topics, io).await
     } else if args.action.reset_offsets {
@@ -172,7 +172,7 @@ async fn describe(session: &Session, view: &View, groups: &[String], io: &mut Io
         let table = if view.members {
             member_table(&details, view.verbose)
         } else if view.state.is_some() {
-            state_table(&details, view.verbose)
+            state_table(GroupKind::Consumer, &details, view.verbose)
         } else {
             let lags = partition_lags(session, group).await?;
             if lags.is_empty() {
@@ -252,7 +252,9 @@ fn member_table(details: &GroupDetails, verbose: bool) -> Table {
     )
 }
 
-fn state_table(details: &GroupDetails, verbose: bool) -> Table {
+pub(super) fn state_table(kind: GroupKind, details: &GroupDetails, verbose: bool) -> Table {
+    let is_consumer = matches!(kind, GroupKind::Consumer);
+    let epoch_title = if is_consumer { "TARGET-ASSIGNMENT-EPOCH" } else { "ASSIGNMENT-EPOCH" };
     Table::new(
         &[(&details.description, details.epochs.as_ref())],
         &[
@@ -261,14 +263,17 @@ fn state_table(details: &GroupDetails, verbose: bool) -> Table {
                 let node = &group.coordinator;
                 format!("{}:{}  ({})", node.host, node.port, node.id).into()
             }),
-            left("ASSIGNMENT-STRATEGY", |(group, _)| {
-                Cell::optional(Some(&group.protocol).filter(|assignor| !assignor.is_empty()))
-            }),
+            shown_if(
+                is_consumer,
+                left("ASSIGNMENT-STRATEGY", |(group, _)| {
+                    Cell::optional(Some(&group.protocol).filter(|assignor| !assignor.is_empty()))
+                }),
+            ),
             left("STATE", |(group, _)| Cell::from(&group.state)),
             shown_if(verbose, left("GROUP-EPOCH", |(_, epochs)| Cell::optional(epochs.map(|it| it.group)))),
             shown_if(
                 verbose,
-                left("TARGET-ASSIGNMENT-EPOCH", |(_, epochs)| Cell::optional(epochs.map(|it| it.assignment))),
+                left(epoch_title, |(_, epochs)| Cell::optional(epochs.map(|it| it.assignment))),
             ),
             left("#MEMBERS", |(group, _)| group.members.len().into()),
         ],
@@ -290,19 +295,26 @@ pub(super) fn assignment(partitions: &[TopicPartition]) -> String {
     if text.is_empty() { "-".to_owned() } else { text }
 }
 
-async fn delete(session: &Session, groups: Vec<String>, io: &mut Io) -> Result<(), Failure> {
-    let (mut deleted, mut has_failed) = (Vec::new(), false);
+/// Deletes groups of a `kind`, and reports the results after the `failures` of groups that the caller has refused.
+pub(super) async fn delete_groups(
+    session: &Session,
+    kind: &str,
+    groups: Vec<String>,
+    mut failures: Vec<Failure>,
+    io: &mut Io,
+) -> Result<(), Failure> {
+    let mut deleted = Vec::new();
     for (group, result) in session.admin().delete_groups(groups).await? {
         match result {
             Ok(()) => deleted.push(format!("'{group}'")),
             Err(error) => {
-                has_failed = true;
-                report(&Failure::with_context(format!("cannot delete group '{group}'"), error), io);
+                failures.push(Failure::with_context(format!("cannot delete group '{group}'"), error));
             }
         }
     }
-    if !deleted.is_empty() || !has_failed {
-        io.line(format!("Deletion of requested consumer groups ({}) was successful.", deleted.join(", ")));
+    failures.iter().for_each(|failure| report(failure, io));
+    if !deleted.is_empty() || failures.is_empty() {
+        io.line(format!("Deletion of requested {kind} groups ({}) was successful.", deleted.join(", ")));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use clap::{Args, Parser};
 use millrace_client::{ClientError, GroupDetails, GroupListing};
 
-use super::groups::assignment;
+use super::groups::{assignment, delete_groups, state_table};
 use super::reset_offsets::{Groups, ResetOptions, reset_offsets};
 use super::{ClientArgs, report};
 use crate::commands::failure::Failure;
@@ -140,7 +140,7 @@ async fn describe(session: &Session, view: &View, names: Vec<String>, io: &mut I
             io.error_line(format!("Share group '{name}' has no active members."));
         }
         let table = if view.state.is_some() {
-            state_table(details, view.verbose)
+            state_table(GroupKind::Share, details, view.verbose)
         } else if view.members && is_empty {
             continue;
         } else if view.members {
@@ -199,26 +199,6 @@ fn member_table(details: &GroupDetails, verbose: bool) -> Table {
     )
 }
 
-fn state_table(details: &GroupDetails, verbose: bool) -> Table {
-    Table::new(
-        &[(&details.description, details.epochs.as_ref())],
-        &[
-            left("GROUP", |(group, _)| Cell::from(&group.group)),
-            left("COORDINATOR (ID)", |(group, _)| {
-                let node = &group.coordinator;
-                format!("{}:{}  ({})", node.host, node.port, node.id).into()
-            }),
-            left("STATE", |(group, _)| Cell::from(&group.state)),
-            shown_if(verbose, left("GROUP-EPOCH", |(_, epochs)| Cell::optional(epochs.map(|it| it.group)))),
-            shown_if(
-                verbose,
-                left("ASSIGNMENT-EPOCH", |(_, epochs)| Cell::optional(epochs.map(|it| it.assignment))),
-            ),
-            left("#MEMBERS", |(group, _)| group.members.len().into()),
-        ],
-    )
-}
-
 /// Like Kafka's tool, this one exits with 0 if a group is not deleted.
 async fn delete(session: &Session, groups: Vec<String>, io: &mut Io) -> Result<(), Failure> {
     // The request would also delete a consumer group.
@@ -226,21 +206,8 @@ async fn delete(session: &Session, groups: Vec<String>, io: &mut Io) -> Result<(
     let (groups, others): (Vec<_>, Vec<_>) =
         groups.into_iter().partition(|name| known.iter().any(|group| group.group == *name));
     let not_share = |group| Failure::new(format!("cannot delete group '{group}': it is not a share group"));
-    let mut failures: Vec<Failure> = others.iter().map(not_share).collect();
-    let mut deleted = Vec::new();
-    for (group, result) in session.admin().delete_groups(groups).await? {
-        match result {
-            Ok(()) => deleted.push(format!("'{group}'")),
-            Err(error) => {
-                failures.push(Failure::with_context(format!("cannot delete group '{group}'"), error))
-            }
-        }
-    }
-    failures.iter().for_each(|failure| report(failure, io));
-    if !deleted.is_empty() || failures.is_empty() {
-        io.line(format!("Deletion of requested share groups ({}) was successful.", deleted.join(", ")));
-    }
-    Ok(())
+    let failures: Vec<Failure> = others.iter().map(not_share).collect();
+    delete_groups(session, "share", groups, failures, io).await
 }
 
 /// Like Kafka's tool, this one exits with 0 if the offsets are not deleted.
