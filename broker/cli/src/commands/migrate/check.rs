@@ -170,7 +170,7 @@ pub(super) fn findings(survey: &Survey, journal: &State, ignored: &[String]) -> 
 
 fn levels(survey: &Survey) -> Vec<Finding> {
     if survey.level(METADATA_VERSION) == 0
-        || survey.settings.values().any(|it| it.is_set("zookeeper.connect"))
+        || survey.settings.values().any(|it| it.is_set("zookeeper.connect") && !it.is_set("process.roles"))
     {
         let remedy = "upgrade to Kafka 3.9, and complete its migration from ZooKeeper to KRaft";
         return vec![Check::ZooKeeper.blocks("the cluster uses ZooKeeper".to_owned(), remedy)];
