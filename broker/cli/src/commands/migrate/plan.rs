@@ -95,7 +95,24 @@ pub(super) fn plan(survey: &Survey, journal: &State, is_copy_only: bool) -> Resu
         });
         match begun(journal, topic, view.partition, replicas).or(waiting) {
             Some(planned) if planned.is_back != survey.is_back && !is_same(replicas, &planned.from) => {
-                steps.extend((!is_copy_only).then(|| step(replicas, &planned.from, true)));
+                if is_copy_only {
+                    continue;
+                }
+                let (originals, is_moving) = (&planned.from, survey.moving.contains_key(&partition));
+                // The copies could not be compared, and a cancellation would be an unclean election (`PartitionReassignmentRevert`).
+                if !originals.iter().any(|id| view.isr.contains(id)) {
+                    return Err(Failure::new(format!(
+                        "{partition} cannot return to brokers {originals:?}, because none of them is in sync"
+                    ))
+                    .hint("start these brokers, and wait until one of them is in sync"));
+                }
+                if is_moving || originals.iter().all(|id| survey.cluster.brokers.contains_key(id)) {
+                    steps.push(step(replicas, originals, true));
+                } else {
+                    // The controller removes replicas only when all others are in sync, so stopped brokers are replaced.
+                    unplanned.insert(partition.clone(), step(replicas, originals, false));
+                    placed.push((partition, originals.clone()));
+                }
             }
             Some(planned) if planned.is_back == survey.is_back => {
                 if let Some(id) = planned.to.iter().find(|id| !targets.contains(id)) {
