@@ -136,7 +136,13 @@ impl Migration<'_, '_> {
             Entry::Move(topic_id.to_string(), change.partition.partition, planned)
         };
         let moves = steps.iter().filter(|step| !step.is_undo).map(entry);
-        self.journal.append(self.session, moves.chain(self.args.throttle.map(Entry::Rate)).collect()).await
+        let mut entries = Vec::new();
+        for step in steps.iter().filter(|step| step.change.partition.partition == 0) {
+            let topic = survey.cluster.topic(&step.change.partition.topic);
+            entries.extend(topic.map(|it| Entry::Partitions(it.id.to_string(), it.partitions.len() as i32)));
+        }
+        entries.extend(moves.chain(self.args.throttle.map(Entry::Rate)));
+        self.journal.append(self.session, entries).await
     }
 
     /// In Kafka, a reassignment that removes replicas which an earlier one still adds never ends.

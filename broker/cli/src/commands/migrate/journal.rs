@@ -41,6 +41,8 @@ pub(super) enum Throttled {
 pub(super) enum Entry {
     /// The topic id, the partition, and its plan.
     Move(String, i32, Planned),
+    /// A topic id, and the number of its partitions before partition 0 moves. The first entry of a topic counts.
+    Partitions(String, i32),
     /// The latest `--throttle`.
     Rate(u64),
     /// The user's own settings for leaders and followers.
@@ -54,6 +56,7 @@ pub(super) enum Entry {
 #[derive(Debug, Default)]
 pub(super) struct State {
     moves: BTreeMap<(String, i32), Planned>,
+    partition_counts: BTreeMap<String, i32>,
     pub(super) rate: Option<u64>,
     pub(super) throttled: BTreeMap<Throttled, [Option<String>; 2]>,
 }
@@ -63,10 +66,18 @@ impl State {
         self.moves.get(&(topic.id.to_string(), partition))
     }
 
+    /// Whether the partition is known to be older than the move of partition 0.
+    pub(super) fn has_existed(&self, topic: &TopicView, partition: i32) -> bool {
+        self.partition_counts.get(&topic.id.to_string()).is_some_and(|count| partition < *count)
+    }
+
     pub(super) fn replay(&mut self, entry: Entry) {
         match entry {
             Entry::Move(topic_id, partition, planned) => {
                 drop(self.moves.insert((topic_id, partition), planned))
+            }
+            Entry::Partitions(topic_id, count) => {
+                self.partition_counts.entry(topic_id).or_insert(count);
             }
             Entry::Rate(rate) => self.rate = Some(rate),
             Entry::Throttle(resource, own) => drop(self.throttled.insert(resource, own)),
@@ -224,6 +235,7 @@ mod tests {
         let mut state = State::default();
         for text in [
             r#"{"move":["AAAAAAAAAAAAAAAAAAAAAQ",0,{"from":[1],"to":[11],"is_back":false}]}"#,
+            r#"{"partitions":["AAAAAAAAAAAAAAAAAAAAAQ",3]}"#,
             r#"{"rate":1024}"#,
             r#"{"throttle":[{"broker":1},["5000",null]]}"#,
             r#"{"throttle":[{"topic":"orders"},[null,"*"]]}"#,

@@ -124,7 +124,6 @@ pub(super) fn plan(survey: &Survey, journal: &State, is_copy_only: bool) -> Resu
                 steps.push(step(&planned.from, &planned.to, false));
                 placed.push((partition, planned.to.clone()));
             }
-            _ if are_targets(replicas) => placed.push((partition, replicas.clone())),
             _ => {
                 // A partition that is added during a move gets as many replicas as partition 0 has at that time.
                 let first = journal
@@ -132,12 +131,15 @@ pub(super) fn plan(survey: &Survey, journal: &State, is_copy_only: bool) -> Resu
                     .filter(|first| both(&first.from, &first.to).len() == replicas.len());
                 let mut kept = replicas.clone();
                 if let Some(first) = first.filter(|_| {
-                    journal.planned(topic, view.partition).is_none_or(|it| it.to.len() < it.from.len())
+                    !journal.has_existed(topic, view.partition)
+                        && journal.planned(topic, view.partition).is_none_or(|it| it.to.len() < it.from.len())
                 }) {
                     kept.sort_by_key(|id| !targets.contains(id));
                     kept.truncate(first.to.len());
                 }
-                unplanned.insert(partition.clone(), step(replicas, &kept, false));
+                if kept.len() < replicas.len() || !are_targets(replicas) {
+                    unplanned.insert(partition.clone(), step(replicas, &kept, false));
+                }
                 placed.push((partition, kept));
             }
         }
@@ -214,6 +216,16 @@ mod tests {
     fn an_added_partition_that_is_only_on_new_brokers_gets_the_original_factor() {
         let survey = Survey::example(&[&[11], &[12, 13]]);
         assert_eq!(steps(&survey, &journal(&PLANNED[..1])), ["t-1 [12, 13] to [12]"]);
+    }
+
+    #[test]
+    fn a_partition_that_has_always_had_more_replicas_keeps_them() {
+        let mut journal = journal(&PLANNED[..1]);
+        for count in [2, 3] {
+            journal.replay(Entry::Partitions(Uuid::ZERO.to_string(), count));
+        }
+        let survey = Survey::example(&[&[11], &[12, 13], &[13, 12]]);
+        assert_eq!(steps(&survey, &journal), ["t-2 [13, 12] to [13]"]);
     }
 
     /// The way back for one partition. Only the brokers `running` run, and their replicas are in sync.
