@@ -7,7 +7,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use millrace_client::{Producer, ProducerConfig, Record};
+use millrace_client::{Admin, Client, ClientConfig, Producer, ProducerConfig, Record, TopicPartition};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::metadata::MetadataRequest;
 use millrace_protocol::messages::streams_group_heartbeat::{
@@ -129,7 +129,8 @@ fn join(properties: &str, id: i32) -> Millrace {
     Millrace::start(&Vec::from_iter(lines.chain([&*format!("node.id={id}")])))
 }
 
-/// Runs `action` while a producer overwrites and deletes keys in `table`, and writes to `brief`.
+/// Runs `action` while a producer overwrites and deletes keys in `table`, and writes to `brief` and `purged`. The records
+/// of `purged` are deleted all the time, as Kafka Streams does with repartition topics.
 fn while_writing(broker: SocketAddr, action: impl FnOnce()) {
     struct Stop<'a>(&'a AtomicBool);
     impl Drop for Stop<'_> {
@@ -142,7 +143,7 @@ fn while_writing(broker: SocketAddr, action: impl FnOnce()) {
         let producer = Producer::new(ProducerConfig::new(&broker.to_string())).await.unwrap();
         for number in (0_u32..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
             let (key, value) = ((number % 50).to_string(), number.to_string());
-            for topic in ["table", "brief"] {
+            for topic in ["table", "brief", "purged"] {
                 let value = (number % 7 != 0).then_some(value.as_bytes());
                 let record = Record { key: Some(key.as_bytes()), value, ..Record::to(topic) };
                 producer.send(record).await.unwrap().await.unwrap();
@@ -150,7 +151,20 @@ fn while_writing(broker: SocketAddr, action: impl FnOnce()) {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
+    let purge = async || {
+        let admin = Admin::new(Client::new(ClientConfig::new(&broker.to_string())).unwrap());
+        let mut first_offset = 0;
+        while !is_done.load(Ordering::Relaxed) {
+            let mut results =
+                admin.delete_records(vec![(TopicPartition::new("purged", 0), -1)]).await.unwrap();
+            // The request waits for all replicas, so it can time out while one is throttled.
+            first_offset = results.remove(0).1.unwrap_or(first_offset);
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+        assert!(first_offset > 0, "no record was deleted");
+    };
     std::thread::scope(|scope| {
+        scope.spawn(|| tokio::runtime::Runtime::new().unwrap().block_on(purge()));
         scope.spawn(|| tokio::runtime::Runtime::new().unwrap().block_on(write));
         let _stop = Stop(&is_done);
         action();
@@ -176,7 +190,7 @@ fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
         return paths::report_skipped("mixed", "Kafka's jars are not installed");
     };
     let user = User::new(kafka.address);
-    user.ok("topics create large transactions");
+    user.ok("topics create large transactions purged deleted");
     user.ok("topics create table --config cleanup.policy=compact --config segment.ms=500 --config min.cleanable.dirty.ratio=0.01");
     user.ok("topics create brief --config retention.ms=2000 --config segment.ms=500");
     let mut connection = Connection::open(kafka.address);
@@ -263,6 +277,7 @@ fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
         migration.signal(Signal::STOP);
         user.ok("kafka-topics --create --topic late --replica-assignment 1");
         user.ok("topics alter large --partitions 2");
+        user.ok("topics delete deleted --yes");
         migration.signal(Signal::CONT);
         finish(0, migration);
         user.wait_until_all_are_on(&[11, 12]);
