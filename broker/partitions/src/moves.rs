@@ -43,7 +43,10 @@ impl Partitions {
 
     /// See [`millrace_log::LogManager::continue_moves`]. Blocks on the disk.
     pub fn continue_moves(&self, max_bytes: u64) -> MoveStep {
-        let step = self.logs().continue_moves(max_bytes, |path, bytes| self.has_space(path, bytes), now_ms());
+        let has_space = |path: &Path, bytes: u64| {
+            self.has_space(path, bytes.saturating_sub(self.freed_bytes(path).unwrap_or(0)))
+        };
+        let step = self.logs().continue_moves(max_bytes, has_space, now_ms());
         if let MoveStep::Moved(moved) = &step {
             // The log may be open before its partition is in the table.
             self.wait_for_changes();
@@ -60,6 +63,12 @@ impl Partitions {
 
     fn data_dir(&self, path: &Path) -> Option<&Arc<DataDir>> {
         self.data_dirs().iter().find(|data_dir| data_dir.path() == path)
+    }
+
+    /// The space that was freed since the last check of a directory, as by a copy that starts again. Blocks on the disk.
+    fn freed_bytes(&self, path: &Path) -> Option<u64> {
+        let checked = self.data_dir(path)?.space()?.free_bytes.unsigned_abs();
+        self.logs().pool().disk().space(path).ok()?.free_bytes.checked_sub(checked)
     }
 
     fn has_space(&self, path: &Path, bytes: u64) -> bool {

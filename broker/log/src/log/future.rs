@@ -71,6 +71,19 @@ impl FutureLog {
         self.remaining(log).iter().map(|(_, bytes)| bytes.end - bytes.start).sum()
     }
 
+    /// Frees the space of batches that retention has deleted from the log, or that were copied before the copy started again.
+    pub(crate) fn remove_outdated_batches(&self, log: &Log) -> Result<(), LogError> {
+        let (disk, current) = (log.pool.disk(), log.first_segment_offset()..=self.cursor.0);
+        for entry in disk.list(&self.dir).map_err(LogError::storage("list", &self.dir))? {
+            if let Some((base_offset, FileKind::Log, _)) = parse_segment_file(&entry.name)
+                && !current.contains(&base_offset)
+            {
+                remove_if_exists(disk, &self.dir.join(&entry.name))?;
+            }
+        }
+        Ok(())
+    }
+
     /// The base offset of the segment that is being copied.
     pub(crate) fn segment_offset(&self) -> i64 {
         self.cursor.0

@@ -316,13 +316,15 @@ impl LogManager {
                 continue;
             }
             let dir = self.directories[renamed.dir_index].path();
-            let step = if let Some(error) = log.stopped() {
-                Err(error)
-            } else if has_space(dir, future.remaining_bytes(log)) {
-                self.continue_move(log, *from, *renamed, future, max_bytes)
-            } else {
-                Err(LogError::storage("fill", dir)(std::io::ErrorKind::StorageFull.into()))
-            };
+            let remaining_bytes = future.remaining_bytes(log);
+            let step =
+                if let Some(error) = log.stopped().or_else(|| future.remove_outdated_batches(log).err()) {
+                    Err(error)
+                } else if has_space(dir, remaining_bytes) {
+                    self.continue_move(log, *from, *renamed, future, max_bytes)
+                } else {
+                    Err(LogError::storage("fill", dir)(std::io::ErrorKind::StorageFull.into()))
+                };
             match step {
                 Ok(step) => {
                     if matches!(step, MoveStep::Moved(_)) {
