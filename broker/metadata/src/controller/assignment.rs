@@ -41,6 +41,21 @@ pub(super) fn validate_manual(
     }
 }
 
+/// Refuses new replicas on brokers whose directories are all cordoned (KIP-1066). The `current` replicas may stay.
+pub(super) fn check_not_cordoned(
+    image: &ClusterImage,
+    replicas: &[i32],
+    current: &[i32],
+) -> Result<(), ApiError> {
+    let Some(broker) = replicas.iter().find(|id| image.is_cordoned(**id) && !current.contains(id)) else {
+        return Ok(());
+    };
+    let message = format!(
+        "The manual partition assignment includes broker {broker}, but all its log directories are cordoned."
+    );
+    Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message))
+}
+
 /// A new partition on `replicas`. The first active replica is the leader; `None` if no replica is active. Brokers whose disks
 /// have failed or are full are in the ISR only if there are no others.
 pub(super) fn new_partition(image: &ClusterImage, replicas: Vec<i32>) -> Option<PartitionImage> {
@@ -71,6 +86,7 @@ pub(super) fn new_manual_partition(
     index: i32,
     replicas: &[i32],
 ) -> Result<PartitionImage, ApiError> {
+    check_not_cordoned(image, replicas, &[])?;
     new_partition(image, replicas.to_vec()).ok_or_else(|| {
         let message = format!(
             "All brokers specified in the manual partition assignment for partition {index} are fenced or \

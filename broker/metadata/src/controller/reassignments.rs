@@ -14,7 +14,7 @@ use millrace_protocol::messages::list_partition_reassignments::{
 };
 use millrace_protocol::messages::metadata_records::PartitionChangeRecord;
 
-use super::assignment::validate_manual;
+use super::assignment::{check_not_cordoned, validate_manual};
 use super::partition_change::{Election, PartitionChange, can_lead};
 use super::{ApiError, ControllerSettings, Decision};
 use crate::image::{ClusterImage, NO_LEADER, TopicImage};
@@ -67,6 +67,7 @@ fn reassign(
     let change = match &requested.replicas {
         Some(target) => {
             validate_manual(image, target, None)?;
+            check_not_cordoned(image, target, &partition.replicas)?;
             let current = partition.replicas.len() - partition.removing_replicas.len();
             if !allows_factor_change && current != target.len() {
                 let message = format!("The replication factor is changed from {current} to {}", target.len());
