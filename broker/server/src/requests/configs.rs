@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::config::{
-    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, GROUP_KEYS, GroupKey, NO_EFFECT, Resolved,
-    SHARE_GROUP_KEYS, UpdateMode, broker_def, broker_defs, group_def, group_defs, listener_key,
+    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, DEAD_LETTER_TOPIC, GROUP_KEYS, GroupKey, NO_EFFECT,
+    Resolved, SHARE_GROUP_KEYS, UpdateMode, broker_def, broker_defs, group_def, group_defs, listener_key,
     may_be_secret, resolve, topic_defs,
 };
 use millrace_metadata::controller::{ApiError, validate_topic_name};
@@ -33,6 +33,8 @@ use crate::metadata::MetadataView;
 const FIRST_WITH_TYPES: i16 = 1;
 /// `DYNAMIC_GROUP_CONFIG` in Kafka's `DescribeConfigsResponse.ConfigSource`.
 const SET_ON_GROUP: i8 = 8;
+/// `AlterConfigOp.OpType.DELETE`.
+const DELETE: i8 = 1;
 /// The order in which Kafka lists resources.
 const RESOURCE_TYPES: [ResourceType; 5] = [
     ResourceType::Group,
@@ -109,13 +111,31 @@ fn check(access: &Access, operation: Operation, resource_type: i8, name: &str) -
     access.check(operation, resource).map_err(|code| ApiError::new(code, code.message()))
 }
 
-/// Removes the resources that the client may not change from a request, and returns their results.
+/// Brokers write dead letters with their own permissions, so the client that names the topic needs WRITE on it. Kafka does not
+/// check this.
+fn check_value(access: &Access, resource_type: i8, key: &str, value: Option<&str>) -> Result<(), ApiError> {
+    let topic = value.unwrap_or_default().trim();
+    if resource_type != ResourceType::Group.wire_id() || key != DEAD_LETTER_TOPIC || topic.is_empty() {
+        return Ok(());
+    }
+    access.check(Operation::WRITE, Resource::topic(topic)).map_err(|code| {
+        ApiError::new(code, format!("Setting {DEAD_LETTER_TOPIC} needs the permission Write on that topic."))
+    })
+}
+
+/// Removes the resources that the client may not change from a request, and returns their results. `$is_stored` selects the
+/// entries whose value would be stored.
 macro_rules! take_denied {
-    ($context:expr, $request:expr, $api:ident) => {{
+    ($context:expr, $request:expr, $api:ident, $is_stored:expr) => {{
         let mut denied = Vec::new();
         $request.resources.retain(|resource| {
             let (resource_type, name) = (resource.resource_type, &resource.resource_name);
-            let Err(error) = check(&$context.access, Operation::ALTER_CONFIGS, resource_type, name) else {
+            let access = &$context.access;
+            let checked = check(access, Operation::ALTER_CONFIGS, resource_type, name).and_then(|()| {
+                let mut stored = resource.configs.iter().filter($is_stored);
+                stored.try_for_each(|it| check_value(access, resource_type, &it.name, it.value.as_deref()))
+            });
+            let Err(error) = checked else {
                 return true;
             };
             denied.push($api::AlterConfigsResourceResponse {
@@ -297,7 +317,7 @@ pub(super) async fn alter_configs(
     context: &RequestContext,
     mut request: alter::AlterConfigsRequest,
 ) -> alter::AlterConfigsResponse {
-    let mut denied = take_denied!(context, request, alter);
+    let mut denied = take_denied!(context, request, alter, |_| true);
     if request.resources.is_empty() && !denied.is_empty() {
         return alter::AlterConfigsResponse { throttle_time_ms: 0, responses: denied };
     }
@@ -353,7 +373,7 @@ pub(super) async fn incremental_alter_configs(
     context: &RequestContext,
     mut request: incremental::IncrementalAlterConfigsRequest,
 ) -> incremental::IncrementalAlterConfigsResponse {
-    let mut denied = take_denied!(context, request, incremental);
+    let mut denied = take_denied!(context, request, incremental, |it| it.config_operation != DELETE);
     denied.extend(take_unknown_dirs(&config.load(), &mut request));
     if request.resources.is_empty() && !denied.is_empty() {
         return incremental::IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses: denied };
