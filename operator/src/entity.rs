@@ -69,6 +69,11 @@ pub trait EntityResource: ManagedResource {
     /// Whether the entity is deleted together with the resource.
     fn deletes_entity(&self, status: &Self::Status) -> bool;
 
+    /// Whether the name now belongs to an entity that the resource must not delete.
+    fn is_foreign(&self, _admin: &Admin) -> impl Future<Output = Result<bool, ClientError>> + Send {
+        std::future::ready(Ok(false))
+    }
+
     fn delete(admin: &Admin, name: &str) -> impl Future<Output = Result<(), ClientError>> + Send;
 
     /// Stops monitoring the entity.
@@ -289,7 +294,12 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
                     return Err(ReconcileError::Postponed(FIRST_RESPONSE_WAIT));
                 }
                 let _permit = E::permits(&monitor).try_acquire().map_err(|_| ReconcileError::busy())?;
-                monitor.if_reachable(E::delete(monitor.admin(), &entity.name)).await
+                let is_foreign = monitor.if_reachable(self.object.is_foreign(monitor.admin())).await;
+                match is_foreign {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => monitor.if_reachable(E::delete(monitor.admin(), &entity.name)).await,
+                    Err(reason) => Err(reason),
+                }
             }
             None => Err(invalid_cluster(&entity.cluster)),
         };

@@ -7,7 +7,9 @@ use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use kube::runtime::controller::Action;
 use millrace_client::{Admin, ClientError};
-use millrace_crds::{Condition, ConditionStatus, ConsumerGroup, ConsumerGroupStatus, DeletionPolicy};
+use millrace_crds::{
+    Condition, ConditionStatus, ConsumerGroup, ConsumerGroupStatus, DeletionPolicy, GroupType,
+};
 use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
@@ -135,6 +137,12 @@ impl EntityResource for ConsumerGroup {
 
     fn deletes_entity(&self, _: &ConsumerGroupStatus) -> bool {
         self.spec.deletion_policy == Some(DeletionPolicy::Delete)
+    }
+
+    /// DeleteGroups deletes groups of all types, and a group may have been created since the last reconcile.
+    async fn is_foreign(&self, admin: &Admin) -> Result<bool, ClientError> {
+        let (id, is_share) = (self.entity().name, self.spec.type_ == Some(GroupType::Share));
+        groups::may_have_other_type(admin, id, is_share).await
     }
 
     async fn delete(admin: &Admin, name: &str) -> Result<(), ClientError> {

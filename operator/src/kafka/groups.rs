@@ -324,6 +324,13 @@ pub async fn commit(
     results.into_iter().try_for_each(|(_, result)| result)
 }
 
+/// Whether the id belongs to a group of another type. For a share group, that is unknown while `share.version` is off.
+pub async fn may_have_other_type(admin: &Admin, group: String, is_share: bool) -> Result<bool, ClientError> {
+    let queries = [GroupQuery { group, is_share, topics: Some(BTreeSet::new()), ..GroupQuery::default() }];
+    let seen = observe(admin, &queries, &mut RecordTimes::default()).await.pop().transpose()?;
+    Ok(seen.is_none_or(|seen| seen.has_other_type || seen.share.is_some_and(|share| !share.is_enabled)))
+}
+
 /// Deletes a group without members, if it exists, and its configs.
 pub async fn delete(admin: &Admin, group: &str) -> Result<(), ClientError> {
     match single_result(admin.delete_groups(vec![group.to_owned()]).await?) {

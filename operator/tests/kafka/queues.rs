@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use millrace_client::{AcknowledgeType, FeatureChange, ShareConsumer, ShareConsumerConfig, ShareRecord};
-use millrace_crds::GroupAutoscaling;
+use millrace_crds::{ConsumerGroup, GroupAutoscaling};
 use millrace_operator::consumer_group::autoscale::Recommendations;
 use millrace_operator::consumer_group::initialize;
 use millrace_operator::consumer_group::validate::{ValidatedGroup, validate};
+use millrace_operator::entity::EntityResource as _;
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::kafka::groups::{self, GroupObservation};
 use millrace_operator::kafka::monitor::ClusterMonitor;
@@ -133,6 +134,16 @@ pub(crate) fn a_group_of_another_type_is_left_alone(cluster: &Fixture) {
     let applied = cluster.apply(&["--reset-offsets"]);
     assert!(row(&applied, "of-shares").contains("GroupTypeConflict"), "{}", applied.out);
     until_lag(cluster, &queue("of-shares", "typed"), 3);
+
+    let survives_deletion = |type_: &str| {
+        let spec = format!("{{clusterRef: {{name: main}}, type: {type_}}}");
+        ["of-consumers", "of-shares", "unused"].map(|id| {
+            let resource = ConsumerGroup::new(id, serde_yaml::from_str(&spec).unwrap());
+            cluster.wait(resource.is_foreign(&cluster.admin)).unwrap()
+        })
+    };
+    assert_eq!(survives_deletion("Share"), [true, false, false]);
+    assert_eq!(survives_deletion("Consumer"), [false, true, false]);
 }
 
 fn a_topic_that_was_missing_starts_at_its_first_record(cluster: &Fixture) {
