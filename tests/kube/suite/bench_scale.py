@@ -5,11 +5,12 @@ import re
 import time
 from collections import Counter
 from pathlib import Path
+from statistics import median
 
 from harness.waiting import until
 from support.kafka import kafka_namespace, topic
 from support.operator import leader, process_of
-from test_operator import TOPICS, USER, peak_bytes, ready, slowest_s, wait_until_idle
+from test_operator import TOPICS, USER, peak_bytes, ready, times_to_ready_s, wait_until_idle
 
 PARTITIONS = 10
 SETTLED_S = 60
@@ -45,7 +46,11 @@ def test_a_thousand_topics_with_ten_thousand_partitions(operator, shell, audit):
         # The time of a Topic also grows if it is rejected at first, or loses a leader later.
         report("warnings meanwhile", dict(Counter(one["reason"] for one in kafka.all("events") if one["type"] == "Warning")))
         assert kafka.get("topic t-0000")["status"]["replicationFactor"] == 3
-        report("slowest of 1,000 Topics, from its creation until it is Ready", f"{slowest_s(kafka):.0f} s")
+        times = times_to_ready_s(kafka)
+        report("slowest of 1,000 Topics, from its creation until it is Ready", f"{max(times):.0f} s")
+        # A backlog raises the medians; single Topics that wait for a retry do not.
+        hundreds = [times[first : first + 100] for first in range(0, TOPICS, 100)]
+        report("median/slowest of each 100 Topics", " ".join(f"{median(some):.0f}/{max(some):.0f}" for some in hundreds) + " s")
 
         wait_until_idle(audit)
         mark, running = audit.mark(), process_of("POD_NAME", leader(operator))

@@ -48,15 +48,15 @@ def peak_bytes(operator):
     return int(re.search(r"^VmHWM:\s+(\d+) kB", status, re.M)[1]) * 1024
 
 
-def slowest_s(kafka):
-    """The longest time from a topic's creation until it was Ready, in seconds."""
+def times_to_ready_s(kafka):
+    """The time from each topic's creation until it was Ready, in seconds and in the order of their names."""
     moment = lambda text: datetime.fromisoformat(text.replace("Z", "+00:00"))
 
     def took(one):
         ready = next(seen for seen in one["status"]["conditions"] if seen["type"] == "Ready")
         return (moment(ready["lastTransitionTime"]) - moment(one["metadata"]["creationTimestamp"])).total_seconds()
 
-    return max(took(one) for one in kafka.all("topics"))
+    return [took(one) for one in kafka.all("topics")]
 
 
 def succeeded(text, kind):
@@ -111,7 +111,7 @@ def test_a_thousand_topics(kafka, operator, shell, audit):
     until(lambda: f"all topics are Ready, {ready(kafka)} are", lambda: ready(kafka) == TOPICS, 120, interval_s=0.5)
     took = time.monotonic() - made
     assert len(kafka.topics()) == TOPICS
-    slowest, peak = slowest_s(kafka), peak_bytes(operator)
+    slowest, peak = max(times_to_ready_s(kafka)), peak_bytes(operator)
     print(f"{TOPICS} topics Ready {took:.1f} s after the last was made, each within {slowest:.0f} s, {peak / 2**20:.0f} MiB at most")
     assert took < TOPICS_READY_WITHIN_S and slowest < TOPICS_READY_WITHIN_S
     assert peak < RESIDENT_BYTES_MAX
