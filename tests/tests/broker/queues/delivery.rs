@@ -4,7 +4,7 @@ mod member;
 
 use std::os::unix::fs::FileExt as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use millrace_metadata::acls::{Acl, Operation, PatternType, PermissionType, ResourceKind};
 use millrace_protocol::messages as m;
@@ -369,6 +369,35 @@ fn members_get_each_record_once_from_more_data_than_any_limit() {
     queue.wait_for_progress(sizes.len() as i64, 0);
 }
 
+/// After a response with only gaps, Java's consumer fetches nothing until its `poll` times out.
+#[test]
+fn a_compacted_batch_is_split_only_for_a_record_limit() {
+    let broker = Millrace::start(&[SMALL[0], SMALL[1], "log.cleaner.backoff.ms=20"]);
+    let settings =
+        [("segment.bytes", "1048576"), ("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")];
+    broker.create_topic("jobs", &settings);
+    // Each batch has its own segment.
+    for keys in ["abbbbb", "cdefgh"] {
+        let (mut batch, value) = (BatchBuilder::new(BatchOptions::default()), vec![0_u8; 100_000]);
+        for key in keys.as_bytes().chunks(1) {
+            batch.append(now_ms(), Some(key), Some(value.as_slice()), &[]);
+        }
+        assert_eq!(records::produce(&mut broker.connect(), "jobs", batch.build().unwrap()).error_code, OK);
+    }
+    until("the first batch is compacted", || {
+        (records::read_all(&mut broker.connect(), "jobs").len() == 8).then_some(())
+    });
+    let queue = Queue::of(broker.address, "jobs");
+    queue.initialize(&[broker.address], 1, 0);
+    let mut member = queue.member("a");
+    let acquired = [1, 0, 0].map(|mode| {
+        let response = member.fetch_with(1, |it| it.share_acquire_mode = mode);
+        let range = &response.responses[0].partitions[0].acquired_records[0];
+        (range.first_offset, range.last_offset)
+    });
+    assert_eq!(acquired, [(0, 0), (1, 5), (6, 6)]);
+}
+
 #[test]
 fn permissions_quotas_and_the_session_limit_apply() {
     use m::alter_client_quotas::{
@@ -451,6 +480,12 @@ fn a_new_leader_continues_without_the_accepted_records() {
         (response.responses[0].partitions[0].current_leader.leader_id, response.node_endpoints[0].port),
         (leader, port)
     );
+    // Java's consumer repeats a failed fetch at once, so the broker pauses.
+    let started = Instant::now();
+    for _ in 0..4 {
+        assert_eq!(error(&lost.fetch_with(1, |_| {})), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    assert!(started.elapsed() >= Duration::from_millis(200), "repeated errors have no pause");
 
     cluster.broker_mut(leader).process.kill();
     let next = until("another broker leads", || {
