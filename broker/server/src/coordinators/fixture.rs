@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use millrace_log::disk::sim::SimDisk;
 use millrace_log::{Intervals, LogConfig, LogDir, LogManager, ManagerConfig};
+use millrace_metadata::MetadataRecord;
 use millrace_metadata::image::ClusterImage;
 use millrace_partitions::fetch::{self, FetchParams, Follower};
 use millrace_partitions::{
@@ -32,6 +34,7 @@ pub(super) struct Fixture<S: CoordinatorShard> {
     /// Takes effect with the next change of leader or ISR.
     pub(super) config: LogConfig,
     partitions: Arc<Partitions>,
+    image: Arc<ArcSwap<ClusterImage>>,
     changed: watch::Sender<()>,
     state: PartitionState,
 }
@@ -39,6 +42,15 @@ pub(super) struct Fixture<S: CoordinatorShard> {
 /// Returns when all other tasks wait. The test's runtime must have one thread and a paused clock.
 pub(super) async fn settle() {
     tokio::time::sleep(Duration::from_millis(1)).await;
+}
+
+fn image_with(topic: &str, leader_epoch: i32, others: &[MetadataRecord]) -> Arc<ClusterImage> {
+    let own: [MetadataRecord; 2] = [
+        TopicRecord { name: topic.to_owned(), topic_id: TOPIC_ID }.into(),
+        PartitionRecord { topic_id: TOPIC_ID, replicas: vec![1, 2], leader_epoch, ..Default::default() }
+            .into(),
+    ];
+    Arc::new(ClusterImage::new("c").apply(own.iter().chain(others)).unwrap().0)
 }
 
 impl<S: CoordinatorShard<Input: Send>> Fixture<S> {
@@ -64,25 +76,37 @@ impl<S: CoordinatorShard<Input: Send>> Fixture<S> {
             100,
             Duration::from_secs(600),
         );
-        let records = [
-            TopicRecord { name: S::TOPIC.to_owned(), topic_id: TOPIC_ID }.into(),
-            PartitionRecord { topic_id: TOPIC_ID, replicas: vec![1, 2], ..Default::default() }.into(),
-        ];
-        let image = Arc::new(ClusterImage::new("c").apply(&records).unwrap().0);
-        let runtime = Arc::new(Runtime::new(Arc::clone(&partitions), move || Arc::clone(&image), context));
+        let image = Arc::new(ArcSwap::new(image_with(S::TOPIC, 0, &[])));
+        let view = Arc::clone(&image);
+        let runtime = Arc::new(Runtime::new(Arc::clone(&partitions), move || view.load_full(), context));
         let (changed, receiver) = watch::channel(());
         let running = Arc::clone(&runtime);
         tokio::spawn(async move { running.run(receiver).await });
         let state =
             PartitionState { leader_epoch: -1, partition_epoch: -1, replicas: vec![1, 2], isr: vec![1, 2] };
-        let mut fixture = Self { runtime, disk, config: LogConfig::default(), partitions, changed, state };
+        let mut fixture =
+            Self { runtime, disk, config: LogConfig::default(), partitions, image, changed, state };
         fixture.elect(1).await;
         fixture
     }
 
     pub(super) async fn elect(&mut self, leader_id: i32) {
         self.state.leader_epoch += 1;
+        self.image.store(image_with(S::TOPIC, self.state.leader_epoch, &[]));
         self.apply(leader_id).await;
+    }
+
+    /// The partition learns of the election while the runtime handles the previous image.
+    pub(super) async fn elect_without_image(&mut self, leader_id: i32) {
+        self.state.leader_epoch += 1;
+        self.apply(leader_id).await;
+    }
+
+    /// Replaces the image with one that has the last election and these records.
+    pub(super) async fn publish(&self, records: &[MetadataRecord]) {
+        self.image.store(image_with(S::TOPIC, self.state.leader_epoch, records));
+        self.changed.send_replace(());
+        settle().await;
     }
 
     pub(super) async fn set_isr(&mut self, isr: &[i32]) {

@@ -347,9 +347,10 @@ mod tests {
     use millrace_coordinator::{Client, Commit, ConsumerHeartbeat, ShareGroupRecord, TopicFilter};
     use millrace_protocol::Uuid;
     use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+    use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
     use millrace_protocol::messages::heartbeat::HeartbeatRequest;
     use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-    use millrace_protocol::messages::metadata_records::{PartitionRecord, TopicRecord};
+    use millrace_protocol::messages::metadata_records::TopicRecord;
     use millrace_protocol::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     };
@@ -357,6 +358,7 @@ mod tests {
         ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue, TopicPartitionsInfo,
     };
     use millrace_protocol::messages::sync_group::SyncGroupRequest;
+    use millrace_protocol::records::{BatchBuilder, BatchOptions};
 
     use super::*;
     use crate::config::Inputs;
@@ -379,38 +381,44 @@ mod tests {
         Input::Join { client: Client { id: "c".to_owned(), host: "h".to_owned() }, api_version: 4, request }
     }
 
-    /// A forgotten topic is initialized again, which skips its unfinished records.
-    #[tokio::test]
-    async fn a_share_group_keeps_a_topic_that_an_image_from_before_the_election_lacks() {
-        let config = Arc::new(LiveConfig::load_from(Inputs::default()).unwrap().0);
-        let mut shard = GroupShard::new(&Context { config, groups: Weak::new() }, 0, 5);
-        let with_state = |initialized_topics| {
-            let key = ShareGroupStatePartitionMetadataKey { group_id: "g".to_owned() };
-            let value = ShareGroupStatePartitionMetadataValue { initialized_topics, ..Default::default() };
-            GroupRecord::Share(ShareGroupRecord::Topics(key, Some(value)))
-        };
-        let jobs = TopicPartitionsInfo {
-            topic_id: Uuid([1; 16]),
-            topic_name: "jobs".to_owned(),
-            partitions: vec![0],
-        };
-        shard.replay(0, None, &with_state(vec![jobs]));
-        for (leader_epoch, expected) in [(4, Vec::new()), (5, vec![with_state(Vec::new())])] {
-            let topic_id = Uuid([7; 16]);
-            let records = [
-                TopicRecord { name: GROUP_METADATA_TOPIC.to_owned(), topic_id }.into(),
-                PartitionRecord {
-                    topic_id,
-                    partition_id: 0,
-                    replicas: vec![1],
-                    leader_epoch,
-                    ..Default::default()
-                }
-                .into(),
-            ];
-            let image = ClusterImage::new("c").apply(&records).unwrap().0;
-            assert_eq!(shard.on_topics_deleted(&image).records, expected, "leader epoch {leader_epoch}");
+    /// A group that loses its offsets or its state skips records.
+    #[tokio::test(start_paused = true)]
+    async fn groups_keep_a_topic_that_an_image_from_before_the_election_lacks() {
+        let mut fixture = start(LiveConfig::load_from(Inputs::default()).unwrap().0).await;
+        let topic_id = Uuid([1; 16]);
+        let offset = GroupRecord::OffsetCommit(
+            OffsetCommitKey { group: "readers".to_owned(), topic: "jobs".to_owned(), partition: 0 },
+            Some(OffsetCommitValue { topic_id, ..Default::default() }),
+        );
+        let jobs = TopicPartitionsInfo { topic_id, topic_name: "jobs".to_owned(), partitions: vec![0] };
+        let state = GroupRecord::Share(ShareGroupRecord::Topics(
+            ShareGroupStatePartitionMetadataKey { group_id: "workers".to_owned() },
+            Some(ShareGroupStatePartitionMetadataValue {
+                initialized_topics: vec![jobs],
+                ..Default::default()
+            }),
+        ));
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        for record in [offset, state] {
+            let (key, value) = record.encode().unwrap();
+            batch.append(0, Some(&key), value.as_deref(), &[]);
         }
+        fixture.partition().append_internal(batch.build_batch().unwrap()).unwrap();
+        fixture.replicate().await;
+        let has_topic = |shard: &GroupShard| {
+            let offset = shard.groups.committed_state().offset("readers", "jobs", 0);
+            (offset.is_some(), !shard.groups.share_partitions("workers").unwrap().is_empty())
+        };
+
+        fixture.elect_without_image(1).await;
+        fixture.publish(&[TopicRecord { name: "jobs".to_owned(), topic_id }.into()]).await;
+        assert_eq!(fixture.runtime.read("key", has_topic), Ok((true, true)));
+
+        // The topic is deleted while another broker leads.
+        fixture.elect(2).await;
+        fixture.elect(1).await;
+        fixture.replicate().await;
+        assert_eq!(fixture.runtime.read("key", has_topic), Ok((false, false)));
     }
 
     /// A change of a group also changes timers and members, which the log would then lack.
