@@ -37,7 +37,7 @@ struct Coordinator {
 }
 
 impl Coordinator {
-    /// The group `g` has the state epoch 1 and the start offset 0.
+    /// The group `g` has the state epoch 1 and the start offset 0, which a leader has read.
     fn new(updates_per_snapshot: usize) -> Self {
         let topic = TopicRecord { name: "t".to_owned(), topic_id: TOPIC };
         let partition = PartitionRecord {
@@ -52,6 +52,7 @@ impl Coordinator {
         let mut coordinator =
             Self { shard: Shard::new(updates_per_snapshot), image, log: Vec::new(), now_ms: 1000 };
         coordinator.initialize("g", 1, 0).unwrap();
+        coordinator.read(0).unwrap();
         coordinator
     }
 
@@ -142,12 +143,39 @@ fn a_reset_forgets_the_batches_and_fences_earlier_writes() {
 fn late_requests_do_not_undo_progress() {
     let mut c = Coordinator::new(500);
     c.initialize("g", 2, -1).unwrap();
+    c.read(0).unwrap();
     c.write((2, 0), 10, &[(12, 12, ACKNOWLEDGED, 2)]).unwrap();
     c.write((2, 0), 4, &[(4, 5, AVAILABLE, 1), (12, 12, AVAILABLE, 1)]).unwrap();
     c.initialize("g", 2, -1).unwrap();
     assert_eq!(c.read(0), Ok((10, batches(&[(12, 12, ACKNOWLEDGED, 2)]))));
     assert_eq!(c.handle(key("g"), Operation::Summary).unwrap().delivery_complete_count, 1);
     c.fail_over();
+}
+
+/// Kafka 4.3 resets offsets without a new group epoch (KAFKA-20910).
+#[test]
+fn a_second_reset_in_the_same_epoch_replaces_the_first() {
+    for start_offset in [3, -1] {
+        let mut c = Coordinator::new(500);
+        c.initialize("g", 2, 100).unwrap();
+        c.initialize("g", 2, start_offset).unwrap();
+        assert_eq!(c.read(0), Ok((start_offset, Vec::new())));
+    }
+}
+
+#[test]
+fn a_group_that_is_created_again_does_not_get_the_progress_of_the_deleted_one() {
+    let mut c = Coordinator::new(500);
+    c.handle(key("g"), Operation::Delete).unwrap();
+    c.initialize("g", 1, 0).unwrap();
+    assert_eq!(c.write((1, 0), 100, &[]), Err(ErrorCode::FENCED_STATE_EPOCH));
+    assert_eq!(c.read(0), Ok((0, Vec::new())));
+    // The deleted group can also have had a higher epoch.
+    assert_eq!(c.write((7, 0), 100, &[]), Err(ErrorCode::FENCED_STATE_EPOCH));
+    assert_eq!(c.write((1, 0), 1, &[]), Ok(()));
+    // The leader does not read again when the coordinator moves.
+    c.fail_over();
+    assert_eq!(c.write((1, 0), 2, &[]), Ok(()));
 }
 
 #[test]
