@@ -19,6 +19,9 @@ use super::{PartitionKey, Queues, ShareSession};
 
 /// How often a fetch with `fetch.min.bytes` looks again. It cannot wait in line, because other members may want less.
 const BYTES_MIN_CHECK: Duration = Duration::from_millis(50);
+/// The least duration of a failed fetch without records that follows another failed one. Java's consumer does not pause, and
+/// never removes a partition from its session that it has added only to acknowledge records.
+const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// The parameters of a request.
 pub(crate) struct Fetch {
@@ -63,13 +66,24 @@ impl Fetch {
         let is_unknown =
             |code| matches!(code, ErrorCode::UNKNOWN_TOPIC_ID | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
         let is_urgent = fetched.iter().any(|it| !is_unknown(it.error_code));
-        let deadline = if is_urgent { started } else { self.deadline };
+        let pause = if self.session.state.lock().has_failed { ERROR_PAUSE } else { Duration::ZERO };
+        let error_deadline = self.deadline.min(started + pause);
+        let deadline = if is_urgent { error_deadline } else { self.deadline };
         let mut waited = Duration::ZERO;
         if self.records_max > 0 && self.bytes_max > 0 && !sources.subscriptions.is_empty() {
             fetched.extend(self.wait(&sources, check, deadline, &mut waited).await);
             self.add_empty(&sources, &mut fetched);
         }
+        // The next fetch in line does not wait for the pause.
+        drop(sources);
+        let has_failed = fetched.iter().any(|it| it.error_code.is_err());
+        if has_failed && fetched.iter().all(|it| it.records.is_none()) && Instant::now() < error_deadline {
+            let paused = Instant::now();
+            sleep_until(error_deadline).await;
+            waited += paused.elapsed();
+        }
         let mut state = self.session.state.lock();
+        state.has_failed = has_failed;
         for failed in fetched.iter().filter(|it| it.error_code.is_err()) {
             state.partitions.entry(failed.key).and_modify(|partition| partition.is_due = true);
         }

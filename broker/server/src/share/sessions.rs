@@ -39,6 +39,8 @@ pub(super) struct SessionState {
     next_epoch: i32,
     /// Each fetch starts with another partition. The epoch would not do, because acknowledgements also use it.
     pub(super) fetches: usize,
+    /// Whether a partition has failed in the last fetch.
+    pub(super) has_failed: bool,
     pub(super) partitions: BTreeMap<PartitionKey, SessionPartition>,
 }
 
@@ -72,7 +74,12 @@ impl Queues {
             member_id: member_id.to_owned(),
             member,
             closed: connection.child_token(),
-            state: Mutex::new(SessionState { next_epoch: 1, fetches: 0, partitions: BTreeMap::new() }),
+            state: Mutex::new(SessionState {
+                next_epoch: 1,
+                fetches: 0,
+                has_failed: false,
+                partitions: BTreeMap::new(),
+            }),
         });
         sessions.open.insert(key, Arc::clone(&session));
         let (queues, watched) = (Arc::clone(self), Arc::clone(&session));
