@@ -47,6 +47,8 @@ pub struct FoundBatch {
     pub bytes: Range<usize>,
     /// False for markers, empty batches and aborted ones.
     pub is_deliverable: bool,
+    /// Whether compaction has removed some of its records.
+    pub has_gaps: bool,
 }
 
 impl Partition {
@@ -186,7 +188,8 @@ fn scan(
             missing -= (offsets.end - offsets.start.max(request.offset)).max(0);
         }
         position = bytes.end;
-        batches.push(FoundBatch { offsets, bytes, is_deliverable });
+        let has_gaps = i64::from(header.record_count) < offsets.end - offsets.start;
+        batches.push(FoundBatch { offsets, bytes, is_deliverable, has_gaps });
     }
     Ok(batches)
 }

@@ -285,9 +285,11 @@ impl Subscription {
         let Some(delivery) = state.delivery.as_mut().filter(|_| is_open()) else {
             return Ok(Attempt::Nothing);
         };
-        let found = batches
-            .iter()
-            .map(|it| LogBatch { offsets: it.offsets.clone(), is_deliverable: it.is_deliverable });
+        let found = batches.iter().map(|it| LogBatch {
+            offsets: it.offsets.clone(),
+            is_deliverable: it.is_deliverable,
+            has_gaps: it.has_gaps,
+        });
         let acquisition = delivery.acquire(offset, found, limits, &settings(config), steady_ms());
         queue.notify_task(&state);
         let (Some(first), Some(last)) = (acquisition.ranges.first(), acquisition.ranges.last()) else {

@@ -13,6 +13,8 @@ pub struct LogBatch {
     pub offsets: Range<i64>,
     /// False for markers, empty batches, and aborted ones under `read_committed`.
     pub is_deliverable: bool,
+    /// Whether compaction has removed some of its records.
+    pub has_gaps: bool,
 }
 
 /// What a fetch may acquire in one partition.
@@ -22,7 +24,8 @@ pub struct FetchLimits {
     pub member: MemberNumber,
     /// What is left of `max.poll.records`.
     pub records_max: usize,
-    /// `share.acquire.mode=record_limit` (KIP-1206). Otherwise a batch is completed if that at most doubles `records_max`.
+    /// `share.acquire.mode=record_limit` (KIP-1206). Otherwise a batch is completed if that at most doubles `records_max`,
+    /// or if it has gaps.
     pub is_strict: bool,
     /// Whether the response has no records of other partitions.
     pub is_first: bool,
@@ -94,10 +97,11 @@ impl Delivery {
     ) -> Acquisition {
         let until_ms = now_ms.saturating_add(settings.lock_duration_ms);
         let (mut acquisition, mut position) = (Acquisition::default(), from);
-        for LogBatch { offsets, is_deliverable } in batches {
+        for batch in batches {
+            let (offsets, is_deliverable) = (&batch.offsets, batch.is_deliverable);
             self.skip(position..if is_deliverable { offsets.start } else { offsets.end });
             if is_deliverable
-                && !self.acquire_batch(&mut acquisition, &offsets, position, fetch, settings, until_ms)
+                && !self.acquire_batch(&mut acquisition, &batch, position, fetch, settings, until_ms)
             {
                 break;
             }
@@ -113,7 +117,7 @@ impl Delivery {
     fn acquire_batch(
         &mut self,
         acquisition: &mut Acquisition,
-        batch: &Range<i64>,
+        LogBatch { offsets: batch, has_gaps, .. }: &LogBatch,
         from: i64,
         fetch: &FetchLimits,
         settings: &DeliverySettings,
@@ -126,7 +130,9 @@ impl Delivery {
             (State::Acquired { member: fetch.member, until_ms }, settings.delivery_count_limit);
         let mut offset = batch.start.max(from);
         let with_batch = acquisition.count + len(&(offset..batch.end));
-        let completes_batch = !fetch.is_strict && with_batch <= fetch.records_max.saturating_mul(2);
+        // A part of a batch may have only gaps. Java's consumer then fetches nothing until its `poll` times out.
+        let completes_batch =
+            !fetch.is_strict && (*has_gaps || with_batch <= fetch.records_max.saturating_mul(2));
         let records_max = if completes_batch { with_batch } else { fetch.records_max };
         let mut index = self.index(offset);
         while offset < batch.end {

@@ -88,7 +88,7 @@ impl Queue {
     }
 
     fn append(&mut self, size: i64, is_deliverable: bool) {
-        self.log.push(LogBatch { offsets: self.end()..self.end() + size, is_deliverable });
+        self.log.push(LogBatch { offsets: self.end()..self.end() + size, is_deliverable, has_gaps: false });
     }
 
     /// The first offset, last offset and delivery count of each acquired range.
