@@ -147,8 +147,8 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// Checks that groups may write to a topic, and creates it if the broker allows that. Changing a group's settings needs no
-    /// permission on the topic, so only these checks protect other topics.
+    /// Checks that groups may write to a topic, and creates it if the broker allows that. Kafka lets a client name the
+    /// topic without a permission on it, so in a mixed cluster only these checks protect other topics.
     async fn target(&self, name: &str, source_index: i32) -> Result<Target, Failure> {
         let config = Arc::clone(&self.config.load());
         let refuse = |reason: String| Err(Failure::new(ErrorCode::INVALID_CONFIG, reason));
