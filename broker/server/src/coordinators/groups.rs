@@ -144,7 +144,6 @@ struct Context {
 struct GroupShard {
     groups: Shard,
     partition: i32,
-    leader_epoch: i32,
     /// Ends the commands of this shard. Its successor repeats them.
     dropped: CancellationToken,
 }
@@ -191,9 +190,9 @@ impl CoordinatorShard for GroupShard {
         }
     }
 
-    fn new(context: &Context, partition: i32, leader_epoch: i32) -> Self {
+    fn new(context: &Context, partition: i32, _leader_epoch: i32) -> Self {
         let groups = Shard::new(settings(&context.config.load().groups), fastrand::u64(..));
-        Self { groups, partition, leader_epoch, dropped: CancellationToken::new() }
+        Self { groups, partition, dropped: CancellationToken::new() }
     }
 
     fn encode(record: &GroupRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
@@ -229,11 +228,7 @@ impl CoordinatorShard for GroupShard {
             image.topics.by_name(name).is_some_and(|topic| id.is_zero() || topic.id == id)
         });
         let mut records = offsets.records;
-        // An image from before the election may lack topics that the previous coordinator knew.
-        let own = image.topics.by_name(Self::TOPIC).and_then(|topic| topic.partition(self.partition));
-        if own.is_some_and(|own| own.leader_epoch >= self.leader_epoch) {
-            records.extend(self.groups.forget_deleted_share_topics(image).records);
-        }
+        records.extend(self.groups.forget_deleted_share_topics(image).records);
         CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
     }
 

@@ -50,7 +50,7 @@ pub(super) trait CoordinatorShard: Sized + Send + 'static {
     /// All `records` of the log were replayed and are committed.
     fn on_loaded(&mut self, records: usize, now: Now) -> CoordinatorResult<Self>;
 
-    /// Topics may have been deleted, also before the shard was loaded.
+    /// Topics may have been deleted, also before the shard was loaded. The image is never older than the shard's election.
     fn on_topics_deleted(&mut self, _image: &ClusterImage) -> CoordinatorResult<Self> {
         CoordinatorResult::default()
     }

@@ -118,6 +118,12 @@ impl<S: CoordinatorShard> Coordinator<S> {
 
     /// Returns an empty shard to load in `leader_epoch`, unless the shard is already loaded, loading, or must wait.
     pub(super) fn begin_loading(&self, leader_epoch: i32) -> Option<S> {
+        // A partition gets its leader before the image is visible. An earlier image may lack topics that the previous coordinator
+        // knew, which the shard would take for deleted. The next image starts the load again.
+        let image = (self.shared.image)();
+        if image.topics.by_name(S::TOPIC)?.partition(self.index)?.leader_epoch < leader_epoch {
+            return None;
+        }
         let mut state = self.state.lock();
         let is_due = match &*state {
             State::Unloaded => true,

@@ -107,11 +107,6 @@ impl CoordinatorShard for StateShard {
     }
 
     fn on_topics_deleted(&mut self, image: &ClusterImage) -> CoordinatorResult<Self> {
-        // An image from before the election may lack topics that the previous coordinator knew.
-        let own = image.topics.by_name(Self::TOPIC).and_then(|topic| topic.partition(self.partition));
-        if own.is_none_or(|own| own.leader_epoch < self.leader_epoch) {
-            return CoordinatorResult::default();
-        }
         let records = self.states.delete_unknown_topics(image);
         CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
     }
