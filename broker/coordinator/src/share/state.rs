@@ -7,7 +7,7 @@ mod record;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::ErrorCode;
@@ -150,6 +150,8 @@ fn apply(state: &mut ShareSnapshotValue, update: &ShareUpdateValue) {
 #[derive(Debug)]
 pub struct Shard {
     entries: BTreeMap<Key, Entry>,
+    /// The keys that this shard has given a new state epoch, until a leader reads them. Kafka's records cannot store this.
+    unread: BTreeSet<Key>,
     updates_per_snapshot: usize,
     record_bytes_max: usize,
     /// The offset after the last replayed record.
@@ -160,7 +162,13 @@ impl Shard {
     /// An empty shard that writes a snapshot of a key after this number of updates.
     #[must_use]
     pub fn new(updates_per_snapshot: usize) -> Self {
-        Self { entries: BTreeMap::new(), updates_per_snapshot, record_bytes_max: usize::MAX, end_offset: 0 }
+        Self {
+            entries: BTreeMap::new(),
+            unread: BTreeSet::new(),
+            updates_per_snapshot,
+            record_bytes_max: usize::MAX,
+            end_offset: 0,
+        }
     }
 
     /// Sets the maximum size of a record.
@@ -174,7 +182,10 @@ impl Shard {
         let new_entry =
             |state| Entry { state, leader_epoch_max: UNKNOWN, snapshot_offset: offset, updates: 0 };
         let entry = match record {
-            StateRecord::Snapshot(key, None) => return drop(self.entries.remove(key)),
+            StateRecord::Snapshot(key, None) => {
+                self.unread.remove(key);
+                return drop(self.entries.remove(key));
+            }
             StateRecord::Snapshot(key, Some(state)) => {
                 let entry = self.entries.entry(key.clone()).or_insert_with(|| new_entry(uninitialized()));
                 *entry = Entry { leader_epoch_max: entry.leader_epoch_max, ..new_entry(state.clone()) };
@@ -193,7 +204,7 @@ impl Shard {
 
     /// Decides an operation. `now_ms` is the wall clock.
     pub fn handle(
-        &self,
+        &mut self,
         image: &ClusterImage,
         key: Key,
         operation: Operation,
@@ -206,7 +217,12 @@ impl Shard {
         let mut reply = ShareSnapshotValue::default();
         let record = match (operation, entry) {
             (Operation::Initialize { state_epoch, start_offset }, _) => {
-                Ok(initialize(key, entry, state_epoch, start_offset, now_ms))
+                if entry.is_none_or(|entry| entry.state.state_epoch != state_epoch) {
+                    self.unread.insert(key.clone());
+                }
+                // A late copy of the first request must not erase the progress since. The group would skip to the end of the log.
+                let is_late = start_offset == NO_OFFSET && !self.unread.contains(&key);
+                Ok((!is_late).then(|| initialize(key, entry, state_epoch, start_offset, now_ms)))
             }
             (Operation::Summary, _) => {
                 let summary = |entry: &Entry| ShareSnapshotValue { state_batches: Vec::new(), ..entry.state };
@@ -222,11 +238,20 @@ impl Shard {
             }
             (Operation::Read { leader_epoch }, Some(entry)) => {
                 reply.clone_from(&entry.state);
+                if leader_epoch != UNKNOWN {
+                    self.unread.remove(&key);
+                }
                 if leader_epoch == UNKNOWN || leader_epoch == entry.state.leader_epoch {
                     Ok(None)
                 } else {
                     self.write(key, entry, ShareUpdateValue { leader_epoch, ..entry.empty_update() }, now_ms)
                 }
+            }
+            // Epochs start again with a new group of the same id. The start offset of the deleted group would skip records.
+            (Operation::Write { state_epoch, .. }, Some(entry))
+                if state_epoch > entry.state.state_epoch || self.unread.contains(&key) =>
+            {
+                Err(ErrorCode::FENCED_STATE_EPOCH.into())
             }
             (Operation::Write { update: written, .. }, Some(entry)) => {
                 let mut update = entry.empty_update();
@@ -344,11 +369,7 @@ fn initialize(
     state_epoch: i32,
     start_offset: i64,
     now_ms: i64,
-) -> Option<StateRecord> {
-    // A late copy of the first request must not erase the progress since. The group would skip to the end of the log.
-    if start_offset == NO_OFFSET && entry.is_some_and(|entry| entry.state.state_epoch == state_epoch) {
-        return None;
-    }
+) -> StateRecord {
     let snapshot = ShareSnapshotValue {
         snapshot_epoch: entry.map_or(0, |entry| entry.state.snapshot_epoch.wrapping_add(1)),
         state_epoch,
@@ -359,5 +380,5 @@ fn initialize(
         write_timestamp: now_ms,
         state_batches: Vec::new(),
     };
-    Some(StateRecord::Snapshot(key, Some(snapshot)))
+    StateRecord::Snapshot(key, Some(snapshot))
 }
