@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use millrace_client::net::RequestOptions;
 use millrace_client::{
     Admin, AlterConfigOp, AlterOp, Backoff, Client, CommittedOffset, ConfigResource, ElectionType, NewTopic,
     PartitionView, Producer, ProducerConfig, Record, ResourceKind,
@@ -9,7 +10,9 @@ use millrace_client::{
 use millrace_log::disk::sim::Call;
 use millrace_log::disk::{Disk as _, read_file, write_file};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use millrace_protocol::messages::metadata::MetadataRequest;
+use millrace_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use millrace_tests::records::{fetch_request, idempotent_batch, produce_request};
 use tokio::sync::watch;
 
@@ -150,6 +153,55 @@ async fn throttled_copies(mut cluster: Cluster) {
         let expected = (RECORD_BYTES * RECORDS) as f64 / BYTES_PER_SECOND as f64;
         assert!((expected * 0.8..expected * 1.2).contains(&seconds), "{side}: {seconds} s, not {expected} s");
     }
+}
+
+fn in_version_0() -> RequestOptions {
+    RequestOptions { version_max: 0, ..RequestOptions::with_timeout(Duration::from_secs(30)) }
+}
+
+/// KAFKA-16308: the controller answers other brokers in a version without results.
+#[test]
+fn an_old_client_changes_features_through_any_broker() {
+    run(old_feature_updates, &[]);
+}
+
+async fn old_feature_updates(mut cluster: Cluster) {
+    create_topic(cluster.client(), "t", 1).await;
+    in_sync(&admin(&mut cluster), "t").await;
+    for broker in cluster.brokers() {
+        let connection = connect(&cluster.client(), broker).await.unwrap();
+        for (max_version_level, allow_downgrade) in [(0, true), (1, false)] {
+            let feature = "group.version".to_owned();
+            let update =
+                FeatureUpdateKey { feature, max_version_level, allow_downgrade, ..Default::default() };
+            let request = UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() };
+            let response = connection.send_with(in_version_0(), |_| request).await.unwrap();
+            let results = Vec::from_iter(response.results.iter().map(|it| (&*it.feature, it.error_code)));
+            assert_eq!(results, [("group.version", ErrorCode::NONE)], "broker {broker}: {response:?}");
+        }
+    }
+}
+
+#[test]
+fn an_old_client_learns_that_no_controller_elects_leaders() {
+    run(old_election, &[]);
+}
+
+async fn old_election(mut cluster: Cluster) {
+    create_topic(cluster.client(), "t", 1).await;
+    in_sync(&admin(&mut cluster), "t").await;
+    let connection = connect(&cluster.client(), 3).await.unwrap();
+    cluster.crash_broker(1, Crash::Kill);
+    cluster.crash_broker(2, Crash::Kill);
+    // The remaining node resigns if it is the active controller.
+    sleep(Duration::from_secs(10)).await;
+    let topic = TopicPartitions { topic: "t".to_owned(), partitions: vec![0] };
+    let request = ElectLeadersRequest { topic_partitions: Some(vec![topic]), ..Default::default() };
+    let response = connection.send_with(in_version_0(), |_| request).await.unwrap();
+    assert_eq!(
+        response.replica_election_results[0].partition_result[0].error_code,
+        ErrorCode::NOT_CONTROLLER
+    );
 }
 
 /// KAFKA-14392: brokers must not wait for the old controller until their sessions with the new one expire.
