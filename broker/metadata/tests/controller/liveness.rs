@@ -482,6 +482,10 @@ fn a_broker_of_another_cluster_or_version_cannot_register() {
             ErrorCode::UNSUPPORTED_VERSION,
         ),
         (
+            BrokerRegistrationRequest { log_dirs: vec![directory(1)], ..request.clone() },
+            ErrorCode::INVALID_REGISTRATION,
+        ),
+        (
             BrokerRegistrationRequest { log_dirs: Vec::new(), ..request.clone() },
             ErrorCode::INVALID_REGISTRATION,
         ),
