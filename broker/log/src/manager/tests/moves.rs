@@ -188,6 +188,63 @@ fn a_moved_log_is_not_created_again_while_its_new_directory_is_offline() {
     assert_eq!(open_log(&fixture.open()).unwrap().end_offset(), 30);
 }
 
+/// KAFKA-16082.
+#[test]
+fn a_copy_is_kept_if_the_directory_of_its_log_is_removed() {
+    let (mut fixture, logs, log) = moving();
+    step(&logs);
+    drop((logs, log));
+    fixture.disk.kill();
+    fixture.config.dirs.remove(0);
+    let logs = fixture.open();
+    assert!(matches!(open_log(&logs), Err(LogError::Offline(_))));
+    finish(&logs);
+    assert_eq!(places(&fixture), ["/a/t-0", "/b/t-0-stray"]);
+}
+
+/// The log has moved, the metadata still names `/a`, and `/b` is no longer in `log.dirs`.
+fn without_target() -> Fixture {
+    let (mut fixture, logs, log) = moving();
+    while step(&logs) != MoveStep::Moved(t()) {}
+    drop((logs, log));
+    fixture.disk.kill();
+    fixture.config.dirs.truncate(1);
+    fixture
+}
+
+#[test]
+fn a_moved_log_stays_offline_if_its_new_directory_is_removed() {
+    let fixture = without_target();
+    for _ in 0..2 {
+        let logs = fixture.open();
+        let error = open_log(&logs).unwrap_err().to_string();
+        assert!(
+            error.contains("t-0 has moved to a data directory that this broker no longer has"),
+            "{error}"
+        );
+        finish(&logs);
+    }
+    let name = fixture.names("/a").into_iter().find(|name| name.ends_with("-moved")).unwrap();
+    fixture.disk.rename(&Path::new("/a").join(name), Path::new("/a/t-0")).unwrap();
+    let logs = fixture.open();
+    let log = open_log(&logs).unwrap();
+    assert_eq!(log.end_offset(), 30);
+    assert_complete(&log, "the records from before the move");
+}
+
+#[test]
+fn a_missing_moved_log_is_created_again_for_a_follower_or_a_new_topic() {
+    for (topic_id, is_dispensable) in [(TOPIC, true), (Uuid([8; 16]), false)] {
+        let fixture = without_target();
+        let logs = fixture.open();
+        let spec = LogSpec { partition: t(), topic_id, config: settings(), dir: LogDir::Unassigned };
+        let replication = Replication { leader_epoch: Some(0), is_dispensable };
+        let log = logs.open_replicas(&[(spec, replication)], NOW_MS).remove(0).unwrap();
+        assert_eq!(log.end_offset(), 0);
+        assert_eq!(places(&fixture), ["/a/t-0", "/a/t-0-stray", "/b/t-0"]);
+    }
+}
+
 #[test]
 fn an_error_between_the_renames_stops_the_log_until_a_restart() {
     let (fixture, logs, log) = moving();
