@@ -21,13 +21,16 @@ use millrace_protocol::messages::unregister_broker::{UnregisterBrokerRequest, Un
 use millrace_protocol::messages::unregister_controller::{
     UnregisterControllerRequest, UnregisterControllerResponse,
 };
-use millrace_protocol::messages::update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use millrace_protocol::messages::update_features::{
+    UpdatableFeatureResult, UpdateFeaturesRequest, UpdateFeaturesResponse,
+};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::ControllerError;
 use tracing::{error, info};
 
 use super::context::RequestContext;
 use super::mutations;
+use super::permissions::Refusable as _;
 use crate::authorization::Access;
 use crate::config::LiveConfig;
 use crate::controller::{ControllerChannel, Origin};
@@ -35,6 +38,10 @@ use crate::metadata::MetadataView;
 
 /// The first version of DeleteTopics with TOPIC_DELETION_DISABLED.
 const FIRST_WITH_DELETION_DISABLED: i16 = 3;
+/// The first version of UpdateFeatures with one error code for all features (KAFKA-16308).
+const FIRST_WITHOUT_RESULTS: i16 = 2;
+/// The `upgrade_type` that replaces `allow_downgrade` after version 0 of UpdateFeatures.
+const SAFE_DOWNGRADE: i8 = 2;
 
 pub(super) async fn create_topics(
     controller: &ControllerChannel,
@@ -232,10 +239,8 @@ pub(super) async fn elect_leaders(
     context: &RequestContext,
     request: &ElectLeadersRequest,
 ) -> ElectLeadersResponse {
-    controller.elect_leaders(context.origin(), request).await.unwrap_or_else(|error| ElectLeadersResponse {
-        error_code: error.code(),
-        ..ElectLeadersResponse::default()
-    })
+    let elected = controller.elect_leaders(context.origin(), request).await;
+    elected.unwrap_or_else(|error| request.refuse(error.code(), context.api_version))
 }
 
 pub(super) async fn alter_partition_reassignments(
@@ -276,14 +281,63 @@ pub(super) async fn unregister_controller(
     })
 }
 
+/// UpdateFeatures. The controller gets the request in its own newest version, which may not be the client's.
 pub(super) async fn update_features(
     controller: &ControllerChannel,
     context: &RequestContext,
     request: &UpdateFeaturesRequest,
 ) -> UpdateFeaturesResponse {
-    controller.forward(context.origin(), request).await.unwrap_or_else(|error| UpdateFeaturesResponse {
-        error_code: error.code(),
-        error_message: Some(error.to_string()),
-        ..UpdateFeaturesResponse::default()
-    })
+    let mut request = request.clone();
+    for update in request.feature_updates.iter_mut().filter(|update| update.allow_downgrade) {
+        (update.allow_downgrade, update.upgrade_type) = (false, SAFE_DOWNGRADE);
+    }
+    match controller.forward(context.origin(), &request).await {
+        Ok(response) => convert_feature_results(&request, response, context.api_version),
+        Err(error) => UpdateFeaturesResponse {
+            error_code: error.code(),
+            error_message: Some(error.to_string()),
+            ..UpdateFeaturesResponse::default()
+        },
+    }
+}
+
+/// Puts the controller's results into the fields that `version` has.
+fn convert_feature_results(
+    request: &UpdateFeaturesRequest,
+    mut response: UpdateFeaturesResponse,
+    version: i16,
+) -> UpdateFeaturesResponse {
+    if response.error_code.is_err() {
+        return response;
+    }
+    if version >= FIRST_WITHOUT_RESULTS {
+        // Kafka 3.9 refuses single features, and updates the others.
+        if let Some(refused) = response.results.iter().find(|result| result.error_code.is_err()) {
+            response.error_code = refused.error_code;
+            response.error_message.clone_from(&refused.error_message);
+        }
+    } else if response.results.is_empty() {
+        let features = request.feature_updates.iter().map(|update| update.feature.clone());
+        response
+            .results
+            .extend(features.map(|feature| UpdatableFeatureResult { feature, ..Default::default() }));
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_feature_that_an_old_controller_refuses_is_an_error_in_every_version() {
+        let (error_code, error_message) = (ErrorCode::INVALID_UPDATE_VERSION, Some("too new".to_owned()));
+        let refused = UpdatableFeatureResult { feature: "f".to_owned(), error_code, error_message };
+        let results = vec![UpdatableFeatureResult::default(), refused];
+        let response = UpdateFeaturesResponse { results, ..Default::default() };
+        let request = UpdateFeaturesRequest::default();
+        assert_eq!(convert_feature_results(&request, response.clone(), 1), response);
+        let converted = convert_feature_results(&request, response, 2);
+        assert_eq!((converted.error_code, converted.error_message.as_deref()), (error_code, Some("too new")));
+    }
 }
