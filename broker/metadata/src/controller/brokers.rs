@@ -77,6 +77,15 @@ impl Registration {
         if request.log_dirs.is_empty() || distinct.len() < request.log_dirs.len() {
             return Err(ErrorCode::INVALID_REGISTRATION);
         }
+        // A controller of Kafka fails when it replays a directory that two brokers have. A broker that is registered with such
+        // a directory can still restart.
+        let is_taken = |directory: &Uuid| {
+            image.broker(request.broker_id).is_none_or(|own| !own.log_dirs.contains(directory))
+                && image.brokers.values().any(|other| other.log_dirs.contains(directory))
+        };
+        if request.log_dirs.iter().any(is_taken) {
+            return Err(ErrorCode::INVALID_REGISTRATION);
+        }
         let endpoints = request.listeners.iter().map(|listener| EndpointImage {
             name: listener.name.clone(),
             host: listener.host.clone(),
