@@ -4,7 +4,7 @@
 //!
 //! 1. It copies the log to `topic-0.ID-future` in the target directory. After a restart, the copy starts again.
 //! 2. It renames the log to `topic-0.ID-moved`, and then the copy to `topic-0`. A start that finds both names finishes this.
-//! 3. `topic-0.ID-moved` stays until the metadata names the new directory. If that is offline, it shows that the log is not new.
+//! 3. `topic-0.ID-moved` stays until the metadata names the new directory. If that is missing, it shows that the log is not new.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 
 use super::directory::CheckedDir;
 use super::partitions::{LogState, LogStates};
-use super::{LogManager, clean_shutdown};
+use super::{LogManager, LogSpec, clean_shutdown};
 use crate::disk::Disk;
 use crate::error::SYNC;
-use crate::identity::random_id;
+use crate::identity::{random_id, read_topic_id};
 use crate::log::{FutureLog, rename_durably};
 use crate::names::{DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX, MOVED_DIR_SUFFIX, STRAY_DIR_SUFFIX};
 use crate::{Log, LogError, TopicPartition};
@@ -88,6 +88,8 @@ pub(super) struct RenamedDir {
 pub(super) struct Moves {
     /// Locked during a whole step.
     futures: Mutex<BTreeMap<TopicPartition, (RenamedDir, FutureLog)>>,
+    /// The `-moved` directories of logs whose new data directory was removed or replaced.
+    orphans: Mutex<BTreeMap<TopicPartition, RenamedDir>>,
     /// Whether the logs are closed. Locked while a log changes its directory, or is deleted.
     pub(super) is_closed: Mutex<bool>,
 }
@@ -150,7 +152,17 @@ impl LogManager {
     /// Continues with what a start has found.
     pub(super) fn resume_moves(&self, found: Found, now_ms: i64) {
         let is_data_dir = |(_, it): &(_, RenamedDir)| it.dir_index < self.directories.len();
+        let is_lost = |partition: &TopicPartition| {
+            self.are_all_online() && !self.states.lock().by_partition.contains_key(partition)
+        };
         for (partition, renamed) in found.futures.into_iter().filter(is_data_dir) {
+            if is_lost(&partition) {
+                // It may be incomplete, so it cannot replace the log.
+                if let Err(error) = self.keep_as_stray(&partition, renamed, FUTURE_DIR_SUFFIX) {
+                    tracing::error!(%partition, %error, "cannot rename the copy of a missing log");
+                }
+                continue;
+            }
             self.states.lock().targets.insert(partition.clone(), Target::new(renamed.dir_index));
             let future = FutureLog::new(self.path_of(&partition, renamed, FUTURE_DIR_SUFFIX));
             let replaced = self.moves.futures.lock().insert(partition.clone(), (renamed, future));
@@ -159,18 +171,46 @@ impl LogManager {
             }
         }
         for (partition, renamed) in found.moved.into_iter().filter(is_data_dir) {
-            let has_log = self.states.lock().by_partition.contains_key(&partition);
-            if has_log || !self.are_all_online() {
+            if is_lost(&partition) {
+                self.moves.orphans.lock().insert(partition, renamed);
+            } else {
                 self.forget_offsets(renamed.dir_index, &partition);
                 self.states.lock().moved.insert(partition, renamed);
-                continue;
             }
-            // The new directory was removed or replaced, so this may be the only copy.
-            let from = self.path_of(&partition, renamed, MOVED_DIR_SUFFIX);
-            let stray_dir = self.path_of(&partition, renamed, STRAY_DIR_SUFFIX);
-            let result = rename_durably(self.pool.disk(), &from, &stray_dir);
-            tracing::error!(%partition, stray_dir = %stray_dir.display(), ?result, "the log was moved to a data directory that this broker no longer has");
         }
+    }
+
+    /// Fails if the log has moved to a data directory that is gone, and an empty log would hide the loss of its records.
+    /// Otherwise renames the old directory of such a log to `-stray`.
+    pub(super) fn resolve_orphan(&self, spec: &LogSpec, is_dispensable: bool) -> Result<(), LogError> {
+        let (partition, mut orphans) = (&spec.partition, self.moves.orphans.lock());
+        let Some(&renamed) = orphans.get(partition) else { return Ok(()) };
+        let old = self.path_of(partition, renamed, MOVED_DIR_SUFFIX);
+        if !is_dispensable && read_topic_id(self.pool.disk(), &old)?.is_none_or(|id| id == spec.topic_id) {
+            return Err(LogError::Offline(format!(
+                "{partition} has moved to a data directory that this broker no longer has; add it to log.dirs again, or, if \
+                 the records since the move may be lost, stop the broker, rename {} to {partition}, and delete \
+                 .kafka_cleanshutdown beside it",
+                old.display()
+            )));
+        }
+        self.keep_as_stray(partition, renamed, MOVED_DIR_SUFFIX)?;
+        orphans.remove(partition);
+        Ok(())
+    }
+
+    /// Renames a directory that may have the only copy of some records, so that it is never deleted.
+    fn keep_as_stray(
+        &self,
+        partition: &TopicPartition,
+        renamed: RenamedDir,
+        suffix: &str,
+    ) -> Result<(), LogError> {
+        self.forget_offsets(renamed.dir_index, partition);
+        let stray_dir = self.path_of(partition, renamed, STRAY_DIR_SUFFIX);
+        rename_durably(self.pool.disk(), &self.path_of(partition, renamed, suffix), &stray_dir)?;
+        tracing::warn!(%partition, stray_dir = %stray_dir.display(), "kept the copy of a missing log that was being moved");
+        Ok(())
     }
 
     pub(super) fn are_all_online(&self) -> bool {

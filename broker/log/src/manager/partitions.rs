@@ -86,6 +86,7 @@ impl LogManager {
         replication: Replication,
         now_ms: i64,
     ) -> Result<Arc<Log>, LogError> {
+        self.resolve_orphan(spec, replication.is_dispensable)?;
         let partition = &spec.partition;
         let mut states = self.lock_states(partition);
         let (dir_index, exists) = match states.by_partition.get(partition) {
