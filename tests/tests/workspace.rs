@@ -90,6 +90,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
 
 /// The modules of the server. Each may use only those before it.
 const SERVER_MODULES: &[&str] = &[
+    "allocator",
     "cgroup",
     "descriptors",
     "logging",

@@ -1,6 +1,7 @@
 //! The broker and controller: their requests, background tasks and wiring. `ARCHITECTURE.md` has the map, and the order in
 //! which the modules may use each other.
 
+mod allocator;
 mod authorization;
 mod cgroup;
 mod commands;

@@ -14,7 +14,7 @@ use tracing::{error, info, warn};
 use super::{environment, usage_error};
 use crate::config::{INITIAL_USERS, Inputs, LiveConfig, ServerConfig};
 use crate::logging::{self, LogFormat, LogLevels};
-use crate::{cgroup, startup};
+use crate::{allocator, cgroup, startup};
 
 /// Maximum number of threads for blocking disk operations.
 const BLOCKING_THREADS_MAX: usize = 64;
@@ -102,6 +102,7 @@ impl Serve {
             .enable_all()
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("millrace")
+            .on_thread_park(allocator::release_free_memory)
             .build();
         let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
             let result = runtime.block_on(serve(Arc::new(config), levels));
