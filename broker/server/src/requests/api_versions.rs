@@ -1,5 +1,7 @@
 //! ApiVersions: the APIs and versions that a listener serves.
 
+use std::sync::atomic::Ordering;
+
 use millrace_metadata::image::{ClusterImage, KRAFT_VERSION, SUPPORTED_FEATURES};
 use millrace_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
@@ -33,6 +35,8 @@ pub(super) fn api_versions(
     if let Err(error_code) = check(&image.cluster_id, node_id, context, request) {
         return ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
     }
+    let is_java_client = request.client_software_name == "apache-kafka-java";
+    context.session.state.is_java_client.store(is_java_client, Ordering::Relaxed);
     // Older clients reject a lowest level of 0 (KAFKA-17011).
     let supported = SUPPORTED_FEATURES.iter().filter(|(_, min, _)| *min > 0 || context.api_version >= 4);
     let supported = supported.map(|(name, min_version, max_version)| SupportedFeatureKey {

@@ -20,6 +20,8 @@ pub(crate) struct SessionState {
     pub(super) refused_batches: RefusedBatches,
     pub(super) quotas: ConnectionQuotas,
     pub(super) number: ConnectionNumber,
+    /// Whether the client has named itself as that of Apache Kafka in ApiVersions.
+    pub(super) is_java_client: AtomicBool,
     is_forwarded: AtomicBool,
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use millrace_metadata::acls::{Operation, Resource};
@@ -64,7 +65,7 @@ pub(super) fn metadata(
         Ok(requested) => requested,
         Err(code) => {
             let view = ListenerView::new(&image, &context);
-            return Handled::done(request_error(view, &services, &request, code));
+            return Handled::done(request_error(view, &services, &context, &request, code));
         }
     };
     let mut missing = Vec::new();
@@ -125,6 +126,7 @@ fn requested_topics(request: &MetadataRequest, version: i16) -> Result<Requested
 fn request_error(
     view: ListenerView<'_>,
     services: &Services,
+    context: &RequestContext,
     request: &MetadataRequest,
     code: ErrorCode,
 ) -> MetadataResponse {
@@ -134,7 +136,7 @@ fn request_error(
         topic_id: topic.topic_id,
         ..MetadataResponseTopic::default()
     });
-    response(view, services, topics.collect())
+    response(view, services, context, topics.collect())
 }
 
 /// Creates topics and waits for their leaders. Errors are only logged; the response reports an unknown topic.
@@ -227,7 +229,7 @@ fn respond(
             names.iter().map(find).collect()
         }
     };
-    let mut response = response(view, services, topics);
+    let mut response = response(view, services, context, topics);
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = access.operations(Resource::CLUSTER);
     }
@@ -237,13 +239,16 @@ fn respond(
 fn response(
     view: ListenerView<'_>,
     services: &Services,
+    context: &RequestContext,
     topics: Vec<MetadataResponseTopic>,
 ) -> MetadataResponse {
     // If one response names a new leader and omits the old one, librdkafka forgets both, and asks again after a second. Without
     // an active controller, this node does not know who has returned. Sarama ends a producer if the leader that another broker has
     // named is missing here.
     let follows_controller = services.quorum.status().follows_controller();
-    let is_listed = |id| !follows_controller || services.partitions.has_just_left(id);
+    // Java's share consumer stays with its old leader as long as that is listed.
+    let needs_old_leader = !context.session.state.is_java_client.load(Ordering::Relaxed);
+    let is_listed = |id| !follows_controller || needs_old_leader && services.partitions.has_just_left(id);
     let fenced = view.fenced_brokers().filter(|(broker, _)| is_listed(broker.id));
     let brokers = view.brokers().chain(fenced).map(|(broker, endpoint)| MetadataResponseBroker {
         node_id: broker.id,

@@ -492,6 +492,15 @@ fn a_new_leader_continues_without_the_accepted_records() {
         let next = cluster.partition(follower, "jobs")?.leader_id;
         (next > 0 && next != leader && cluster.partition(next, "jobs")?.leader_id == next).then_some(next)
     });
+    // Java's consumer only turns to the new leader when the old one is not listed.
+    let mut java = cluster.broker(next).connect();
+    let software = m::api_versions::ApiVersionsRequest {
+        client_software_name: "apache-kafka-java".to_owned(),
+        client_software_version: "4.4.0".to_owned(),
+    };
+    assert_eq!(java.request(&software, 3).error_code, OK);
+    assert!(millrace_tests::metadata(&mut java, None).brokers.iter().all(|broker| broker.node_id != leader));
+
     queue.address = cluster.broker(next).address;
     let mut member = queue.member("a");
     assert_eq!((member.fetch(10), member.acknowledge(0, &[ACCEPT])), (vec![(0, 1), (2, 2)], OK));
