@@ -213,3 +213,14 @@ fn health_waits_for_a_broker_that_has_not_started() {
     assert_eq!(wait.wait(), Some(0), "{}", wait.output());
     assert!(wait.output().ends_with("  healthy: 1 of 1 broker running, 0 partitions\n"), "{}", wait.output());
 }
+
+#[test]
+fn the_tool_for_api_versions_does_not_wait_for_a_broker_that_has_just_stopped() {
+    let mut cluster = Cluster::start(3, SETTINGS);
+    cluster.create_topic(1, "orders", 3, 3);
+    cluster.broker_mut(3).process.kill();
+    let mut tool = Command::new(paths::millrace());
+    tool.args(["kafka-broker-api-versions", "--bootstrap-server", &cluster.broker(1).address.to_string()]);
+    let (started, out) = (Instant::now(), String::from_utf8(tool.output().unwrap().stdout).unwrap());
+    assert!(started.elapsed() < WITHOUT_WAITING && out.matches("\tProduce(0)").count() == 2, "{out}");
+}

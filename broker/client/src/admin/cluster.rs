@@ -199,9 +199,8 @@ impl Admin {
         let call = self.with_deadline();
         let view = call.metadata(TopicScope::None).await?;
         let requests = view.brokers.values().map(async |broker| {
-            let target = Target::Broker(broker.id);
-            let connecting = || call.client.connection(&target, ConnectionKind::Shared);
-            let connection = call.retry(ApiKey::ApiVersions.name()).run(connecting).await;
+            // Only once, as in Kafka's tool: the list can include a broker that has just stopped.
+            let connection = call.client.connection(&Target::Broker(broker.id), ConnectionKind::Shared).await;
             (broker.clone(), connection.map(|connection| connection.versions().clone()))
         });
         Ok(join_all(requests).await)
