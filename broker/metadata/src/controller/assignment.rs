@@ -4,7 +4,7 @@
 use millrace_protocol::{ErrorCode, Uuid};
 
 use super::ApiError;
-use crate::image::{BrokerImage, ClusterImage, DIRECTORY_LOST, DIRECTORY_UNASSIGNED, PartitionImage};
+use crate::image::{BrokerImage, ClusterImage, DIRECTORY_UNASSIGNED, PartitionImage};
 
 /// Validates the manual assignment of one partition. `expected` is the number of replicas of the previous partitions
 /// (Kafka's `validateManualPartitionAssignment`).
@@ -113,8 +113,9 @@ pub(super) fn new_placed_partition(
 
 /// The broker's data directory, or `DIRECTORY_UNASSIGNED` if it has several or none: then the broker chooses one.
 pub(super) fn default_directory(image: &ClusterImage, broker: i32) -> Uuid {
-    match image.broker(broker).map(|broker| broker.log_dirs.as_slice()) {
-        Some([only]) if *only != DIRECTORY_LOST => *only,
+    match image.broker(broker).filter(|broker| broker.has_any_dir()).map(|broker| broker.log_dirs.as_slice())
+    {
+        Some([only]) => *only,
         _ => DIRECTORY_UNASSIGNED,
     }
 }

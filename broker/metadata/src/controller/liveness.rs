@@ -172,7 +172,9 @@ pub fn take_dirs_offline(image: &ClusterImage, id: i32, directories: &[Uuid]) ->
     online.retain(|directory| !directories.contains(directory));
     if online.is_empty() {
         // An empty list would mean that nothing has changed.
-        online.push(DIRECTORY_LOST);
+        let is_taken =
+            image.brokers.values().any(|other| other.id != id && other.log_dirs == [DIRECTORY_LOST]);
+        online.push(if is_taken { broker.own_lost_directory() } else { DIRECTORY_LOST });
     }
     let changed = image.with_broker(BrokerImage { log_dirs: online.clone(), ..broker.clone() });
     let mut records = Vec::new();

@@ -67,7 +67,16 @@ impl BrokerImage {
     /// Whether at least one data directory is online.
     #[must_use]
     pub fn has_any_dir(&self) -> bool {
-        self.log_dirs != [DIRECTORY_LOST]
+        self.log_dirs != [DIRECTORY_LOST] && self.log_dirs != [self.own_lost_directory()]
+    }
+
+    /// Replaces [`DIRECTORY_LOST`] in `log_dirs` if another broker has that: a controller of Kafka fails when it replays a
+    /// directory that two brokers have.
+    pub(crate) fn own_lost_directory(&self) -> Uuid {
+        let mut directory = DIRECTORY_LOST;
+        directory.0[0] = 1;
+        directory.0[1..5].copy_from_slice(&self.id.to_be_bytes());
+        directory
     }
 
     /// Whether the broker is neither fenced nor stopping.

@@ -359,6 +359,8 @@ fn new_partitions_avoid_a_disk_that_cannot_be_written() {
     // If no disk works, the brokers create the partitions when they have space.
     image = after(&image, &report(&image, 2));
     image = after(&image, &report(&image, 3));
+    let [one, two, three] = [1, 2, 3].map(|id| &image.broker(id).expect("exists").log_dirs);
+    assert!(one != two && two != three && one != three, "Kafka cannot replay a directory of two brokers");
     create(&mut image, vec![topic("waiting", 1, 3)]);
     let waiting = image.topics.by_name("waiting").expect("exists").partition(0).expect("exists");
     assert_eq!((waiting.isr.len(), &waiting.directories[..]), (3, &[DIRECTORY_UNASSIGNED; 3][..]));
