@@ -47,8 +47,14 @@ pub(super) async fn settle() {
 fn image_with(topic: &str, leader_epoch: i32, others: &[MetadataRecord]) -> Arc<ClusterImage> {
     let own: [MetadataRecord; 2] = [
         TopicRecord { name: topic.to_owned(), topic_id: TOPIC_ID }.into(),
-        PartitionRecord { topic_id: TOPIC_ID, replicas: vec![1, 2], leader_epoch, ..Default::default() }
-            .into(),
+        PartitionRecord {
+            topic_id: TOPIC_ID,
+            partition_id: 0,
+            replicas: vec![1, 2],
+            leader_epoch,
+            ..Default::default()
+        }
+        .into(),
     ];
     Arc::new(ClusterImage::new("c").apply(own.iter().chain(others)).unwrap().0)
 }
