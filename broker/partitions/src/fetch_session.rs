@@ -84,6 +84,8 @@ pub(crate) struct Session {
     pub(crate) id: i32,
     epoch: i32,
     uses_topic_ids: bool,
+    /// Of the follower's last request.
+    broker_epoch: i64,
     pub(crate) partitions: Vec<SessionPartition>,
     /// Positions in `partitions`.
     index: HashMap<(TopicKey, i32), usize>,
@@ -273,7 +275,13 @@ impl FetchSessions {
         if needs_session {
             let mut cache = self.cache.lock();
             if cache.make_space(partitions.len(), self, is_follower) {
-                let session = Session { epoch: 1, uses_topic_ids, ..Session::with(partitions, is_follower) };
+                let broker_epoch = request.replica_state.replica_epoch;
+                let session = Session {
+                    epoch: 1,
+                    uses_topic_ids,
+                    broker_epoch,
+                    ..Session::with(partitions, is_follower)
+                };
                 return FetchContext::Full(cache.insert(session, follower_id, owner));
             }
         }
@@ -313,6 +321,11 @@ impl FetchSessions {
             for topic in &request.forgotten_topics_data {
                 let key = key(&topic.topic, &topic.topic_id);
                 topic.partitions.iter().for_each(|partition| locked.forget(&key, *partition));
+            }
+            // A follower joins an ISR only with its current epoch. Kafka's can fetch before they have one.
+            let broker_epoch = request.replica_state.replica_epoch;
+            if std::mem::replace(&mut locked.broker_epoch, broker_epoch) != broker_epoch {
+                locked.partitions.iter().flat_map(|it| &it.entry).for_each(SessionEntry::add_position);
             }
             locked.partitions.len()
         };

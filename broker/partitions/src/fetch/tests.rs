@@ -233,6 +233,28 @@ fn a_follower_does_not_wait_with_an_unknown_partition() {
     assert_eq!(counted, 0, "followers are no consumers");
 }
 
+/// A broker of Kafka fetches before it is registered, and does not list its idle partitions again.
+#[test]
+fn a_follower_joins_the_isr_when_it_has_a_broker_epoch() {
+    let fixture = Fixture::new();
+    let mut replicated = replica(Uuid([1; 16]), 0);
+    replicated.leadership.is_replicated = true;
+    replicated.state = PartitionState { replicas: vec![1, 2], isr: vec![1], ..PartitionState::default() };
+    assert!(fixture.partitions.apply(&[replicated]).is_empty());
+    let fetch = |broker_epoch, mut request: FetchRequest| {
+        request.replica_state.replica_epoch = broker_epoch;
+        fixture.fetch_of(Some(Follower { broker_epoch, ..FOLLOWER }), BY_NAME, &request).read_again().response
+    };
+    let session_id = fetch(-1, request(Uuid::ZERO, 0, &[0])).session_id;
+    let manager = fixture.partitions.isr_manager();
+    manager.set_active_brokers([(1, 5), (2, 53)].into());
+    fetch(53, FetchRequest { session_id, ..request(Uuid::ZERO, 1, &[]) });
+    let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+    let proposals = std::pin::pin!(manager.proposals()).poll(&mut context);
+    let proposed = proposals.map(|all| Vec::from_iter(all.into_values().flat_map(|proposal| proposal.isr)));
+    assert_eq!(proposed, vec![(1, 5), (2, 53)].into());
+}
+
 /// Two brokers with thousands of idle partitions must be idle, too.
 #[test]
 fn a_follower_fetches_only_partitions_that_have_changed() {
