@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use millrace_client::ClientError;
 use millrace_client::net::{ConnectionKind, NodeAddress};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::add_raft_voter::{self, AddRaftVoterRequest};
@@ -35,8 +36,8 @@ impl From<Duration> for Wait {
 
 impl ControllerChannel {
     /// Changes the voters through the active controller, and waits until the change is committed. `endpoints` are the addresses
-    /// of a new or updated voter. Retries until the timeout if the new voter has not caught up, or if another change is in
-    /// progress.
+    /// of a new or updated voter. Retries until the timeout if the new voter has not started or caught up, or if another change
+    /// is in progress.
     ///
     /// # Errors
     /// The reason why the voters are not changed. If no controller responds, they may be changed nevertheless.
@@ -50,8 +51,10 @@ impl ControllerChannel {
         let deadline = Instant::now() + wait.timeout;
         loop {
             let result = if self.local.quorum.is_active() {
-                self.check_address(change, endpoints).await?;
-                self.local.append_voters(change, endpoints, wait.for_commit).await
+                match self.check_address(change, endpoints).await {
+                    Ok(()) => self.local.append_voters(change, endpoints, wait.for_commit).await,
+                    failed => failed,
+                }
             } else {
                 self.ask_to_change_voters(origin, change, endpoints).await
             };
@@ -75,10 +78,11 @@ impl ControllerChannel {
         if voter.id == self.local.quorum.node_id() {
             return Ok(());
         }
-        let rejected = |message: String| ControllerError::VotersNotChanged {
-            code: ErrorCode::INVALID_REQUEST,
+        let failed = |code, message: String| ControllerError::VotersNotChanged {
+            code,
             message: format!("the active controller cannot connect to controller {}: {message}", voter.id),
         };
+        let rejected = |message| failed(ErrorCode::INVALID_REQUEST, message);
         let Some(Endpoint { host, port, .. }) = endpoints.first() else {
             return Err(rejected("it has no listener for controllers".to_owned()));
         };
@@ -89,6 +93,13 @@ impl ControllerChannel {
         };
         match self.local.peers.call_controller(&address, ConnectionKind::Shared, request, CONNECT_MAX).await {
             Ok(cluster) if cluster.cluster_id == *self.local.metadata.load().cluster_id => Ok(()),
+            // Until a controller of Kafka has loaded the metadata, it is silent or answers with an error.
+            Ok(cluster) if cluster.error_code.is_err() => {
+                Err(failed(ErrorCode::REQUEST_TIMED_OUT, format!("{address} answers {}", cluster.error_code)))
+            }
+            Err(error @ ClientError::TimedOut { .. }) => {
+                Err(failed(ErrorCode::REQUEST_TIMED_OUT, format!("{error}; check advertised.listeners")))
+            }
             Ok(_) => Err(rejected(format!("{address} belongs to another cluster"))),
             Err(error) => Err(rejected(format!("{error}; set advertised.listeners"))),
         }
