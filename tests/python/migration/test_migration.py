@@ -16,6 +16,7 @@ import pytest
 
 from harness.credentials import run
 from harness.paths import CACHE, MILLRACE, kafka_libs, require
+from harness.ports import free_port
 from harness.process import Process
 
 from .nodes import FIRST_CONTROLLER, LAST_CONTROLLER, SCRAM, Nodes
@@ -87,12 +88,15 @@ class Migration:
 
         self.nodes.until(lambda: f"the voters are {voters}: {self.roles()}", are_voters)
 
-    def create_cluster(self):
+    def start_kafka(self):
         nodes = self.nodes
         nodes.format_controller(FIRST_CONTROLLER, "--standalone", "--add-scram", f"{SCRAM}=[name=app,password=app-secret]")
         for node in [FIRST_CONTROLLER, *nodes.kafka]:
             nodes.start_kafka(node)
         self.wait_for_brokers(nodes.kafka)
+
+    def start_clients(self):
+        nodes = self.nodes
         servers = nodes.servers(nodes.kafka + nodes.millrace)
         arguments = [servers, nodes.admin, nodes.app, min(nodes.size, 3), self.megabytes, self.groups, nodes.directory / "streams"]
         argv = nodes.java_command("MigrationClients", *arguments)
@@ -169,10 +173,10 @@ def migration(request, broker_kind, tmp_path):
     migration.close()
 
 
-@pytest.mark.long
 def test_a_cluster_moves_to_millrace_and_back(migration):
     nodes = migration.nodes
-    migration.create_cluster()
+    migration.start_kafka()
+    migration.start_clients()
     assert int(migration.ask("level")) == migration.level
 
     migration.add_millrace_brokers()
@@ -193,3 +197,21 @@ def test_a_cluster_moves_to_millrace_and_back(migration):
     migration.remove_brokers(nodes.millrace, remaining=nodes.kafka)
     migration.ask("check")
     migration.report(f"Kafka alone has all records and the same metadata; all clients agree on {migration.ask('finish')} records")
+
+
+@pytest.mark.long
+def test_a_broker_is_drained_under_a_controller_of_kafka(migration):
+    """Before 4.1, the controller lacks the version of the request that Millrace's broker offers."""
+    nodes = migration.nodes
+    migration.start_kafka()
+    migration.add_millrace_brokers()
+    # Clients then send their requests for the controller to a broker of Millrace.
+    migration.remove_brokers(nodes.kafka, remaining=nodes.millrace)
+    drained, added = nodes.millrace[0], nodes.millrace[-1] + 1
+    migration.try_command(drained, "kafka-topics", "--create", "--topic", "moved", "--replica-assignment", str(drained))
+    nodes.addresses[added] = f"127.0.0.1:{free_port()}"
+    nodes.start_millrace_broker(added, (nodes.directory / f"node-{drained}.properties").read_text())
+    migration.wait_for_brokers([*nodes.millrace, added])
+    nodes.command("cluster", "drain", drained)
+    (replicas,) = re.findall(r"Replicas: ([\d,]+)", migration.try_command(drained, "kafka-topics", "--describe", "--topic", "moved"))
+    assert int(replicas) != drained

@@ -72,7 +72,12 @@ impl Admin {
     /// If the controller is unreachable, or rejects a reassignment.
     pub async fn move_partitions(&self, assignments: Vec<Assignment>) -> Result<(), ClientError> {
         let changes = assignments.into_iter().map(|(partition, replicas)| (partition, Some(replicas)));
-        let results = self.alter_partition_reassignments(changes.collect(), false).await?;
+        let changes = Vec::from_iter(changes);
+        let results = match self.alter_partition_reassignments(changes.clone(), false).await {
+            // Before 4.1, Kafka cannot check the number of replicas.
+            Err(error) if error.is_unsupported() => self.alter_partition_reassignments(changes, true).await?,
+            results => results?,
+        };
         let is_old = |error: &ClientError| error.code() == Some(ErrorCode::INVALID_REPLICATION_FACTOR);
         results
             .into_iter()

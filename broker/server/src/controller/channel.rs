@@ -164,6 +164,10 @@ impl ControllerChannel {
                 None => continue,
             };
             match result {
+                // The controller is older than this broker.
+                Err(error) if error.is_unsupported() && matches!(origin, Origin::Client(..)) => {
+                    return Err(ControllerError::Rejected(ErrorCode::UNSUPPORTED_VERSION));
+                }
                 Err(error @ (ControllerError::NotController | ControllerError::Unreachable(_))) => {
                     last = error
                 }
