@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use millrace_client::{
     ClientError, ClusterView, ConfigResource, DescribeConfigsOptions, GroupListing, ListGroupsOptions,
-    PartitionView, ResourceKind, Sizes, Target, TopicPartition, TopicView,
+    PartitionView, ResourceKind, Sizes, TopicPartition, TopicView,
 };
 use millrace_metadata::image::{KRAFT_VERSION, STREAMS_VERSION};
 use millrace_protocol::records::MAGIC_V2;
@@ -13,9 +14,13 @@ use millrace_protocol::{ApiKey, ErrorCode};
 
 use super::journal;
 use super::settings::Settings;
+use crate::commands::drain::POLL_INTERVAL;
 use crate::commands::failure::Failure;
 use crate::commands::rebalance::Reassignments;
 use crate::commands::session::Session;
+
+/// How long the metadata may list a broker that does not answer: twice Kafka's default session.
+const LISTED_MAX: Duration = Duration::from_secs(18);
 
 #[derive(Debug, Default)]
 pub(super) struct Survey {
@@ -47,12 +52,8 @@ impl Survey {
         survey.moving = survey
             .or_unchecked("reassignments", admin.list_partition_reassignments(None).await)
             .unwrap_or_default();
-        survey.cluster = session.cluster().await?;
+        survey.read_brokers(session).await?;
         let brokers = Vec::from_iter(survey.cluster.brokers.values().cloned());
-        for broker in &brokers {
-            let apis = session.client().api_versions(Target::Broker(broker.id)).await?;
-            survey.millrace.extend(apis.usable(ApiKey::DescribeReplicas).map(|_| broker.id));
-        }
         survey.sizes =
             survey.or_unchecked("the replicas of brokers", admin.sizes(&brokers).await).unwrap_or_default();
         survey.find_hidden_topics(session).await?;
@@ -92,6 +93,25 @@ impl Survey {
         }
         survey.read_topics(session).await?;
         Ok(survey)
+    }
+
+    /// Reads the metadata until all brokers in it answer, because it lists a stopped broker for some seconds.
+    async fn read_brokers(&mut self, session: &Session) -> Result<(), Failure> {
+        let deadline = Instant::now() + LISTED_MAX;
+        loop {
+            self.cluster = session.cluster().await?;
+            let answers = session.admin().api_versions_of_all().await?.into_iter();
+            let mut answers = BTreeMap::from_iter(answers.map(|(broker, apis)| (broker.id, apis)));
+            let millrace = self.cluster.brokers.keys().filter_map(|id| {
+                let has_left = || Err(ClientError::Unknown { what: format!("broker {id}") });
+                let apis = answers.remove(id).unwrap_or_else(has_left);
+                apis.map(|apis| apis.usable(ApiKey::DescribeReplicas).map(|_| *id)).transpose()
+            });
+            match millrace.collect() {
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+                result => return Ok(result.map(|millrace| self.millrace = millrace)?),
+            }
+        }
     }
 
     /// Metadata omits the topics that the client may not describe, but the log directories have them.

@@ -310,6 +310,7 @@ fn the_check_finds_logins_groups_and_what_it_may_not_see() {
         let module = "org.apache.kafka.common.security.plain.PlainLoginModule";
         vec![
             format!("listeners=PLAINTEXT://{address},SASL_PLAINTEXT://{kerberos},{controller}"),
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned(),
             // Kafka offers Kerberos with any login module, so the test needs no key distribution center.
             format!("listener.name.sasl_plaintext.gssapi.sasl.jaas.config={module} required username=\"a\" password=\"hush\";"),
             "sasl.kerberos.service.name=kafka".to_owned(),
