@@ -35,6 +35,11 @@ pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     if is_single_threaded() {
         return work();
     }
+    run_boxed(Box::new(work)).await
+}
+
+/// Keeps the program small: tokio's code is compiled for each type of closure.
+async fn run_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> T {
     let span = Span::current();
     match tokio::task::spawn_blocking(move || measure(|| span.in_scope(work))).await {
         Ok((result, took)) => {

@@ -1,5 +1,7 @@
 //! Background tasks that are stopped together.
 
+use std::pin::Pin;
+
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -13,6 +15,8 @@ pub struct Tasks {
 impl Tasks {
     /// Runs a task until it ends or the group is cancelled.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        // Boxed, because tokio's code is compiled four times for each type of task.
+        let task: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(task);
         self.tracker.spawn(self.cancelled.clone().run_until_cancelled_owned(task));
     }
 
