@@ -301,6 +301,12 @@ impl LogManager {
     /// Call this after all partitions of this broker were opened. If no partition was opened, the metadata is probably
     /// lost, and nothing is renamed.
     pub fn rename_stray_logs(&self) {
+        self.rename_stray_logs_in(|_| false);
+    }
+
+    /// As [`LogManager::rename_stray_logs`]. If the metadata has one of the topics, it is not lost: all replicas have moved to
+    /// other brokers.
+    pub fn rename_stray_logs_in(&self, has_topic: impl Fn(&str) -> bool) {
         let mut strays: Vec<(TopicPartition, usize)> = Vec::new();
         {
             let states = self.states.lock();
@@ -309,7 +315,8 @@ impl LogManager {
                     strays.push((partition.clone(), *dir_index));
                 }
             }
-            if !strays.is_empty() && strays.len() == states.by_partition.len() {
+            let is_known = strays.iter().any(|(partition, _)| has_topic(&partition.topic));
+            if !is_known && !strays.is_empty() && strays.len() == states.by_partition.len() {
                 tracing::error!(
                     partitions = strays.len(),
                     "none of the partitions on disk is in the cluster metadata; is it the metadata of another cluster?"

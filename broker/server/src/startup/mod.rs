@@ -461,7 +461,8 @@ async fn open_partitions(services: &Services) -> anyhow::Result<()> {
     let dir = &services.config.load().log.metadata.dir.clone();
     let opened = services.lifecycle.start(&services.metadata_tasks).await;
     opened.with_context(|| format!("cannot write the cluster's metadata in {}", dir.display()))?;
-    services.partitions.logs().rename_stray_logs();
+    let image = services.metadata.load();
+    services.partitions.logs().rename_stray_logs_in(|topic| image.topics.by_name(topic).is_some());
     Ok(())
 }
 
