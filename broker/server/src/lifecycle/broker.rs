@@ -40,6 +40,8 @@ const SHUTDOWN_MAX: Duration = Duration::from_secs(15);
 
 /// Earlier versions saved the broker epoch in the first line of this file in `metadata.log.dir`.
 const EARLIER_EPOCH_FILE: &str = ".boot_id";
+/// A longer time without an active controller is logged.
+const ELECTION_MAX: Duration = Duration::from_secs(10);
 
 static UNREACHABLE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -441,12 +443,15 @@ impl BrokerLifecycle {
         let interval = self.config.load().cluster.heartbeat_interval;
         let mut applied = self.metadata.subscribe();
         let mut offline_dirs = self.offline_dirs.clone();
+        let mut failing_since: Option<Instant> = None;
         loop {
             applied.mark_unchanged();
             offline_dirs.mark_unchanged();
             let known = self.quorum.status();
             let reports_cordoned_dirs = self.reports_cordoned_dirs();
-            let needs_heartbeats = match self.send_heartbeat(false).await {
+            let result = self.send_heartbeat(false).await;
+            failing_since = result.is_err().then(|| failing_since.unwrap_or_else(Instant::now));
+            let needs_heartbeats = match result {
                 Ok(BrokerHeartbeatResponse {
                     error_code: ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED,
                     ..
@@ -466,10 +471,9 @@ impl BrokerLifecycle {
                         || reports_cordoned_dirs
                 }
                 Err(error) => {
-                    // An election takes a moment.
-                    if !matches!(error, ControllerError::NotController)
-                        && let Some(suppressed) = UNREACHABLE.admit()
-                    {
+                    let is_election = matches!(error, ControllerError::NotController)
+                        && failing_since.is_some_and(|since| since.elapsed() < ELECTION_MAX);
+                    if !is_election && let Some(suppressed) = UNREACHABLE.admit() {
                         warn!(suppressed, "cannot send a heartbeat to the controller: {error}");
                     }
                     true
