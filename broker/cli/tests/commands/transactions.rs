@@ -152,4 +152,6 @@ fn hanging_transactions_are_found_and_aborted() {
     tool("abort --topic t --partition 0 --start-offset 1").ok();
     until("no transaction is open", || (run("transactions").err == "no transaction is open\n").then_some(()));
     assert_eq!(run("consume t --from-beginning --isolation read-committed -n 1 -f %v").ok(), "kept");
+    let properties = "-X isolation.level=read_committed -X auto.offset.reset=earliest";
+    assert_eq!(run(&format!("consume t -g new {properties} --until-end -f %v")).ok(), "kept");
 }

@@ -65,9 +65,9 @@ pub struct ConsumeArgs {
     /// Print partition, offset, time, key and headers with each value
     #[arg(short, long)]
     verbose: bool,
-    /// Isolation level
-    #[arg(long, value_enum, default_value = "read-uncommitted")]
-    isolation: Isolation,
+    /// Isolation level [default: the property isolation.level, or read-uncommitted]
+    #[arg(long, value_enum)]
+    isolation: Option<Isolation>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -118,10 +118,9 @@ pub(super) async fn run(
 
 fn settings(args: &ConsumeArgs) -> Result<Vec<(&'static str, String)>, Failure> {
     let reset = if args.from == Some(Position::Earliest) { "earliest" } else { "latest" };
-    let mut settings = vec![
-        ("isolation.level", value_name(&args.isolation).replace('-', "_")),
-        ("auto.offset.reset", reset.to_owned()),
-    ];
+    // Only options that are given replace the user's properties.
+    let mut settings = Vec::from_iter(args.from.is_some().then(|| ("auto.offset.reset", reset.to_owned())));
+    settings.extend(args.isolation.map(|level| ("isolation.level", value_name(&level).replace('-', "_"))));
     if let Some(group) = &args.group {
         if !matches!(args.from, None | Some(Position::Earliest | Position::Latest)) {
             return Err(Failure::usage(
