@@ -96,6 +96,14 @@ impl ShareGroupsArgs {
 
 pub(super) async fn run(args: ShareGroupsArgs, io: &mut Io) -> Result<(), Failure> {
     args.check()?;
+    // Like Kafka's tool, this one exits with 0 if the cluster refuses the request.
+    if let Err(failure) = run_action(&args, io).await {
+        report(&failure, io);
+    }
+    Ok(())
+}
+
+async fn run_action(args: &ShareGroupsArgs, io: &mut Io) -> Result<(), Failure> {
     let session = &args.client.connect_within(args.timeout, io).await?;
     if args.action.list {
         list(share_groups(session).await?, args.view.state.as_deref(), io);

@@ -84,16 +84,19 @@ pub(crate) fn java(libs: &Path, classes: &Path) -> Command {
     command
 }
 
-/// The directory of the driver's classes, which are compiled once.
+/// The directory of the driver's classes, which are compiled once for each version of Kafka.
 pub(crate) fn compiled(libs: &Path) -> &'static Path {
-    static CLASSES: OnceLock<PathBuf> = OnceLock::new();
-    CLASSES.get_or_init(|| {
-        let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/java");
-        let classes = Path::new(env!("CARGO_TARGET_TMPDIR")).join("kafka-tools");
+    static CLASSES: [OnceLock<PathBuf>; 2] = [const { OnceLock::new() }; 2];
+    let is_newest = libs.join("kafka-clients-4.4.0.jar").exists();
+    CLASSES[usize::from(is_newest)].get_or_init(|| {
+        let classes = Path::new(env!("CARGO_TARGET_TMPDIR")).join(libs.file_name().unwrap());
+        let exit = if is_newest { "utils.internals.Exit" } else { "utils.Exit" };
+        let source = classes.join("ToolDriver.java");
+        std::fs::create_dir_all(&classes).unwrap();
+        std::fs::write(&source, include_str!("../java/ToolDriver.java").replace("utils.Exit", exit)).unwrap();
         let mut command = Command::new("javac");
         command.args(["-nowarn", "-d"]).arg(&classes).arg("-cp").arg(format!("{}/*", libs.display()));
-        command.arg(sources.join("ToolDriver.java"));
-        let compiled = command.output().unwrap();
+        let compiled = command.arg(source).output().unwrap();
         assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
         classes
     })
