@@ -63,6 +63,7 @@ pub(super) enum Check {
     ZooKeeper,
     Levels,
     StaticQuorum,
+    CombinedNodes,
     StreamsGroups,
     TieredStorage,
     MessageFormat,
@@ -82,6 +83,7 @@ impl Check {
             Self::ZooKeeper => "zookeeper",
             Self::Levels => "levels",
             Self::StaticQuorum => "static-quorum",
+            Self::CombinedNodes => "combined-nodes",
             Self::StreamsGroups => "streams-groups",
             Self::TieredStorage => "tiered-storage",
             Self::MessageFormat => "message-format",
@@ -150,6 +152,7 @@ pub(super) fn findings(survey: &Survey, journal: &State, ignored: &[String]) -> 
     let mut findings = Vec::from_iter(unchecked);
     if !survey.is_back {
         findings.extend(levels(survey));
+        findings.extend(combined_nodes(survey));
         findings.extend(streams_groups(&survey.streams_groups));
         findings.extend(topics(survey));
         for finding in survey.kafka().filter_map(|id| survey.settings.get(&id)).flat_map(security) {
@@ -166,6 +169,13 @@ pub(super) fn findings(survey: &Survey, journal: &State, ignored: &[String]) -> 
     }
     findings.sort_by_key(|finding| !finding.blocks);
     findings
+}
+
+pub(super) fn combined_nodes(survey: &Survey) -> Option<Finding> {
+    let is_controller = |settings: &Settings| settings.list("process.roles").any(|role| role == "controller");
+    let nodes = survey.kafka().filter(|id| survey.settings.get(id).is_some_and(is_controller));
+    let problem = listing("brokers of Kafka are also controllers", nodes.map(|id| id.to_string()).collect())?;
+    Some(Check::CombinedNodes.note(problem, "replace the controllers before you stop these brokers"))
 }
 
 fn levels(survey: &Survey) -> Vec<Finding> {
@@ -459,6 +469,17 @@ mod tests {
             with_settings("zookeeper.connect=zk:2181", None),
             ["zookeeper: the cluster uses ZooKeeper"]
         );
+    }
+
+    #[test]
+    fn brokers_that_are_also_controllers_are_named() {
+        let mut survey = Survey::example(&[]);
+        for (id, roles) in [(1, "broker"), (2, "broker,controller"), (11, "broker,controller")] {
+            survey.settings.insert(id, Settings::parse(&format!("process.roles={roles}")));
+        }
+        let found = findings(&survey, &State::default(), &[]);
+        let note = found.iter().find(|finding| finding.check == Check::CombinedNodes).unwrap();
+        assert_eq!((note.blocks, &*note.problem), (false, "brokers of Kafka are also controllers: 2"));
     }
 
     #[test]

@@ -158,6 +158,7 @@ async fn migrate(session: &Session, args: &MigrateArgs, screen: &mut Screen<'_>)
             args.yes,
         )?;
     }
+    let combined_nodes = check::combined_nodes(&survey).filter(|_| !args.back && !args.copy_only);
     let mut signals = screen.io().signals();
     let migration = Migration { session, args, journal, rate, restored: BTreeMap::new(), screen };
     let executed = tokio::select! {
@@ -172,6 +173,9 @@ async fn migrate(session: &Session, args: &MigrateArgs, screen: &mut Screen<'_>)
             (_, true) => "all partitions are on Kafka's brokers",
             _ => "all partitions are on Millrace's brokers",
         });
+    }
+    if let Some(finding) = combined_nodes {
+        screen.warn(finding.to_string());
     }
     Ok(())
 }
