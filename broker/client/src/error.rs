@@ -269,7 +269,7 @@ fn hint_for_code(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::INVALID_REPLICATION_FACTOR => "it cannot exceed the number of brokers",
         ErrorCode::INVALID_PARTITIONS => "partitions can be added, not removed",
         ErrorCode::NON_EMPTY_GROUP | ErrorCode::UNKNOWN_MEMBER_ID => "stop the members of the group first",
-        ErrorCode::GROUP_ID_NOT_FOUND => "list the groups to see which exist",
+        ErrorCode::GROUP_ID_NOT_FOUND => "list the groups to see which exist, and their types",
         ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC => "stop the group's members first",
         ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE => {
             "raise the topic's max.message.bytes, or send smaller batches"
@@ -281,7 +281,8 @@ fn hint_for_code(code: ErrorCode) -> Option<&'static str> {
             "session.timeout.ms must lie between the broker's group.min and group.max.session.timeout.ms"
         }
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL => {
-            "all members of a group must support a common assignor (partition.assignment.strategy)"
+            "all members of a group must support a common assignor (partition.assignment.strategy); \
+             a share group needs a share consumer, such as `millrace consume --queue`"
         }
         ErrorCode::SASL_AUTHENTICATION_FAILED => {
             "check the user name and the password, or the token; the broker's log names the cause"

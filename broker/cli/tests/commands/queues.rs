@@ -114,5 +114,7 @@ fn settings_and_dead_letter_topics_of_a_group() {
         // Other tests create topics, which have no leader for a moment.
         let health = broker.run("cluster health --wait").ok();
         assert!(health.contains("'dlq.mails' of group 'mails-workers' does not exist"), "{health}");
+        let warned = broker.run("config set group mails-workers errors.deadletterqueue.topic.name=mails").err;
+        assert!(warned.contains("must have a name that starts with 'dlq.'"), "{warned}");
     });
 }

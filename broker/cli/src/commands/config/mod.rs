@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::completion;
 use super::failure::Failure;
+use super::groups::share::dead_letter_problems;
 use super::screen::{Screen, Tone};
 use super::session::{Session, wait_until};
 use super::show_changes;
@@ -396,6 +397,11 @@ async fn alter(
             describe(session, entity, false).await.is_ok_and(|settings| is_applied(&settings, &changes))
         })
         .await;
+        if entity.kind == Kind::Group {
+            for problem in dead_letter_problems(session, vec![entity.resource()?.name]).await {
+                screen.warn(problem);
+            }
+        }
         if matches!(entity.kind, Kind::Broker | Kind::Topic) {
             let settings = describe(session, entity, true).await?;
             for change in changes.iter().filter(|change| change.op != AlterOp::Delete) {

@@ -75,8 +75,8 @@ pub(super) async fn share_lags(
     Ok(lags.collect())
 }
 
-/// One message for each of these share groups whose dead-letter topic is missing or not enabled. Leaves out what the
-/// brokers do not describe.
+/// One message for each of these share groups whose dead-letter topic is misnamed, missing or not enabled. Leaves out
+/// what the brokers do not describe.
 pub(crate) async fn dead_letter_problems(session: &Session, groups: Vec<String>) -> Vec<String> {
     let mut targets = Vec::new();
     for (group, topic) in setting(session, ResourceKind::Group, groups, DEAD_LETTER_TOPIC).await {
@@ -84,8 +84,14 @@ pub(crate) async fn dead_letter_problems(session: &Session, groups: Vec<String>)
     }
     let topics: BTreeSet<String> = targets.iter().map(|(_, topic)| topic.clone()).collect();
     let enabled = setting(session, ResourceKind::Topic, Vec::from_iter(topics), DEAD_LETTER_ENABLE).await;
+    let broker = session.client().cluster().brokers.keys().next().map(i32::to_string);
+    let brokers = Vec::from_iter(broker.filter(|_| !targets.is_empty()));
+    let prefix =
+        setting(session, ResourceKind::Broker, brokers, "errors.deadletterqueue.topic.name.prefix").await;
+    let prefix = String::from_iter(prefix.into_values().flatten());
     let problems = targets.into_iter().filter_map(|(group, topic)| {
         let reason = match enabled.get(&topic)? {
+            _ if !topic.starts_with(&prefix) => format!("must have a name that starts with '{prefix}'"),
             Ok(value) if !value.eq_ignore_ascii_case("true") => format!("needs {DEAD_LETTER_ENABLE}=true"),
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                 "does not exist".to_owned()
