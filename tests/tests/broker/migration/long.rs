@@ -5,6 +5,7 @@ use millrace_tests::{MixedCluster, local_address, paths};
 use super::{Client, KAFKA, MILLRACE, SETTINGS};
 
 mod commands;
+mod handover;
 
 const TRANSACTIONS: &str = "__transaction_state";
 const GROUPS: &str = "__consumer_offsets";

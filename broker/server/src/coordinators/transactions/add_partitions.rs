@@ -83,8 +83,8 @@ impl Transactions {
         let leader =
             || leader_of(&self.metadata.load(), TRANSACTION_STATE_TOPIC, index).filter(|id| *id >= 0);
         let coordinator = leader().ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        let topics = group_by_topic(partitions.iter().copied());
         if coordinator == self.config.load().node_id {
+            let topics = group_by_topic(partitions.iter().copied());
             let operation = if verify_only {
                 Operation::Verify { producer, partitions: topics }
             } else {
@@ -96,6 +96,22 @@ impl Transactions {
                 .map(|&(topic, index)| Self::partition_error(&reply, topic, index))
                 .collect());
         }
+        tokio::select! {
+            biased;
+            codes = self.ask_broker(coordinator, transactional_id, producer, partitions, verify_only) => codes,
+            () = self.metadata.wait_until(|| leader() != Some(coordinator)) => Err(ErrorCode::NOT_COORDINATOR),
+        }
+    }
+
+    pub(super) async fn ask_broker(
+        &self,
+        coordinator: i32,
+        transactional_id: &str,
+        producer: Producer,
+        partitions: &[(&str, i32)],
+        verify_only: bool,
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        let topics = group_by_topic(partitions.iter().copied());
         let topics = topics.into_iter().map(|(name, indexes)| AddPartitionsToTxnTopic {
             name,
             partitions: indexes.into_iter().collect(),
@@ -111,11 +127,7 @@ impl Transactions {
         let address = self.peers.address(&self.metadata.load(), coordinator);
         let address = address.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         // The request may wait for markers, so it must not share their connection.
-        let response = tokio::select! {
-            biased;
-            response = self.peers.call(&address, ConnectionKind::Group, request, 2 * COMMIT_TIMEOUT) => response,
-            () = self.metadata.wait_until(|| leader() != Some(coordinator)) => return Err(ErrorCode::NOT_COORDINATOR),
-        };
+        let response = self.peers.call(&address, ConnectionKind::Group, request, 2 * COMMIT_TIMEOUT).await;
         let response = response.map_err(|_| ErrorCode::NETWORK_EXCEPTION)?;
         match response.error_code {
             ErrorCode::NONE => {}

@@ -3,18 +3,23 @@
 //! leader of a partition.
 
 mod add_partitions;
+mod handover;
 mod marker_channel;
 mod shard;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use millrace_coordinator::transactions::{Command, Operation, Refusal, Reply, Request, Shard};
+use millrace_coordinator::transactions::{
+    Command, EPOCH_BUMP_VERSION, Operation, Refusal, Reply, Request, Shard,
+};
 use millrace_metadata::image::ClusterImage;
 use millrace_network::Peers;
 use millrace_partitions::Partitions;
 use millrace_protocol::ErrorCode;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::marker_channel::MarkerChannel;
@@ -40,6 +45,8 @@ pub(crate) struct Transactions {
     metadata: MetadataView,
     config: Arc<LiveConfig>,
     counts: Arc<Counts>,
+    /// For each partition, the leader epoch in which [`Transactions::wait_for_kafka`] has ended.
+    handed_over: Mutex<BTreeMap<i32, i32>>,
 }
 
 /// The transactions that this broker has decided since its start.
@@ -72,7 +79,17 @@ impl Transactions {
                 transactions: this.clone(),
             };
             let runtime = Runtime::new(partitions, move || view.load(), context);
-            Self { runtime, markers, producer_ids, peers, controller, metadata, config, counts }
+            Self {
+                runtime,
+                markers,
+                producer_ids,
+                peers,
+                controller,
+                metadata,
+                config,
+                counts,
+                handed_over: Mutex::default(),
+            }
         })
     }
 
@@ -114,6 +131,9 @@ impl Transactions {
         }
         let deadline = Instant::now() + LOAD_WAIT;
         loop {
+            if let Operation::Add { producer, version: EPOCH_BUMP_VERSION.., .. } = request.operation {
+                Box::pin(self.wait_for_kafka(&request.transactional_id, producer)).await;
+            }
             let reply = self.runtime.handle(&request.transactional_id, request.clone()).await;
             let can_wait = Instant::now() < deadline;
             match reply {
@@ -123,6 +143,15 @@ impl Transactions {
                 Ok(Err(Refusal::NeedsProducerId)) => return Err(ErrorCode::CONCURRENT_TRANSACTIONS.into()),
                 Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) if can_wait => {
                     tokio::time::sleep(LOAD_CHECK).await
+                }
+                Ok(Err(Refusal::Error(code @ ErrorCode::INVALID_TXN_STATE)))
+                    if matches!(
+                        request.operation,
+                        Operation::End { is_commit: true, version: EPOCH_BUMP_VERSION.., .. }
+                    ) =>
+                {
+                    let is_replaced = self.is_being_replaced(&request.transactional_id).await;
+                    return Err(if is_replaced { ErrorCode::NOT_COORDINATOR } else { code }.into());
                 }
                 reply => return reply?,
             }
