@@ -83,7 +83,7 @@ impl Queues {
         metadata: MetadataView,
         config: Arc<LiveConfig>,
     ) -> Arc<Self> {
-        let queues = Arc::new(Self {
+        Arc::new(Self {
             partitions,
             states,
             dead_letters,
@@ -94,9 +94,7 @@ impl Queues {
             acknowledged: Default::default(),
             expired_locks: AtomicU64::new(0),
             tasks: Tasks::default(),
-        });
-        queues.tasks.spawn(Arc::clone(&queues).resume_dead_letters());
-        queues
+        })
     }
 
     /// Whether the cluster has share groups.

@@ -18,8 +18,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 impl Queues {
     /// Follows the metadata. It does not say which topics a group reads, so the share coordinators are asked once in each leader
     /// epoch, for all groups with a dead-letter topic.
-    pub(super) async fn resume_dead_letters(self: Arc<Self>) {
+    pub(crate) async fn resume_dead_letters(self: Arc<Self>) {
         let (mut metadata, mut checked) = (self.metadata.subscribe(), BTreeSet::new());
+        metadata.mark_changed();
         while metadata.changed().await.is_ok() {
             tokio::time::sleep(PAUSE).await;
             metadata.mark_unchanged();

@@ -36,6 +36,7 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     tasks.spawn(coordinators::run_timers(Arc::clone(&services.groups)));
     tasks.spawn(Arc::clone(&services.transactions).run_timers());
     tasks.spawn(Arc::clone(&services.share_states).run_timers());
+    tasks.spawn(Arc::clone(&services.queues).resume_dead_letters());
 }
 
 /// Starts a fetcher for each other broker when it is registered, and with the first one the tasks that only a cluster needs.
