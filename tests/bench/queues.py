@@ -102,7 +102,7 @@ class Clusters(contextlib.ExitStack):
     def warm(self, name: str, queue: Queue, seconds: float) -> None:
         """The compilers of Kafka's JVM finish sooner if they may also use the load's CPU."""
         cpus = (compare.BROKER_CPU, compare.LOAD_CPU)
-        at_least = 12 if self.both[name].is_kafka else 3
+        at_least = 30 if self.both[name].is_kafka else 3
         if not load.warm(name, lambda: self.window(name, queue, cpus)["cpu_us"], at_least, seconds * self.arguments.warm_up):
             print(f"\n{name} was not steady after warming with {queue.title}.")
 
@@ -114,7 +114,7 @@ def measure_cpu(clusters: Clusters) -> str:
         # Kafka is first, so that the client is warm when Millrace's turn comes.
         for name in reversed(clusters.both):
             clusters.open(name, queue, RETAINED)
-            clusters.warm(name, queue, 45 if clusters.both[name].is_kafka else 10)
+            clusters.warm(name, queue, 150 if clusters.both[name].is_kafka else 10)
         costs: Figures = {name: [] for name in clusters.both}
         for name in [*clusters.both] * clusters.arguments.pairs:
             costs[name].append(clusters.window(name, queue)["cpu_us"])
