@@ -6,6 +6,7 @@ import functools
 import mmap
 import os
 import shutil
+import statistics
 import time
 from pathlib import Path
 
@@ -22,6 +23,10 @@ TOPIC = [f"segment.bytes={2**30}", f"retention.bytes={2**30}"]
 FREE_BYTES_MIN = 18 * 2**30
 # The share of the slower broker's highest rate that counts as sustainable.
 SUSTAINABLE = 0.7
+# Of each probe for that rate. Fewer records would only fill buffers and recently freed memory.
+PROBE_RECORDS = 2_000_000
+# A process that uses more of its CPU causes a backlog, whatever the disk does.
+SATURATED = 0.9
 
 
 def disk_write_rate(directory: Path, seconds: float) -> float:
@@ -46,12 +51,19 @@ def run_uncached(contenders: Contenders, name: str, job: Job) -> Window:
     processes.evict(cluster.directory, "stored")
     with concurrent.futures.ThreadPoolExecutor() as pool:
         running = pool.submit(contenders.client.run, cluster, job)
+        pids = {"client_saturated_s": [contenders.client.process.pid], "broker_saturated_s": cluster.pids}
+        saturated = dict.fromkeys(pids, 0.0)
+        last = {key: (time.monotonic(), processes.cpu_s(own)) for key, own in pids.items()}
         while concurrent.futures.wait([running], job.consume / (job.read_rate or 1) / 4).not_done:
+            for key, (since, used_s) in last.items():
+                now, total_s = last[key] = time.monotonic(), processes.cpu_s(pids[key])
+                if total_s - used_s > SATURATED * (now - since):
+                    saturated[key] += now - since
             processes.evict(cluster.directory, "stored")
             if shutil.disk_usage(cluster.directory).free < 2**30:
                 contenders.client.close()
                 raise SystemExit("the disk is nearly full")
-        return running.result()
+        return running.result() | saturated
 
 
 def measure(contenders: Contenders) -> dict:
@@ -71,8 +83,8 @@ def measure(contenders: Contenders) -> dict:
     highest = {}
     for name, cluster in contenders.clusters.items():
         cluster.create("busy", load.PARTITIONS, TOPIC)
-        probes = [window(name, "highest rate of ", dataclasses.replace(job, produce=round(300_000 * scale))) for _ in range(3)]
-        highest[name] = max(probe["records"] / probe["seconds"] for probe in probes)
+        probes = [window(name, "highest rate of ", dataclasses.replace(job, produce=round(PROBE_RECORDS * scale))) for _ in range(3)]
+        highest[name] = statistics.median(probe["records"] / probe["seconds"] for probe in probes)
         contenders.write_back(cluster, "busy")
     contenders.client.disconnect()
     rate = min(half, round(SUSTAINABLE * min(highest.values())))

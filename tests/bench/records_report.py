@@ -92,6 +92,7 @@ def busy_disk_note(result: dict, other: str) -> str:
             text += f" In {window['seconds']:.0f} s, {name} served it {window['consumed'] / window['seconds']:,.0f} records/s,"
             text += f" read {window['disk_read_bytes'] / window['received_bytes']:.0%} of these bytes from the disk,"
             text += f" and used {window['broker_busy']:.0%} of its CPU (the client {window['client_busy']:.0%})."
+            text += f" It was saturated for {window['broker_saturated_s']:.0f} s, and the client for {window['client_saturated_s']:.0f} s."
     return text
 
 
