@@ -16,7 +16,7 @@ use super::{LOAD_CHECK, Transactions, leader_of};
 const LAG_MAX: Duration = Duration::from_secs(5);
 
 impl Transactions {
-    /// As the old coordinator: waits whether the metadata names another one.
+    /// As the old coordinator: whether the metadata names another coordinator within [`LAG_MAX`].
     pub(super) async fn is_being_replaced(&self, transactional_id: &str) -> bool {
         let (Some(index), 2..) = (self.partition_of(transactional_id), self.metadata.load().brokers.len())
         else {
