@@ -249,6 +249,10 @@ impl Log {
         file: &dyn DiskFile,
     ) -> Result<(), LogError> {
         let offset = if end < readable.end_position {
+            // A read that jumps ahead in uncached data makes Linux start its read-ahead again, with small pages.
+            if !readable.segment.is_recent(end) {
+                return Ok(());
+            }
             let mut base_offset = [0; 8];
             let read = file.read_at(&mut base_offset, end);
             let read = read.map_err(readable.segment.log_file().storage_error("read"))?;

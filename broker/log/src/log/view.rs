@@ -51,7 +51,7 @@ pub(super) struct CachedPosition {
 
 const CACHED_POSITIONS: usize = 8;
 
-/// The latest positions. A consumer continues where its last read ended and then needs no index lookup.
+/// The latest positions. A consumer of recent records continues where its last read ended, and needs no index lookup.
 #[derive(Debug, Default)]
 pub(super) struct PositionCache {
     /// Allocated by the first use, because followers never read and many partitions are idle.

@@ -40,6 +40,23 @@ fn a_busy_log_needs_one_write_for_each_batch_and_few_calls_for_a_roll() {
 }
 
 #[test]
+fn finding_old_records_reads_nothing_ahead_of_them() {
+    let (disk, dir) = (CountingDisk::default(), tempfile::tempdir().unwrap());
+    let logs = open(&disk, dir.path(), 100);
+    let log = one_log(&logs);
+    let bytes = full_batch();
+    (0..400).for_each(|_| assert!(log.append(bytes.clone(), &CLIENT).is_ok()));
+    logs.maintenance(NOW_MS + 1_000);
+    let mut position = 0;
+    while position < 400 * bytes.len() {
+        disk.evict(position as u64 + 1..u64::MAX);
+        let range = read(&log, (position / bytes.len() * 450) as i64);
+        assert_eq!((range.position, disk.count_of("read_uncached")), (position as u64, 0));
+        position += range.len;
+    }
+}
+
+#[test]
 fn only_old_records_are_looked_for_in_the_page_cache() {
     let (disk, dir) = (CountingDisk::default(), tempfile::tempdir().unwrap());
     let logs = open(&disk, dir.path(), 100);
@@ -60,7 +77,12 @@ fn only_old_records_are_looked_for_in_the_page_cache() {
     });
     let calls = disk.take_calls();
     assert!(is_cached && cost.allocations == 0, "{} allocations", cost.allocations);
-    assert_eq!(calls, [&["read"][..], &["read_cached"; 9]].concat(), "a consumer continues with 1 MiB");
+    assert_eq!(calls, ["read_cached"; 9], "a consumer continues with 1 MiB");
+
+    let third = (first.len / bytes.len() * 900) as i64;
+    disk.clear_calls();
+    let cost = measure(|| read(&log, third));
+    assert_eq!((disk.take_calls(), cost.allocations), (vec!["read"; 2], 1), "old records need the index");
 
     for missing in [200_000..400_000, first.len as u64 - 1..u64::MAX] {
         disk.evict(missing);

@@ -125,7 +125,8 @@ impl Drop for CountingFile {
 
 impl DiskFile for CountingFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.disk.count("read");
+        let is_evicted = self.disk.evicted.lock().unwrap().contains(&offset);
+        self.disk.count(if is_evicted { "read_uncached" } else { "read" });
         self.file.read_at(buf, offset)
     }
 
