@@ -107,6 +107,13 @@ pub trait DiskFile: Send + Sync + Debug {
     fn read_cached(&self, _buf: &mut [u8], _offset: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// Asks the system to drop the file's clean pages, so that later reads show what the disk has.
+    fn evict(&self) {
+        #[cfg(target_os = "linux")]
+        if let Some(file) = self.raw_fd() {
+            let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
+        }
+    }
     /// Whether the page cache keeps a large, aligned write in one piece, which makes all later work on it cheaper.
     fn has_large_folios(&self) -> bool {
         false

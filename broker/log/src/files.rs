@@ -100,6 +100,7 @@ impl FilePool {
             recently_used: AtomicBool::new(false),
             failed_sync: Mutex::new(None),
             has_failed_read: AtomicBool::new(false),
+            has_lost_pages: AtomicBool::new(false),
         })
     }
 
@@ -157,6 +158,8 @@ pub(crate) struct LogFile {
     failed_sync: Mutex<Option<io::ErrorKind>>,
     /// A read for a response has failed with `EIO`, and no request has reported it yet.
     pub(crate) has_failed_read: AtomicBool,
+    /// Unwritten records were dropped from the page cache, so a response could contain zeros.
+    pub(crate) has_lost_pages: AtomicBool,
 }
 
 /// Path and handle share a lock, so that a concurrent rename cannot make an open fail.
@@ -296,8 +299,15 @@ impl LogFile {
         let synced = failed.map_or_else(|| file.sync_data(), |kind| Err(kind.into()));
         *failed = synced.as_ref().err().map(io::Error::kind);
         if failed.is_some() && self.kind == FileKind::Log && self.state.lock().stage == Stage::Live {
-            // If this fails too, the file system usually has to be mounted again, which empties its cache.
-            let _ = self.disk().open(&self.path().with_file_name(SYNC_FAILED), OpenMode::Create);
+            let marker = self.path().with_file_name(SYNC_FAILED);
+            if self.disk().stat(&marker).is_err()
+                && let Err(error) = self.disk().open(&marker, OpenMode::Create)
+            {
+                // Recovery then finds the unwritten records missing, as after a power failure.
+                tracing::error!(path = %marker.display(), "dropping unwritten records, because this file cannot be created: {error}");
+                self.has_lost_pages.store(true, Ordering::Relaxed);
+                file.evict();
+            }
         }
         synced.map_err(self.storage_error(SYNC))
     }

@@ -662,6 +662,17 @@ impl DiskFile for SimFile {
         None
     }
 
+    fn evict(&self) {
+        if let Ok(mut state) = self.state()
+            && let Ok(inode) = state.file(self.number)
+        {
+            let len = inode.contents.len();
+            inode.contents = inode.durable.clone();
+            inode.pending.iter().for_each(|change| change.apply(&mut inode.contents));
+            inode.contents.resize(len, 0);
+        }
+    }
+
     fn has_large_folios(&self) -> bool {
         true
     }

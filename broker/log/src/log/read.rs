@@ -232,10 +232,13 @@ impl Log {
                 end = position + first.size_bytes() as u64;
             }
         }
-        if segment.log_file().has_failed_read.swap(false, Ordering::Relaxed) {
-            return Err(segment.log_file().storage_error("read")(Errno::IO.into()));
+        let log_file = segment.log_file();
+        if log_file.has_failed_read.swap(false, Ordering::Relaxed)
+            || log_file.has_lost_pages.load(Ordering::Relaxed)
+        {
+            return Err(log_file.storage_error("read")(Errno::IO.into()));
         }
-        let file = segment.log_file().reader()?;
+        let file = log_file.reader()?;
         self.cache_end_position(readable, end, &*file)?;
         let len = (end - position) as usize;
         Ok(Some(FileRange { file, segment: Arc::clone(segment), position, len }))

@@ -252,7 +252,13 @@ impl Repair {
         let file = self.segment.log_file();
         let written = file.writer()?.write_all_at(&mut [IoSlice::new(&self.pending)], self.bytes.start);
         written.map_err(file.storage_error("write"))?;
-        self.segment.sync_log()?;
+        self.segment.sync_log().inspect_err(|error| {
+            if error.is_failed_sync() {
+                // The next start copies segments that are listed as damaged. Without the list, a later scan finds the damage.
+                let _ = self.log.list_segments(|_| true);
+                self.log.writer.lock().stop(error);
+            }
+        })?;
         let mut view = self.log.view.write();
         self.segment.remove_damage(self.offsets.clone());
         view.invalidate();

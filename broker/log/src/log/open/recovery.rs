@@ -60,15 +60,15 @@ impl Loader<'_> {
         Ok(restored)
     }
 
-    /// Replaces the segments from position `first` on with durable copies. Writing in place would not be enough, because ext4 may
-    /// still treat these blocks as unwritten.
+    /// Replaces the segments from position `first` on, and those that a repair may have changed, with durable copies. Writing in
+    /// place would not be enough, because ext4 may still treat these blocks as unwritten.
     fn rewrite_after_failed_sync(&self, first: usize) -> Result<(), LogError> {
-        let marker = self.dir.join(SYNC_FAILED);
-        if self.pool.disk().stat(&marker).is_err() {
+        if !self.names.iter().any(|name| name == SYNC_FAILED) {
             return Ok(());
         }
         tracing::warn!(partition = %self.params.partition, "writing records again, because their sync has failed");
-        for segment in &self.segments[first..] {
+        let is_damaged = |it: &&Arc<Segment>| self.list.sizes.get(&it.base_offset()) == Some(&None);
+        for segment in self.segments[..first].iter().filter(is_damaged).chain(&self.segments[first..]) {
             let base_offset = segment.base_offset();
             let copy = Segment::create(self.pool, self.dir, base_offset, Stage::Cleaned, self.params.now_ms)?;
             let copied = read_chunks(segment, 0..segment.size_bytes(), |chunk| {
@@ -81,7 +81,7 @@ impl Loader<'_> {
             segment.close_files();
             segment.log_file().sync_dir()?;
         }
-        remove_if_exists(self.pool.disk(), &marker)
+        remove_if_exists(self.pool.disk(), &self.dir.join(SYNC_FAILED))
     }
 
     /// Whether another replica should have the records before `offset`, because they are committed or were flushed long ago.

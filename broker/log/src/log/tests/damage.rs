@@ -5,7 +5,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use millrace_protocol::records::Batches;
+use rustix::io::Errno;
 
+use crate::disk::sim::Call;
 use crate::disk::{Disk, OpenMode, read_file, write_file};
 use crate::tests::*;
 use crate::{AppendOptions, Log, LogError, OffsetMap, OpenLog, ReadRequest};
@@ -109,6 +111,24 @@ fn records_that_replace_flushed_ones_are_recovered_despite_an_old_checkpoint() {
         assert_eq!((log.epoch_at(10), log.damaged_offsets()), (LEADER_EPOCH, vec![]), "{is_lost_at_start}");
         assert_eq!(log.end_offset(), 10 + 2 * BATCHES);
     }
+}
+
+#[test]
+fn repaired_records_of_a_failed_sync_are_written_again() {
+    let ((intact, source), (mut fixture, log)) = (replica(), replica());
+    flip(&fixture, 1, 70, 0);
+    log.close().unwrap();
+    let log = restart(&mut fixture, true);
+    scan(&log);
+    fixture.disk.fail(Call::Sync, ".log", Errno::IO.raw_os_error(), 0, 1);
+    assert!(repair(&log, &source).is_err());
+    fixture.disk.mark_clean(&segments(&fixture)[1]).unwrap();
+
+    let log = restart(&mut fixture, log.close().is_ok());
+    assert_eq!(log.damaged_offsets(), []);
+    fixture.disk.crash(0);
+    fixture.restart();
+    assert!(contents(&fixture) == contents(&intact));
 }
 
 #[test]

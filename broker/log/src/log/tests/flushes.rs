@@ -133,6 +133,35 @@ fn records_of_a_failed_sync_are_written_again_after_a_restart() {
 }
 
 #[test]
+fn records_of_a_failed_sync_do_not_count_as_flushed_without_the_marker() {
+    for errno in [NO_SPACE, TOO_MANY_FILES] {
+        let mut fixture = Fixture::new();
+        let log = fixture.open();
+        log.put(&["flushed"]);
+        fixture.params.recovery_point = log.flush(i64::MAX).unwrap();
+        log.put(&["only cached"]);
+        fixture.disk.mark_clean(&log.dir().join("00000000000000000000.log")).unwrap();
+        fixture.disk.fail(Call::Sync, "0.log", IO_ERROR, 0, 1);
+        fixture.disk.fail(Call::Open, "sync-failed", errno, 0, 1);
+        assert!(log.flush(i64::MAX).is_err());
+        let all =
+            crate::ReadRequest { offset: 0, max_bytes: 1 << 20, upper_bound: i64::MAX, min_one_batch: true };
+        assert!(log.read(&all).is_err() && log.read(&all).is_err(), "a consumer gets no zeros");
+
+        fixture.disk.kill();
+        fixture.restart();
+        let log = fixture.open();
+        log.put(&["later"]);
+        fixture.params.recovery_point = log.flush(i64::MAX).unwrap();
+        assert_eq!(log.values(), ["flushed", "later"]);
+
+        fixture.disk.crash(0);
+        fixture.restart();
+        assert_eq!(fixture.open().values(), ["flushed", "later"]);
+    }
+}
+
+#[test]
 fn records_of_a_failed_sync_survive_an_interrupted_copy() {
     let values: Vec<_> = (0..8).map(|number| number.to_string().repeat(400_000)).collect();
     for changes in 0.. {
