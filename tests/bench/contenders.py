@@ -24,6 +24,8 @@ PAIRS_MIN, PAIRS = 3, 5
 FIRST_WARM_UP = {1: ("baseline", 5_000_000, 70), 3: ("three", 5_000_000, 360)}
 # Kafka is warmed again for each case, at most this long.
 WARM_UP_MAX_S = 75
+# In about 50,000 small fetches.
+FETCH_WARM_UP_RECORDS = 4_500_000
 WINDOW_MAX_S = 6
 # A JVM is not steady while its compilers take more of its CPU time.
 COMPILER_SHARE_MAX = 0.15
@@ -112,6 +114,12 @@ class Contenders(contextlib.ExitStack):
         progress(f"{name} is not steady after {len(windows)} windows")
         return windows, False
 
+    def warm_fetches(self, case: Case) -> None:
+        """A JVM compiles a method after thousands of calls, and a window has only 150 fetches of the default size."""
+        job = dataclasses.replace(case.job, settings={"max.partition.fetch.bytes": "16384"})
+        cpus = [compare.BROKER_CPU, compare.LOAD_CPU]
+        self.warm(KAFKA, dataclasses.replace(case, job=job), FETCH_WARM_UP_RECORDS * self.arguments.scale, WARM_UP_MAX_S * self.arguments.warm_up, cpus)
+
     def compare(self, name: str, deadline: float) -> dict:
         """Warms all contenders for a case, and measures them in turn."""
         case = CASES[name]
@@ -124,6 +132,8 @@ class Contenders(contextlib.ExitStack):
                 # Kafka reports leaders before it has created their logs.
                 processes.settle(cluster.pids, 0, 30)
             if cluster.is_kafka:
+                if case.job.topic == "stored" and not case.is_uncached:
+                    self.warm_fetches(case)
                 result["warm_up"], result["is_steady"] = self.warm(contender, case, 0, WARM_UP_MAX_S * self.arguments.warm_up)
             else:
                 # Without Kafka, these windows also warm the client.
