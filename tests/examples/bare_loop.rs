@@ -305,14 +305,10 @@ fn wait_until(due: Instant) {
     }
 }
 
-fn receive_records(socket: &mut TcpStream, buffer: &mut [u8]) -> io::Result<()> {
-    let [mut left, ..] = read_header(socket)?;
-    while left > 0 {
-        let bytes = left.min(buffer.len());
-        socket.read_exact(&mut buffer[..bytes])?;
-        left -= bytes;
-    }
-    Ok(())
+/// Like Kafka's client, fills a new buffer first. A client that reads at once competes with `sendfile` for the socket's lock.
+fn receive_records(socket: &mut TcpStream) -> io::Result<()> {
+    let [bytes, ..] = read_header(socket)?;
+    socket.read_exact(&mut vec![1; bytes])
 }
 
 /// Sends the requests of one window, evenly spread over its duration, and prints the seconds that they took.
@@ -344,7 +340,6 @@ fn send_window(numbers: &HashMap<&str, usize>) -> io::Result<()> {
     // SAFETY: see `Window::serve`.
     let checksum = unsafe { checksum(&batch) };
     let mut request = [vec![0; HEADER_BYTES], batch.repeat(batches / requests.max(1) + 1)].concat();
-    let mut buffer = vec![0; BUFFER_BYTES];
     let mut in_flight = vec![0; producers.len()];
     let (mut sent, mut fetched, steps) = (0, 0, requests.max(fetches));
     println!("connected");
@@ -368,12 +363,12 @@ fn send_window(numbers: &HashMap<&str, usize>) -> io::Result<()> {
             let (at, bytes) = (fetched % consumers.len(), get("fetch_bytes") / get("partitions"));
             let kind = if has_tail { FETCH_TAIL } else { FETCH_STORED };
             consumers[at].write_all(&encode([kind, 0, bytes, fetched / consumers.len() * bytes]))?;
-            receive_records(&mut consumers[at], &mut buffer)?;
+            receive_records(&mut consumers[at])?;
             fetched += 1;
         }
     }
     for (socket, count) in producers.iter_mut().zip(in_flight) {
-        socket.read_exact(&mut buffer[..count * ANSWER_BYTES])?;
+        socket.read_exact(&mut vec![0; count * ANSWER_BYTES])?;
     }
     println!("{}", start.elapsed().as_secs_f64());
     io::stdin().read_line(&mut String::new()).map(drop)
