@@ -5,7 +5,13 @@ mod repair;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use millrace_tests::{Cluster, until};
+use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::controller_registration::ControllerRegistrationRequest;
+use millrace_protocol::messages::describe_quorum::{
+    DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumTopic,
+};
+use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
+use millrace_tests::{Cluster, Connection, until};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
@@ -93,6 +99,31 @@ fn a_broker_that_is_no_controller_finds_the_new_one() {
     cluster.create_topic(4, "t", 1, 3);
     assert!(cluster.partition(4, "t").is_some());
     assert_ne!(cluster.controller(4), Some(killed));
+}
+
+/// With `node.principal`, only the sender may repeat a request at the next controller.
+#[test]
+fn a_controller_that_resigns_returns_waiting_requests_to_their_senders() {
+    let cluster = Cluster::start(4, &[]);
+    let leader = until("a controller is active", || cluster.controller(4));
+    let partitions = vec![DescribeQuorumPartition::default()];
+    let topics = vec![DescribeQuorumTopic { topic_name: "__cluster_metadata".to_owned(), partitions }];
+    let nodes = cluster.broker(leader).connect().request(&DescribeQuorumRequest { topics }, 2).nodes;
+    let listener = &nodes.iter().find(|node| node.node_id == leader).unwrap().listeners[0];
+    let mut node = Connection::open(format!("{}:{}", listener.host, listener.port).parse().unwrap());
+    let mut producer = cluster.broker(4).connect();
+    let followers = [other(leader), other(other(leader))].map(|id| &cluster.broker(id).process);
+
+    followers.iter().for_each(|process| process.signal(Signal::STOP));
+    // A signal takes effect a little later.
+    std::thread::sleep(Duration::from_millis(200));
+    node.send(&ControllerRegistrationRequest { controller_id: 9, ..Default::default() }, 0);
+    producer.send(&InitProducerIdRequest { transactional_id: None, ..Default::default() }, 1);
+    until("the controller resigns", || cluster.controller(leader).is_none().then_some(()));
+    followers.iter().for_each(|process| process.signal(Signal::CONT));
+
+    assert_eq!(node.receive::<ControllerRegistrationRequest>(0).error_code, ErrorCode::NOT_CONTROLLER);
+    assert_eq!(producer.receive::<InitProducerIdRequest>(1).error_code, ErrorCode::NONE);
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl ActiveController {
     /// # Errors
     /// [`ControllerError::NotController`] if this node is not the active controller any more. The records may still be
     /// committed.
-    pub(super) async fn handle<R: ControllerApi>(&self, request: &R) -> Result<R::Response, ControllerError> {
+    pub(crate) async fn handle<R: ControllerApi>(&self, request: &R) -> Result<R::Response, ControllerError> {
         Ok(self.decide_request(request, None).await?.0)
     }
 

@@ -11,7 +11,8 @@ use millrace_network::Identity;
 use millrace_protocol::messages::broker_heartbeat_v2::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, ElectLeadersResponse};
 use millrace_protocol::messages::resign_replicas::{ResignReplicasRequest, ResignReplicasResponse};
-use millrace_protocol::{ErrorCode, Request};
+use millrace_protocol::wire::Writer;
+use millrace_protocol::{ErrorCode, Message, Request};
 use millrace_quorum::ControllerError;
 use millrace_runtime::rate_limit::RateLimited;
 use tokio::time::{Instant, timeout_at};
@@ -164,6 +165,9 @@ impl ControllerChannel {
                 None => continue,
             };
             match result {
+                Ok(response) if matches!(origin, Origin::Broker) && has_not_controller(&response) => {
+                    last = ControllerError::NotController;
+                }
                 // The controller is older than this broker.
                 Err(error) if error.is_unsupported() && matches!(origin, Origin::Client(..)) => {
                     return Err(ControllerError::Rejected(ErrorCode::UNSUPPORTED_VERSION));
@@ -232,4 +236,12 @@ impl ControllerChannel {
             () = is_replaced => Err(ControllerError::NotController),
         }
     }
+}
+
+/// Whether the node has resigned, or is elected but not active yet.
+fn has_not_controller<M: Message>(response: &M) -> bool {
+    let mut writer = Writer::default();
+    // The writer collects the error codes of any message.
+    let _ = response.encode(&mut writer, M::VERSIONS.last);
+    writer.take_errors().contains(&ErrorCode::NOT_CONTROLLER)
 }

@@ -71,11 +71,11 @@ async fn request_or<R: ControllerApi>(
     request: &R,
     response: impl FnOnce(ErrorCode) -> R::Response,
 ) -> R::Response {
-    // Requests are not forwarded, so that they cannot loop between nodes.
+    // Requests are never forwarded. They could loop, and with `node.principal` only their sender may make them.
     if !quorum.is_active() {
         return response(ErrorCode::NOT_CONTROLLER);
     }
-    controller.request(request).await.unwrap_or_else(|error| {
+    controller.local.handle(request).await.unwrap_or_else(|error| {
         warn!(api = R::API_KEY.name(), "request from another broker failed: {error}");
         response(error.code())
     })
