@@ -7,9 +7,9 @@ from collections import Counter
 import pytest
 
 from harness.paths import REPOSITORY, python_of
-from harness.waiting import until
 from support import cluster as clusters
 from support.audit import Audit
+from support.operator import wait_for_deleted_namespaces
 from support.shell import Namespace, Shell, save_diagnostics
 
 IMAGES = ["millrace.tar", "clients.tar"]
@@ -127,8 +127,7 @@ def operator(shell):
     operator.mark = mark
     operator.kubectl("rollout status deployment/millrace-operator --timeout=60s")
     yield operator
-    terminating = lambda: shell.run("kubectl get namespaces --field-selector status.phase=Terminating -o name").split()
-    until(lambda: f"all namespaces are deleted: {terminating()}", lambda: not terminating(), 90, 0.5)
+    wait_for_deleted_namespaces(shell)
     denied = Audit(log).denied(mark, "system:serviceaccount:millrace:") if log else []
     shell.run("helm uninstall millrace --namespace millrace --wait --timeout 60s")
     shell.run("kubectl delete namespace millrace --timeout=60s", deadline_s=90)

@@ -13,7 +13,7 @@ import pytest
 
 from harness.waiting import until
 from support.kafka import group, kafka_namespace, topic
-from support.operator import crash, leader, metrics, process_of
+from support.operator import crash, leader, metrics, process_of, wait_for_deleted_namespaces
 
 TOPICS = 1000
 GROUPS = 1000
@@ -35,6 +35,7 @@ USER = "system:serviceaccount:millrace:"
 @pytest.fixture(scope="module")
 def kafka(operator, shell):
     with kafka_namespace(shell, "many") as kafka:
+        wait_for_deleted_namespaces(shell)
         yield kafka
 
 

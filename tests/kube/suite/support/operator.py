@@ -91,3 +91,9 @@ def api_server_unavailable(shell, pod):
             yield
         finally:
             shell.run(f"{inside} iptables --wait -D {rule}")
+
+
+def wait_for_deleted_namespaces(shell):
+    """Tests delete theirs in the background, and the operator writes to them until they are gone."""
+    terminating = lambda: shell.run("kubectl get namespaces --field-selector status.phase=Terminating -o name").split()
+    until(lambda: f"all namespaces are deleted: {terminating()}", lambda: not terminating(), 90, 0.5)
