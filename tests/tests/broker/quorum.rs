@@ -12,7 +12,7 @@ use millrace_protocol::messages::describe_quorum::{
 };
 use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
 use millrace_tests::{Cluster, Connection, until};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 use tokio::runtime::Runtime;
 
 use super::administration::run;
@@ -115,8 +115,12 @@ fn a_controller_that_resigns_returns_waiting_requests_to_their_senders() {
     let followers = [other(leader), other(other(leader))].map(|id| &cluster.broker(id).process);
 
     followers.iter().for_each(|process| process.signal(Signal::STOP));
-    // A signal takes effect a little later.
-    std::thread::sleep(Duration::from_millis(200));
+    for process in followers {
+        let pid = Pid::from_raw(process.id().try_into().unwrap());
+        until("the follower is paused", || {
+            waitpid(pid, WaitOptions::UNTRACED | WaitOptions::NOHANG).unwrap()
+        });
+    }
     node.send(&ControllerRegistrationRequest { controller_id: 9, ..Default::default() }, 0);
     producer.send(&InitProducerIdRequest { transactional_id: None, ..Default::default() }, 1);
     until("the controller resigns", || cluster.controller(leader).is_none().then_some(()));
