@@ -241,7 +241,7 @@ impl ControllerChannel {
 /// Whether the node has resigned, or is elected but not active yet.
 fn has_not_controller<M: Message>(response: &M) -> bool {
     let mut writer = Writer::default();
-    // The writer collects the error codes of any message.
+    // Only the error codes that the writer collects are needed, also if a later field does not fit this version.
     let _ = response.encode(&mut writer, M::VERSIONS.last);
     writer.take_errors().contains(&ErrorCode::NOT_CONTROLLER)
 }
