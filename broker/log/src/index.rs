@@ -4,11 +4,14 @@
 //! New entries are collected in memory and written in blocks, so that few appends write to an index; recovery
 //! rebuilds entries lost in a crash. Lookups read the file by binary search and cache one block. Unlike in Kafka, index
 //! files are not memory-mapped.
+//!
+//! The format has no checksum. An index therefore keeps the checksum of the entries that its file should have.
 
 use std::io::IoSlice;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut};
+use millrace_protocol::records::crc32c;
 use parking_lot::Mutex;
 
 use crate::LogError;
@@ -67,6 +70,18 @@ impl Entry for TimeEntry {
     }
 }
 
+/// What is known about the entries in a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Trust {
+    /// Only the log can show whether they are right.
+    Unknown,
+    /// They are being written again from the log.
+    Rebuilding,
+    /// They are right if they match the checksum.
+    Expected,
+    Verified,
+}
+
 /// An index file.
 #[derive(Debug)]
 pub(crate) struct IndexFile<E> {
@@ -87,11 +102,15 @@ struct State<E> {
     stale_bytes: u64,
     /// Incremented by truncations, which invalidate blocks that are being read.
     generation: u32,
+    /// The [`checksum`] of the entries that the file should have.
+    checksum: u32,
+    trust: Trust,
 }
 
 impl<E> State<E> {
     fn new(on_disk: Option<u32>, stale_bytes: u64, generation: u32) -> Self {
-        Self { on_disk, pending: Vec::new(), block: None, last: None, stale_bytes, generation }
+        let (pending, checksum, trust) = (Vec::new(), 0, Trust::Unknown);
+        Self { on_disk, pending, block: None, last: None, stale_bytes, generation, checksum, trust }
     }
 }
 
@@ -104,12 +123,83 @@ impl<E: Entry> IndexFile<E> {
         &self.file
     }
 
+    /// Sets the checksum that the file had when it was last known to be right.
+    pub(crate) fn expect_checksum(&self, checksum: u32) {
+        let mut state = self.state.lock();
+        (state.checksum, state.trust) = (checksum, Trust::Expected);
+    }
+
+    /// Trusts an index that has no file yet.
+    pub(crate) fn trust_empty(&self) {
+        self.state.lock().trust = Trust::Verified;
+    }
+
+    /// Forgets the checksum, so that the entries must be compared with the log.
+    pub(crate) fn distrust(&self) {
+        self.state.lock().trust = Trust::Unknown;
+    }
+
+    /// Makes the next [`IndexFile::matches_checksum`] read the file again.
+    pub(crate) fn expire_verification(&self) {
+        let mut state = self.state.lock();
+        if state.trust == Trust::Verified {
+            state.trust = Trust::Expected;
+        }
+    }
+
+    /// Whether the entries are known to be right.
+    pub(crate) fn is_verified(&self) -> bool {
+        self.state.lock().trust == Trust::Verified
+    }
+
+    /// The checksum of the right entries, if it is known.
+    pub(crate) fn checksum(&self) -> Option<u32> {
+        let state = self.state.lock();
+        matches!(state.trust, Trust::Expected | Trust::Verified)
+            .then(|| state.checksum.wrapping_add(checksum(state.on_disk.unwrap_or(0), &state.pending)))
+    }
+
+    /// Whether the entries are right according to the checksum. Reads the whole file unless it is verified already.
+    pub(crate) fn matches_checksum(&self) -> Result<bool, LogError> {
+        let mut state = self.state.lock();
+        if state.trust == Trust::Expected {
+            let is_right = self.checksum_from(0)? == state.checksum;
+            state.trust = if is_right { Trust::Verified } else { Trust::Unknown };
+        }
+        Ok(state.trust == Trust::Verified)
+    }
+
+    /// Whether the index has exactly `entries`, which were read from the log. If so, it is verified.
+    pub(crate) fn matches_entries(&self, entries: &[E]) -> Result<bool, LogError> {
+        let mut state = self.state.lock();
+        let on_disk = self.load(&mut state)?;
+        let in_file = self.checksum_from(0)?;
+        let is_right = on_disk as usize + state.pending.len() == entries.len()
+            && in_file.wrapping_add(checksum(on_disk, &state.pending)) == checksum(0, entries);
+        if is_right {
+            (state.checksum, state.trust, state.last) = (in_file, Trust::Verified, entries.last().copied());
+        }
+        Ok(is_right)
+    }
+
+    /// The checksum of the entries that the file really has, from this number on.
+    fn checksum_from(&self, first: u32) -> Result<u32, LogError> {
+        let count = self.count_in_file()?;
+        (first..count).step_by(BLOCK_ENTRIES as usize).try_fold(0, |sum: u32, from| {
+            Ok(sum.wrapping_add(checksum(from, &self.read_entries(from, BLOCK_ENTRIES.min(count - from))?)))
+        })
+    }
+
+    fn count_in_file(&self) -> Result<u32, LogError> {
+        Ok((self.file.len()? / E::BYTES as u64).min(u64::from(u32::MAX)) as u32)
+    }
+
     /// Reads the number of entries and the last entry from the file, unless they are known.
     fn load(&self, state: &mut State<E>) -> Result<u32, LogError> {
         if let Some(on_disk) = state.on_disk {
             return Ok(on_disk);
         }
-        let entries = (self.file.len()? / E::BYTES as u64).min(u64::from(u32::MAX)) as u32;
+        let entries = self.count_in_file()?;
         if entries > 0 {
             state.last = self.read_entries(entries - 1, 1)?.first().copied();
         }
@@ -148,12 +238,16 @@ impl<E: Entry> IndexFile<E> {
         let mut state = self.state.lock();
         if self.is_unchanged(&state)? {
             state.on_disk = Some(state.pending.len() as u32);
+            state.checksum = checksum(0, &state.pending);
             state.pending = Vec::new();
             state.stale_bytes = 0;
         }
         self.write_pending(&mut state)?;
         if self.load(&mut state)? == 0 {
             self.file.writer()?;
+        }
+        if state.trust == Trust::Rebuilding {
+            state.trust = Trust::Verified;
         }
         Ok(())
     }
@@ -182,6 +276,7 @@ impl<E: Entry> IndexFile<E> {
         let written = self.file.writer()?.write_all_at(&mut [IoSlice::new(&bytes)], position);
         written.map_err(self.file.storage_error("write"))?;
         state.on_disk = Some(on_disk + state.pending.len() as u32);
+        state.checksum = state.checksum.wrapping_add(checksum(on_disk, &state.pending));
         state.pending = Vec::new();
         // It may be the last block, which has grown.
         state.block = None;
@@ -221,7 +316,8 @@ impl<E: Entry> IndexFile<E> {
         Ok(found)
     }
 
-    /// Skips the first entries, which match `skip`, and passes the others to `visit` until it returns true.
+    /// Skips the first entries, which match `skip`, and passes the others to `visit` until it returns true. A file of one
+    /// block is compared with its checksum each time; [`LogError::BadFile`] if it has changed.
     pub(crate) fn visit_after(
         &self,
         skip: impl Fn(&E) -> bool,
@@ -237,7 +333,16 @@ impl<E: Entry> IndexFile<E> {
             |entries: &[E]| entries.iter().filter(|entry| !skip(entry)).any(|entry| visit(*entry));
         let first = self.find_block(on_disk, &skip)?.map_or(0, |(number, _)| number);
         for from in (first * BLOCK_ENTRIES..on_disk).step_by(BLOCK_ENTRIES as usize) {
-            if visit_all(&self.read_entries(from, BLOCK_ENTRIES.min(on_disk - from))?) {
+            let entries = self.read_entries(from, BLOCK_ENTRIES.min(on_disk - from))?;
+            if on_disk <= BLOCK_ENTRIES
+                && state.trust != Trust::Unknown
+                && checksum(0, &entries) != state.checksum
+            {
+                state.trust = Trust::Unknown;
+                let reason = "the checksum does not match".to_owned();
+                return Err(LogError::BadFile { path: self.file.path(), reason });
+            }
+            if visit_all(&entries) {
                 return Ok(());
             }
         }
@@ -245,13 +350,14 @@ impl<E: Entry> IndexFile<E> {
         Ok(())
     }
 
-    /// Replaces all entries, atomically and durably.
+    /// Replaces all entries, atomically and durably. The index is verified then.
     pub(crate) fn replace(&self, entries: &[E]) -> Result<(), LogError> {
         let mut state = self.state.lock();
         let written = write_file(self.file.disk(), &self.file.path(), &encode(entries), true);
         self.file.close();
         written.map_err(self.file.storage_error("write"))?;
         *state = State::new(None, 0, state.generation.wrapping_add(1));
+        (state.checksum, state.trust) = (checksum(0, entries), Trust::Verified);
         Ok(())
     }
 
@@ -290,6 +396,8 @@ impl<E: Entry> IndexFile<E> {
         let kept_pending = if kept_on_disk < on_disk { 0 } else { state.pending.partition_point(&matches) };
         state.pending.truncate(kept_pending);
         if kept_on_disk < on_disk {
+            // If these entries are damaged, the result does not match the others, which are then compared with the log.
+            state.checksum = state.checksum.wrapping_sub(self.checksum_from(kept_on_disk)?);
             self.file.set_len(u64::from(kept_on_disk) * E::BYTES as u64)?;
             state.on_disk = Some(kept_on_disk);
         }
@@ -309,6 +417,7 @@ impl<E: Entry> IndexFile<E> {
         let stale_bytes = self.file.len()?;
         let mut state = self.state.lock();
         *state = State::new(Some(0), stale_bytes, state.generation.wrapping_add(1));
+        state.trust = Trust::Rebuilding;
         Ok(())
     }
 
@@ -322,6 +431,18 @@ fn encode<E: Entry>(entries: &[E]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(entries.len() * E::BYTES);
     entries.iter().for_each(|entry| entry.encode(&mut bytes));
     bytes
+}
+
+/// The sum of the CRC-32C of each entry with its number, which starts at `first`. A sum can follow appends and truncations
+/// without reading the other entries.
+fn checksum<E: Entry>(first: u32, entries: &[E]) -> u32 {
+    let mut bytes = Vec::new();
+    entries.iter().zip(first..).fold(0, |sum, (entry, number)| {
+        bytes.clear();
+        bytes.put_u32(number);
+        entry.encode(&mut bytes);
+        sum.wrapping_add(crc32c(&bytes))
+    })
 }
 
 fn last_of<E: Copy>(entries: &[E], matches: impl Fn(&E) -> bool) -> Option<E> {

@@ -5,10 +5,12 @@
 //! two, so they do not wait for appends.
 
 mod append;
+mod checksums;
 mod compact;
 mod damage;
 mod flush;
 mod future;
+mod indexes;
 mod locks;
 mod maintenance;
 mod open;

@@ -1,16 +1,18 @@
 //! One segment of a log: a log file with its indexes (Kafka's `LogSegment`).
 
+mod checksums;
 mod tail;
 
 use std::io::{ErrorKind, IoSlice};
 use std::ops::Range;
 use std::path::Path;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use millrace_protocol::records::{BatchHeader, RecordsError};
 use parking_lot::Mutex;
 
+pub(crate) use self::checksums::{SegmentChecksums, SnapshotChecksum};
 use self::tail::Tail;
 use crate::LogError;
 use crate::files::{FilePool, LogFile, remove_if_exists};
@@ -19,7 +21,7 @@ use crate::names::{FileKind, Stage, segment_file};
 use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::transactions::AbortedTransaction;
 use crate::validate::ValidatedBatch;
-use crate::verify::{Cursor, Damage};
+use crate::verify::{Cursor, Damage, Verified, Verifier};
 
 /// Further damage of a segment is merged with the last one.
 const DAMAGE_MAX: usize = 64;
@@ -35,6 +37,10 @@ pub(crate) struct TimestampOffset {
 struct Times {
     /// Largest timestamp; `None` until it is read from the time index.
     max: Option<TimestampOffset>,
+    /// `max` was compared with the batches.
+    is_max_verified: bool,
+    /// `max` is that of an indexed batch, so it is not too high.
+    is_max_from_batch: bool,
     /// Largest timestamp of the first batch; `None` until it is read from the log.
     first_ms: Option<i64>,
     bytes_since_index_entry: u64,
@@ -49,6 +55,10 @@ pub(crate) struct Segment {
     time_index: IndexFile<TimeEntry>,
     /// Set if the segment has, or had, aborted transactions.
     txn_index: OnceLock<Box<IndexFile<AbortedTransaction>>>,
+    /// Whether it is known that a segment without `txn_index` has no aborted transactions. The file may be lost.
+    needs_no_txn_index: AtomicBool,
+    /// The producer snapshot at the end of the segment.
+    end_snapshot: Mutex<Option<SnapshotChecksum>>,
     size_bytes: AtomicU64,
     tail: Tail,
     created_ms: i64,
@@ -74,6 +84,8 @@ impl Segment {
             index: IndexFile::existing(file(FileKind::Index)),
             time_index: IndexFile::existing(file(FileKind::TimeIndex)),
             txn_index: OnceLock::new(),
+            needs_no_txn_index: AtomicBool::new(false),
+            end_snapshot: Mutex::default(),
             size_bytes: AtomicU64::new(size_bytes),
             tail: Tail::new(size_bytes),
             created_ms: now_ms,
@@ -99,6 +111,9 @@ impl Segment {
             segment.tail.reset(0);
         }
         segment.times.lock().max = Some(segment.no_timestamp());
+        segment.index.trust_empty();
+        segment.time_index.trust_empty();
+        segment.needs_no_txn_index.store(true, Ordering::Release);
         Ok(segment)
     }
 
@@ -117,15 +132,32 @@ impl Segment {
 
     /// The index of aborted transactions, for a segment whose file exists or is about to be written.
     pub(crate) fn ensure_txn_index(&self) -> &IndexFile<AbortedTransaction> {
-        self.txn_index.get_or_init(|| Box::new(IndexFile::existing(self.log.sibling(FileKind::TxnIndex))))
+        self.txn_index.get_or_init(|| {
+            let index = IndexFile::existing(self.log.sibling(FileKind::TxnIndex));
+            if self.needs_no_txn_index.load(Ordering::Acquire) {
+                index.trust_empty();
+            }
+            Box::new(index)
+        })
     }
 
-    /// Replaces the aborted transactions, durably.
-    pub(crate) fn replace_txn_index(&self, aborted: &[AbortedTransaction]) -> Result<(), LogError> {
+    /// Replaces the aborted transactions, durably, with those that were read from the batches.
+    pub(crate) fn rebuild_txn_index(&self, aborted: &[AbortedTransaction]) -> Result<(), LogError> {
         if aborted.is_empty() && self.txn_index().is_none() {
-            return Ok(());
+            self.needs_no_txn_index.store(true, Ordering::Release);
+        } else {
+            self.ensure_txn_index().replace(aborted)?;
         }
-        self.ensure_txn_index().replace(aborted)
+        if !self.damage.lock().is_empty() {
+            // Markers may be among the damaged batches.
+            self.distrust_txn_index();
+        }
+        Ok(())
+    }
+
+    /// As [`Segment::rebuild_txn_index`], with the entries of another index. They are compared with the log before their use.
+    pub(crate) fn replace_txn_index(&self, aborted: &[AbortedTransaction]) -> Result<(), LogError> {
+        self.rebuild_txn_index(aborted).inspect(|()| self.distrust_txn_index())
     }
 
     /// Size of the log file up to the end of the last visible batch.
@@ -180,6 +212,10 @@ impl Segment {
         if new.offsets.is_empty() || all.iter().any(overlaps) {
             return false;
         }
+        if new.bytes.is_empty() {
+            // The index may be lost together with the records.
+            self.distrust_txn_index();
+        }
         let at = all.partition_point(|it| it.offsets.start < new.offsets.start);
         all.insert(at, new);
         if all.len() > DAMAGE_MAX
@@ -192,7 +228,10 @@ impl Segment {
 
     /// Forgets the damage that starts within `offsets`.
     pub(crate) fn remove_damage(&self, offsets: Range<i64>) {
-        self.damage.lock().retain(|it| !offsets.contains(&it.offsets.start));
+        if self.damage.lock().extract_if(.., |it| offsets.contains(&it.offsets.start)).count() > 0 {
+            // The indexes may have been rebuilt without these batches.
+            self.distrust_indexes();
+        }
     }
 
     /// The parts of the file before `limit` that are not known to be damaged.
@@ -230,23 +269,24 @@ impl Segment {
         Ok(Cursor { position: 0, offset: self.base_offset, epoch: -1 })
     }
 
-    /// Writes both indexes again from the batch headers.
+    /// Writes both indexes again from the intact batches. Nothing may be appended meanwhile.
     pub(crate) fn rebuild_indexes(&self, index_interval_bytes: u64) -> Result<(), LogError> {
-        self.clear_indexes()?;
-        for bytes in self.intact_bytes(0, self.size_bytes()) {
-            let mut scan = Scan::new(&self.log, bytes.start, bytes.end, FULL_WINDOW_BYTES)?;
-            loop {
-                match scan.try_next_header() {
-                    Ok(Some((position, header))) if self.can_hold(header.last_offset()) => {
-                        self.index_batch(&header, position, index_interval_bytes)?;
-                    }
+        let rebuild = || {
+            self.clear_indexes()?;
+            for bytes in self.intact_bytes(0, self.size_bytes()) {
+                let start = Cursor { position: bytes.start, offset: self.base_offset, epoch: -1 };
+                let end = Cursor { position: bytes.end, offset: i64::MAX - 1, epoch: i32::MAX };
+                let mut verifier = Verifier::new(self, start, end)?;
+                while let Some(verified) = verifier.next()? {
                     // Recovery or the next scan handles damage.
-                    Ok(_) | Err(ScanError::Invalid { .. }) => break,
-                    Err(ScanError::Disk(error)) => return Err(error),
+                    if let Verified::Intact(position, batch) = verified {
+                        self.index_batch(&batch.header, position, index_interval_bytes)?;
+                    }
                 }
             }
-        }
-        self.complete_indexes()
+            self.complete_indexes()
+        };
+        rebuild().inspect_err(|_| self.distrust_indexes())
     }
 
     /// Prevents that readers open the files again, because another segment is about to get their names.
@@ -267,7 +307,7 @@ impl Segment {
         // Compaction may leave a batch without records. No record has the timestamp of its header.
         if header.record_count > 0 && header.max_timestamp > max.timestamp_ms {
             max = TimestampOffset { timestamp_ms: header.max_timestamp, offset: last_offset };
-            times.max = Some(max);
+            (times.max, times.is_max_from_batch) = (Some(max), true);
         }
         if position == 0 {
             times.first_ms = Some(header.max_timestamp);
@@ -347,7 +387,7 @@ impl Segment {
 
     /// The time at which `retention.ms` starts: the largest timestamp, or else the file's modification time.
     pub(crate) fn retention_time_ms(&self) -> Result<i64, LogError> {
-        let max = self.max_timestamp()?;
+        let max = self.verified_max_timestamp()?;
         if max.timestamp_ms >= 0 {
             return Ok(max.timestamp_ms);
         }
@@ -355,30 +395,48 @@ impl Segment {
         Ok(self.log.disk().stat(&path).map_err(LogError::storage("stat", &path))?.modified_ms)
     }
 
-    /// Raises [`Segment::max_timestamp`] to that of the batches, because no checksum covers the time index. Reads only the last
-    /// batches if the index is right and the timestamps ascend.
+    /// As [`Segment::max_timestamp`]. Unless the time index is verified, the first call compares it with the batches.
+    pub(crate) fn verified_max_timestamp(&self) -> Result<TimestampOffset, LogError> {
+        let is_verified = self.times.lock().is_max_verified;
+        if !is_verified && !self.time_index.is_verified() {
+            let mut verified = Ok(());
+            self.log.disk().run_blocking(&mut || verified = self.verify_max_timestamp());
+            verified?;
+        }
+        self.max_timestamp()
+    }
+
+    /// Corrects [`Segment::max_timestamp`] to that of the batches. Reads only the last batches if the time index is right and
+    /// the timestamps ascend.
     pub(crate) fn verify_max_timestamp(&self) -> Result<(), LogError> {
         let (indexed, size) = (self.max_timestamp()?, self.size_bytes());
-        let verify = || {
+        let has_max =
+            |header: BatchHeader| header.record_count > 0 && header.max_timestamp == indexed.timestamp_ms;
+        let mut found = self.no_timestamp();
+        let mut read = || {
             let at = self.locate(indexed.offset, size)?.unwrap_or(0);
-            let is_right = at < size && self.header_at(at, size)?.max_timestamp == indexed.timestamp_ms;
+            let is_right = at < size && has_max(self.header_at(at, size)?);
             let mut scan = Scan::new(&self.log, if is_right { at } else { 0 }, size, FULL_WINDOW_BYTES)?;
             while let Some((_, header)) = scan.next_header()? {
-                let max = &mut self.times.lock().max;
-                if max.is_none_or(|max| header.max_timestamp > max.timestamp_ms) {
-                    *max = Some(TimestampOffset {
-                        timestamp_ms: header.max_timestamp,
-                        offset: header.last_offset(),
-                    });
+                if header.record_count > 0 && header.max_timestamp > found.timestamp_ms {
+                    found =
+                        TimestampOffset { timestamp_ms: header.max_timestamp, offset: header.last_offset() };
                 }
             }
             Ok(())
         };
-        match verify() {
+        let is_complete = match read() {
             // A damaged segment must expire too.
-            Err(LogError::BadFile { .. }) => Ok(()),
-            verified => verified,
+            Err(LogError::BadFile { .. }) => false,
+            read => read.map(|()| self.damage.lock().is_empty())?,
+        };
+        let mut times = self.times.lock();
+        let may_lower = is_complete && !times.is_max_from_batch;
+        if may_lower || times.max.is_none_or(|max| found.timestamp_ms > max.timestamp_ms) {
+            times.max = Some(found);
         }
+        times.is_max_verified = true;
+        Ok(())
     }
 
     /// Position of the first batch before `limit` whose last offset is `target` or larger, or of the damage that contains it.
@@ -393,8 +451,9 @@ impl Segment {
         let last_offset = |entry: &OffsetEntry| self.base_offset + i64::from(entry.relative_offset);
         let entry = self.index.last_where(|entry| last_offset(entry) <= target)?;
         let from = entry.map_or(0, |entry| u64::from(entry.position)).max(first);
-        let find = |from| self.find_batch(from, limit, target);
-        match find(from) {
+        let find = |from| self.find_batch(from, limit, target, i64::MAX);
+        let indexed = entry.as_ref().filter(|_| from > first).map_or(i64::MAX, last_offset);
+        match self.find_batch(from, limit, target, indexed) {
             // The index is damaged, so search the whole segment.
             Err(ScanError::Invalid { .. }) if from > first => self.log_damaged_index(|| find(first)),
             Ok(_) if from >= limit && limit > first => self.log_damaged_index(|| find(first)),
@@ -414,15 +473,25 @@ impl Segment {
         find()
     }
 
+    /// `indexed` is the offset of the index entry that points to `from`, or `i64::MAX`.
     fn find_batch(
         &self,
         from: u64,
         limit: u64,
         target: i64,
+        indexed: i64,
     ) -> Result<Option<(u64, BatchHeader)>, ScanError> {
         let mut scan = Scan::new(&self.log, from, limit, LOOKUP_WINDOW_BYTES).map_err(ScanError::Disk)?;
         let mut expected = None;
         while let Some((position, header)) = scan.try_next_header()? {
+            // Older versions of Kafka index the last offset of several batches with the position of the first one.
+            if position == from
+                && indexed < i64::MAX
+                && !(self.base_offset..=indexed).contains(&header.base_offset)
+            {
+                let error = RecordsError::InvalidBatch("the index has another offset");
+                return Err(ScanError::Invalid { position, error });
+            }
             if header.last_offset() >= target {
                 // The checksum does not cover the offset. If it is too high, the reader would skip records.
                 let follows_gap = header.base_offset > expected.unwrap_or(target);
@@ -454,10 +523,28 @@ impl Segment {
         })
     }
 
-    /// The last indexed batch position at or before `limit`.
+    /// The last indexed batch position at or before `limit`. Skips entries that do not match their batch.
     pub(crate) fn indexed_position_before(&self, limit: u64) -> Result<u64, LogError> {
-        let entry = self.index.last_where(|entry| u64::from(entry.position) <= limit)?;
-        Ok(entry.map_or(0, |entry| u64::from(entry.position)))
+        let mut position = limit;
+        while let Some(entry) = self.index.last_where(|entry| u64::from(entry.position) <= position)? {
+            let indexed = u64::from(entry.position);
+            if indexed == 0 || indexed > position {
+                break;
+            }
+            if self.index.is_verified() || self.matches_batch(entry)? {
+                return Ok(indexed);
+            }
+            position = indexed - 1;
+        }
+        Ok(0)
+    }
+
+    fn matches_batch(&self, entry: OffsetEntry) -> Result<bool, LogError> {
+        match self.header_at(entry.position.into(), self.size_bytes()) {
+            Err(LogError::BadFile { .. }) => Ok(false),
+            header => Ok((self.base_offset..=self.base_offset + i64::from(entry.relative_offset))
+                .contains(&header?.base_offset)),
+        }
     }
 
     pub(crate) fn last_index_entry(&self) -> Result<Option<OffsetEntry>, LogError> {
@@ -476,6 +563,7 @@ impl Segment {
         self.set_size_bytes(position);
         self.tail.reset(position);
         self.remove_damage(offset..i64::MAX);
+        self.end_snapshot.lock().take_if(|snapshot| snapshot.offset > offset);
         let relative = offset - self.base_offset;
         self.index.truncate_where(|entry| u64::from(entry.position) < position)?;
         self.time_index.truncate_where(|entry| i64::from(entry.relative_offset) < relative)?;
@@ -540,10 +628,13 @@ impl Segment {
         self.files().for_each(|file| file.update_dir(dir));
     }
 
-    /// Frees the cached index blocks.
+    /// Frees the cached index blocks. `.txnindex` is verified again before its next use.
     pub(crate) fn drop_index_cache(&self) {
         self.index.drop_cache();
         self.time_index.drop_cache();
+        if let Some(index) = self.txn_index() {
+            index.expire_verification();
+        }
     }
 
     /// Writes buffered index entries to the files and frees their memory.

@@ -126,6 +126,9 @@ impl Log {
             view.segments[..end.min(view.segments.len() - 1)].to_vec()
         };
         map.clear();
+        // A `.txnindex` that has changed since it was verified would make compaction remove committed records.
+        let all = self.view.read().segments.clone();
+        all.iter().filter_map(|segment| segment.txn_index()).for_each(IndexFile::expire_verification);
         // Compaction would give damaged records a new checksum, and remove their earlier values.
         if self.is_replicated() && !self.verify_before(range.end)? {
             return Ok(CompactionResult { incomplete: true, ..result });
@@ -158,6 +161,7 @@ impl Log {
         result.first_dirty_offset = if result.incomplete { map_end } else { range.end };
         self.maintenance.set_first_dirty_offset(result.first_dirty_offset);
         map.clear();
+        self.save_checksums(false);
         self.list_segments(|_| true).map(|()| result)
     }
 
@@ -216,7 +220,7 @@ impl Log {
             let next = view.segments.get(view.segment_at(segment.base_offset()) + 1);
             next.map_or(view.end_offset, |next| next.base_offset())
         };
-        self.aborted_transactions(segment.base_offset(), next_base)
+        self.collect_aborted(segment.base_offset(), next_base, |segment| self.verify_txn_index(segment))
     }
 
     /// Writes the retained records of a group of segments to a new segment. `end` is the end of the whole compaction.
@@ -233,10 +237,6 @@ impl Log {
         let result = Segment::create(&self.pool, &self.dir, base_offset, Stage::Cleaned, now_ms)?;
         let index_interval_bytes = config.segment.index_interval_bytes.into();
         let (mut retained, mut retained_bytes) = (Vec::new(), 0);
-        // After a crash, an empty file replaces the old entries of the same name.
-        if group[0].txn_index().map_or(Ok(0), IndexFile::count)? > 0 {
-            result.ensure_txn_index().complete()?;
-        }
         for segment in group {
             transactions.start_segment(self.aborted_in_segment(segment)?);
             let mut scan = Scan::new(segment.log_file(), 0, segment.size_bytes(), FULL_WINDOW_BYTES)?;
@@ -263,6 +263,11 @@ impl Log {
             }
         }
         append(&result, &mut retained, index_interval_bytes)?;
+        // After a crash, an empty file replaces the old entries of the same name.
+        if group[0].txn_index().map_or(Ok(0), IndexFile::count)? > 0 {
+            result.ensure_txn_index().complete()?;
+        }
+        result.set_end_snapshot(group.last().and_then(|last| last.end_snapshot()));
         result.complete_indexes()?;
         result.sync_log()?;
         result.sync_indexes()?;

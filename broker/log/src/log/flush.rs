@@ -7,9 +7,12 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use parking_lot::{Condvar, Mutex};
 
 use super::Log;
+use super::checksums::SavedChecksums;
 use crate::LogError;
 use crate::error::SYNC;
+use crate::files::remove_if_exists;
 use crate::identity::sync_topic_id;
+use crate::names::{FileKind, Stage, segment_file};
 use crate::segment::Segment;
 
 /// What has been flushed, and whether a flush is running. Concurrent callers share one flush.
@@ -27,6 +30,7 @@ pub(super) struct FlushState {
     is_new_dir: AtomicBool,
     /// A sync failed: see [`LogError::is_failed_sync`].
     has_failed: AtomicBool,
+    pub(super) checksums: Mutex<SavedChecksums>,
 }
 
 impl FlushState {
@@ -40,6 +44,7 @@ impl FlushState {
             has_new_files: AtomicBool::new(true),
             is_new_dir: AtomicBool::new(is_new_dir || recovery_point == 0),
             has_failed: AtomicBool::new(false),
+            checksums: Mutex::default(),
         }
     }
 
@@ -222,6 +227,7 @@ impl Log {
         self.complete_files().and_then(|()| self.list_segments(|_| true)).inspect_err(|error| {
             self.writer.lock().stopped = Some(LogError::Offline(error.to_string()));
         })?;
+        self.save_checksums(true);
         self.release_files();
         Ok(())
     }
@@ -233,10 +239,18 @@ impl Log {
         if is_dirty {
             active.complete_indexes()?;
         }
-        // Without producers no snapshot is needed, unless there is an older one, which would be used instead.
-        let is_outdated = writer.snapshot_offset < end_offset;
-        if is_outdated && (!writer.producers.is_empty() || writer.snapshot_offset >= 0) {
+        // Also without producers: a start without a snapshot reads the batches, because the snapshots may be lost.
+        let previous = writer.snapshot_offset;
+        if previous < end_offset && (end_offset > self.first_segment_offset() || !writer.producers.is_empty())
+        {
             self.take_snapshot(&mut writer, end_offset)?;
+            if previous > active.base_offset() {
+                // That of the previous shutdown.
+                remove_if_exists(
+                    self.pool.disk(),
+                    &segment_file(&self.dir, previous, FileKind::Snapshot, Stage::Live),
+                )?;
+            }
         }
         drop(writer);
         if is_dirty {

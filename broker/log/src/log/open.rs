@@ -1,6 +1,7 @@
 //! Opening a log (Kafka's `LogLoader`). After a clean shutdown only the last batches are read. Otherwise recovery reads
 //! and validates every batch from the recovery point on.
 
+mod leader_epochs;
 mod missing;
 mod recovery;
 
@@ -10,15 +11,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use millrace_protocol::Uuid;
-use millrace_protocol::records::Batch;
 use parking_lot::{Mutex, RwLock};
 
+use super::checksums::{self, Checksums};
 use super::damage::ReplicaState;
 use super::flush::FlushState;
 use super::maintenance::MaintenanceLock;
-use super::producers::{Restored, list_snapshots, restore_producers, snapshot_offsets};
+use super::producers::{Restored, restore_producers, snapshot_offsets};
 use super::segment_list::{self, SegmentList};
-use super::transactions;
 use super::view::{PositionCache, View};
 use super::{Log, Writer};
 use crate::config::LogConfig;
@@ -29,7 +29,6 @@ use crate::producers::Producers;
 use crate::scan::{LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::{Segment, remove_segment};
 use crate::transactions::UnstableOffsets;
-use crate::verify::{Cursor, Verified, Verifier};
 use crate::{Latest, LogError, TopicPartition, identity};
 
 /// Parameters of [`Log::open`]. The offsets come from the data directory's checkpoints.
@@ -64,16 +63,16 @@ struct Loader<'a> {
     names: Vec<String>,
     segments: Vec<Arc<Segment>>,
     epochs: LeaderEpochs,
-    /// The checkpoint of the epochs contradicts its copy.
+    /// The checkpoint of the epochs contradicts its copy or the batches.
     has_wrong_epochs: bool,
+    are_epochs_rebuilt: bool,
     end_offset: i64,
     /// The leader epoch of the partition, if other brokers have replicas of it.
     leader_epoch: Option<i32>,
     list: SegmentList,
+    checksums: Option<Checksums>,
     /// The epoch in the last batch after a clean shutdown, or -1.
     last_epoch: i32,
-    /// Whether one of the last batches after a clean shutdown has a producer id.
-    has_producers: bool,
 }
 
 impl Log {
@@ -114,15 +113,28 @@ impl Log {
         let (segments, end_offset) = (Vec::new(), 0);
         let has_list = names.iter().any(|name| name == segment_list::FILE);
         let list = if has_list { SegmentList::read(disk, dir)? } else { SegmentList::default() };
-        if let Some(listed) = list.start_offset.filter(|listed| *listed < params.log_start_offset) {
-            tracing::warn!(partition = %params.partition, checkpoint = params.log_start_offset, listed, "ignoring a start offset that is too high");
-            params.log_start_offset = listed;
-        }
         let checkpoint = params.recovery_point;
         if let Some(listed) = list.recovery_point.filter(|_| !params.clean) {
             params.recovery_point = checkpoint.min(listed);
         }
         let has_wrong_epochs = has_copy && !epochs.read_copy(disk, dir, params.recovery_point)?;
+        let first_epoch_start = epochs.starting_in(0..i64::MAX).next().map(|(_, start_offset)| start_offset);
+        // Recovery reads the whole first segment anyway.
+        let needs_checksums = params.clean
+            || params.log_start_offset.max(params.first_dirty_offset).max(first_epoch_start.unwrap_or(0)) > 0
+            || names
+                .iter()
+                .filter_map(|name| parse_segment_file(name))
+                .any(|(base_offset, kind, _)| kind == FileKind::Log && base_offset > 0);
+        let has_checksums = needs_checksums && names.iter().any(|name| name == checksums::FILE);
+        let checksums = if has_checksums { Checksums::read(disk, dir)? } else { None };
+        let saved_start = checksums.as_ref().map(|checksums| checksums.start_offset);
+        let start_offset = agreed_start_offset(params.log_start_offset, first_epoch_start, saved_start)
+            .min(list.start_offset.unwrap_or(i64::MAX));
+        if start_offset < params.log_start_offset {
+            tracing::warn!(partition = %params.partition, checkpoint = params.log_start_offset, start_offset, "ignoring a start offset that is too high");
+        }
+        params.log_start_offset = start_offset;
         let mut loader = Loader {
             pool,
             dir,
@@ -131,11 +143,12 @@ impl Log {
             segments,
             epochs,
             has_wrong_epochs,
+            are_epochs_rebuilt: false,
             end_offset,
             leader_epoch,
             list,
+            checksums,
             last_epoch: -1,
-            has_producers: false,
         };
         let restored = loader.load()?;
         let last_epoch = loader.last_epoch;
@@ -184,6 +197,15 @@ impl Log {
     }
 }
 
+/// The start of the log according to most of the three files that have it: the checkpoint, the leader epochs, and the file with the
+/// checksums. Any of them can be damaged, lost or outdated. If two contradict each other without a third, the records stay.
+fn agreed_start_offset(checkpoint: i64, first_epoch_start: Option<i64>, saved: Option<i64>) -> i64 {
+    let Some(first_epoch_start) = first_epoch_start else { return checkpoint };
+    let mut offsets = [checkpoint, first_epoch_start, saved.unwrap_or(-1)];
+    offsets.sort_unstable();
+    offsets[1]
+}
+
 impl Loader<'_> {
     fn load(&mut self) -> Result<Restored, LogError> {
         self.finish_deletions_and_swaps()?;
@@ -193,11 +215,8 @@ impl Loader<'_> {
             self.verify_changed_segments(leader_epoch)?;
         }
         self.rebuild_lost_epochs();
-        let mut snapshots = snapshot_offsets(self.names.iter().map(String::as_str));
-        let is_rebuilt = self.rebuild_missing_indexes(&without_index)?;
-        if is_rebuilt {
-            snapshots = list_snapshots(self.pool.disk(), self.dir)?;
-        }
+        self.rebuild_missing_indexes(&without_index)?;
+        let snapshots = snapshot_offsets(self.names.iter().map(String::as_str));
         let start_offset = self.params.log_start_offset;
         if self.segments.is_empty() {
             return self.create_at(start_offset.max(0), &snapshots);
@@ -208,13 +227,8 @@ impl Loader<'_> {
         let restored = match self.end_after_clean_shutdown()?.filter(|_| has_indexes) {
             Some(end_offset) => {
                 self.end_offset = end_offset;
-                // Without snapshots the log has no idempotent producers, because a clean shutdown writes one. A replica
-                // does not rely on that if its last batches show otherwise.
-                let may_be_missing = is_rebuilt || self.has_producers && self.leader_epoch.is_some();
-                match snapshots[..] {
-                    [] if !may_be_missing => self.no_producers(),
-                    _ => self.restore_producers(&snapshots, &self.segments, end_offset)?,
-                }
+                self.verify_epochs_before(end_offset)?;
+                self.restore_producers(&snapshots, &self.segments, end_offset)?
             }
             None => self.recover(&snapshots)?,
         };
@@ -336,6 +350,7 @@ impl Loader<'_> {
             if kinds.contains(&FileKind::TxnIndex) {
                 segment.ensure_txn_index();
             }
+            segment.expect_checksums(self.checksums.as_ref().and_then(|all| all.segments.get(&base_offset)));
             let has_indexes = kinds.contains(&FileKind::Index) && kinds.contains(&FileKind::TimeIndex);
             if size > 0 && !has_indexes {
                 without_index.push(base_offset);
@@ -345,52 +360,15 @@ impl Loader<'_> {
         Ok(without_index)
     }
 
-    /// Rebuilds the indexes of these segments, except the active one, which may have no index files yet. Returns whether
-    /// there were any.
-    fn rebuild_missing_indexes(&self, base_offsets: &[i64]) -> Result<bool, LogError> {
+    /// Rebuilds the indexes of these segments, except the active one, which may have no index files yet.
+    fn rebuild_missing_indexes(&self, base_offsets: &[i64]) -> Result<(), LogError> {
         let inactive = self.segments.iter().rev().skip(1);
-        let inactive: Vec<_> =
-            inactive.filter(|it| base_offsets.binary_search(&it.base_offset()).is_ok()).collect();
-        if inactive.is_empty() {
-            return Ok(false);
-        }
-        // `.txnindex` files may be lost too. They come first, so that the next start repeats this after a crash.
-        transactions::rebuild(self.pool, self.dir, &self.segments, self.no_producers())?;
-        for segment in inactive {
+        for segment in inactive.filter(|it| base_offsets.binary_search(&it.base_offset()).is_ok()) {
             tracing::info!(partition = %self.params.partition, segment = segment.base_offset(), "rebuilding missing indexes");
             segment.rebuild_indexes(self.params.config.segment.index_interval_bytes.into())?;
             segment.close_files();
         }
-        Ok(true)
-    }
-
-    /// Reads the leader epochs from the batches if the checkpoint is missing, damaged or wrong. Recovery does not do that
-    /// for batches below the recovery point.
-    fn rebuild_lost_epochs(&mut self) {
-        let epoch_max = self.leader_epoch.unwrap_or(i32::MAX);
-        if !self.has_wrong_epochs && (0..=epoch_max).contains(&self.epochs.latest())
-            || self.segments.iter().all(|segment| segment.size_bytes() == 0)
-        {
-            return;
-        }
-        self.epochs.truncate_from_end(0);
-        tracing::info!(partition = %self.params.partition, "rebuilding leader epochs from the log");
-        for segment in &self.segments {
-            // The checksum does not cover the epoch, and a wrong one could win an election.
-            let start = Cursor { position: 0, offset: segment.base_offset(), epoch: self.epochs.latest() };
-            let end = Cursor { position: segment.size_bytes(), offset: i64::MAX - 1, epoch: epoch_max };
-            // Recovery handles segments that cannot be read.
-            if let Ok(mut verifier) = Verifier::new(segment, start, end) {
-                while let Ok(Some(verified)) = verifier.next() {
-                    if let Verified::Intact(_, Batch { header, .. }) = verified
-                        && header.leader_epoch > self.epochs.latest()
-                    {
-                        self.epochs.assign(header.leader_epoch, header.base_offset);
-                    }
-                }
-            }
-            segment.close_files();
-        }
+        Ok(())
     }
 
     /// The end of the log after a clean shutdown, or `None` if the log needs recovery.
@@ -414,7 +392,6 @@ impl Loader<'_> {
             match scan.try_next_header() {
                 Ok(Some((_, header))) if expected.take().is_none_or(|last| last == header.last_offset()) => {
                     (end_offset, self.last_epoch) = (header.next_offset(), header.leader_epoch);
-                    self.has_producers |= header.has_producer_id();
                 }
                 Ok(None) if self.leader_epoch.is_some() && end_offset != self.params.recovery_point => {
                     break "the log does not end at its checkpoint".to_owned();
@@ -433,10 +410,10 @@ impl Loader<'_> {
 
     fn into_log(self, topic_id: Option<Uuid>, is_new_dir: bool, checkpoint: i64) -> Log {
         let listed_end_offset = self.listed_end_offset();
-        let Self { params, end_offset, segments, mut epochs, leader_epoch, ref list, .. } = self;
+        let Self { params, end_offset, segments, mut epochs, leader_epoch, ref list, checksums, .. } = self;
         let active = Arc::clone(&segments[segments.len() - 1]);
         // An idle log keeps no files open.
-        active.close_files();
+        segments.iter().for_each(|segment| segment.close_files());
         let start_offset = params.log_start_offset.max(segments[0].base_offset()).min(end_offset);
         epochs.truncate_from_end(end_offset);
         epochs.truncate_from_start(start_offset);
@@ -446,7 +423,11 @@ impl Loader<'_> {
             params.recovery_point.max(listed_end_offset).clamp(0, end_offset)
         };
         let high_watermark = params.high_watermark.clamp(start_offset, end_offset);
-        let listed_dirty_offset = leader_epoch.map_or(i64::MAX, |_| list.dirty_from.unwrap_or(0));
+        // No checksum covers the checkpoint. If it were too high, compaction would remove tombstones and keep their values.
+        let saved_dirty_offset = checksums.as_ref().map(|checksums| checksums.first_dirty_offset);
+        let listed_dirty_offset = leader_epoch.map_or(saved_dirty_offset, |_| list.dirty_from).unwrap_or(0);
+        let flushed = FlushState::new(recovery_point, checkpoint, is_new_dir, params.now_ms);
+        *flushed.checksums.lock() = checksums.unwrap_or_default().hashes(active.base_offset());
         let latest_epoch = epochs.latest();
         let (producers, snapshot_offset) = (Producers::default(), -1);
         let writer = Writer {
@@ -474,7 +455,7 @@ impl Loader<'_> {
             epochs: RwLock::new(epochs),
             view: RwLock::new(view),
             position_cache: Mutex::default(),
-            flushed: FlushState::new(recovery_point, checkpoint, is_new_dir, params.now_ms),
+            flushed,
             high_watermark: AtomicI64::new(high_watermark),
             replicated_offset: AtomicI64::new(if leader_epoch.is_some() { 0 } else { i64::MAX }),
             replica: ReplicaState::new(leader_epoch.is_some(), is_new_dir, list),

@@ -12,7 +12,7 @@ use crate::files::remove_if_exists;
 use crate::names::{FileKind, Stage, parse_segment_file, segment_file};
 use crate::producers::{Duplicate, Producers, read_snapshot, write_snapshot};
 use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
-use crate::segment::Segment;
+use crate::segment::{Segment, SnapshotChecksum};
 use crate::transactions::{AbortedTransaction, TransactionMarker, UnstableOffsets};
 
 /// How much of the log is searched for the earlier batches of a producer, in total and at a time.
@@ -25,7 +25,8 @@ pub(super) struct Restored {
     pub(super) producers: Producers,
     /// Offset of the latest snapshot, or -1.
     pub(super) snapshot_offset: i64,
-    /// The snapshot is from a version of Millrace that copied transactions without tracking them.
+    /// The transactions must be read from the whole log: the snapshot is from a version of Millrace that copied them without
+    /// tracking them, or older than a compaction.
     pub(super) lacks_transactions: bool,
     /// A segment whose damage has hidden batches.
     pub(super) damaged_file: Option<PathBuf>,
@@ -75,6 +76,7 @@ impl Log {
     pub(super) fn take_snapshot(&self, writer: &mut Writer, offset: i64) -> Result<(), LogError> {
         let path = segment_file(&self.dir, offset, FileKind::Snapshot, Stage::Live);
         write_snapshot(self.pool.disk(), &path, &writer.producers)?;
+        writer.active.set_end_snapshot(Some(SnapshotChecksum::of(offset, &writer.producers)));
         writer.snapshot_offset = offset;
         Ok(())
     }
@@ -150,7 +152,7 @@ pub(super) fn restore_producers(
     for &offset in snapshots.iter().rev() {
         let path = segment_file(dir, offset, FileKind::Snapshot, Stage::Live);
         if offset <= end_offset {
-            match read_snapshot(disk, &path) {
+            match read_checked_snapshot(disk, dir, segments, offset) {
                 Err(LogError::BadFile { reason, .. }) => {
                     tracing::warn!(path = %path.display(), reason, "invalid producer snapshot, using an older one");
                 }
@@ -164,7 +166,63 @@ pub(super) fn restore_producers(
     }
     backfill(&mut restored, segments, end_offset)?;
     replay(&mut restored, segments, end_offset)?;
+    // If a later snapshot is lost, compaction may have removed a whole transaction that is ongoing in this one.
+    let (oldest, snapshot_offset) = (restored.producers.first_ongoing_offset(), restored.snapshot_offset);
+    if let Some(first) = oldest.filter(|first| *first < snapshot_offset && snapshot_offset < end_offset)
+        && segments.first().is_some_and(|segment| segment.base_offset() <= first)
+    {
+        restored.lacks_transactions |=
+            header_at_offset(segments, first)?.is_none_or(|it| it.base_offset != first);
+    }
     Ok(restored)
+}
+
+/// Reads a snapshot. [`LogError::BadFile`] if it is damaged, or is not the one that was written at this offset.
+pub(super) fn read_checked_snapshot(
+    disk: &dyn Disk,
+    dir: &Path,
+    segments: &[Arc<Segment>],
+    offset: i64,
+) -> Result<Producers, LogError> {
+    let path = segment_file(dir, offset, FileKind::Snapshot, Stage::Live);
+    let producers = read_snapshot(disk, &path)?;
+    let written = segments.iter().rfind(|it| it.base_offset() < offset).and_then(|it| it.end_snapshot());
+    let is_right = match written.filter(|it| it.offset == offset) {
+        Some(written) => written == SnapshotChecksum::of(offset, &producers),
+        None => header_at_offset(segments, offset - 1)?
+            .filter(|header| header.next_offset() == offset)
+            .is_none_or(|header| has_applied(&producers, &header)),
+    };
+    if !is_right {
+        return Err(LogError::BadFile { path, reason: "it belongs to other records".to_owned() });
+    }
+    Ok(producers)
+}
+
+/// Whether `producers` can be the state right after a batch. Its producer may have expired, unless it is in a transaction.
+fn has_applied(producers: &Producers, header: &BatchHeader) -> bool {
+    let is_ongoing = header.attributes.is_transactional() && !header.attributes.is_control();
+    let producer = producers.summaries().into_iter().find(|it| it.producer_id == header.producer_id);
+    producer.map_or(!is_ongoing, |producer| {
+        // Kafka does not track the sequence number 0 of a coordinator.
+        (header.base_sequence <= 0 || producer.last_sequence == header.last_sequence())
+            && (producer.current_txn_start_offset >= 0) == is_ongoing
+    })
+}
+
+/// The header of the batch with `offset`, or of the next one in its segment. `None` if there is none, or it is damaged.
+pub(super) fn header_at_offset(
+    segments: &[Arc<Segment>],
+    offset: i64,
+) -> Result<Option<BatchHeader>, LogError> {
+    let Some(segment) = segments.iter().rfind(|it| it.base_offset() <= offset) else { return Ok(None) };
+    let size = segment.size_bytes();
+    let header =
+        segment.locate(offset, size).and_then(|at| at.map(|at| segment.header_at(at, size)).transpose());
+    match header {
+        Err(LogError::BadFile { .. }) => Ok(None),
+        header => header,
+    }
 }
 
 /// Applies the batches from the snapshot to `to`. Their aborted transactions are in the indexes already.

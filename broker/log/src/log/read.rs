@@ -223,7 +223,7 @@ impl Log {
         let mut end = readable.end_position;
         if end - position > request.max_bytes as u64 {
             // The index contains positions at which batches start, so that the log need not be read.
-            end = segment.indexed_position_before(position + request.max_bytes as u64)?;
+            end = self.batch_start_between(segment, position, position + request.max_bytes as u64)?;
             if end <= position {
                 let first = segment.header_at(position, readable.end_position)?;
                 if first.size_bytes() > request.max_bytes && !request.min_one_batch {
@@ -304,9 +304,10 @@ impl Log {
     fn find_timestamp(&self, timestamp_ms: i64) -> Result<Option<OffsetAndTimestamp>, LogError> {
         let (segments, start_offset) = self.readable_segments();
         for segment in segments {
-            if segment.max_timestamp()?.timestamp_ms < timestamp_ms {
+            if segment.verified_max_timestamp()?.timestamp_ms < timestamp_ms {
                 continue;
             }
+            self.verify_indexes(&segment)?;
             let from = segment.offset_before_timestamp(timestamp_ms)?.max(start_offset);
             let found = self.find_record(&segment, from, timestamp_ms, start_offset)?;
             if found.is_some() {
@@ -326,15 +327,17 @@ impl Log {
 
     fn find_max_timestamp(&self) -> Result<Option<OffsetAndTimestamp>, LogError> {
         let (segments, start_offset) = self.readable_segments();
-        let mut latest: Option<(i64, i64, Arc<Segment>)> = None;
+        let mut latest: Option<(i64, Arc<Segment>)> = None;
         for segment in segments {
-            let max = segment.max_timestamp()?;
+            let max = segment.verified_max_timestamp()?;
             if max.timestamp_ms >= 0 && latest.as_ref().is_none_or(|(ms, ..)| max.timestamp_ms > *ms) {
-                latest = Some((max.timestamp_ms, max.offset, segment));
+                latest = Some((max.timestamp_ms, segment));
             }
         }
-        let Some((max_ms, batch_last_offset, segment)) = latest else { return Ok(None) };
-        self.find_record(&segment, batch_last_offset.max(start_offset), max_ms, start_offset)
+        let Some((_, segment)) = latest else { return Ok(None) };
+        self.verify_indexes(&segment)?;
+        let max = segment.max_timestamp()?;
+        self.find_record(&segment, max.offset.max(start_offset), max.timestamp_ms, start_offset)
     }
 
     fn readable_segments(&self) -> (Vec<Arc<Segment>>, i64) {

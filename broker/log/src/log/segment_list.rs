@@ -141,13 +141,14 @@ impl Log {
         led.filter(|(end_offset, _)| *end_offset == self.end_offset())
     }
 
-    /// Saves which segments are flushed, damaged or outdated, unless retention or compaction is running.
+    /// Saves which segments are flushed, damaged or outdated, and the checksums of their indexes, unless retention or compaction
+    /// is running.
     ///
     /// # Errors
     /// [`LogError::Storage`].
     pub fn update_segment_list(&self) -> Result<(), LogError> {
         match self.try_lock_maintenance() {
-            Some(_maintenance) => self.list_segments(|_| true),
+            Some(_maintenance) => self.list_segments(|_| true).inspect(|()| self.save_checksums(false)),
             None => Ok(()),
         }
     }

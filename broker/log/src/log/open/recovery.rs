@@ -29,6 +29,7 @@ impl Loader<'_> {
         self.rewrite_after_failed_sync(first)?;
         let base_offset = self.segments[first].base_offset();
         let mut restored = self.restore_producers(snapshots, &self.segments[..first], base_offset)?;
+        self.verify_epochs_before(base_offset)?;
         let saved_epochs = self.epochs.clone();
         self.epochs.truncate_from_end(base_offset);
         self.end_offset = base_offset;
@@ -139,8 +140,8 @@ impl Loader<'_> {
     ) -> Result<bool, LogError> {
         let config = Arc::clone(&self.params.config);
         let size = segment.size_bytes();
-        segment.clear_indexes()?;
         segment.remove_damage(i64::MIN..i64::MAX);
+        segment.clear_indexes()?;
         self.end_offset = segment.base_offset();
         // The checkpoint of the epochs has no checksum, so it counts only if the first batch agrees.
         let first = segment.header_at(0, size).ok().map(|header| header.leader_epoch);
@@ -173,7 +174,7 @@ impl Loader<'_> {
             aborted.extend(restored.apply(header, TransactionMarker::parse(&batch)));
             self.end_offset = header.next_offset();
         };
-        segment.replace_txn_index(&aborted)?;
+        segment.rebuild_txn_index(&aborted)?;
         if valid < size {
             let has_all_records = next_base.is_none()
                 && self.end_offset >= self.params.recovery_point.max(self.params.high_watermark);

@@ -162,6 +162,13 @@ fn deleted_records_stay_deleted() {
     fixture.restart();
     fixture.params.log_start_offset = 9;
     let log = fixture.open();
+    assert_eq!(log.values(), ["b"], "no other file confirms the checkpoint");
+    log.put(&["c"; 7]);
+    log.set_high_watermark(9);
+    log.delete_records(9).unwrap();
+    fixture.disk.damage(&fixture.params.dir.join("00000000000000000000.log"), Vec::clear).unwrap();
+    fixture.restart();
+    let log = fixture.open();
     assert_eq!(
         (log.start_offset(), log.end_offset()),
         (9, 9),
