@@ -35,7 +35,7 @@ pub(crate) fn contents(cluster: &Cluster) -> Vec<String> {
         for partition in topic.partitions {
             let index = partition.partition_index;
             lines.push(format!("partition {name} {index} on {:?}", partition.replica_nodes));
-            // The groups below are the contents of the internal topic.
+            // Groups and transactions are the contents of the internal topics.
             if !topic.is_internal {
                 lines.extend(records(&mut leader(cluster, &name, index), &name, index));
             }
@@ -139,6 +139,9 @@ fn groups(cluster: &Cluster) -> BTreeSet<String> {
         for group in listed.groups {
             let id = group.group_id;
             lines.insert(format!("group {id} '{}' {}", group.protocol_type, group.group_state));
+            if group.protocol_type == "share" {
+                continue;
+            }
             for topic in coordinator(cluster, &id).request(&offsets_request(&id), 7).topics {
                 lines.extend(topic.partitions.iter().map(|it| {
                     let (index, offset, metadata) = (it.partition_index, it.committed_offset, &it.metadata);

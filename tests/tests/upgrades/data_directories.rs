@@ -8,35 +8,45 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
 use millrace_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
+use millrace_protocol::messages::metadata::MetadataRequest;
 use millrace_tests::records::{batch, produce};
 use millrace_tests::{Cluster, Millrace, local_address, paths, until, wait_for_replicas};
 
 use crate::contents::{contents, leader};
 use crate::recording::{IDEMPOTENT_BATCHES, idempotent_batch, new_producer};
-use crate::run;
+use crate::{features, run};
 
 pub(crate) fn archive(name: &str) -> PathBuf {
     paths::repository().join(format!("tests/tests/upgrades/data/{name}.tar.gz"))
 }
 
 /// Starts a broker in `directory/1`, `directory/2` and so on for each controller, or a single broker without any.
-pub(crate) fn start(directory: &Path, controllers: &[SocketAddr], overrides: &[&str]) -> Cluster {
+/// With [`features::SETTINGS`] as `overrides`, the brokers also have a listener with logins.
+pub(crate) fn start(
+    launcher: &[&str],
+    directory: &Path,
+    controllers: &[SocketAddr],
+    overrides: &[&str],
+) -> Cluster {
     let voters: Vec<_> = controllers.iter().zip(1..).map(|(address, id)| format!("{id}@{address}")).collect();
     let spawn = |index: usize| {
         let (address, directory) = (local_address(), directory.join((index + 1).to_string()));
         std::fs::create_dir_all(&directory).unwrap();
+        let has_logins = overrides.starts_with(&features::SETTINGS);
+        let login =
+            if has_logins { format!(",LOGIN://{}", features::login_address(address)) } else { String::new() };
         let quorum = controllers.get(index).map(|controller| {
             [
                 format!("node.id={}", index + 1),
                 format!("controller.quorum.voters={}", voters.join(",")),
                 "controller.listener.names=CONTROLLER".to_owned(),
-                format!("listeners=PLAINTEXT://{address},CONTROLLER://{controller}"),
+                format!("listeners=PLAINTEXT://{address},CONTROLLER://{controller}{login}"),
             ]
         });
         // The archives grow older, and their committed offsets must not expire.
         let mut settings = [&["offsets.retention.minutes=2147483647"], overrides].concat();
         settings.extend(quorum.iter().flatten().map(String::as_str));
-        Millrace::spawn_with(&[], address, &directory, &settings)
+        Millrace::spawn_with(launcher, address, &directory, &settings)
     };
     let mut cluster = Cluster { brokers: (0..controllers.len().max(1)).map(spawn).collect() };
     cluster.brokers.iter_mut().for_each(Millrace::wait_ready);
@@ -46,28 +56,35 @@ pub(crate) fn start(directory: &Path, controllers: &[SocketAddr], overrides: &[&
 
 /// Waits until all replicas of all partitions are in sync.
 pub(crate) fn wait_in_sync(cluster: &Cluster, brokers: &[i32]) {
-    for topic in ["__consumer_offsets", "codecs", "compacted", "idempotent", "segments", "recreated"] {
-        wait_for_replicas(cluster.broker(1).address, topic, brokers);
+    let all = MetadataRequest { topics: None, ..Default::default() };
+    for topic in cluster.broker(1).connect().request(&all, 12).topics {
+        wait_for_replicas(cluster.broker(1).address, &topic.name.unwrap(), brokers);
     }
 }
 
-fn assert_same(cluster: &Cluster, expected: &str) {
-    let found = contents(cluster);
+fn assert_lines(file: &str, found: &[String], expected: &str) {
     for (number, (found, expected)) in found.iter().zip(expected.lines()).enumerate() {
-        assert_eq!(found, expected, "line {} of contents.txt", number + 1);
+        assert_eq!(found, expected, "line {} of {file}", number + 1);
     }
-    assert_eq!(found.len(), expected.lines().count());
+    assert_eq!(found.len(), expected.lines().count(), "{file}");
 }
 
 fn opens_whole(name: &str, controllers: &[SocketAddr]) {
     let directory = tempfile::tempdir().unwrap();
     run(Command::new("tar").arg("-xzf").arg(archive(name)).arg("-C").arg(directory.path()));
     let read = |file: &str| std::fs::read_to_string(directory.path().join(file)).unwrap();
-    let expected = read("contents.txt");
-    let mut cluster = start(directory.path(), controllers, &[]);
+    let has_features = directory.path().join("features.txt").exists();
+    let assert_same = |cluster: &Cluster| {
+        assert_lines("contents.txt", &contents(cluster), &read("contents.txt"));
+        if has_features {
+            assert_lines("features.txt", &features::contents(cluster), &read("features.txt"));
+        }
+    };
+    let settings: &[&str] = if has_features { &features::SETTINGS } else { &[] };
+    let mut cluster = start(&[], directory.path(), controllers, settings);
     let all: Vec<_> = (1..).take(cluster.brokers.len()).collect();
     wait_in_sync(&cluster, &all);
-    assert_same(&cluster, &expected);
+    assert_same(&cluster);
 
     // The new version also reads what it has made of the files. Each restart makes other replicas lead.
     for id in all.iter().copied().rev() {
@@ -75,7 +92,7 @@ fn opens_whole(name: &str, controllers: &[SocketAddr]) {
         cluster.broker_mut(id).restart();
         cluster.wait_complete();
         wait_in_sync(&cluster, &all);
-        assert_same(&cluster, &expected);
+        assert_same(&cluster);
     }
 
     // A producer repeats its last batch, leaves a gap, and continues. The offsets equal its sequence numbers.
@@ -91,7 +108,7 @@ fn opens_whole(name: &str, controllers: &[SocketAddr]) {
     assert_eq!(send(IDEMPOTENT_BATCHES), (ErrorCode::NONE, next));
     assert_eq!(produce(&mut connection, "idempotent", batch(&[b"new"])).base_offset, next + 1);
     assert!(new_producer(&cluster) > producer, "a producer id is used twice");
-    enable_features(&cluster);
+    if has_features { features::continue_to_work(&cluster) } else { enable_features(&cluster) }
 }
 
 /// Transactions work at once. The log names the command that turns the remaining features on.
@@ -131,4 +148,9 @@ fn one_broker_of_40e36f2() {
 #[test]
 fn three_brokers_of_174a233() {
     opens_whole("174a233", &[local_address(), local_address(), local_address()]);
+}
+
+#[test]
+fn three_brokers_of_6758108() {
+    opens_whole("6758108", &[local_address(), local_address(), local_address()]);
 }

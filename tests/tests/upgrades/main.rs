@@ -3,6 +3,7 @@
 
 mod contents;
 mod data_directories;
+mod features;
 mod recording;
 
 use std::process::Command;

@@ -1,5 +1,5 @@
 //! Makes an archive in `data/` with the binary of a released version: the data directories after a clean shutdown, and
-//! in `contents.txt` what that version served. `tests/README.md` has the command.
+//! in `contents.txt` and `features.txt` what that version served. `tests/README.md` has the command.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -11,16 +11,24 @@ use millrace_protocol::messages::offset_commit::{
 };
 use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression, Header, ProducerState};
 use millrace_tests::records::{PRODUCE_VERSION, produce_request, read_all};
-use millrace_tests::{Cluster, free_port, paths, until};
+use millrace_tests::{Cluster, free_port, until};
 
 use crate::contents::{contents, coordinator, leader};
 use crate::data_directories::{archive, start, wait_in_sync};
-use crate::run;
+use crate::{features, run};
 
 pub(crate) const IDEMPOTENT_BATCHES: i32 = 8;
 /// In the year 2100, so that neither records nor producers expire.
-const TIME_MS: i64 = 4_102_444_800_000;
+pub(crate) const TIME_MS: i64 = 4_102_444_800_000;
 const MEGABYTE: usize = 1 << 20;
+/// Sets the clock of a broker to [`TIME_MS`], so that open transactions and transactional ids do not expire either.
+const LAUNCHER: [&str; 5] = [
+    "env",
+    "LD_PRELOAD=/usr/$LIB/faketime/libfaketimeMT.so.1",
+    "FAKETIME=@2100-01-01 00:00:00",
+    "FAKETIME_DONT_FAKE_MONOTONIC=1",
+    "TZ=UTC",
+];
 
 /// A batch with one record, whose sequence number is `number`.
 pub(crate) fn idempotent_batch(id: i64, number: i32) -> Bytes {
@@ -40,7 +48,12 @@ pub(crate) fn new_producer(cluster: &Cluster) -> i64 {
 }
 
 /// A batch of records with one key, two headers, and values of `bytes` bytes. Records without bytes are tombstones.
-fn batch(compression: Compression, key: &str, numbers: std::ops::Range<i64>, bytes: usize) -> Bytes {
+pub(crate) fn batch(
+    compression: Compression,
+    key: &str,
+    numbers: std::ops::Range<i64>,
+    bytes: usize,
+) -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..Default::default() });
     for number in numbers {
         let value = (bytes > 0).then(|| format!("{number}{}", " ".repeat(bytes)).into_bytes());
@@ -51,7 +64,7 @@ fn batch(compression: Compression, key: &str, numbers: std::ops::Range<i64>, byt
     builder.build().unwrap()
 }
 
-fn send(cluster: &Cluster, topic: &str, index: i32, batch: Bytes) {
+pub(crate) fn send(cluster: &Cluster, topic: &str, index: i32, batch: Bytes) {
     let request = produce_request(topic, index, -1, Some(batch));
     let response = leader(cluster, topic, index).request(&request, PRODUCE_VERSION);
     assert!(response.responses[0].partition_responses[0].error_code.is_ok(), "{response:?}");
@@ -71,16 +84,19 @@ fn commit(cluster: &Cluster, group: &str, partition_index: i32, committed_offset
     assert!(response.topics[0].partitions[0].error_code.is_ok(), "{response:?}");
 }
 
+/// `topic` is a name with options.
+pub(crate) fn create(cluster: &Cluster, topic: &str) {
+    let future = format!("--config message.timestamp.after.max.ms={}", i64::MAX);
+    features::millrace(
+        cluster,
+        &format!("topics create {topic} {future} --replicas {}", cluster.brokers.len()),
+    );
+}
+
 /// Returns the id of the idempotent producer.
 fn fill(cluster: &Cluster, directory: &std::path::Path) -> i64 {
-    let millrace = |line: &str| {
-        let server = ["--bootstrap-server".to_owned(), cluster.broker(1).address.to_string()];
-        run(Command::new(paths::millrace()).args(line.split(' ')).args(server).current_dir(directory));
-    };
-    let create = |topic: &str| {
-        let future = format!("--config message.timestamp.after.max.ms={}", i64::MAX);
-        millrace(&format!("topics create {topic} {future} --replicas {}", cluster.brokers.len()));
-    };
+    let millrace = |line: &str| features::millrace(cluster, line);
+    let create = |topic: &str| create(cluster, topic);
 
     create("codecs --partitions 2");
     millrace("topics alter codecs --partitions 6");
@@ -97,7 +113,7 @@ fn fill(cluster: &Cluster, directory: &std::path::Path) -> i64 {
     }
     let plan = r#"{"version": 1, "partitions": [{"topic": "segments", "partition": 0, "offset": 2}]}"#;
     std::fs::write(directory.join("delete.json"), plan).unwrap();
-    millrace("kafka-delete-records --offset-json-file delete.json");
+    millrace(&format!("kafka-delete-records --offset-json-file {}/delete.json", directory.display()));
 
     // Each batch begins a segment. Compaction leaves the last `a`, the tombstone of `b`, `c`, and the active segment.
     let compact =
@@ -139,16 +155,21 @@ fn fill(cluster: &Cluster, directory: &std::path::Path) -> i64 {
 #[ignore = "makes an archive with the binary in MILLRACE_BIN"]
 fn record() {
     let name = std::env::var("MILLRACE_RELEASE").unwrap();
-    let count: u8 = std::env::var("MILLRACE_BROKERS").unwrap().parse().unwrap();
     // The metadata log keeps these addresses. No other test listens on them.
-    let controllers =
-        (1..=count).filter(|_| count > 1).map(|id| SocketAddr::from(([127, 255, 0, id], free_port())));
+    let controllers = [1, 2, 3].map(|id| SocketAddr::from(([127, 255, 0, id], free_port())));
     let directory = tempfile::tempdir().unwrap();
-    let replicas = format!("offsets.topic.replication.factor={count}");
-    let settings = [&*replicas, "offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=100"];
-    let mut cluster = start(directory.path(), &controllers.collect::<Vec<_>>(), &settings);
+    let settings = [
+        "offsets.topic.replication.factor=3",
+        "offsets.topic.num.partitions=3",
+        "transaction.state.log.num.partitions=3",
+        "share.coordinator.state.topic.num.partitions=3",
+        "log.cleaner.backoff.ms=100",
+    ];
+    let settings = [&features::SETTINGS[..], &settings].concat();
+    let mut cluster = start(&LAUNCHER, directory.path(), &controllers, &settings);
     let producer = fill(&cluster, directory.path());
-    wait_in_sync(&cluster, &Vec::from_iter(1..=i32::from(count)));
+    features::fill(&cluster);
+    wait_in_sync(&cluster, &[1, 2, 3]);
     // Each replica is compacted separately.
     for broker in &cluster.brokers {
         until("all replicas are compacted", || {
@@ -157,12 +178,23 @@ fn record() {
         });
     }
     std::fs::write(directory.path().join("contents.txt"), contents(&cluster).join("\n")).unwrap();
+    let reported = features::contents(&cluster).join("\n") + "\n";
+    assert!(
+        reported.contains(" 900000 Some(4102"),
+        "the clocks are not in 2100; install libfaketime:\n{reported}"
+    );
+    std::fs::write(directory.path().join("features.txt"), reported).unwrap();
     std::fs::write(directory.path().join("producer.txt"), producer.to_string()).unwrap();
     for broker in &mut cluster.brokers {
         assert_eq!(broker.process.terminate(), Some(0));
+        // This file only occupies space, and its random bytes would make the archive large.
+        std::fs::write(broker.data.join("metadata-reserve"), vec![0; MEGABYTE]).unwrap();
     }
-    let directories = (1..=count).map(|id| format!("{id}/data"));
+    let directories = (1..=3).map(|id| format!("{id}/data"));
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(archive(&name));
-    run(tar.args(["contents.txt", "producer.txt"]).args(directories).current_dir(directory.path()));
+    run(tar
+        .args(["contents.txt", "features.txt", "producer.txt"])
+        .args(directories)
+        .current_dir(directory.path()));
 }
