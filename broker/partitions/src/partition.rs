@@ -28,6 +28,7 @@ use super::waiters::Waiters;
 use crate::metrics::TopicMetrics;
 
 mod damage;
+mod overtaking;
 mod queues;
 mod replicas;
 mod streams;
@@ -38,6 +39,7 @@ mod transactions;
 pub use millrace_replication::leader::OffsetAndEpoch;
 
 use self::damage::Health;
+use self::overtaking::OvertakingBatches;
 pub use self::queues::{FoundBatch, HeadersRequest};
 pub(crate) use self::replicas::FetchOutcome;
 use self::replicas::Replicas;
@@ -77,15 +79,15 @@ pub enum FetchIsolation {
     LogEnd,
 }
 
-/// How long a new leader waits for the batches that a producer had in flight to the old one. The producer sends later ones at once,
-/// and repeats these when its request timeout ends. Until then, the later ones get an error that all producers retry: out of order
-/// would end some of them, such as kafka-python, and lets others send records twice.
+/// How long after an election a producer may still repeat the batches that it had in flight to the old leader. Java's producer sends
+/// later ones at once, and repeats these when its request timeout ends. The later ones get an error that all producers retry: out of
+/// order would end some of them, such as kafka-python, and lets others send records twice.
 const IN_FLIGHT_MAX_MS: i64 = 60_000;
 
 /// The result of an append.
 #[derive(Debug, Clone, Copy)]
 pub struct AppendResult {
-    /// -1 if it is unknown, because the producer has sent the batch again after many others.
+    /// The offset of the first record.
     pub base_offset: i64,
     /// -1 unless the broker sets the timestamps.
     pub log_append_time_ms: i64,
@@ -108,6 +110,7 @@ pub struct Partition {
     leads_since: AtomicI32,
     /// When this broker last replaced another leader, on a steady clock.
     elected_at_ms: AtomicI64,
+    overtaking: Mutex<OvertakingBatches>,
     /// The progress of the followers, while this broker leads a replicated partition. Lock `leadership` first.
     replicas: Mutex<Option<Box<Replicas>>>,
     isr_manager: Arc<IsrManager>,
@@ -150,6 +153,7 @@ impl Partition {
             leadership: RwLock::new(leadership),
             leads_since: AtomicI32::new(-1),
             elected_at_ms: AtomicI64::new(i64::MIN),
+            overtaking: Mutex::default(),
             replicas: Mutex::new(None),
             isr_manager,
             min_insync_replicas: AtomicUsize::new(1),
@@ -241,6 +245,7 @@ impl Partition {
         let is_newer = leadership.leader_epoch < new.leader_epoch;
         if !leadership.is_leader {
             self.leads_since.store(new.leader_epoch, Ordering::Release);
+            *self.overtaking.lock() = OvertakingBatches::default();
             // The first leader of a partition has no predecessor.
             if new.leader_epoch > 0 {
                 self.elected_at_ms.store(steady_ms(), Ordering::Release);
@@ -344,7 +349,7 @@ impl Partition {
         if leadership.is_replicated
             && origin == AppendOrigin::Client
             && is_new_leader()
-            && (self.log.lacks_earlier_batches(&batch.header) || self.log.may_hide_duplicate(&batch.header))
+            && (self.log.may_hide_duplicate(&batch.header) || self.may_overtake(&batch.header))
         {
             let message = "earlier batches of the producer are missing or damaged";
             return Err(Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, message));
@@ -354,6 +359,12 @@ impl Partition {
         let appended = validated.and_then(|batch| self.log.append_verified(batch, &options, guard));
         let info = appended.map_err(|error| self.log_failure(error))?;
         Ok(self.appended(&leadership, &info, bytes))
+    }
+
+    /// Whether earlier batches of the producer may still be on their way to this new leader.
+    fn may_overtake(&self, header: &BatchHeader) -> bool {
+        let lacks_earlier = self.log.lacks_earlier_batches(header);
+        self.overtaking.lock().refuses(header, lacks_earlier)
     }
 
     /// Tells followers and consumers about an append. The caller holds the lock of `leadership`.

@@ -3,7 +3,9 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use millrace_client::{Producer, ProducerConfig, Record};
+use millrace_client::{
+    Admin, Client, ClientConfig, NewTopic, Producer, ProducerConfig, Record, TopicPartition,
+};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -14,7 +16,7 @@ use millrace_protocol::messages::produce::PartitionProduceResponse;
 use millrace_tests::records::{
     self, FETCH_VERSION, PRODUCE_VERSION, batch, fetch, fetch_request, produce_request, read_all, values,
 };
-use millrace_tests::{Cluster, metadata, until};
+use millrace_tests::{Cluster, metadata, until, wait_for_replicas};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -121,6 +123,40 @@ fn a_producer_continues_when_the_leader_is_killed() {
     // The killed broker returns, copies the records, and is in sync again.
     cluster.broker_mut(leader).restart();
     until("the broker is in sync", || (cluster.partition(1, &topic)?.isr_nodes.len() == 3).then_some(()));
+}
+
+/// A replica that is added after DeleteRecords has never seen the producer. It is elected by a reassignment, or by a failure.
+#[test]
+fn a_producer_whose_records_were_deleted_continues_at_a_new_replica() {
+    const RECORDS: usize = 1000;
+    let mut cluster = Cluster::start(3, &[]);
+    let (runtime, address) = (Runtime::new().unwrap(), cluster.broker(1).address);
+    let _context = runtime.enter();
+    let admin = Admin::new(Client::new(ClientConfig::new(&address.to_string())).unwrap());
+    let producer = runtime.block_on(producer(&cluster));
+    for (topic, replicas) in [("moved", [3, 1]), ("failed", [2, 3])] {
+        let partition = TopicPartition::new(topic, 0);
+        runtime.block_on(async {
+            let new = NewTopic { name: topic.to_owned(), assignments: vec![vec![2]], ..NewTopic::default() };
+            admin.create_topics(vec![new], false).await.unwrap().remove(0).1.unwrap();
+            produce(&producer, topic, 0..RECORDS).await;
+            let deleted = admin.delete_records(vec![(partition.clone(), RECORDS as i64)]).await;
+            deleted.unwrap().remove(0).1.unwrap();
+            let moved = admin.alter_partition_reassignments(vec![(partition, Some(replicas.to_vec()))], true);
+            moved.await.unwrap().remove(0).1.unwrap();
+        });
+        wait_for_replicas(address, topic, &replicas);
+        if replicas[0] == 2 {
+            cluster.broker_mut(2).process.kill();
+        }
+        until("broker 3 leads", || (cluster.partition(3, topic)?.leader_id == 3).then_some(()));
+
+        let waited = runtime.block_on(produce(&producer, topic, RECORDS..20 * RECORDS));
+        assert!(waited < Duration::from_secs(15), "{topic}: the producer has waited {waited:?}");
+        let stored = values(&fetch(&mut cluster.broker(3).connect(), topic, RECORDS as i64, 1 << 20));
+        let expected = (RECORDS..20 * RECORDS).map(|number| (number as i64, number.to_string().into()));
+        assert!(stored.into_iter().eq(expected), "{topic}: each record is stored once, and in order");
+    }
 }
 
 /// Linux limits a container to a tenth of a core by pausing it for 90 of 100 ms. No broker may lose its session because of that.

@@ -361,6 +361,40 @@ fn a_new_leader_with_damage_lets_idempotent_producers_wait() {
     assert!(partition.append(record(), &mut { usize::MAX }).is_ok());
 }
 
+/// Appends one record of an idempotent producer, and returns its offset.
+fn append_sequence(partition: &Partition, producer_id: i64, sequence: i32) -> Result<i64, ErrorCode> {
+    let batch = Batch::parse(&idempotent_batch(producer_id, 0, sequence, 1)).unwrap();
+    partition.append(batch, &mut { usize::MAX }).map(|it| it.base_offset).map_err(|failure| failure.code)
+}
+
+/// The replica was added after DeleteRecords, or has replaced a lost one.
+#[test]
+fn a_producer_whose_records_were_deleted_continues_at_a_new_leader_with_its_retry() {
+    let partition = partition();
+    elect(&partition, 2, 1, &[1, 2]);
+    partition.continue_in_range(&partition.fetch_position().unwrap(), 1000, 1000).unwrap();
+    elect(&partition, 1, 2, &[1, 2]);
+    let append = |sequence| append_sequence(&partition, 7, sequence);
+    let refused = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!([1001, 1002, 1002].map(append), [refused; 3], "only the earliest batch may be the first");
+    assert_eq!([1000, 1001].map(append), [refused; 2], "this one was in flight to the old leader");
+    assert_eq!([1000, 1001, 1002].map(append), [Ok(1000), Ok(1001), Ok(1002)]);
+}
+
+#[test]
+fn a_new_leader_waits_for_missing_batches_until_the_producer_has_none_left() {
+    let partition = partition();
+    let append = |sequence| append_sequence(&partition, 7, sequence);
+    let refused = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    elect(&partition, 2, 1, &[1, 2]);
+    elect(&partition, 1, 2, &[1, 2]);
+    assert_eq!([1, 0, 1, 3].map(append), [refused, Ok(0), Ok(1), refused]);
+    elect(&partition, 2, 3, &[1, 2]);
+    elect(&partition, 1, 4, &[1, 2]);
+    assert_eq!(append(3), refused, "the producer may have sent the missing batch to the other leader");
+    assert_eq!(append(3), Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER), "an acknowledged batch is lost");
+}
+
 /// KIP-207: the high watermark of a new leader is that of the last response of the earlier one.
 #[test]
 fn a_new_leader_does_not_know_the_latest_offset() {
