@@ -8,6 +8,7 @@ mod append;
 mod checksums;
 mod compact;
 mod damage;
+mod duplicates;
 mod flush;
 mod future;
 mod indexes;

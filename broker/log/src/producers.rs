@@ -25,7 +25,6 @@ const EXPIRED_KEPT: usize = 1000;
 /// The earlier append of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Duplicate {
-    /// -1 if only `last_offset` is known, which is then the highest one that the batch can have.
     pub(crate) base_offset: i64,
     pub(crate) last_offset: i64,
     pub(crate) timestamp_ms: i64,
@@ -36,6 +35,13 @@ impl Duplicate {
         let (base_offset, last_offset) = (header.base_offset, header.last_offset());
         Self { base_offset, last_offset, timestamp_ms: header.max_timestamp }
     }
+}
+
+/// The offset before which a stored batch with the sequence numbers of `header` ends, if its producer has stored the later number
+/// `sequence` at `offset`. `None` if that number is not later.
+pub(crate) fn end_offset_max(header: &BatchHeader, sequence: i32, offset: i64) -> Option<i64> {
+    let distance = sequence.wrapping_sub(header.last_sequence()) & i32::MAX;
+    (1..DISTANCE_MAX).contains(&distance).then(|| offset.saturating_sub(i64::from(distance - 1)))
 }
 
 /// Metadata of an appended batch, to detect duplicates (Kafka's `BatchMetadata`).
@@ -76,8 +82,6 @@ struct Producer {
     txn_first_offset: Option<i64>,
     /// Offset of the last marker, or -1. It is not in snapshots.
     last_marker_offset: i64,
-    /// The log has, or had, all batches from this sequence number on.
-    first_sequence: i32,
     /// The latest batches, oldest first. Only the first `count` elements are used.
     batches: [BatchMetadata; BATCHES_KEPT],
     count: u8,
@@ -92,7 +96,6 @@ impl Producer {
             last_timestamp_ms: -1,
             txn_first_offset: None,
             last_marker_offset: -1,
-            first_sequence: NO_SEQUENCE,
             batches,
             count: 0,
         }
@@ -107,10 +110,6 @@ impl Producer {
     }
 
     fn push(&mut self, batch: BatchMetadata) {
-        // A leader that does not know the producer accepts any sequence number, but this replica may know it.
-        if self.count == 0 || batch.first_sequence() != add_sequence(self.last_sequence(), 1) {
-            self.first_sequence = batch.first_sequence();
-        }
         if usize::from(self.count) == BATCHES_KEPT {
             self.batches.copy_within(1.., 0);
         } else {
@@ -128,30 +127,17 @@ impl Producer {
         if is_previous && usize::from(self.count) < BATCHES_KEPT {
             self.batches.copy_within(..usize::from(self.count), 1);
             self.batches[0] = BatchMetadata::of(header);
-            self.first_sequence = header.base_sequence;
             self.count += 1;
         }
     }
 
-    /// The append of a batch of the current epoch, if the producer sends it again.
+    /// The latest batch with the same sequence numbers.
     fn duplicate_of(&self, header: &BatchHeader) -> Option<Duplicate> {
         let (first, last) = (header.base_sequence, header.last_sequence());
         let is_same = |batch: &&BatchMetadata| batch.first_sequence() == first && batch.last_sequence == last;
-        if let Some(batch) = self.batches().iter().rev().find(is_same) {
-            let (base_offset, last_offset) = (batch.first_offset(), batch.last_offset);
-            return Some(Duplicate { base_offset, last_offset, timestamp_ms: batch.timestamp_ms });
-        }
-        // A producer sends more batches to a new leader while the old one does not respond.
-        let oldest = self.batches().first()?;
-        let distance = |sequence: i32| oldest.first_sequence().wrapping_sub(sequence) & i32::MAX;
-        let is_earlier = self.epoch != NO_PRODUCER_EPOCH
-            && (1..=distance(first)).contains(&distance(last))
-            && distance(first) <= distance(self.first_sequence).min(DISTANCE_MAX);
-        is_earlier.then(|| Duplicate {
-            base_offset: -1,
-            last_offset: oldest.first_offset() - 1,
-            timestamp_ms: -1,
-        })
+        let batch = self.batches().iter().rev().find(is_same)?;
+        let (base_offset, last_offset) = (batch.first_offset(), batch.last_offset);
+        Some(Duplicate { base_offset, last_offset, timestamp_ms: batch.timestamp_ms })
     }
 
     fn check_sequence(&self, header: &BatchHeader) -> Result<(), LogError> {
@@ -237,7 +223,8 @@ impl Producers {
             && self.by_id.get(&header.producer_id).is_some_and(|producer| producer.coordinator_epoch < 0)
     }
 
-    /// Checks that a batch continues its producer's sequence. Returns the earlier append of a duplicate.
+    /// Checks that a batch continues its producer's sequence. Returns the earlier append if one of the last
+    /// [`BATCHES_KEPT`] batches has the same sequence numbers.
     pub(crate) fn check(&self, header: &BatchHeader) -> Result<Option<Duplicate>, LogError> {
         if !header.has_producer_id() || header.base_sequence < 0 {
             return Ok(None);
@@ -252,6 +239,18 @@ impl Producers {
         }
         producer.check_sequence(header)?;
         Ok(None)
+    }
+
+    /// The last sequence number of a producer, or -1.
+    pub(crate) fn last_sequence(&self, producer_id: i64) -> i32 {
+        self.by_id.get(&producer_id).map_or(NO_SEQUENCE, |producer| producer.last_sequence())
+    }
+
+    /// If a batch is older than the last [`BATCHES_KEPT`] ones of its producer, the offset before which it would end in the log.
+    pub(crate) fn end_offset_of_older(&self, header: &BatchHeader) -> Option<i64> {
+        let producer = self.by_id.get(&header.producer_id).filter(|it| it.epoch == header.producer_epoch)?;
+        let oldest = producer.batches().first()?;
+        end_offset_max(header, oldest.first_sequence(), oldest.first_offset())
     }
 
     /// Whether the producer has sent other batches before this one that are not in the log.

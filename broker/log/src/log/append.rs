@@ -19,9 +19,9 @@ use crate::validate::{self, AppendOptions, AppendOrigin, ValidatedBatch};
 /// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendInfo {
-    /// Offset of the first record. For a duplicate, it can be -1, which means unknown.
+    /// Offset of the first record.
     pub base_offset: i64,
-    /// Offset of the last record. If the first one is unknown, the highest offset that it can have.
+    /// Offset of the last record.
     pub last_offset: i64,
     /// The timestamp that the broker set, in milliseconds since 1970, or -1 with `CreateTime`. For a
     /// duplicate, the timestamp of the first append.
@@ -120,15 +120,18 @@ impl Log {
             writer.producers.check_verified(header, guard)?;
         }
         if let Some(first) = first {
+            let (producer_id, found) = (header.producer_id, header.base_sequence);
+            let last = writer.producers.last_sequence(producer_id);
+            let older_end = writer.producers.end_offset_of_older(header);
             drop(writer);
             let first = match first {
-                // After a restart, the broker remembers only the last batches.
-                Ok(Duplicate { base_offset: -1, .. }) | Err(LogError::OutOfOrderSequence { .. }) => {
-                    self.find_duplicate(header).map_or(first, Ok)
+                Ok(first) if self.contradicts(&batch, &first) => {
+                    return Err(LogError::OutOfOrderSequence { producer_id, last, found });
                 }
-                _ => first,
+                Ok(first) => first,
+                Err(error) => older_end.and_then(|end| self.find_equal(&batch, end)).ok_or(error)?,
             };
-            return Ok(self.duplicate(header, &first?));
+            return Ok(self.duplicate(header, &first));
         }
         if !is_transactional {
             writer.producers.check_no_transaction(header.producer_id)?;

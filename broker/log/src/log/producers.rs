@@ -10,7 +10,7 @@ use crate::LogError;
 use crate::disk::Disk;
 use crate::files::remove_if_exists;
 use crate::names::{FileKind, Stage, parse_segment_file, segment_file};
-use crate::producers::{Duplicate, Producers, read_snapshot, write_snapshot};
+use crate::producers::{Producers, read_snapshot, write_snapshot};
 use crate::scan::{FULL_WINDOW_BYTES, LOOKUP_WINDOW_BYTES, Scan, ScanError};
 use crate::segment::{Segment, SnapshotChecksum};
 use crate::transactions::{AbortedTransaction, TransactionMarker, UnstableOffsets};
@@ -79,26 +79,6 @@ impl Log {
         writer.active.set_end_snapshot(Some(SnapshotChecksum::of(offset, &writer.producers)));
         writer.snapshot_offset = offset;
         Ok(())
-    }
-
-    /// Finds the first append of a batch. `None` if it is not in the last [`SEARCH_BYTES`].
-    pub(super) fn find_duplicate(&self, header: &BatchHeader) -> Option<Duplicate> {
-        let (segments, log_end) = {
-            let view = self.view.read();
-            (view.segments.clone(), view.end_offset)
-        };
-        let sequence = |header: &BatchHeader| (header.base_sequence, header.last_sequence());
-        let key = |header: &BatchHeader| (header.producer_id, header.producer_epoch, sequence(header));
-        let mut found = None;
-        let searched = read_backwards(&segments, log_end, log_end, |headers| {
-            found = headers.iter().find(|other| key(other) == key(header)).map(Duplicate::of);
-            found.is_some()
-        });
-        if let Err(error) = searched {
-            // Retention may have deleted a segment.
-            tracing::debug!(partition = %self.partition, %error, "search for a duplicate failed");
-        }
-        found
     }
 
     /// Whether the producer of a batch has sent others before it that are not in the log, or not yet.
@@ -281,7 +261,7 @@ fn backfill(restored: &mut Restored, segments: &[Arc<Segment>], log_end: i64) ->
 
 /// Passes the batches before `offset` to `visit`, the last ones first, each time as many as [`STEP_BYTES`] contain. Ends when
 /// `visit` returns true, or after [`SEARCH_BYTES`]. The last segment ends at `log_end`.
-fn read_backwards(
+pub(super) fn read_backwards(
     segments: &[Arc<Segment>],
     offset: i64,
     log_end: i64,

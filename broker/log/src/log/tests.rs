@@ -4,6 +4,7 @@ mod basics;
 mod compaction;
 mod crashes;
 mod damage;
+mod duplicates;
 mod epochs;
 mod flushes;
 mod maintenance;

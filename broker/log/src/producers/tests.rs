@@ -69,12 +69,15 @@ fn repeated_batches_are_recognized() {
         append(&mut producers, batch(1, 0, sequence(n), 2, i64::from(n) * 2)).unwrap();
     }
     for n in 0..8 {
-        let base_offset = if n < 3 { -1 } else { i64::from(n) * 2 };
-        assert_eq!(append(&mut producers, batch(1, 0, sequence(n), 2, 99)).unwrap(), Some(base_offset));
+        let (header, offset) = (batch(1, 0, sequence(n), 2, 99), i64::from(n) * 2);
+        if n < 3 {
+            assert!(producers.check(&header).is_err(), "only the log can tell whether batch {n} is repeated");
+            assert_eq!(producers.end_offset_of_older(&header), Some(offset + 2));
+        } else {
+            assert_eq!(append(&mut producers, header).unwrap(), Some(offset));
+        }
     }
-    let earlier = producers.check(&batch(1, 0, sequence(1), 2, 99)).unwrap().unwrap();
-    assert_eq!(earlier.last_offset, 5, "the offset before the last five batches");
-    assert!(append(&mut producers, batch(1, 0, sequence(-1), 2, 99)).is_err(), "before the first batch");
+    assert_eq!(producers.end_offset_of_older(&batch(1, 0, sequence(9), 2, 99)), None);
     assert!(
         append(&mut producers, batch(1, 0, sequence(7), 1, 99)).is_err(),
         "half of a batch is not a retry"

@@ -277,11 +277,7 @@ fn append_all(
                 if !is_complete {
                     uncommitted.push(Uncommitted { partition, end, topic_position, partition_position });
                 }
-                // Producers treat this error as a success with an unknown offset.
-                let error_code =
-                    if base_offset < 0 { ErrorCode::DUPLICATE_SEQUENCE_NUMBER } else { ErrorCode::NONE };
                 Ok(PartitionProduceResponse {
-                    error_code,
                     base_offset,
                     log_append_time_ms,
                     log_start_offset,

@@ -15,6 +15,10 @@ pub(super) const CASES: &[Case] = &[
     ("idempotence: duplicate of the oldest cached batch", |c| {
         produce_sequences(c, "fifth", &[(0, 0, 1), (0, 1, 1), (0, 2, 1), (0, 3, 1), (0, 4, 1), (0, 0, 1)])
     }),
+    ("idempotence: other records with sequence numbers older than the cached batches", |c| {
+        let batches: Vec<_> = (0..7).map(|sequence| (0, sequence, 1)).chain([(0, 0, 2)]).collect();
+        produce_sequences(c, "restarted", &batches)
+    }),
     ("idempotence: a gap", |c| produce_sequences(c, "gap-in-sequence", &[(0, 0, 3), (0, 5, 1), (0, 3, 1)])),
     ("idempotence: an overlap", |c| produce_sequences(c, "overlap", &[(0, 0, 3), (0, 1, 3)])),
     ("idempotence: a first sequence that is not 0", |c| {

@@ -139,7 +139,7 @@ fn producers_are_read_from_the_log_if_all_snapshots_are_missing() {
         fixture.disk.remove_file(&fixture.params.dir.join(name)).unwrap();
     }
     let log = restart(&mut fixture, true);
-    let last = producer_batch(1, 2 * (BATCHES as i32 - 1), &["a", "b"]);
+    let last = producer_batch(1, 2 * (BATCHES as i32 - 1), &["a39", "b39"]);
     assert!(log.append(last, &AppendOptions { leader_epoch: LEADER_EPOCH, ..CLIENT }).unwrap().duplicate);
 }
 
