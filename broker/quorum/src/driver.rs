@@ -27,6 +27,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, error, info, warn};
 
 use super::ControllerError;
+use super::recovery::is_recovered_between;
 use super::rpc::Replicas;
 use super::storage::Storage;
 use super::voters::{VoterHistory, VoterSet, key_of};
@@ -176,6 +177,7 @@ impl Quorum {
             raft,
             stored: state,
             unstored: None,
+            has_committed: false,
             storage: Arc::clone(&storage),
             replicas: Arc::clone(&replicas),
             inputs: inputs.clone(),
@@ -387,6 +389,8 @@ struct Driver {
     stored: QuorumState,
     /// A vote for which the disk has no space. The replica is silent until it is stored.
     unstored: Option<QuorumState>,
+    /// Whether records were committed since the start, so that the node may act on them.
+    has_committed: bool,
     storage: Arc<Storage>,
     replicas: Arc<Replicas>,
     inputs: mpsc::Sender<Input>,
@@ -605,6 +609,10 @@ impl Driver {
                         next = Some(Event::Synced { end_offset: offset });
                     }
                     Action::FetchSnapshot { leader, snapshot } => {
+                        // A running broker would delete the topics that the recovered metadata lacks. A start keeps their logs.
+                        if self.has_committed && is_recovered_between(storage.end().epoch, snapshot.epoch) {
+                            return Err(ControllerError::Recovered);
+                        }
                         if let Some(request) = request.clone() {
                             self.fetch_snapshot(leader, snapshot, request);
                         }
@@ -637,7 +645,10 @@ impl Driver {
                         };
                     }
                     Action::Follow { .. } => *leading = None,
-                    Action::Commit(offset) => storage.commit(offset),
+                    Action::Commit(offset) => {
+                        self.has_committed = true;
+                        storage.commit(offset);
+                    }
                     Action::ReportDataLoss { offset } => {
                         if FAILED.admit().is_some() {
                             error!(

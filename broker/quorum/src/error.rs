@@ -40,6 +40,8 @@ pub enum ControllerError {
     Rejected(ErrorCode),
     #[error("{message}")]
     VotersNotChanged { code: ErrorCode, message: String },
+    #[error("recover-quorum has replaced the cluster's metadata while this node was running: start it again")]
+    Recovered,
 }
 
 impl ControllerError {
@@ -53,7 +55,7 @@ impl ControllerError {
             | Self::Encode(_)
             | Self::UnexpectedReply => ErrorCode::UNKNOWN_SERVER_ERROR,
             // Clients retry after this error.
-            Self::NotController | Self::Unreachable(_) => ErrorCode::NOT_CONTROLLER,
+            Self::NotController | Self::Unreachable(_) | Self::Recovered => ErrorCode::NOT_CONTROLLER,
             Self::Rejected(code) | Self::VotersNotChanged { code, .. } => *code,
         }
     }

@@ -448,25 +448,8 @@ impl Storage {
             return Ok(());
         }
         let epoch = self.log.epoch_at(end_offset - 1).max(self.snapshot().map_or(0, |older| older.epoch));
-        let header = SnapshotHeaderRecord { version: 0, last_contained_log_timestamp: now_ms };
-        let mut control_records = vec![control(SNAPSHOT_HEADER, &header)?];
-        if let Some(voters) = self.voters.lock().recorded_before(end_offset) {
-            control_records.extend(voters_records(voters.voters.clone())?);
-        }
-        let mut bytes = encode_control(&control_records, 0, epoch, now_ms)?.to_vec();
-        let mut base_offset = control_records.len() as i64;
-        let metadata_version = records.iter().find_map(|record| match record {
-            MetadataRecord::FeatureLevel(it) if it.name == METADATA_VERSION => Some(it.feature_level),
-            _ => None,
-        });
-        let metadata_version = metadata_version.unwrap_or(METADATA_VERSION_LEVEL);
-        for chunk in records.chunks(SNAPSHOT_BATCH_RECORDS) {
-            bytes.extend_from_slice(&encode(chunk, metadata_version, base_offset, epoch, now_ms)?);
-            base_offset += chunk.len() as i64;
-        }
-        let footer = SnapshotFooterRecord { version: 0 };
-        let footer = control(SNAPSHOT_FOOTER, &footer)?;
-        bytes.extend_from_slice(&encode_control(&[footer], base_offset, epoch, now_ms)?);
+        let voters = self.voters.lock().recorded_before(end_offset).map(|set| set.voters.clone());
+        let bytes = encode_snapshot(records, voters, epoch, now_ms)?;
         self.add_snapshot(OffsetAndEpoch { offset: end_offset, epoch }, &bytes)?;
         self.voters.lock().delete_before(end_offset);
         self.log.roll(now_ms)?;
@@ -475,7 +458,7 @@ impl Storage {
         Ok(())
     }
 
-    /// Replaces the log with a snapshot from the active controller. After an error, the log is unchanged unless
+    /// Replaces the log with a snapshot from the active controller or a recovery. After an error, the log is unchanged unless
     /// [`Storage::snapshot`] returns `position`.
     pub(crate) fn install_snapshot(
         &self,
@@ -653,6 +636,34 @@ fn encode(
         batch.append(now_ms, None, Some(&record.encode_at(metadata_version)?), &[]);
     }
     Ok(batch.build()?)
+}
+
+/// Encodes the file of a snapshot. `voters` is `None` if only the configuration lists them.
+pub(crate) fn encode_snapshot(
+    records: &[MetadataRecord],
+    voters: Option<Vec<VotersRecordVoter>>,
+    epoch: i32,
+    now_ms: i64,
+) -> Result<Bytes, ControllerError> {
+    let header = SnapshotHeaderRecord { version: 0, last_contained_log_timestamp: now_ms };
+    let mut control_records = vec![control(SNAPSHOT_HEADER, &header)?];
+    if let Some(voters) = voters {
+        control_records.extend(voters_records(voters)?);
+    }
+    let mut bytes = encode_control(&control_records, 0, epoch, now_ms)?.to_vec();
+    let mut base_offset = control_records.len() as i64;
+    let metadata_version = records.iter().find_map(|record| match record {
+        MetadataRecord::FeatureLevel(it) if it.name == METADATA_VERSION => Some(it.feature_level),
+        _ => None,
+    });
+    let metadata_version = metadata_version.unwrap_or(METADATA_VERSION_LEVEL);
+    for chunk in records.chunks(SNAPSHOT_BATCH_RECORDS) {
+        bytes.extend_from_slice(&encode(chunk, metadata_version, base_offset, epoch, now_ms)?);
+        base_offset += chunk.len() as i64;
+    }
+    let footer = control(SNAPSHOT_FOOTER, &SnapshotFooterRecord { version: 0 })?;
+    bytes.extend_from_slice(&encode_control(&[footer], base_offset, epoch, now_ms)?);
+    Ok(bytes.into())
 }
 
 /// Encodes a control record in version 0. Returns its key and its value.

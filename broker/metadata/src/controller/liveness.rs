@@ -10,6 +10,7 @@ use millrace_protocol::messages::unregister_broker::{UnregisterBrokerRequest, Un
 use millrace_protocol::{ErrorCode, Uuid};
 
 use super::Decision;
+use super::counters::skip_counters;
 use super::partition_change::PartitionChange;
 use crate::image::{
     BrokerImage, CORDONED_DIRS_LEVEL, ClusterImage, DIRECTORY_LOST, NO_LEADER, PartitionImage, TopicImage,
@@ -20,8 +21,6 @@ use crate::record::MetadataRecord;
 /// Values of `BrokerRegistrationChangeRecord`.
 const ON: i8 = 1;
 const OFF: i8 = -1;
-/// Added to the leader epochs when a quorum continues from a node that may not know the last elections.
-const UNKNOWN_EPOCHS_MAX: i32 = 10_000;
 
 /// Handles a heartbeat. A broker is unfenced when it has applied its own registration; it need not reach the end of the
 /// log, which may grow faster (KAFKA-13959). A broker that wants to stop may do so when it leads no partition.
@@ -102,6 +101,7 @@ pub fn fence_broker(image: &ClusterImage, id: i32) -> Vec<MetadataRecord> {
 
 /// Fences all brokers except one, because the quorum continues from this one and the disks of others may be lost. It becomes the
 /// only in-sync replica of the partitions for which it is in sync. For other partitions, any in-sync replica can lead later.
+/// Includes [`skip_counters`].
 #[must_use]
 pub fn fence_others(image: &ClusterImage, remaining: i32) -> Vec<MetadataRecord> {
     let (mut fenced, mut records) = (image.clone(), Vec::new());
@@ -118,17 +118,15 @@ pub fn fence_others(image: &ClusterImage, remaining: i32) -> Vec<MetadataRecord>
             Some(r::PartitionChangeRecord { topic_id: topic.id, partition_id, ..record }.into())
         }));
     }
-    // The logs may have leader epochs that the lost controllers have assigned.
     let Ok((fenced, _)) = image.apply(&records) else { return records };
-    for record in fenced.snapshot_records() {
-        if let MetadataRecord::Partition(mut partition) = record {
-            partition.leader_epoch = partition.leader_epoch.saturating_add(UNKNOWN_EPOCHS_MAX);
-            if partition.isr == [remaining] {
-                // If it was not shut down cleanly, the partition must not wait for lost brokers for ever.
-                partition.eligible_leader_replicas = None;
-            }
-            records.push(MetadataRecord::Partition(partition));
+    for mut record in skip_counters(&fenced) {
+        if let MetadataRecord::Partition(partition) = &mut record
+            && partition.isr == [remaining]
+        {
+            // If it was not shut down cleanly, the partition must not wait for lost brokers for ever.
+            partition.eligible_leader_replicas = None;
         }
+        records.push(record);
     }
     records
 }

@@ -9,6 +9,7 @@ mod assignment;
 mod auto_create;
 mod brokers;
 mod controllers;
+mod counters;
 mod create_partitions;
 mod create_topics;
 mod delete_topics;
@@ -75,6 +76,7 @@ pub use self::brokers::{
     Registration, ReplicaDirectory, assign_replicas_to_dirs, bootstrap_records, register_broker,
     supported_features,
 };
+pub use self::counters::{SKIPPED_EPOCHS, skip_counters};
 pub use self::create_partitions::create_partitions;
 pub use self::create_topics::create_topics;
 pub use self::delete_topics::delete_topics;

@@ -252,6 +252,29 @@ fn the_broker_that_restores_the_quorum_leads_if_it_was_in_sync() {
 }
 
 #[test]
+fn a_restored_quorum_repeats_no_producer_id_and_no_epoch() {
+    let known = three_brokers();
+    // The lost controllers have seen more elections than a broker in a restart loop causes in a day.
+    let topic_id = known.topics.by_name("t").expect("exists").id;
+    let elections: Vec<_> = (0..20_000)
+        .map(|count| {
+            PartitionChangeRecord { topic_id, partition_id: 0, leader: count % 3 + 1, ..Default::default() }
+                .into()
+        })
+        .collect();
+    let mut lost = known.apply(&elections).expect("matches the image").0;
+    lost.next_producer_id += 1_000_000_000;
+    let counters = |image: &ClusterImage| {
+        let partition = image.topics.by_name("t").expect("exists").partition(0).expect("exists");
+        [image.next_producer_id, partition.leader_epoch.into(), partition.partition_epoch.into()]
+    };
+    let recovered = known.apply(&fence_others(&known, 1)).expect("matches the image").0;
+    for (recovered, lost) in counters(&recovered).into_iter().zip(counters(&lost)) {
+        assert!(recovered > lost, "{recovered} repeats a value up to {lost}");
+    }
+}
+
+#[test]
 fn changing_min_insync_replicas_clears_the_elr() {
     let set = |image: &mut ClusterImage, kind, name: &str, operation, value| {
         alter(image, kind, name, &[(operation, "min.insync.replicas", value)])

@@ -10,7 +10,9 @@ use millrace_replication::raft::OffsetAndEpoch;
 
 use super::{SEGMENT_SUFFIX, SNAPSHOT_SUFFIX, decode, files, log_dir, read_batches, voters_in};
 use crate::ControllerError;
-use crate::recovery::UNKNOWN_EPOCHS_MAX;
+
+/// In earlier versions, `recover-quorum` skipped this many epochs, and began the new one without a control batch.
+const EARLIER_SKIPPED_EPOCHS: i32 = 10_000;
 
 /// The newest snapshot and the records after it.
 #[derive(Debug, Default)]
@@ -143,8 +145,7 @@ fn read_segments(
             let has_possible_epoch = |batch: &Batch| {
                 let (epoch, is_control) = (batch.header.leader_epoch, batch.header.attributes.is_control());
                 if has_elections && !is_control {
-                    // `recover-quorum` skips epochs, and starts with other records.
-                    epoch == end.epoch || epoch >= end.epoch.saturating_add(UNKNOWN_EPOCHS_MAX)
+                    epoch == end.epoch || epoch >= end.epoch.saturating_add(EARLIER_SKIPPED_EPOCHS)
                 } else {
                     epoch >= end.epoch.max(is_control.into())
                 }

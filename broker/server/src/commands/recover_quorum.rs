@@ -20,6 +20,14 @@ use crate::startup::check_dirs;
 /// Enough for the metadata log. The command opens no partitions.
 const OPEN_FILES_MAX: usize = 16;
 
+/// What the metadata of a node lacks if the node has missed changes.
+const LOST_CHANGES: &str = "\
+Later changes are lost: topics, settings, and the leaders of partitions. Check these before clients connect:
+  Access: old passwords work again, deleted users and removed ACLs return, and new users and ACLs are gone.
+  Topics: new topics and partitions are gone, and deleted ones return empty. Moved partitions return to their old brokers.
+  Settings: topics, brokers, groups, quotas and features have their old values. An old, shorter retention deletes records.
+";
+
 #[derive(Debug, Args)]
 pub(super) struct RecoverQuorum {
     /// Path to the node's server.properties file
@@ -78,10 +86,22 @@ fn recover(settings: &ServerConfig, is_confirmed: bool) -> anyhow::Result<String
         end.epoch, end.offset
     );
     if others.is_empty() {
-        return Ok(text + "It is the only controller already. Start it.");
+        text.push_str("It is the only controller already. ");
+        if is_confirmed {
+            write!(
+                text,
+                "Its producer ids and epochs have skipped ahead.\n{LOST_CHANGES}Start it, and restart the other brokers."
+            )?;
+        } else {
+            text.push_str(
+                "Start it. If it was restored from a backup, or if controllers have joined since that time, first repeat the \
+                 command with --yes, so that no producer id is assigned twice.",
+            );
+        }
+        return Ok(text);
     }
     let others = others.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-    text.push_str("Later changes are lost: topics, settings, and the leaders of partitions.\n");
+    text.push_str(LOST_CHANGES);
     if !only_on_others.is_empty() {
         let partitions = only_on_others.join(", ");
         writeln!(

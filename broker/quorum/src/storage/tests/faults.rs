@@ -11,11 +11,13 @@ const DIR: &str = "/data";
 const VOTE: QuorumState =
     QuorumState { epoch: 7, voted: Some(ReplicaKey { id: 2, directory_id: Uuid([7; 16]) }) };
 
+/// Three batches fit into a segment.
+fn settings() -> MetadataLogConfig {
+    MetadataLogConfig { dir: DIR.into(), segment_bytes: 330, segment_ms: i64::MAX, snapshot_bytes: 0 }
+}
+
 fn open_on(disk: &SimDisk) -> Result<Storage, ControllerError> {
-    // Three batches fit into a segment.
-    let settings =
-        MetadataLogConfig { dir: DIR.into(), segment_bytes: 330, segment_ms: i64::MAX, snapshot_bytes: 0 };
-    Storage::open(Arc::new(disk.for_process()), &settings, VoterSet::new(-1, Vec::new()), 0)
+    Storage::open(Arc::new(disk.for_process()), &settings(), VoterSet::new(-1, Vec::new()), 0)
 }
 
 /// A batch with one record, whose level is ten times its offset plus its epoch.
@@ -110,6 +112,45 @@ fn a_crash_while_a_snapshot_is_installed_leaves_the_old_log_or_only_the_snapshot
             assert_eq!(start(disk).1, [999, 42]);
         });
     }
+}
+
+#[test]
+fn a_crash_during_a_recovery_leaves_the_old_log_or_skips_all_counters() {
+    let key = |id| ReplicaKey { id, directory_id: Uuid([7; 16]) };
+    let prepare = || {
+        let (disk, storage) = voter(&[1, 1, 2, 2]);
+        let voter = |voter_id| VotersRecordVoter { voter_id, ..VotersRecordVoter::default() };
+        storage.append_voters(2, vec![voter(1), voter(2), voter(3)], 0).unwrap();
+        (disk, ())
+    };
+    let recover = |disk: &SimDisk, ()| {
+        let timeout = std::time::Duration::ZERO;
+        let quorum = crate::QuorumConfig {
+            voters: Vec::new(),
+            is_voter: true,
+            auto_join: true,
+            fetch_timeout: timeout,
+            election_timeout: timeout,
+        };
+        crate::recover_quorum(Arc::new(disk.for_process()), &quorum, &settings(), key(1), true).map(drop)
+    };
+    crash_at_each_write(prepare, recover, |disk, is_complete| {
+        let checked = repair::check(disk, Path::new(DIR), Some(1)).unwrap();
+        let next_producer_id = checked.image.next_producer_id;
+        assert_eq!(checked.image.metadata_version(), 32);
+        checked.repair(disk).unwrap();
+        let storage = open_on(disk).unwrap();
+        assert_eq!(storage.replacement(), None, "a crash is no damage");
+        if storage.voters().keys.len() == 3 && !is_complete {
+            return assert_eq!(
+                (storage.end(), next_producer_id),
+                (OffsetAndEpoch { offset: 6, epoch: 2 }, 0)
+            );
+        }
+        assert_eq!(storage.voters().keys, [key(1)]);
+        assert_eq!(storage.end(), OffsetAndEpoch { offset: 1_000_000_006, epoch: VOTE.epoch + 1_000_000 });
+        assert!(next_producer_id > millrace_runtime::clock::now_ms() * 1_000);
+    });
 }
 
 /// A snapshot at offset 2, and records up to offset 9 in several segments.
