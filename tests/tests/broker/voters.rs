@@ -1,5 +1,7 @@
 //! The controllers change while clients work: one becomes three, a lost disk is replaced, and the active one is removed.
 
+mod recovery;
+mod strays;
 mod unsupported;
 
 use std::net::SocketAddr;
@@ -17,6 +19,10 @@ use super::replication::{consume, produce, producer};
 
 /// Starts a broker that is a controller, too, with its data in `directory`.
 fn spawn(id: usize, controllers: &[SocketAddr], directory: &Path) -> Millrace {
+    spawn_with(id, controllers, directory, &[])
+}
+
+fn spawn_with(id: usize, controllers: &[SocketAddr], directory: &Path, overrides: &[&str]) -> Millrace {
     let (address, controller) = (local_address(), controllers[id - 1]);
     let servers: Vec<_> = controllers.iter().map(SocketAddr::to_string).collect();
     let settings = [
@@ -29,7 +35,7 @@ fn spawn(id: usize, controllers: &[SocketAddr], directory: &Path) -> Millrace {
         "log.retention.ms=-1",
         "offsets.retention.minutes=2147483647",
     ];
-    Millrace::spawn_with(&[], address, directory, &settings)
+    Millrace::spawn_with(&[], address, directory, &[&settings[..], overrides].concat())
 }
 
 /// Waits until these nodes are the voters, and returns the ids of their directories.
@@ -137,6 +143,7 @@ fn a_quorum_continues_from_one_node_after_the_others_were_lost() {
     let preview = recover(&cluster, &dir, "");
     assert!(preview.contains("If a majority of the controllers is lost for good"), "{preview}");
     assert!(preview.contains("Later changes are lost: topics, settings, and the leaders"), "{preview}");
+    assert!(preview.contains("old passwords work again, deleted users and removed ACLs return"), "{preview}");
     assert!(
         preview.contains(
             "If all of the nodes 1, 2 have lost their data, these partitions lose records: lost-0\n"

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millrace_client::{
-    ClientError, ClusterView, LogDir, LogDirReplica, PartitionView, QuorumDescription, Reassignment,
-    RegisteredBroker, TopicPartition, TopicScope, TopicView,
+    ClientError, ClusterView, LogDir, LogDirReplica, PartitionView, QuorumDescription, QuorumReplica,
+    Reassignment, RegisteredBroker, TopicPartition, TopicScope, TopicView,
 };
 use millrace_protocol::{ApiKey, ErrorCode, VersionRange};
 use serde::Serialize;
@@ -97,7 +97,7 @@ pub(super) async fn run(
 }
 
 /// A broker that does not respond within this time is shown as unreachable.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A voter that has not fetched metadata from the leader for this long is shown as not connected.
 const SILENT_MS: i64 = 3000;
 /// Maximum number of partitions in the table. JSON output contains all of them.
@@ -122,6 +122,9 @@ pub(super) struct Cluster {
 pub(super) struct Quorum {
     epoch: i32,
     pub(super) voters: Vec<Voter>,
+    /// The nodes that copy the metadata without a vote, and are connected to the leader.
+    #[serde(skip)]
+    pub(super) observers: Vec<i32>,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -253,13 +256,22 @@ fn quorum_of(described: QuorumDescription) -> Quorum {
     let end = described.voters.iter().map(|voter| voter.log_end_offset).max().unwrap_or(0);
     // The leader's own time is the current one.
     let now_ms = described.voters.iter().filter_map(|voter| voter.last_fetch_ms).max();
-    let voters = described.voters.iter().map(|voter| {
+    let is_connected = |replica: &QuorumReplica| {
         let is_silent =
-            now_ms.zip(voter.last_fetch_ms).is_some_and(|(now_ms, last)| now_ms - last > SILENT_MS);
-        let is_connected = voter.log_end_offset >= 0 && !is_silent;
-        Voter { id: voter.id, lag: is_connected.then(|| end - voter.log_end_offset) }
-    });
-    Quorum { epoch: described.leader_epoch, voters: voters.collect() }
+            now_ms.zip(replica.last_fetch_ms).is_some_and(|(now_ms, last)| now_ms - last > SILENT_MS);
+        replica.log_end_offset >= 0 && !is_silent
+    };
+    let voters = described.voters.iter();
+    let voters = voters
+        .map(|voter| Voter { id: voter.id, lag: is_connected(voter).then(|| end - voter.log_end_offset) });
+    // Before Kafka 3.3, there are no times, and nodes that have stopped are listed, too.
+    let observers =
+        described.observers.iter().filter(|it| it.id >= 0 && it.last_fetch_ms.is_some() && is_connected(it));
+    Quorum {
+        epoch: described.leader_epoch,
+        voters: voters.collect(),
+        observers: observers.map(|it| it.id).collect(),
+    }
 }
 
 fn broker(
@@ -315,7 +327,7 @@ fn bytes(dir: &LogDir) -> i64 {
 fn summary(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let absent = if cluster.controller_known { "none" } else { "unknown" };
     let mut controller = cluster.controller.map_or(absent.to_owned(), |id| format!("broker {id}"));
-    if let Some(Quorum { epoch, voters }) = &cluster.quorum {
+    if let Some(Quorum { epoch, voters, .. }) = &cluster.quorum {
         let voter = |Voter { id, lag }: &Voter| match lag {
             Some(0) => id.to_string(),
             Some(lag) => format!("{id} ({} behind)", units::plural(*lag, "record")),
@@ -585,7 +597,7 @@ mod tests {
             cluster_id: "x".into(),
             controller: Some(1),
             controller_known: true,
-            quorum: Some(Quorum { epoch: 4, voters }),
+            quorum: Some(Quorum { epoch: 4, voters, observers: Vec::new() }),
             brokers,
             partitions: 4,
             affected_partitions: affected,

@@ -7,7 +7,7 @@ use clap::Args;
 use millrace_client::{ConfigResource, DescribeConfigsOptions, ResourceKind};
 use serde_json::{Value, json};
 
-use super::cluster::{Cluster, Partition, observe};
+use super::cluster::{Cluster, Partition, Quorum, RESPONSE_TIMEOUT, observe};
 use super::failure::Failure;
 use super::groups::share::{dead_letter_problems, share_groups};
 use super::replication::State;
@@ -115,11 +115,58 @@ async fn check(session: &Session) -> Result<Report, Failure> {
         in_sync_min.extend(entry.and_then(|entry| Some((topic.name, entry.value?.parse().ok()?))));
     }
     let mut report = report(&cluster, &in_sync_min);
+    if let Some(quorum) = &cluster.quorum {
+        let problems = missing_votes(session, &cluster, quorum).await;
+        report.problems.extend(problems.into_iter().map(|problem| (Health::Degraded, problem)));
+    }
     // The settings of one application do not make the cluster unhealthy: that would stop rolling restarts.
     let shares = share_groups(session).await.unwrap_or_default().into_iter().map(|group| group.group);
     let problems = dead_letter_problems(session, shares.collect()).await;
     report.problems.extend(problems.into_iter().map(|problem| (Health::Healthy, problem)));
     Ok(report)
+}
+
+/// Describes the running controllers that are not voters.
+async fn missing_votes(session: &Session, cluster: &Cluster, quorum: &Quorum) -> Vec<String> {
+    let mut problems = Vec::new();
+    for &id in &quorum.observers {
+        let voter = quorum.voters.iter().find(|voter| voter.id == id);
+        problems.push(match (voter, cluster.brokers.iter().find(|broker| broker.id == id)) {
+            (Some(voter), _) if voter.lag.is_some() => {
+                format!("two processes have the node id of controller {id}; one of them has no vote")
+            }
+            (Some(_), _) => format!("controller {id} has no vote, because its data directory is new"),
+            (None, None) => format!("controller {id} has no vote, or it is a broker that has not registered"),
+            (None, Some(broker))
+                if broker.state == "running" && must_vote(session, id, quorum.voters.len()).await =>
+            {
+                format!("controller {id} has no vote")
+            }
+            (None, Some(_)) => continue,
+        });
+    }
+    problems
+}
+
+/// Whether the settings of a broker make it a voter. False if they cannot be read, which needs another permission.
+async fn must_vote(session: &Session, id: i32, voter_count: usize) -> bool {
+    let broker = ConfigResource { kind: ResourceKind::Broker, name: id.to_string() };
+    let admin = session.failing_fast(RESPONSE_TIMEOUT);
+    let described = admin.describe_configs(vec![broker], DescribeConfigsOptions::default()).await;
+    let entries: Vec<_> =
+        described.into_iter().flatten().flat_map(|(_, entries)| entries).flatten().collect();
+    let value = |name: &str| {
+        let entry = entries.iter().find(|entry| entry.name == name);
+        entry.and_then(|entry| entry.value.as_deref()).unwrap_or_default()
+    };
+    // Without `process.roles`, the list of voters decides about the role.
+    let is_controller = match value("controller.quorum.voters") {
+        "" => value("process.roles").contains("controller"),
+        listed => listed.split(',').any(|voter| voter.trim().starts_with(&format!("{id}@"))),
+    };
+    // If an operator chooses the voters, it keeps their number odd, and other brokers have the role in reserve.
+    let joins = value("controller.quorum.auto.join.enable").eq_ignore_ascii_case("true");
+    is_controller && (joins || voter_count.is_multiple_of(2))
 }
 
 /// `in_sync_min` has `min.insync.replicas` of the topics with under-replicated partitions.

@@ -110,7 +110,8 @@ impl ClusterImage {
     }
 
     /// The last registration of the controller with this node id.
-    pub(crate) fn controller(&self, node_id: i32) -> Option<&RegisterControllerRecord> {
+    #[must_use]
+    pub fn controller(&self, node_id: i32) -> Option<&RegisterControllerRecord> {
         self.unused.controller(node_id)
     }
 

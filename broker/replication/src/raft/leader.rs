@@ -24,7 +24,8 @@ pub(super) struct Leader {
     /// When the leader resigns, unless a majority of the voters sends a Fetch.
     pub(super) resign_at: Option<u64>,
     elected_at: u64,
-    replicas: BTreeMap<i32, Progress>,
+    /// Two processes can have the same node id. Neither may hide the progress of the other.
+    replicas: BTreeMap<ReplicaKey, Progress>,
 }
 
 /// The last Fetch of a replica.
@@ -66,20 +67,31 @@ impl Leader {
         waiting.chain(self.resign_at).chain(announce_at).min()
     }
 
-    /// Records that a replica sent a Fetch, and the end of its log if that agrees with the leader's log.
-    pub(super) fn observe_fetch(&mut self, replica: ReplicaKey, end_offset: Option<i64>, now: u64) {
-        self.replicas.retain(|_, progress| progress.fetched_at_ms + FORGET_AFTER_MS > now);
-        let known = self.replicas.get(&replica.id).filter(|known| known.replica == replica);
-        let end_offset = end_offset.or(known.map(|known| known.end_offset)).unwrap_or(0);
-        self.replicas.insert(replica.id, Progress { replica, end_offset, fetched_at_ms: now });
+    /// Records that a replica sent a Fetch, and the end of its log if that agrees with the leader's log. Forgets other
+    /// directories of its node that were silent for `silent_ms`, because the disk was replaced.
+    pub(super) fn observe_fetch(
+        &mut self,
+        replica: ReplicaKey,
+        end_offset: Option<i64>,
+        silent_ms: u64,
+        now: u64,
+    ) {
+        self.replicas.retain(|key, progress| {
+            let is_replaced = key.id == replica.id && *key != replica;
+            progress.fetched_at_ms + if is_replaced { silent_ms } else { FORGET_AFTER_MS } > now
+        });
+        let end_offset =
+            end_offset.or(self.replicas.get(&replica).map(|known| known.end_offset)).unwrap_or(0);
+        self.replicas.insert(replica, Progress { replica, end_offset, fetched_at_ms: now });
     }
 
     pub(super) fn replicas(&self) -> impl Iterator<Item = &Progress> {
         self.replicas.values()
     }
 
+    /// A key without a directory id matches the directory that has fetched last.
     pub(super) fn progress(&self, replica: &ReplicaKey) -> Option<&Progress> {
-        self.replicas.get(&replica.id).filter(|progress| progress.replica.matches(replica))
+        self.replicas().filter(|known| known.replica.matches(replica)).max_by_key(|known| known.fetched_at_ms)
     }
 
     /// The offset up to which a majority of the voters has all records on disk.

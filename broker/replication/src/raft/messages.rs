@@ -287,6 +287,9 @@ pub enum VoterChangeError {
     /// No voter has this node id and directory id.
     #[error("controller {0} with this directory id is not a voter")]
     NotFound(i32),
+    /// The voter fetches, and so does another directory with its node id, which would replace it.
+    #[error("controller {0} is still running, and a second process has the same node id: stop one of them")]
+    StillRunning(i32),
 }
 
 impl VoterChangeError {
@@ -295,9 +298,11 @@ impl VoterChangeError {
     pub fn code(self) -> ErrorCode {
         match self {
             Self::NotLeader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
-            Self::InProgress | Self::NotCaughtUp(_) | Self::UnknownDirectory(_) | Self::NoMajority => {
-                ErrorCode::REQUEST_TIMED_OUT
-            }
+            Self::InProgress
+            | Self::NotCaughtUp(_)
+            | Self::UnknownDirectory(_)
+            | Self::NoMajority
+            | Self::StillRunning(_) => ErrorCode::REQUEST_TIMED_OUT,
             Self::Duplicate(_) => ErrorCode::DUPLICATE_VOTER,
             Self::NotFound(_) => ErrorCode::VOTER_NOT_FOUND,
         }

@@ -256,7 +256,15 @@ impl Raft {
                 let index = voters.iter().position(|voter| voter.matches(&replica));
                 let index = index.ok_or(VoterChangeError::NotFound(replica.id))?;
                 if let VoterChange::Remove(_) = change {
-                    voters.remove(index);
+                    let voter = voters.remove(index);
+                    // A second process with the voter's node id looks like a replaced disk, to itself and to an operator.
+                    let has_duplicate = leader
+                        .replicas()
+                        .any(|known| known.replica.id == voter.id && !known.replica.matches(&voter));
+                    if has_duplicate && (self.is_self(&voter) || leader.fetched_at(&voter) + resign_ms > now)
+                    {
+                        return Err(VoterChangeError::StillRunning(voter.id));
+                    }
                 }
             }
         }
@@ -433,6 +441,7 @@ impl Raft {
         log: &impl LogView,
         now: u64,
     ) -> Option<Result<Content, ErrorCode>> {
+        let resign_ms = self.resign_ms();
         let Role::Leader(leader) = &mut self.role else {
             return Some(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
         };
@@ -463,11 +472,11 @@ impl Raft {
             None
         };
         let acknowledged = mismatch.is_none().then_some(fetch.log_end.offset);
-        leader.observe_fetch(fetch.replica, acknowledged, now);
+        leader.observe_fetch(fetch.replica, acknowledged, resign_ms, now);
         if let Some(result) = mismatch {
             return Some(Ok(Content::Fetched { high_watermark: leader.high_watermark, result }));
         }
-        let older = leader.waiting.iter().position(|waiting| waiting.fetch.replica.id == fetch.replica.id);
+        let older = leader.waiting.iter().position(|waiting| waiting.fetch.replica == fetch.replica);
         let older = older.map(|index| leader.waiting.swap_remove(index));
         let respond_at = now + self.timeouts.fetch_wait_ms;
         leader.waiting.push(WaitingFetch { id, fetch, respond_at });

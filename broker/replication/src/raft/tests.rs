@@ -510,6 +510,32 @@ fn a_lost_disk_is_replaced_by_two_changes() {
 }
 
 #[test]
+fn a_second_process_with_the_node_id_of_a_voter_replaces_it_only_when_it_is_silent() {
+    let (mut simulation, leader) = three_voters(1).unwrap();
+    let index = (leader + 1) % 3;
+    let (voter, stray) =
+        (simulation.nodes[index].key, ReplicaKey { id: index as i32, directory_id: Uuid([99; 16]) });
+    let fetch_and_remove = |simulation: &mut Simulation| {
+        simulation.run_for(100).unwrap();
+        let (now, node) = (simulation.now, &mut simulation.nodes[leader]);
+        let raft = node.raft.as_mut().unwrap();
+        // This log differs from the leader's, so the response is immediate and the simulation need not deliver it.
+        let log_end = OffsetAndEpoch { offset: i64::MAX, epoch: raft.epoch() };
+        let fetch = Fetch { replica: stray, epoch: raft.epoch(), log_end, high_watermark: 0 };
+        raft.handle(Event::Request { id: u64::MAX, request: Request::Fetch(fetch) }, &node.log, now);
+        let is_known = raft.replicas().any(|known| known.replica == voter);
+        (is_known, raft.change_voters(VoterChange::Remove(voter), &node.log, now).map(|voters| voters.len()))
+    };
+    for _ in 0..50 {
+        assert_eq!(fetch_and_remove(&mut simulation), (true, Err(VoterChangeError::StillRunning(voter.id))));
+    }
+    simulation.crash(index);
+    let results: Vec<_> = (0..16).map(|_| fetch_and_remove(&mut simulation)).collect();
+    assert_eq!(results[0], (true, Err(VoterChangeError::StillRunning(voter.id))));
+    assert_eq!(results[15], (false, Ok(2)));
+}
+
+#[test]
 fn a_change_that_could_not_be_committed_is_rejected() {
     let (mut simulation, leader) = three_voters(1).unwrap();
     let (running, dead) = ((leader + 1) % 3, (leader + 2) % 3);

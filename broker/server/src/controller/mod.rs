@@ -4,6 +4,7 @@
 mod active;
 mod channel;
 mod elections;
+mod fetching;
 mod recovery;
 mod replicas;
 mod sessions;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 pub(crate) use self::active::ActiveController;
 pub(crate) use self::channel::{ControllerChannel, Origin, RETRY_PAUSE};
+pub(crate) use self::fetching::Fetching;
 pub(crate) use self::voters::Wait;
 
 /// The endpoint type of controllers in DescribeCluster.

@@ -1,8 +1,10 @@
-//! Makes a node with the role controller a voter of the quorum when it starts (KIP-853).
+//! Makes a node with the role controller a voter of the quorum when it starts, and says when it loses its vote
+//! (KIP-853).
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use millrace_client::net::ConnectionKind;
 use millrace_metadata::controller::supported_features;
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::control_records::{Endpoint, VotersRecordVoter};
@@ -11,18 +13,19 @@ use millrace_quorum::{ControllerError, Quorum, QuorumConfig, VoterSet, key_of};
 use millrace_replication::raft::VoterChange;
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_security::SecurityProtocol;
-use tracing::{info, warn};
+use tokio::time::Instant;
+use tracing::{error, info, warn};
 
-use crate::controller::{ControllerChannel, Origin};
+use crate::controller::{ControllerChannel, Fetching, Origin};
 
 /// How long a node waits until it tries again to become a voter.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);
 
 static NOT_CHANGED: RateLimited = RateLimited::new(Duration::from_secs(10));
+static DUPLICATE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
-/// Makes this node a voter if it has the role controller, and updates its address. Does so once after each start, so
-/// that a running controller can be removed from the voters. If the configuration lists several voters, the active
-/// controller writes them to the log with their directory ids, so that a node that loses its disk has no vote.
+/// Makes this node a voter if it has the role controller, and updates its address. Does so once after each start, so that a
+/// running controller can be removed from the voters, and again if another directory has taken its place.
 pub(crate) async fn join_voters(
     config: QuorumConfig,
     quorum: Arc<Quorum>,
@@ -34,43 +37,131 @@ pub(crate) async fn join_voters(
     if !config.is_voter || own.endpoints.is_empty() {
         return;
     }
-    if !config.is_only_voter()
-        && let Err(error) = register_controller(&controller, own, incarnation_id, protocol).await
-    {
-        warn!("cannot register this controller: {error}");
+    let keep_vote = async {
+        loop {
+            // The new directory of a voter replaces the old one in any case.
+            let has_replaced = remove_other_directory(&quorum, &controller).await?;
+            // Only now, because it overwrites the registration of the other process.
+            if !config.is_only_voter()
+                && let Err(error) = register_controller(&controller, own, incarnation_id, protocol).await
+            {
+                warn!("cannot register this controller: {error}");
+            }
+            become_voter(&quorum, &controller, config.auto_join || has_replaced).await?;
+            wait_until_replaced(&quorum).await?;
+        }
+    };
+    let check_addresses = async {
+        if config.voters.len() == 1 && quorum.wait_for(|_| quorum.voters().keys.len() > 1).await.is_ok() {
+            warn!(
+                "the cluster has several controllers, but the configuration of this node has at most one address: list \
+                 all controllers in controller.quorum.bootstrap.servers; otherwise this node may create a new cluster if \
+                 it loses its disk"
+            );
+        }
+    };
+    // An error means that this node has left the quorum, which stops it.
+    let _: (Result<(), ControllerError>, ()) = tokio::join!(keep_vote, check_addresses);
+}
+
+/// If a voter has this node's id and another directory, waits until it is silent, and removes it. Returns whether there was one.
+async fn remove_other_directory(
+    quorum: &Quorum,
+    controller: &ControllerChannel,
+) -> Result<bool, ControllerError> {
+    let (mut has_found, started) = (false, Instant::now());
+    loop {
+        let status = quorum.wait_for(|status| status.has_caught_up).await?;
+        let Some(change @ VoterChange::Remove(other)) = next_change(&quorum.voters(), quorum.own()) else {
+            return Ok(has_found);
+        };
+        has_found = true;
+        match is_fetching(controller, other.id).await {
+            Ok(true) => {
+                // After a quick replacement of the disk, the last Fetch is from the previous process of this node.
+                if started.elapsed() > Fetching::SILENCE_MAX + JOIN_PAUSE && DUPLICATE.admit().is_some() {
+                    error!(
+                        "this node has no vote, because another process is controller {}, with directory id {}: stop one \
+                         of them, or give it another node.id",
+                        other.id, other.directory_id
+                    );
+                }
+            }
+            Ok(false) => try_change(controller, change, &[]).await,
+            Err(error) => report_unchanged(&error),
+        }
+        wait_for_change(quorum, status.voters_offset).await?;
     }
-    let mut may_join = config.auto_join;
-    while let Ok(status) = quorum.wait_for(|status| status.has_caught_up).await {
+}
+
+/// Whether a voter fetches from the active controller. A controller of Kafka would remove it nevertheless.
+async fn is_fetching(controller: &ControllerChannel, id: i32) -> Result<bool, ControllerError> {
+    let response = controller.send(Origin::Broker, ConnectionKind::Shared, &Fetching::request()).await?;
+    Ok(Fetching::new(&response)?.voters.contains(&id))
+}
+
+/// Adds this node to the voters if it `may_join`, and updates its address. If the configuration lists several voters, the active
+/// controller writes them to the log with their directory ids, so that a node that loses its disk has no vote.
+async fn become_voter(
+    quorum: &Quorum,
+    controller: &ControllerChannel,
+    may_join: bool,
+) -> Result<(), ControllerError> {
+    let own = quorum.own();
+    loop {
+        let status = quorum.wait_for(|status| status.has_caught_up).await?;
         let voters = quorum.voters();
-        let change = next_change(&voters, own);
-        // The new directory of a voter replaces the old one in any case.
-        may_join |= matches!(change, Some(VoterChange::Remove(_)));
-        let Some(change) = change.filter(|change| may_join || matches!(change, VoterChange::Update(_)))
-        else {
-            break;
+        let change = match next_change(&voters, own) {
+            Some(change @ VoterChange::Add(_)) if may_join => change,
+            Some(change @ VoterChange::Update(_)) => change,
+            _ => return Ok(()),
         };
         let is_static = voters.offset < 0 && voters.contains(&key_of(own));
-        if (!is_static || quorum.is_active())
-            && let Err(error) =
-                controller.change_voters(Origin::Broker, change, &own.endpoints, Duration::ZERO.into()).await
-            && let Some(suppressed) = NOT_CHANGED.admit()
-        {
-            info!(suppressed, "cannot change the voters of the metadata quorum yet: {error}");
+        if !is_static || quorum.is_active() {
+            try_change(controller, change, &own.endpoints).await;
         }
-        // The change takes effect on this node when it has copied the VotersRecord.
-        let changed = quorum.wait_for(|new| new.voters_offset != status.voters_offset);
-        if let Ok(Err(_)) = tokio::time::timeout(JOIN_PAUSE, changed).await {
-            // This node has left the quorum.
-            return;
+        wait_for_change(quorum, status.voters_offset).await?;
+    }
+}
+
+/// Waits until a voter has this node's id and another directory. Warns if this node is removed from the voters.
+async fn wait_until_replaced(quorum: &Quorum) -> Result<(), ControllerError> {
+    let mut had_vote = false;
+    loop {
+        let (known, voters) = (quorum.status().voters_offset, quorum.voters());
+        let has_vote = voters.contains(&quorum.replica());
+        if !has_vote && voters.voter(quorum.node_id()).is_some() {
+            return Ok(());
         }
+        if had_vote && !has_vote {
+            warn!(
+                "this node was removed from the voters, and has no vote now; if that was not intended, add it with \
+                 kafka-metadata-quorum add-controller"
+            );
+        }
+        had_vote = has_vote;
+        quorum.wait_for(|status| status.voters_offset != known).await?;
     }
-    if config.voters.len() == 1 && quorum.wait_for(|_| quorum.voters().keys.len() > 1).await.is_ok() {
-        warn!(
-            "the cluster has several controllers, but the configuration of this node has at most one address: list \
-             all controllers in controller.quorum.bootstrap.servers; otherwise this node may create a new cluster if \
-             it loses its disk"
-        );
+}
+
+async fn try_change(controller: &ControllerChannel, change: VoterChange, endpoints: &[Endpoint]) {
+    if let Err(error) =
+        controller.change_voters(Origin::Broker, change, endpoints, Duration::ZERO.into()).await
+    {
+        report_unchanged(&error);
     }
+}
+
+fn report_unchanged(error: &ControllerError) {
+    if let Some(suppressed) = NOT_CHANGED.admit() {
+        info!(suppressed, "cannot change the voters of the metadata quorum yet: {error}");
+    }
+}
+
+/// Waits a short time until this node has copied another VotersRecord than the one at `voters_offset`.
+async fn wait_for_change(quorum: &Quorum, voters_offset: i64) -> Result<(), ControllerError> {
+    let changed = quorum.wait_for(|status| status.voters_offset != voters_offset);
+    tokio::time::timeout(JOIN_PAUSE, changed).await.map_or(Ok(()), |changed| changed.map(drop))
 }
 
 /// Registers this node with the active controller. It tells which levels of features this node supports (KIP-919).

@@ -197,9 +197,14 @@ async fn read_status(state: &HttpState, sources: Arc<Sources>) -> Arc<Status> {
     let refresh = tokio::spawn(async move {
         let previous = cache.status.take().map(|cached| cached.status);
         let image = sources.metadata.load();
-        let (reports, queues) = tokio::join!(remote::reports(&sources, &image), queues::read(&sources));
+        let (reports, queues, fetching) = tokio::join!(
+            remote::reports(&sources, &image),
+            queues::read(&sources),
+            remote::fetching(&sources)
+        );
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
         let mut view = blocking::in_place(|| View::new(&sources, image, reports, queues));
+        view.fetching = fetching.unwrap_or_default();
         let previous_view = previous.as_ref().map(|status| &status.view);
         view.search_remote(&sources, previous_view).await;
         dead_letters::find(&sources, &mut view, previous_view).await;

@@ -43,6 +43,7 @@ pub(super) fn list(sources: &Sources, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_this_broker(sources);
     problems.of_other_brokers(view);
     problems.of_controller(sources, view);
+    problems.of_votes(sources, view);
     problems.of_partitions(view, topics);
     problems.of_dead_letters(view);
     problems.0.sort_by_key(|problem| problem.level != ERROR);
@@ -145,6 +146,28 @@ impl Problems {
                 sources.quorum.voters().ids()
             );
             self.add(ERROR, "no controller is active", &help);
+        }
+    }
+
+    /// Running controllers that are not voters.
+    fn of_votes(&mut self, sources: &Sources, view: &View) {
+        let voters = sources.quorum.voters();
+        // If an operator chooses the voters, it keeps their number odd, and other brokers have the role in reserve.
+        let must_vote = sources.config.load().cluster.quorum.auto_join || voters.keys.len().is_multiple_of(2);
+        for &id in &view.fetching.observers {
+            // The registration of a controller remains when its node continues as a broker.
+            let is_controller = view.image.controller(id).is_some_and(|controller| {
+                let broker = view.image.broker(id);
+                broker.is_none_or(|broker| must_vote && broker.incarnation_id == controller.incarnation_id)
+            });
+            if view.fetching.voters.contains(&id) {
+                let help = "One of them has no vote. Stop it, or give it another node.id.";
+                self.add(WARNING, &format!("two processes have the node id of controller {id}"), help);
+            } else if is_controller || voters.voter(id).is_some() {
+                let help = "The cluster survives fewer failures of controllers. Restart the node, add it with \
+                            kafka-metadata-quorum add-controller, or remove the role controller from its process.roles.";
+                self.add(WARNING, &format!("controller {id} has no vote"), help);
+            }
         }
     }
 

@@ -25,6 +25,7 @@ use tokio::time::{Instant, timeout_at};
 use super::brokers::Disks;
 use super::members::Description;
 use super::view::{Commit, Group, Log, Logs};
+use crate::controller::Fetching;
 use crate::http::metrics::has_transactions;
 use crate::http::{Sources, queues};
 
@@ -75,6 +76,21 @@ pub(super) async fn reports(sources: &Sources, image: &ClusterImage) -> BTreeMap
         (id, report)
     });
     join_all(reports).await.into_iter().collect()
+}
+
+/// Which nodes copy the metadata log. `None` if the active controller does not answer, which is a problem of its own.
+pub(super) async fn fetching(sources: &Sources) -> Option<Fetching> {
+    let (quorum, image) = (&sources.quorum, sources.metadata.load());
+    let ask = async {
+        if quorum.is_active() {
+            return Some(Fetching::at_leader(quorum).await);
+        }
+        // If the active controller is no broker, a broker forwards the request.
+        let mut ids = [quorum.status().leader?].into_iter().chain(image.brokers.keys().copied());
+        let connection = sources.peers.connect(&image, ids.find(|id| image.is_active(*id))?).await.ok()?;
+        Fetching::new(&connection.send(Fetching::request()).await.ok()?).ok()
+    };
+    timeout_at(Instant::now() + REPORT_TIMEOUT, ask).await.ok()?
 }
 
 impl Report {

@@ -13,6 +13,7 @@ use super::dead_letters::Waiting;
 use super::members::Description;
 use super::remote::Report;
 use super::transactions::Transaction;
+use crate::controller::Fetching;
 use crate::http::Sources;
 use crate::http::metrics::{Lag, Lookup, RemoteSearches, Search, has_transactions};
 use crate::http::queues::{Position, Queue};
@@ -102,6 +103,8 @@ pub(super) struct View {
     pub(super) stable_ends: HashMap<(Uuid, i32), i64>,
     /// The transactions at these offsets, the oldest first.
     pub(super) transactions: Vec<Transaction>,
+    /// The nodes that copy the metadata log.
+    pub(super) fetching: Fetching,
     remote: RemoteSearches,
 }
 
@@ -164,7 +167,7 @@ impl View {
                 }
             }
         }
-        let (transactions, remote) = Default::default();
+        let (transactions, fetching, remote) = Default::default();
         Self {
             image,
             node_id,
@@ -174,6 +177,7 @@ impl View {
             missing_coordinators,
             stable_ends,
             transactions,
+            fetching,
             remote,
         }
     }
