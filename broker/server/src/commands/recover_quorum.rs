@@ -24,7 +24,7 @@ const OPEN_FILES_MAX: usize = 16;
 const LOST_CHANGES: &str = "\
 Later changes are lost: topics, settings, and the leaders of partitions. Check these before clients connect:
   Access: old passwords work again, deleted users and removed ACLs return, and new users and ACLs are gone.
-  Topics: new topics and partitions are gone, and deleted ones return empty. Moved partitions return to their old brokers.
+  Topics: new topics and partitions are gone, and deleted ones return. Moved partitions return to their old brokers.
   Settings: topics, brokers, groups, quotas and features have their old values. An old, shorter retention deletes records.
 ";
 

@@ -1,5 +1,6 @@
 //! `millrace recover-quorum` on a controller that has missed changes.
 
+use std::path::Path;
 use std::process::Command;
 
 use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
@@ -7,6 +8,9 @@ use millrace_tests::records::{idempotent_batch, produce, read_all};
 use millrace_tests::{Cluster, Millrace, partition, paths, quorum, until};
 
 use super::{run, wait_for_voters};
+
+const CREATE_LATE: &str =
+    "kafka-topics --bootstrap-server {brokers} --create --topic late --replica-assignment 4";
 
 /// Writes 300 records to the topic `t` as a new idempotent producer.
 fn write_as_new_producer(leader: &Millrace) {
@@ -69,21 +73,16 @@ fn producer_ids_and_epochs_that_the_controller_has_missed_are_not_used_again() {
     assert!(recovered.high_watermark > lost.high_watermark && recovered.leader_epoch > lost.leader_epoch);
 }
 
+/// The names of the files in a directory.
+fn names(dir: &Path) -> impl Iterator<Item = String> {
+    std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap())
+}
+
 #[test]
-fn a_running_broker_with_a_newer_snapshot_stops_and_keeps_the_logs_of_lost_topics() {
-    let mut cluster =
-        cluster_with_stopped_controller(&["metadata.log.max.record.bytes.between.snapshots=100"]);
-    run(&cluster, "kafka-topics --bootstrap-server {brokers} --create --topic late --replica-assignment 4");
-    let data = cluster.broker(4).data.clone();
-    let names = |dir: &str| {
-        let entries = std::fs::read_dir(data.join(dir)).unwrap();
-        entries.map(|entry| entry.unwrap().file_name().into_string().unwrap())
-    };
-    until("a snapshot has the new topic", || {
-        let snapshot = names("__cluster_metadata-0").find(|name| name.ends_with(".checkpoint"))?;
-        let bytes = std::fs::read(data.join("__cluster_metadata-0").join(snapshot)).ok()?;
-        bytes.windows(4).any(|name| name == b"late").then_some(())
-    });
+fn a_broker_that_was_left_running_stops_and_keeps_the_logs_of_lost_topics() {
+    let mut cluster = cluster_with_stopped_controller(&[]);
+    run(&cluster, CREATE_LATE);
+    until("the broker has the topic", || cluster.partition(4, "late"));
     [1, 2].into_iter().for_each(|id| cluster.broker_mut(id).process.kill());
 
     recover(cluster.broker_mut(3), 3);
@@ -92,7 +91,10 @@ fn a_running_broker_with_a_newer_snapshot_stops_and_keeps_the_logs_of_lost_topic
     assert!(broker.process.output().contains("while this node was running: start it again"));
     broker.restart();
     wait_until_leader(broker, 4);
-    assert_eq!(names("").filter(|name| name.starts_with("late-0.") && name.ends_with("-stray")).count(), 1);
+    assert_eq!(
+        names(&broker.data).filter(|name| name.starts_with("late-0.") && name.ends_with("-stray")).count(),
+        1
+    );
 }
 
 #[test]
@@ -112,4 +114,31 @@ fn the_only_controller_skips_the_producer_ids_after_its_backup() {
     wait_until_leader(&node, 1);
     write_as_new_producer(&node);
     assert_eq!(read_all(&mut node.connect(), "t").len(), 600);
+}
+
+mod long {
+    use millrace_tests::{DEADLINE, until_within};
+
+    use super::*;
+
+    /// A node cannot truncate its snapshot. It writes one at most every 30 seconds.
+    #[test]
+    #[ignore = "long: make test-long"]
+    fn a_broker_with_a_snapshot_of_the_lost_metadata_follows_the_recovered_controller() {
+        let mut cluster =
+            cluster_with_stopped_controller(&["metadata.log.max.record.bytes.between.snapshots=100"]);
+        run(&cluster, CREATE_LATE);
+        let dir = cluster.broker(4).data.join("__cluster_metadata-0");
+        until_within(3 * DEADLINE, "a snapshot has the new topic", || {
+            let snapshot = names(&dir).find(|name| name.ends_with(".checkpoint"))?;
+            std::fs::read(dir.join(snapshot)).ok()?.windows(5).any(|name| name == b"\x05late").then_some(())
+        });
+        assert_eq!(cluster.broker_mut(4).process.terminate(), Some(0));
+        [1, 2].into_iter().for_each(|id| cluster.broker_mut(id).process.kill());
+
+        recover(cluster.broker_mut(3), 3);
+        cluster.broker_mut(4).restart();
+        wait_until_leader(cluster.broker(4), 4);
+        assert!(cluster.partition(4, "late").is_none());
+    }
 }
