@@ -592,6 +592,7 @@ impl Driver {
                         }
                     }
                     Action::Append => {
+                        assert_eq!(*leading, None, "the active controller copies records");
                         let epoch = self.raft.epoch();
                         let appended =
                             blocking::in_place(|| storage.append_replicated(records, epoch, now_ms()));
@@ -605,6 +606,7 @@ impl Driver {
                         };
                     }
                     Action::Truncate(offset) => {
+                        assert_eq!(*leading, None, "the active controller truncates its log to {offset}");
                         blocking::in_place(|| storage.truncate(offset, now_ms()))?;
                         next = Some(Event::Synced { end_offset: offset });
                     }
@@ -659,6 +661,13 @@ impl Driver {
                     }
                 }
             }
+            // The controller's tasks append records as long as this epoch is set.
+            let led = (self.raft.leader() == Some(self.own.voter_id)).then_some(self.raft.epoch());
+            assert!(
+                leading.is_none() || *leading == led,
+                "appends are allowed in epoch {:?}, not {led:?}",
+                *leading
+            );
         }
         self.publish_status();
         let own = key_of(&self.own);
@@ -669,6 +678,7 @@ impl Driver {
 
     /// Stores a vote or an epoch. Returns `false` if the disk is full.
     fn store(&mut self, state: QuorumState) -> Result<bool, ControllerError> {
+        assert!(state.epoch >= self.stored.epoch, "{state:?} would overwrite {:?}", self.stored);
         match blocking::in_place(|| self.storage.write_quorum_state(&state)) {
             Ok(()) => (self.stored, self.unstored) = (state, None),
             Err(error) if error.is_disk_full() => {

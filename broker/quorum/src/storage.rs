@@ -331,6 +331,7 @@ impl Storage {
 
     /// Advances the high watermark to `offset`.
     pub(crate) fn commit(&self, offset: i64) {
+        assert!(offset <= self.log.end_offset(), "offset {offset} is committed after {:?}", self.end());
         self.log.advance_high_watermark(offset);
     }
 

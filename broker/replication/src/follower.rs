@@ -59,11 +59,14 @@ pub fn handle_fetched(
         return FetchResult::Obsolete;
     }
     match data.error_code {
-        ErrorCode::NONE if data.diverging_epoch.epoch >= 0 => FetchResult::Truncate(truncation_offset(
-            &data.diverging_epoch,
-            current.fetch_offset,
-            end_offset_for_epoch,
-        )),
+        ErrorCode::NONE if data.diverging_epoch.epoch >= 0 => {
+            let offset = truncation_offset(&data.diverging_epoch, current.fetch_offset, end_offset_for_epoch);
+            assert!(
+                offset <= current.fetch_offset,
+                "a truncation to {offset} extends the log at {current:?}"
+            );
+            FetchResult::Truncate(offset)
+        }
         ErrorCode::NONE => FetchResult::Append,
         ErrorCode::OFFSET_OUT_OF_RANGE => FetchResult::OutOfRange,
         code => FetchResult::Failed(code),

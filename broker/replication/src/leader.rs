@@ -207,6 +207,11 @@ impl Leader {
     /// decided yet ends, because it was based on the earlier metadata.
     pub fn update(&mut self, partition: PartitionState, now_ms: i64) {
         if partition.partition_epoch > self.partition.partition_epoch {
+            // The progress of the followers is valid in one leader epoch only.
+            assert!(
+                partition.leader_epoch <= self.partition.leader_epoch,
+                "{partition:?} needs a new leader"
+            );
             for (replica, progress) in &mut self.followers {
                 progress.has_left_isr |=
                     self.partition.isr.contains(replica) && !partition.isr.contains(replica);
@@ -226,6 +231,12 @@ impl Leader {
                     .insert(position, (*replica, Progress::new(partition.isr.contains(replica), now_ms)));
             }
         }
+        // The high watermark would not wait for a replica that is missing here.
+        let is_tracked = |replica: &i32| replica == node_id || followers.iter().any(|(id, _)| id == replica);
+        assert!(
+            partition.replicas.iter().all(is_tracked),
+            "{followers:?} are the followers of {partition:?}"
+        );
     }
 
     fn progress(&self, replica_id: i32) -> Option<&Progress> {
@@ -327,6 +338,21 @@ impl Leader {
     }
 
     fn propose(&mut self, isr: Vec<i32>, context: &Context<'_>) -> IsrProposal {
+        assert!(self.proposed.is_none(), "{isr:?} is proposed before {:?} is decided", self.proposed);
+        let current = &self.partition.isr;
+        assert_eq!(
+            isr.contains(&self.node_id),
+            current.contains(&self.node_id),
+            "the leader changes itself in {isr:?}"
+        );
+        for added in isr.iter().filter(|replica| !current.contains(replica)) {
+            let end = self.progress(*added).map(|progress| progress.log_end_offset);
+            let committed = context.high_watermark.max(self.epoch_start_offset);
+            assert!(
+                end >= Some(committed),
+                "replica {added} joins the ISR at {end:?}, before offset {committed}"
+            );
+        }
         let broker_epoch = |replica: &i32| match self.progress(*replica) {
             Some(progress) => progress.broker_epoch,
             None => context.active_brokers.get(replica).copied().unwrap_or(-1),
@@ -383,7 +409,17 @@ impl Leader {
         };
         let followers = self.followers.iter().filter(|(replica, progress)| counts(replica, progress));
         let ends = followers.map(|(_, progress)| progress.log_end_offset);
-        Some(ends.fold(context.log_end_offset, i64::min)).filter(|offset| *offset > context.high_watermark)
+        let offset = ends.fold(context.log_end_offset, i64::min);
+        // Not in release builds, because each append and each Fetch of a follower gets here.
+        debug_assert!(
+            self.partition
+                .isr
+                .iter()
+                .filter_map(|id| self.progress(*id))
+                .all(|it| it.log_end_offset >= offset),
+            "an in-sync replica lacks records before offset {offset}: {self:?}"
+        );
+        (offset > context.high_watermark).then_some(offset)
     }
 
     /// The smallest log start offset of all replicas whose broker is alive (`Partition.lowWatermarkIfLeader`); -1 if one of

@@ -52,7 +52,7 @@ pub fn alter_partition(
             let isr: Vec<i32> = isr.iter().map(|replica| replica.broker_id).collect();
             let record = PartitionChange { isr, ..PartitionChange::of(image, topic, partition) }.record();
             let has_recovered = proposal.leader_recovery_state != partition.leader_recovery_state;
-            let mut partition = partition.clone();
+            let (isr_before, mut partition) = (&partition.isr, partition.clone());
             if record.is_some() || has_recovered {
                 let mut record = PartitionChangeRecord {
                     topic_id: requested.topic_id,
@@ -65,6 +65,16 @@ pub fn alter_partition(
                 partition.apply(&record);
                 records.push(record.into());
             }
+            // The leader tells the states of its partition apart by these epochs.
+            let (leader_epoch, partition_epoch) = (proposal.leader_epoch, proposal.partition_epoch);
+            assert!(
+                partition.leader == request.broker_id || partition.leader_epoch != leader_epoch,
+                "the leader has changed within an epoch: {partition:?}"
+            );
+            assert!(
+                partition.isr == *isr_before || partition.partition_epoch != partition_epoch,
+                "the ISR has changed within an epoch: {partition:?}"
+            );
             // The change has completed a reassignment that removes the leader.
             if partition.leader != request.broker_id {
                 return AlterPartitionResponsePartition {

@@ -83,6 +83,12 @@ impl<'a> PartitionChange<'a> {
         if leader != partition.leader || has_removed {
             record.leader = leader;
         }
+        let has_all_records =
+            if self.isr.is_empty() { elr.contains(&leader) } else { self.isr.contains(&leader) };
+        assert!(
+            leader == NO_LEADER || is_unclean || has_all_records,
+            "{leader} is elected although it may lack records: {partition:?}"
+        );
         if is_unclean {
             elr.clear();
             record.leader_recovery_state = RECOVERING;
@@ -95,6 +101,18 @@ impl<'a> PartitionChange<'a> {
                 elr.clear();
             }
         }
+        let isr = &self.isr;
+        assert!(leader == NO_LEADER || isr.contains(&leader), "leader {leader} is not in the ISR {isr:?}");
+        assert!(
+            elr.iter().all(|id| self.replicas.contains(id) && !isr.contains(id)),
+            "{elr:?} are eligible beside the ISR {isr:?} of the replicas {:?}",
+            self.replicas
+        );
+        // A leader that commits records leaves the replicas outside the ISR behind.
+        assert!(
+            elr.is_empty() || min_insync_replicas.is_some_and(|min| isr.len() < min),
+            "{elr:?} stay eligible although the ISR {isr:?} commits records"
+        );
         let last_known_elr = match (leader, partition.leader) {
             (NO_LEADER, NO_LEADER) => partition.last_known_elr.clone(),
             (NO_LEADER, last) if self.image.is_elr_enabled() => vec![last],

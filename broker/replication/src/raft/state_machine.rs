@@ -155,7 +155,36 @@ impl Raft {
             self.state.epoch
         );
         assert!(self.high_watermark >= before.1, "the high watermark went back from {}", before.1);
+        self.assert_role();
         std::mem::take(&mut self.actions)
+    }
+
+    /// What each role needs between two events, whatever the other replicas have sent.
+    fn assert_role(&self) {
+        let QuorumState { epoch, voted } = self.state;
+        assert!(
+            self.fetch.as_ref().is_none_or(|fetch| fetch.epoch == epoch),
+            "{:?} in epoch {epoch}",
+            self.fetch
+        );
+        match &self.role {
+            Role::Unattached => {}
+            Role::Follower { leader, .. } => assert_ne!(*leader, self.replica.id, "a replica follows itself"),
+            Role::Prospective(_) => assert_eq!(self.fetch, None, "a replica without a leader fetches"),
+            Role::Candidate(_) => {
+                assert_eq!(voted, Some(self.replica), "the vote of a candidate in epoch {epoch}")
+            }
+            Role::Leader(leader) => {
+                assert_eq!(voted, Some(self.replica), "the vote of the leader of epoch {epoch}");
+                assert_eq!(self.fetch, None, "the leader of epoch {epoch} fetches");
+                assert!(
+                    leader.high_watermark <= Some(self.high_watermark),
+                    "the leader announces {:?}, but has committed {}",
+                    leader.high_watermark,
+                    self.high_watermark
+                );
+            }
+        }
     }
 
     /// When [`Event::Tick`] must be passed. `None` for a leader without other voters and observers.
@@ -278,6 +307,8 @@ impl Raft {
         if voters.is_empty() || !is_running {
             return Err(VoterChangeError::NoMajority);
         }
+        // Otherwise, a majority of the old voters and one of the new voters may have no member in common.
+        assert!(voters.len().abs_diff(log.voters().len()) <= 1, "{voters:?} replace {:?}", log.voters());
         Ok(voters)
     }
 
@@ -300,6 +331,7 @@ impl Raft {
     }
 
     fn store(&mut self, state: QuorumState) {
+        assert!(state.epoch >= self.state.epoch, "{state:?} is older than {:?}", self.state);
         let keeps_vote = self.state.voted.is_none_or(|voted| state.voted == Some(voted));
         assert!(
             state.epoch > self.state.epoch || keeps_vote || !is_on(Rule::OneVote),
