@@ -146,7 +146,7 @@ pub(super) async fn delete(
 }
 
 /// Waits until each broker that responds knows this many credentials of the user.
-async fn wait_until_visible(session: &Session, name: &str, count: usize) {
+pub(super) async fn wait_until_visible(session: &Session, name: &str, count: usize) {
     let request =
         DescribeUserScramCredentialsRequest { users: Some(vec![UserName { name: name.to_owned() }]) };
     wait_until(async || {

@@ -10,7 +10,7 @@ use millrace_metadata::image::{KRAFT_VERSION, METADATA_VERSION, supported_levels
 use millrace_security::sasl::oauth;
 use serde::{Serialize, Serializer};
 
-use super::journal::State;
+use super::journal::{State, TOPIC};
 use super::plan::begun;
 use super::properties::{Treatment, treatment};
 use super::settings::{KERBEROS, Settings};
@@ -19,8 +19,14 @@ use super::survey::Survey;
 /// Maximum number of names in a finding.
 const NAMES_SHOWN: usize = 10;
 /// The checks whose findings the user may accept.
-pub(super) const IGNORABLE: [Check; 5] =
-    [Check::Kerberos, Check::DelegationTokens, Check::PlugIns, Check::Settings, Check::UnderReplicated];
+pub(super) const IGNORABLE: [Check; 6] = [
+    Check::Kerberos,
+    Check::DelegationTokens,
+    Check::PlugIns,
+    Check::Settings,
+    Check::UnderReplicated,
+    Check::UnsignedPlan,
+];
 /// The ends of the names of settings whose classes decide about access, or about the requests of clients.
 const CLASS_SETTINGS: [&str; 10] = [
     "authorizer.class.name",
@@ -74,6 +80,7 @@ pub(super) enum Check {
     Offline,
     UnderReplicated,
     Reassignments,
+    UnsignedPlan,
 }
 
 impl Check {
@@ -94,6 +101,7 @@ impl Check {
             Self::Offline => "offline",
             Self::UnderReplicated => "under-replicated",
             Self::Reassignments => "reassignments",
+            Self::UnsignedPlan => "unsigned-plan",
         }
     }
 
@@ -150,6 +158,13 @@ pub(super) fn findings(survey: &Survey, journal: &State, ignored: &[String]) -> 
         Check::Unchecked.blocks(format!("cannot check {subject}: {reason}"), remedy)
     });
     let mut findings = Vec::from_iter(unchecked);
+    if journal.is_unsigned {
+        let problem =
+            format!("{TOPIC} has a plan that no administrator has signed, so any client may have written it");
+        let remedy =
+            "if no migration is under way, delete the topic; otherwise read the plan with `millrace consume`";
+        findings.push(Check::UnsignedPlan.blocks(problem, remedy));
+    }
     if !survey.is_back {
         findings.extend(levels(survey));
         findings.extend(combined_nodes(survey));

@@ -14,7 +14,8 @@ use millrace_protocol::ErrorCode;
 use tokio::time::sleep;
 
 use super::check::{self, Check};
-use super::journal::{Entry, Journal, Planned, Throttled};
+use super::journal::{Entry, Planned, State, Throttled};
+use super::lock::Lock;
 use super::plan::{Stage, Step, both, is_same, plan};
 use super::survey::{Survey, streams_groups};
 use super::{MigrateArgs, NOT_VERIFIED, refuse};
@@ -36,7 +37,8 @@ const REMOVAL_DELAY_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Migration<'a, 'io> {
     pub(super) session: &'a Session,
     pub(super) args: &'a MigrateArgs,
-    pub(super) journal: Journal,
+    pub(super) lock: &'a Lock<'a>,
+    pub(super) journal: State,
     pub(super) rate: Option<u64>,
     /// The throttles that this command has restored. A broker whose metadata lags may still report those of the migration.
     pub(super) restored: BTreeMap<Throttled, [Option<String>; 2]>,
@@ -106,15 +108,15 @@ impl Migration<'_, '_> {
             survey = self.survey_again().await?;
             self.remove(&survey, &steps, compared).await?;
             survey = self.survey_again().await?;
-            steps = plan(&survey, &self.journal.state, false)?;
+            steps = plan(&survey, &self.journal, false)?;
         }
         self.restore_throttles(|_| true).await?;
-        if self.args.copy_only { Ok(()) } else { self.journal.end(self.session, &survey, self.screen).await }
+        if self.args.copy_only { Ok(()) } else { self.lock.end(&survey, self.screen).await }
     }
 
     async fn survey_again(&mut self) -> Result<Survey, Failure> {
         let survey = Survey::read(self.session, self.args.back).await?;
-        let mut findings = check::findings(&survey, &self.journal.state, &self.args.ignore);
+        let mut findings = check::findings(&survey, &self.journal, &self.args.ignore);
         // Each move waits for its own replicas.
         findings.retain(|finding| !matches!(finding.check, Check::UnderReplicated | Check::Offline));
         refuse(findings, self.screen).map(|()| survey)
@@ -128,8 +130,14 @@ impl Migration<'_, '_> {
         refuse(check::streams_groups(&streams_groups(self.session).await?), self.screen)
     }
 
+    /// Fails if another command has taken over, also without entries.
+    async fn append(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
+        self.lock.append(&entries).await?;
+        entries.into_iter().for_each(|entry| self.journal.replay(entry));
+        Ok(())
+    }
+
     async fn write_plan(&mut self, survey: &Survey, steps: &[Step]) -> Result<(), Failure> {
-        self.journal.create(self.session, survey).await?;
         let entry = |Step { change, topic_id, .. }: &Step| {
             let planned =
                 Planned { from: change.from.clone(), to: change.to.clone(), is_back: survey.is_back };
@@ -142,7 +150,7 @@ impl Migration<'_, '_> {
             entries.extend(topic.map(|it| Entry::Partitions(it.id.to_string(), it.partitions.len() as i32)));
         }
         entries.extend(moves.chain(self.args.throttle.map(Entry::Rate)));
-        self.journal.append(self.session, entries).await
+        self.append(entries).await
     }
 
     /// In Kafka, a reassignment that removes replicas which an earlier one still adds never ends.
@@ -160,6 +168,10 @@ impl Migration<'_, '_> {
     async fn reassign(&self, changes: Vec<(TopicPartition, Option<Vec<i32>>)>) -> Result<(), Failure> {
         const OVERTAKEN: [ErrorCode; 2] =
             [ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::NO_REASSIGNMENT_IN_PROGRESS];
+        if changes.is_empty() {
+            return Ok(());
+        }
+        self.lock.confirm().await?;
         let results = self.session.admin().alter_partition_reassignments(changes, true).await?;
         let mut errors = results.into_iter().filter_map(|(_, result)| result.err());
         errors
@@ -258,7 +270,7 @@ impl Migration<'_, '_> {
             needed.extend(sources.iter().chain(destinations).copied().map(Throttled::Broker));
         }
         let mut entries = Vec::new();
-        for throttled in needed.iter().filter(|it| !self.journal.state.throttled.contains_key(it)) {
+        for throttled in needed.iter().filter(|it| !self.journal.throttled.contains_key(it)) {
             let (resource, names) = settings_of(throttled);
             let described =
                 self.session.admin().describe_configs(vec![resource], DescribeConfigsOptions::default());
@@ -273,7 +285,7 @@ impl Migration<'_, '_> {
             let own = self.restored.remove(throttled).unwrap_or(own);
             entries.push(Entry::Throttle(throttled.clone(), own));
         }
-        self.journal.append(self.session, entries).await?;
+        self.append(entries).await?;
         if let Err(failure) = throttle::throttle(self.session, moves, rate).await {
             let cluster = self.session.cluster().await?;
             if moves.keys().all(|partition| cluster.partition(partition).is_some()) {
@@ -285,7 +297,7 @@ impl Migration<'_, '_> {
 
     /// Gives topics and brokers the throttles that they had before the migration.
     async fn restore_throttles(&mut self, is_selected: impl Fn(&Throttled) -> bool) -> Result<(), Failure> {
-        let selected = Vec::from_iter(self.journal.state.throttled.iter().filter(|(it, _)| is_selected(it)));
+        let selected = Vec::from_iter(self.journal.throttled.iter().filter(|(it, _)| is_selected(it)));
         if selected.is_empty() {
             return Ok(());
         }
@@ -309,10 +321,11 @@ impl Migration<'_, '_> {
             });
             changes.push((resource, operations.collect()));
         }
+        self.lock.confirm().await?;
         for (_, result) in self.session.admin().incremental_alter_configs(changes, false).await? {
             unless_deleted(result)?;
         }
-        self.journal.append(self.session, entries).await
+        self.append(entries).await
     }
 
     /// Returns up to which offset each partition is compared.

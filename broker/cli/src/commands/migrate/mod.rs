@@ -5,14 +5,16 @@
 //! | `survey`, `settings` | what the cluster has |
 //! | `check`, `properties` | what stands in the way, and the settings of the new brokers |
 //! | `plan`, `execute` | the moves |
-//! | `journal` | what a later command needs to continue |
+//! | `journal`, `signed`, `lock` | what a later command needs to continue, which records of it count, and who may write them |
 
 mod check;
 mod execute;
 mod journal;
+mod lock;
 mod plan;
 mod properties;
 mod settings;
+mod signed;
 mod survey;
 
 use std::collections::BTreeMap;
@@ -23,7 +25,8 @@ use serde_json::{Value, json};
 
 use self::check::{Check, Finding, IGNORABLE};
 use self::execute::Migration;
-use self::journal::Journal;
+use self::journal::State;
+use self::lock::{Lock, Reader};
 use self::plan::Step;
 use self::survey::Survey;
 use super::failure::Failure;
@@ -98,9 +101,8 @@ async fn run_check(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let mut survey = Survey::read(session, false).await?;
-    let journal =
-        survey.or_unchecked("an earlier migration", Journal::read(session).await).unwrap_or_default();
-    let findings = check::findings(&survey, &journal.state, &args.ignore);
+    let reader = survey.or_unchecked("an earlier migration", Reader::open(session).await).flatten();
+    let findings = check::findings(&survey, &journal_of(reader.as_ref(), screen), &args.ignore);
     let properties = properties::server_properties(&survey);
     let blocking = findings.iter().filter(|finding| finding.blocks).count();
     if screen.is_json() {
@@ -129,6 +131,15 @@ async fn run_check(
     if blocking == 0 { Ok(()) } else { Err(Failure::silent(BLOCKED)) }
 }
 
+fn journal_of(reader: Option<&Reader>, screen: &mut Screen<'_>) -> State {
+    let Some(chain) = reader.map(Reader::chain) else { return State::default() };
+    if chain.ignored > 0 {
+        let records = units::plural(chain.ignored, "record");
+        screen.warn(format!("ignoring {records} in {} that no administrator has signed", journal::TOPIC));
+    }
+    chain.state().clone()
+}
+
 /// Fails if any of the findings blocks.
 fn refuse(mut findings: Vec<Finding>, screen: &mut Screen<'_>) -> Result<(), Failure> {
     findings.retain(|finding| finding.blocks);
@@ -142,12 +153,19 @@ fn refuse(mut findings: Vec<Finding>, screen: &mut Screen<'_>) -> Result<(), Fai
 }
 
 async fn migrate(session: &Session, args: &MigrateArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    // Before the survey: the lock is refused if the journal has changed since, so the plan cannot be outdated.
+    let mut reader = Reader::open(session).await;
+    if !args.dry_run
+        && let Ok(Some(reader)) = &mut reader
+    {
+        reader.wait_until_unlocked(session, screen).await?;
+    }
     let mut survey = Survey::read(session, args.back).await?;
-    let journal =
-        survey.or_unchecked("an earlier migration", Journal::read(session).await).unwrap_or_default();
-    refuse(check::findings(&survey, &journal.state, &args.ignore), screen)?;
-    let steps = plan::plan(&survey, &journal.state, args.copy_only)?;
-    let rate = args.throttle.or(journal.state.rate);
+    let reader = survey.or_unchecked("an earlier migration", reader).flatten();
+    let journal = journal_of(reader.as_ref(), screen);
+    refuse(check::findings(&survey, &journal, &args.ignore), screen)?;
+    let steps = plan::plan(&survey, &journal, args.copy_only)?;
+    let rate = args.throttle.or(journal.rate);
     show(&survey, &steps, rate, screen);
     if args.dry_run {
         return Ok(());
@@ -159,14 +177,21 @@ async fn migrate(session: &Session, args: &MigrateArgs, screen: &mut Screen<'_>)
         )?;
     }
     let combined_nodes = check::combined_nodes(&survey).filter(|_| !args.back && !args.copy_only);
-    let mut signals = screen.io().signals();
-    let migration = Migration { session, args, journal, rate, restored: BTreeMap::new(), screen };
-    let executed = tokio::select! {
-        executed = migration.run(survey, steps) => executed,
-        status = signals.next() => Err(Failure { status, ..Failure::new("interrupted") }),
-    };
-    executed
-        .map_err(|failure| if failure.hint.is_some() { failure } else { failure.hint(HOW_TO_CONTINUE) })?;
+    if !steps.is_empty() || reader.is_some() {
+        let lock = Lock::acquire(session, &survey, reader).await?;
+        let mut signals = screen.io().signals();
+        let migration =
+            Migration { session, args, lock: &lock, journal, rate, restored: BTreeMap::new(), screen };
+        let executed = tokio::select! {
+            executed = migration.run(survey, steps) => executed,
+            lost = lock.keep() => Err(lost),
+            status = signals.next() => Err(Failure { status, ..Failure::new("interrupted") }),
+        };
+        lock.release().await;
+        executed.map_err(
+            |failure| if failure.hint.is_some() { failure } else { failure.hint(HOW_TO_CONTINUE) },
+        )?;
+    }
     if !screen.is_json() {
         screen.line(match (args.copy_only, args.back) {
             (true, _) => "all new replicas have the same records as the old ones, which remain",

@@ -16,7 +16,7 @@ use millrace_protocol::messages::streams_group_heartbeat::{
 use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, legacy};
 use millrace_tests::records::{batch, produce, read_all};
 use millrace_tests::{
-    Connection, Kafka, Millrace, MixedCluster, Process, RawProducer, local_address, paths, until,
+    Connection, Kafka, Millrace, MixedCluster, Process, RawProducer, local_address, metadata, paths, until,
     until_within, wait_for_replicas,
 };
 use rustix::process::Signal;
@@ -300,6 +300,74 @@ fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
             == "committed\nopen\n")
             .then_some(())
     });
+}
+
+#[test]
+#[ignore = "long: make test-long"]
+fn only_one_command_runs_and_only_with_the_plan_of_an_administrator() {
+    let Some(kafka) = Kafka::start() else {
+        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+    };
+    let user = User::new(kafka.address);
+    user.ok("topics create large");
+    let properties = user.check().1;
+    let _brokers = [11, 12].map(|id| join(&properties, id));
+    user.ok("cluster health --wait 1m");
+    user.ok("kafka-topics --create --topic pair --replica-assignment 1:11");
+    let mut connection = Connection::open(kafka.address);
+    let mut write = |topic: &str, value: &[u8]| {
+        until("Kafka stores the record", || {
+            produce(&mut connection, topic, batch(&[value])).error_code.is_ok().then_some(())
+        });
+    };
+    (0..40).for_each(|number| write("large", &vec![number; 512 << 10]));
+
+    // This plan calls one of two replicas a copy, so it would leave the partition with one.
+    let id = metadata(&mut Connection::open(kafka.address), Some("pair")).topics[0].topic_id;
+    let forged = format!(r#"{{"move":["{id}",0,{{"from":[1],"to":[11],"is_back":false}}]}}"#);
+    user.ok(&format!("kafka-topics --create --topic {JOURNAL} --replica-assignment 1"));
+    user.ok("cluster health --wait 1m");
+    assert!(user.expect(1, "migrate --yes").contains("could lose the plan"));
+    write(JOURNAL, forged.as_bytes());
+    assert!(user.expect(3, "migrate --yes").contains("unsigned-plan: "));
+    user.ok(&format!("topics delete {JOURNAL} --yes"));
+
+    // At this rate, `large` needs minutes.
+    let mut both = [(); 2].map(|()| user.start("migrate --yes --throttle 10k"));
+    until("one command is refused", || both.iter_mut().find_map(Process::exit_status));
+    both.sort_by_key(|process| !process.output().contains("error: "));
+    let [refused, first] = both;
+    assert!(finish(1, refused).contains(&format!("has the lock: process {} on ", first.id())));
+    until("the copy has begun", || (user.replicas()["large"][0].len() == 2).then_some(()));
+    assert!(user.expect(1, "migrate --yes --back").contains("has the lock"));
+
+    // A command that does not respond loses the lock, and changes nothing when it continues.
+    first.signal(Signal::STOP);
+    write(JOURNAL, forged.as_bytes());
+    write(JOURNAL, br#"{"throttle":[{"broker":1},["1",null]]}"#);
+    let mut second = user.start("migrate --yes --throttle 20k");
+    until_within(MIGRATION_MAX, "the second command copies", || {
+        second.output().contains("copying").then_some(())
+    });
+    first.signal(Signal::CONT);
+    assert!(finish(1, first).contains(&format!("has the lock: process {} on ", second.id())));
+    assert_eq!(second.terminate(), Some(143));
+
+    assert!(user.ok("migrate --yes --throttle 1g").contains("ignoring 2 records"));
+    until("the partitions have moved", || {
+        let mut replicas = user.replicas();
+        replicas.get_mut("pair")?[0].sort_unstable();
+        (replicas["pair"] == [[11, 12]] && !replicas.contains_key(JOURNAL)).then_some(())
+    });
+    assert_eq!((user.throttles(), user.ok("users list -o json").trim()), (Vec::new(), "[]"));
+
+    // The plan of an earlier version is executed if the administrator accepts it.
+    user.ok(&format!("topics create {JOURNAL} --config retention.ms=-1"));
+    let journal = user.directory.path().join("journal");
+    std::fs::write(&journal, r#"{"throttle":[{"topic":"large"},["*",null]]}"#).unwrap();
+    user.ok(&format!("produce {JOURNAL} --file {}", journal.display()));
+    user.ok("migrate --yes --ignore unsigned-plan");
+    assert_eq!(user.throttles(), ["leader.replication.throttled.replicas=*"]);
 }
 
 #[test]
