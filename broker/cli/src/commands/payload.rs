@@ -1,7 +1,10 @@
 //! Keys and values as text. UTF-8 stays text; other bytes are printed in hexadecimal, in JSON as a separate
 //! field (`value_hex`), so that no byte is lost.
 
+use std::collections::BTreeMap;
+
 use millrace_client::escape;
+use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use super::screen::{Screen, Tone};
@@ -15,19 +18,32 @@ pub(crate) fn put(fields: &mut Map<String, Value>, name: &str, bytes: Option<&[u
     };
 }
 
-/// The reverse of [`put`]: removes the field and returns its bytes. A missing field counts as null.
-pub(crate) fn take(fields: &mut Map<String, Value>, name: &str) -> Result<Option<Vec<u8>>, String> {
+/// The fields of a JSON object, each with its original text.
+pub(crate) type RawFields = BTreeMap<String, Box<RawValue>>;
+
+/// The reverse of [`put`]: the bytes of a field. A missing field counts as null.
+pub(crate) fn get(fields: &RawFields, name: &str) -> Result<Option<Vec<u8>>, String> {
     let hex_name = format!("{name}_hex");
-    match (fields.remove(name), fields.remove(&hex_name)) {
-        (None | Some(Value::Null), None) => Ok(None),
-        (Some(Value::String(text)), None) => Ok(Some(text.into_bytes())),
-        (None, Some(Value::String(digits))) => {
+    match (fields.get(name), fields.get(&hex_name)) {
+        (None, None) => Ok(None),
+        (Some(value), None) => bytes(name, value),
+        (None, Some(digits)) => {
+            let digits: String =
+                serde_json::from_str(digits.get()).map_err(|_| format!("'{hex_name}' must be a string"))?;
             decode_hex(&digits).map(Some).ok_or_else(|| format!("'{hex_name}' is not hexadecimal"))
         }
-        (None, Some(_)) => Err(format!("'{hex_name}' must be a string")),
         (Some(_), Some(_)) => Err(format!("set '{name}' or '{hex_name}', not both")),
-        // Numbers and objects are stored as their JSON text.
-        (Some(other), None) => Ok(Some(other.to_string().into_bytes())),
+    }
+}
+
+/// The content of a string. Other values keep their JSON text byte for byte, because the bytes of a key choose its partition.
+pub(crate) fn bytes(name: &str, value: &RawValue) -> Result<Option<Vec<u8>>, String> {
+    match value.get() {
+        "null" => Ok(None),
+        text if text.starts_with('"') => serde_json::from_str::<String>(text)
+            .map(|text| Some(text.into_bytes()))
+            .map_err(|_| format!("'{}' has an escape that is not a character", escape::excerpt(name))),
+        text => Ok(Some(text.into())),
     }
 }
 
@@ -143,9 +159,11 @@ mod tests {
             let mut fields = Map::new();
             put(&mut fields, "value", bytes);
             let text = Value::Object(fields).to_string();
-            let mut read: Map<String, Value> = serde_json::from_str(&text).unwrap();
-            assert_eq!(take(&mut read, "value").unwrap().as_deref(), bytes, "{text}");
-            assert!(read.is_empty());
+            assert_eq!(
+                get(&serde_json::from_str(&text).unwrap(), "value").unwrap().as_deref(),
+                bytes,
+                "{text}"
+            );
         }
     }
 
@@ -170,11 +188,16 @@ mod tests {
 
     #[test]
     fn json_values_are_stored_as_text() {
-        let read = |text: &str| take(&mut serde_json::from_str(text).unwrap(), "value");
-        assert_eq!(read(r#"{"value": {"a": 1}}"#), Ok(Some(br#"{"a":1}"#.to_vec())));
+        let read = |text: &str| get(&serde_json::from_str(text).unwrap(), "value");
+        assert_eq!(read(r#"{"value": {"a": 1}}"#), Ok(Some(br#"{"a": 1}"#.to_vec())));
         assert_eq!(read(r#"{"value": 7}"#), Ok(Some(b"7".to_vec())));
         assert_eq!(read("{}"), Ok(None));
-        for bad in [r#"{"value_hex": "abc"}"#, r#"{"value_hex": 1}"#, r#"{"value": "", "value_hex": ""}"#] {
+        for bad in [
+            r#"{"value": "\ud800"}"#,
+            r#"{"value_hex": "abc"}"#,
+            r#"{"value_hex": 1}"#,
+            r#"{"value": "", "value_hex": ""}"#,
+        ] {
             assert!(read(bad).is_err(), "{bad}");
         }
         assert_eq!(quoted(Some(b"a\n\xc3\xbc")), "\"a\\n\u{fc}\"");

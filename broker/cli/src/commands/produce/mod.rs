@@ -224,17 +224,27 @@ async fn send_lines(
         InputFormat::Whole => Framing::Whole,
     };
     let mut lines = read_lines(standard, args.files.clone(), framing, bytes_max);
-    let mut partition_count = 0;
+    let (mut partition_count, mut has_fewer_partitions) = (0, false);
     while let Some(line) = lines.recv().await {
         let InputLine { location, bytes, bytes_read, warning, .. } = line?;
         if let Some(warning) = warning {
             screen.warn(format!("{location}: {warning}"));
         }
-        let record = parser.record(bytes).map_err(|reason| Failure::new(format!("{location}: {reason}")))?;
+        let mut record =
+            parser.record(bytes).map_err(|reason| Failure::new(format!("{location}: {reason}")))?;
         let fail = |error| Failure::with_context(&location, error);
-        if record.partition >= Some(partition_count) {
+        if record.partition >= Some(partition_count) && !(record.is_copy && has_fewer_partitions) {
             // The producer would wait for a missing partition until `max.block.ms`.
             partition_count = producer.partitions_for(&args.topic).await.map_err(fail)?.len() as i32;
+        }
+        if record.is_copy
+            && let Some(missing) = record.partition.take_if(|partition| *partition >= partition_count)
+            && !std::mem::replace(&mut has_fewer_partitions, true)
+        {
+            screen.warn(format!(
+                "{location}: '{}' has no partition {missing}; the records of missing partitions are placed by their keys",
+                args.topic
+            ));
         }
         if let Some(missing) = record.partition.filter(|partition| *partition >= partition_count) {
             return Err(Failure::new(format!("{location}: '{}' has no partition {missing}", args.topic))

@@ -1,19 +1,16 @@
 //! Parses lines into records.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use millrace_client::escape::excerpt;
 use millrace_protocol::records::Header;
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
 
 use crate::commands::failure::closest_name;
-use crate::commands::payload;
+use crate::commands::payload::{self, RawFields};
 use crate::files;
 
 /// Fields of a JSON line. Those from `topic` on are printed by `millrace consume` and ignored here.
-const FIELDS: [&str; 12] = [
+const FIELDS: [&str; 13] = [
     "key",
     "key_hex",
     "value",
@@ -26,6 +23,7 @@ const FIELDS: [&str; 12] = [
     "timestamp_type",
     "time",
     "leader_epoch",
+    "delivery_count",
 ];
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,6 +33,8 @@ pub(super) struct InputRecord {
     pub(super) headers: Vec<Header>,
     pub(super) partition: Option<i32>,
     pub(super) timestamp_ms: Option<i64>,
+    /// The partition is that of another topic, from which `millrace consume` has printed the record.
+    pub(super) is_copy: bool,
 }
 
 /// Parses lines with the options of the command.
@@ -80,70 +80,62 @@ impl RecordParser {
     }
 
     fn json_record(&self, line: &[u8]) -> Result<InputRecord, String> {
-        let mut fields: Map<String, Value> =
-            files::parse_json(&String::from_utf8_lossy(line)).map_err(|reason| {
-                format!(
-                    "invalid JSON object: {}; write one object per line",
-                    reason.replace(" line 1 column ", " column ")
-                )
-            })?;
+        let fields: RawFields = files::parse_json(&String::from_utf8_lossy(line)).map_err(|reason| {
+            format!(
+                "invalid JSON object: {}; write one object per line",
+                reason.replace(" line 1 column ", " column ")
+            )
+        })?;
         if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
             let near = closest_name(unknown, FIELDS)
                 .map_or(String::new(), |near| format!("; did you mean '{near}'?"));
             return Err(format!("unknown field '{}'{near}", excerpt(unknown)));
         }
-        // Such numbers would be rounded, so the text of their payload is sent as it is.
-        for name in ["key", "value"] {
-            if let Some(payload) = fields.get_mut(name).filter(|payload| has_float(payload)) {
-                let text = String::from_utf8_lossy(line);
-                *payload = files::parse_json::<BTreeMap<String, Box<RawValue>>>(&text)?[name].get().into();
-            }
-        }
-        let number = |fields: &mut Map<String, Value>, name: &str| match fields.remove(name) {
-            None | Some(Value::Null) => Ok(None),
-            Some(value) => value.as_i64().map(Some).ok_or_else(|| format!("'{name}' must be an integer")),
+        let number = |name: &str| {
+            let text = fields.get(name).map_or("null", |value| value.get());
+            serde_json::from_str::<Option<i64>>(text).map_err(|_| format!("'{name}' must be an integer"))
         };
-        let partition = number(&mut fields, "partition")?
+        let partition = number("partition")?
             .map(|number| i32::try_from(number).map_err(|_| format!("invalid partition {number}")))
             .transpose()?;
         let mut headers = self.headers.clone();
-        headers.extend(fields.remove("headers").map_or(Ok(Vec::new()), headers_from_json)?);
+        headers.extend(fields.get("headers").map_or(Ok(Vec::new()), |value| headers_from_json(value))?);
         Ok(InputRecord {
-            key: payload::take(&mut fields, "key")?,
-            value: payload::take(&mut fields, "value")?,
+            key: payload::get(&fields, "key")?,
+            value: payload::get(&fields, "value")?,
             headers,
             partition,
-            timestamp_ms: number(&mut fields, "timestamp_ms")?,
+            timestamp_ms: number("timestamp_ms")?,
+            is_copy: self.partition.is_none()
+                && fields.contains_key("topic")
+                && fields.contains_key("offset"),
         })
     }
 }
 
-fn has_float(value: &Value) -> bool {
-    match value {
-        Value::Array(items) => items.iter().any(has_float),
-        Value::Object(fields) => fields.values().any(has_float),
-        other => other.is_f64(),
-    }
-}
-
 /// Accepts `{"name": "value"}`, or a list of `{"key": ..., "value": ...}` for repeated names.
-fn headers_from_json(value: Value) -> Result<Vec<Header>, String> {
-    let headers = match value {
-        Value::Null => Vec::new(),
-        Value::Array(headers) => headers,
-        Value::Object(fields) => {
-            fields.into_iter().map(|(name, value)| json!({ "key": name, "value": value })).collect()
-        }
-        _ => return Err("'headers' must be an object or a list".to_owned()),
-    };
-    let header = |header| {
-        let Value::Object(mut fields) = header else {
-            return Err("each header must be an object with 'key' and 'value'".to_owned());
-        };
-        let key = payload::take(&mut fields, "key")?.ok_or("a header needs a 'key'")?;
-        Ok(Header { key: Bytes::from(key), value: payload::take(&mut fields, "value")?.map(Bytes::from) })
-    };
-    headers.into_iter().map(header).collect()
+fn headers_from_json(json: &RawValue) -> Result<Vec<Header>, String> {
+    let header =
+        |key: Vec<u8>, value: Option<Vec<u8>>| Header { key: key.into(), value: value.map(Bytes::from) };
+    let json = json.get();
+    if json.starts_with('[') {
+        let list: Vec<RawFields> =
+            serde_json::from_str(json).map_err(|_| "each header must be an object with 'key' and 'value'")?;
+        let headers = list.iter().map(|fields| {
+            Ok(header(
+                payload::get(fields, "key")?.ok_or("a header needs a 'key'")?,
+                payload::get(fields, "value")?,
+            ))
+        });
+        return headers.collect();
+    }
+    let fields: Option<RawFields> =
+        serde_json::from_str(json).map_err(|_| "'headers' must be an object or a list")?;
+    let headers = fields.into_iter().flatten().map(|(name, value)| {
+        let value = payload::bytes(&name, &value)?;
+        Ok(header(name.into_bytes(), value))
+    });
+    headers.collect()
 }
 
 /// Parses `NAME=VALUE`.
@@ -184,6 +176,21 @@ mod tests {
         assert_eq!(keyed.record(b"k:v".to_vec()).unwrap_err(), "no \"::\" between key and value");
         let fixed = RecordParser { key: Some(b"k".to_vec()), tombstones: true, ..RecordParser::default() };
         assert_eq!(text(fixed.record(Vec::new()).unwrap()), [Some("k".into()), None]);
+    }
+
+    #[test]
+    fn json_in_keys_values_and_headers_keeps_its_bytes() {
+        let parser = RecordParser { is_json: true, ..RecordParser::default() };
+        for json in
+            [r#"{"z":1,"a":2}"#, r#"{ "a": [1, 2] }"#, r#"["\u00fc\/"]"#, r#"{"a":1,"a":2}"#, "-0", "1E400"]
+        {
+            for headers in [format!(r#"{{"h": {json} }}"#), format!(r#"[{{"key":"h","value":{json}}}]"#)] {
+                let line = format!(r#"{{"key": {json} ,"value":{json},"headers": {headers}}}"#);
+                let record = parser.record(line.into_bytes()).unwrap();
+                assert_eq!(record.headers, [header(&format!("h={json}")).unwrap()]);
+                assert_eq!(text(record), [Some(json.into()), Some(json.into())]);
+            }
+        }
     }
 
     #[test]
