@@ -24,6 +24,7 @@ mod malformed_requests;
 mod migration;
 mod mixed;
 mod page_logins;
+mod pipes;
 mod queues;
 mod quorum;
 mod quotas;

@@ -177,10 +177,7 @@ fn report(
 ) -> u8 {
     let mut screen = Screen::new(io, output);
     let result = command(&mut screen);
-    screen.io().flush();
-    match result {
-        // The reader closed the pipe, as `head` does. That is not a failure.
-        _ if screen.io().is_broken() => 0,
+    match screen.io().finish(result) {
         Ok(()) => 0,
         Err(failure) => {
             if !failure.message.is_empty() {

@@ -252,6 +252,12 @@ impl<'a> Screen<'a> {
     }
 }
 
+impl AsMut<Io> for Screen<'_> {
+    fn as_mut(&mut self) -> &mut Io {
+        self.io
+    }
+}
+
 fn warning(format: Format, use_colors: bool, text: &str) -> String {
     match format {
         Format::Json => json_message("warning", text),

@@ -110,7 +110,8 @@ impl Tool {
 
 /// Runs one of Kafka's tools and returns its exit status.
 pub async fn run_tool(tool: Tool, arguments: &[String], io: &mut Io) -> u8 {
-    match dispatch(tool, arguments, io).await {
+    let result = dispatch(tool, arguments, io).await;
+    match io.finish(result) {
         Ok(()) => 0,
         Err(failure) => {
             report(&failure, io);

@@ -1,6 +1,7 @@
 //! `millrace consume`.
 
 mod format;
+pub(crate) mod handover;
 pub(crate) mod queue;
 
 use std::collections::BTreeMap;
@@ -17,6 +18,7 @@ use super::session::Session;
 use super::value_name;
 use crate::io::{STOP_TIMEOUT, Signals};
 use format::{Printer, Template};
+use handover::RecordHandover;
 
 /// Poll timeout: how often the stop condition is checked.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
@@ -96,12 +98,13 @@ pub(super) async fn run(
         return Err(Failure::usage("--release and --reject need --queue"));
     }
     let config = ConsumerConfig::from_properties(session.properties(&settings(&args)?))?;
+    let handover = RecordHandover::new(config.offsets.auto_commit);
     let mut consumer = Consumer::new(config).await?;
     set_positions(session, &args, &mut consumer).await?;
     if args.from.is_none() && args.group.is_none() && screen.io().is_interactive {
         screen.note("waiting for new records; use --from-beginning to include existing records");
     }
-    let printed = print_records(&mut consumer, &args, screen).await;
+    let printed = print_records(&mut consumer, handover, &args, screen).await;
     let is_interrupted = printed.as_ref().is_err_and(|failure| failure.message.is_empty());
     let close_timeout = if is_interrupted { STOP_TIMEOUT } else { CLOSE_TIMEOUT };
     let closed = consumer.close(close_timeout).await.map_err(|error| match &args.group {
@@ -159,6 +162,7 @@ async fn set_positions(
 
 async fn print_records(
     consumer: &mut Consumer,
+    mut handover: RecordHandover,
     args: &ConsumeArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
@@ -171,9 +175,11 @@ async fn print_records(
             break;
         }
         let records = poll(consumer, POLL_TIMEOUT, remaining, &mut signals).await?;
-        records.iter().for_each(|record| printer.print(record, None, screen));
-        screen.io().flush();
-        remaining -= records.len();
+        let print = |record: &ConsumerRecord, screen: &mut Screen<'_>| {
+            printer.print(record, None, screen);
+            Ok(())
+        };
+        remaining -= handover.print(consumer, &records, screen, &mut signals, print).await?;
     }
     Ok(())
 }
@@ -198,7 +204,7 @@ pub(crate) async fn poll(
 }
 
 /// Seeks back to the first of these records in each partition.
-pub(crate) fn seek_back(consumer: &mut Consumer, records: &[ConsumerRecord]) -> Result<(), Failure> {
+fn seek_back(consumer: &mut Consumer, records: &[ConsumerRecord]) -> Result<(), Failure> {
     // The first record of a partition comes last here, so its offset remains.
     records.iter().rev().try_for_each(|record| consumer.seek(&record.partition, record.offset))?;
     Ok(())

@@ -9,11 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Parser};
-use millrace_client::{Client, Consumer, ConsumerConfig, TopicFilter, TopicPartition, TopicScope};
+use millrace_client::{
+    Client, Consumer, ConsumerConfig, ConsumerRecord, TopicFilter, TopicPartition, TopicScope,
+};
 use regex::Regex;
 
 use super::{ClientArgs, check_connection, report, topic_pattern};
-use crate::commands::consume::{poll, seek_back};
+use crate::commands::consume::handover::RecordHandover;
+use crate::commands::consume::poll;
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
 use crate::io::Io;
@@ -123,12 +126,14 @@ impl ConsoleConsumerArgs {
 
 pub(super) async fn run(args: ConsoleConsumerArgs, io: &mut Io) -> Result<(), Failure> {
     let formatter = Formatter::new(&args.formatter, io.is_terminal)?;
-    let mut consumer = Consumer::new(ConsumerConfig::from_properties(args.properties()?)?).await?;
+    let config = ConsumerConfig::from_properties(args.properties()?)?;
+    let handover = RecordHandover::new(config.offsets.auto_commit);
+    let mut consumer = Consumer::new(config).await?;
     subscribe(&mut consumer, &args)?;
     check_connection(consumer.client(), io).await?;
     warn_if_missing(consumer.client(), args.source.topic.as_deref(), io).await;
     let mut count = 0;
-    let result = print_records(&mut consumer, &args, &formatter, &mut count, io).await;
+    let result = print_records(&mut consumer, handover, &args, &formatter, &mut count, io).await;
     // Kafka's tool does not report errors of the last commit either.
     let _closed = consumer.close(CLOSE_TIMEOUT).await;
     io.error_line(format!("Processed a total of {count} messages"));
@@ -171,6 +176,7 @@ fn subscribe(consumer: &mut Consumer, args: &ConsoleConsumerArgs) -> Result<(), 
 /// Prints records until a limit is reached. Like Kafka's tool, this one exits with 0 if the consumer fails.
 async fn print_records(
     consumer: &mut Consumer,
+    mut handover: RecordHandover,
     args: &ConsoleConsumerArgs,
     formatter: &Formatter,
     count: &mut usize,
@@ -190,7 +196,7 @@ async fn print_records(
                     return Ok(());
                 }
             };
-        for (at, record) in records.iter().enumerate() {
+        let print = |record: &ConsumerRecord, io: &mut Io| {
             *count += 1;
             let mut line = Vec::new();
             let written = formatter.write(record, None, &mut line);
@@ -198,13 +204,13 @@ async fn print_records(
             if let Err(message) = written {
                 let failure = Failure::new(format!("{}@{}: {message}", record.partition, record.offset));
                 if !args.limits.skip_message_on_error {
-                    seek_back(consumer, &records[at + 1..])?;
                     return Err(failure);
                 }
                 report(&failure, io);
             }
-        }
-        io.flush();
+            Ok(())
+        };
+        handover.print(consumer, &records, io, &mut signals, print).await?;
     }
     Ok(())
 }

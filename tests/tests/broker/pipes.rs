@@ -1,0 +1,179 @@
+//! The consumers of the command line in pipes and on a full disk: no record is finished before it is written out.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use bytes::Bytes;
+use millrace_protocol::records::{BatchBuilder, BatchOptions, Header};
+use millrace_tests::records::{PRODUCE_VERSION, batch, produce, produce_request};
+use millrace_tests::{Millrace, paths, until};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+/// More than a pipe and the buffer of standard output hold.
+const RECORDS: usize = 3000;
+
+/// The commands that finish records of the topic `jobs` in the group `$G`.
+const CONSUMERS: [&str; 4] = [
+    "millrace consume jobs --queue $G",
+    "millrace kafka-console-share-consumer --bootstrap-server $B --topic jobs --group $G",
+    "millrace consume jobs --group $G",
+    "millrace kafka-console-consumer --bootstrap-server $B --topic jobs --group $G",
+];
+
+fn shell(broker: &Millrace, group: &str, script: &str) -> Command {
+    let mut command = Command::new("bash");
+    command.args(["-o", "pipefail", "-c", &script.replace("millrace ", "\"$M\" ")]);
+    let address = broker.address.to_string();
+    command.env("M", paths::millrace()).env("G", group).env("B", &address);
+    command.env("MILLRACE_BOOTSTRAP_SERVER", address);
+    command
+}
+
+fn run(broker: &Millrace, group: &str, script: &str) -> String {
+    let output = shell(broker, group, script).output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn job(number: usize) -> String {
+    format!("{number:099}")
+}
+
+/// Calls `test` with each of [`CONSUMERS`] and a group of its own, which starts at the first of [`RECORDS`] jobs.
+fn each_consumer(test: impl Fn(&Millrace, &str, &str) + Sync) {
+    let broker = Millrace::start(&[]);
+    broker.create_topic("jobs", &[]);
+    let jobs = Vec::from_iter((0..RECORDS).map(job));
+    let records = batch(&Vec::from_iter(jobs.iter().map(String::as_bytes)));
+    assert!(produce(&mut broker.connect(), "jobs", records).error_code.is_ok());
+    std::thread::scope(|scope| {
+        for (number, consumer) in CONSUMERS.into_iter().enumerate() {
+            let (broker, test) = (&broker, &test);
+            scope.spawn(move || {
+                let (group, queue) = (format!("group-{number}"), if number < 2 { "--queue" } else { "" });
+                run(
+                    broker,
+                    &group,
+                    &format!("millrace groups reset $G {queue} --topic jobs --to earliest --yes"),
+                );
+                test(broker, &group, consumer);
+            });
+        }
+    });
+}
+
+fn finished(broker: &Millrace, group: &str) -> usize {
+    let described: Value =
+        serde_json::from_str(&run(broker, group, "millrace groups describe $G -o json")).unwrap();
+    RECORDS - described[0]["lag"].as_u64().unwrap() as usize
+}
+
+#[test]
+fn only_the_records_that_head_prints_are_finished() {
+    each_consumer(|broker, group, consumer| {
+        for first in [0, 5] {
+            let expected: String = (first..first + 5).map(|number| job(number) + "\n").collect();
+            assert_eq!(run(broker, group, &format!("{consumer} | head -n 5")), expected, "{consumer}");
+            assert_eq!(finished(broker, group), first + 5, "{consumer}");
+        }
+        let rest = RECORDS - 10;
+        let lines = run(broker, group, &format!("{consumer} --max-messages {rest} | sort -u | wc -l"));
+        assert_eq!((lines.trim(), finished(broker, group)), (&*rest.to_string(), RECORDS), "{consumer}");
+    });
+}
+
+#[test]
+fn an_output_that_cannot_be_written_is_an_error_and_finishes_nothing() {
+    each_consumer(|broker, group, consumer| {
+        let (full, read_only) = (File::create("/dev/full").unwrap(), File::open("/dev/null").unwrap());
+        for (file, reason) in [(full, "No space left on device"), (read_only, "Bad file descriptor")] {
+            let script = format!("{consumer} --max-messages 3");
+            let output = shell(broker, group, &script).stdout(file).output().unwrap();
+            let error = String::from_utf8_lossy(&output.stderr);
+            assert!(error.ends_with(&format!("error: standard output: {reason}\n")), "{consumer}: {error}");
+            assert_eq!((output.status.code(), finished(broker, group)), (Some(1), 0), "{consumer}");
+        }
+    });
+}
+
+#[test]
+fn a_signal_finishes_only_the_records_that_were_read() {
+    each_consumer(|broker, group, consumer| {
+        let mut child =
+            shell(broker, group, &format!("exec {consumer}")).stdout(Stdio::piped()).spawn().unwrap();
+        // This reader takes nothing from the pipe that it does not need.
+        let mut reader = BufReader::with_capacity(1, child.stdout.take().unwrap());
+        assert_eq!((&mut reader).lines().take(4).count(), 4);
+        let has_more = || rustix::io::ioctl_fionread(reader.get_ref()).unwrap() > 0;
+        until("the next record is in the pipe", || has_more().then_some(()));
+        kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
+        assert_eq!(child.wait().unwrap().code(), Some(143), "{consumer}");
+        assert_eq!(finished(broker, group), 4, "{consumer}");
+    });
+}
+
+#[test]
+fn a_job_stays_locked_while_it_waits_for_a_slow_reader() {
+    let locks = ["group.share.min.record.lock.duration.ms=3000", "group.share.record.lock.duration.ms=3000"];
+    let broker = Millrace::start(&locks);
+    let script = "millrace topics create jobs >&2 && seq 3 | millrace produce jobs &&
+                  millrace groups reset $G --queue --topic jobs --to earliest --yes >&2 &&
+                  millrace consume jobs --queue $G --until-end | { read -r first; sleep 4; cat; }";
+    assert_eq!(run(&broker, "workers", script), "2\n3\n");
+}
+
+#[test]
+fn a_pipe_copies_the_jobs_of_a_queue() {
+    let broker = Millrace::start(&[]);
+    for (topic, partitions) in [("jobs", 2), ("copy", 2), ("small", 1)] {
+        broker.create_partitions(topic, partitions, &[("retention.ms", "-1")]);
+    }
+    let large = vec![1; 200_000];
+    let payloads: [Option<&[u8]>; 7] = [
+        None,
+        Some(b""),
+        Some(b"null"),
+        Some(b"\xff\0\n"),
+        Some("\u{feff}\r\n\u{2028}\"".as_bytes()),
+        Some(br#"{"z": 1.0, "a": 2}"#),
+        Some(&large),
+    ];
+    for partition in 0..2 {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        for (at, key) in payloads.into_iter().enumerate() {
+            let value = payloads[(at + partition as usize) % payloads.len()];
+            let header = Header {
+                key: Bytes::copy_from_slice(key.unwrap_or(b"h")),
+                value: value.map(Bytes::copy_from_slice),
+            };
+            builder.append([-1, 0, 1_700_000_000_000][at % 3], key, value, &[header]);
+        }
+        let request = produce_request("jobs", partition, -1, builder.build().ok());
+        assert!(
+            broker.connect().request(&request, PRODUCE_VERSION).responses[0].partition_responses[0]
+                .error_code
+                .is_ok()
+        );
+    }
+    for topic in ["copy", "small"] {
+        let script = "millrace groups reset $G --queue --topic jobs --to earliest --yes &&
+                      millrace consume jobs --queue $G --until-end -o json | millrace produce $G --format json";
+        run(&broker, topic, script);
+    }
+    let records = |topic: &str, ignored: &[&str]| {
+        let lines = run(&broker, topic, "millrace consume $G --from-beginning --until-end -o json");
+        let mut records = Vec::from_iter(lines.lines().map(|line| {
+            let mut record: serde_json::Map<String, Value> = serde_json::from_str(line).unwrap();
+            record.retain(|name, _| !ignored.contains(&&**name));
+            Value::Object(record).to_string()
+        }));
+        records.sort();
+        records
+    };
+    assert_eq!(records("copy", &[]).len(), 2 * payloads.len());
+    assert!(records("copy", &["topic"]) == records("jobs", &["topic"]));
+    let position = ["topic", "partition", "offset"];
+    assert!(records("small", &position) == records("jobs", &position));
+}
