@@ -147,6 +147,8 @@ pub struct MessageConfig {
     pub timestamp_after_max_ms: i64,
     /// Maximum size of a decompressed batch.
     pub decompressed_max_bytes: u32,
+    /// `max.decompressed.message.bytes`: maximum size of one record of a new compressed batch.
+    pub decompressed_record_max_bytes: Option<u32>,
 }
 
 impl Default for MessageConfig {
@@ -159,6 +161,7 @@ impl Default for MessageConfig {
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
             decompressed_max_bytes: 256 << 20,
+            decompressed_record_max_bytes: None,
         }
     }
 }

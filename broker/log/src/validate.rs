@@ -181,8 +181,32 @@ fn check_records(
 fn requires_records(header: &BatchHeader, config: &LogConfig) -> bool {
     let message = &config.message;
     (config.retention.policy.compact && !header.attributes.is_control())
+        || record_bytes_max(header, config).is_some()
         || (message.timestamp_type == TimestampType::CreateTime
             && (message.timestamp_before_max_ms != i64::MAX || !header.has_consistent_timestamps()))
+}
+
+/// `max.decompressed.message.bytes`, if it applies. As in Kafka, only `max.message.bytes` limits uncompressed records.
+fn record_bytes_max(header: &BatchHeader, config: &LogConfig) -> Option<usize> {
+    let bytes_max = config.message.decompressed_record_max_bytes?;
+    (header.attributes.compression() != Ok(Compression::None)).then_some(bytes_max as usize)
+}
+
+/// Checks the length in front of each record, which does not count itself (Kafka's `DefaultRecord.readFrom`). Malformed
+/// lengths are found when the records are decoded.
+fn check_record_sizes(mut records: &[u8], bytes_max: usize) -> Result<(), LogError> {
+    while records.len() > bytes_max {
+        let Some(last) = records.iter().take(5).position(|byte| *byte < 0x80) else { break };
+        let zigzag = records[..=last].iter().rfold(0, |high, byte| (high << 7) | usize::from(byte & 0x7f));
+        let size_bytes = zigzag >> 1;
+        if size_bytes > bytes_max {
+            return Err(LogError::InvalidRecord(format!(
+                "a decompressed record has {size_bytes} bytes, and max.decompressed.message.bytes is {bytes_max}"
+            )));
+        }
+        records = records.get(last + 1 + size_bytes..).unwrap_or_default();
+    }
+    Ok(())
 }
 
 fn check_timestamp(timestamp_ms: i64, now_ms: i64, config: &LogConfig) -> Result<(), LogError> {
@@ -206,6 +230,9 @@ fn decode_and_check_records(
 ) -> Result<i64, LogError> {
     let requires_key = config.retention.policy.compact && !batch.header.attributes.is_control();
     let body = decompress(batch, config, budget_bytes)?;
+    if let Some(bytes_max) = record_bytes_max(&batch.header, config) {
+        check_record_sizes(&body.data, bytes_max)?;
+    }
     let (mut timestamps, mut count, mut records) = (false, 0, Vec::new());
     let mut max_timestamp_ms = NO_TIMESTAMP;
     for (index, record) in (0..).zip(body.refs()) {

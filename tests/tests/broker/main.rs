@@ -31,6 +31,7 @@ mod quotas;
 mod rebalance;
 mod replication;
 mod retention;
+mod setting_keys;
 mod sockets;
 mod streams_groups;
 mod system_calls;

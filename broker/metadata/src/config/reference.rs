@@ -73,7 +73,7 @@ first of the broker's defaults that is set.
 [share group](../queues.md), also before the group exists. The session timeout must be longer than the heartbeat interval.
 
 {groups}
-Share groups also have these, for which the broker has no default:
+The broker has no default for these, most of which are for share groups:
 
 {share_groups}
 ## Kafka's settings without effect

@@ -117,6 +117,13 @@ static GROUP_DEFS: &[ConfigDef] = &[
          record is.",
     ),
     group(
+        "consumer.assignor.offload.enable",
+        Boolean,
+        "true",
+        Any,
+        "Has no effect: Millrace computes assignments within the heartbeat.",
+    ),
+    group(
         "share.assignor.offload.enable",
         Boolean,
         "true",

@@ -7,6 +7,9 @@ use super::resolve::{ConfigLayers, ConfigMap, effective};
 use super::value::{ConfigError, ConfigValue};
 use super::{Scope, is_disabled};
 
+/// The default of `max.decompressed.message.bytes`.
+const JAVA_ARRAY_BYTES_MAX: u32 = 2_147_483_639;
+
 /// When a new segment starts, and how segments are indexed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentConfig {
@@ -64,6 +67,8 @@ pub struct FlushConfig {
 pub struct MessageConfig {
     /// `max.message.bytes`.
     pub max_bytes: u32,
+    /// `max.decompressed.message.bytes`; `None` for the default, which no record can exceed.
+    pub decompressed_record_max_bytes: Option<u32>,
     /// `compression.type` and its level.
     pub compression: CompressionType,
     /// `message.timestamp.type`.
@@ -183,6 +188,8 @@ impl TopicConfig {
             flush: FlushConfig { messages: values.u64("flush.messages"), ms: values.u64("flush.ms") },
             message: MessageConfig {
                 max_bytes: values.u32("max.message.bytes"),
+                decompressed_record_max_bytes: Some(values.u32("max.decompressed.message.bytes"))
+                    .filter(|bytes| *bytes < JAVA_ARRAY_BYTES_MAX),
                 compression: values.compression(),
                 timestamp_type: match values.text("message.timestamp.type").as_str() {
                     "LogAppendTime" => TimestampType::LogAppendTime,

@@ -353,6 +353,7 @@ fn to_log_config(topic: &TopicConfig, producers: ProducerConfig) -> LogConfig {
         },
         message: MessageConfig {
             max_bytes: message.max_bytes,
+            decompressed_record_max_bytes: message.decompressed_record_max_bytes,
             compression: compression(message.compression),
             compression_level: match message.compression {
                 CompressionType::Gzip(-1) => None,

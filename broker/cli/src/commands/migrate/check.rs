@@ -48,13 +48,14 @@ const BUILT_IN_CLASSES: [&str; 4] = [
     "org.apache.kafka.common.replica.RackAwareReplicaSelector",
 ];
 /// The starts of the names of topic settings that decide which records are accepted and kept.
-const OF_RECORDS: [&str; 9] = [
+const OF_RECORDS: [&str; 10] = [
     "cleanup.policy",
     "retention.",
     "delete.retention.ms",
     "min.compaction.lag.ms",
     "max.compaction.lag.ms",
     "min.insync.replicas",
+    "max.decompressed.message.bytes",
     "max.message.bytes",
     "message.timestamp.",
     "unclean.",

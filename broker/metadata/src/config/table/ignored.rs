@@ -1,4 +1,4 @@
-//! Kafka settings that this broker does not use. Every broker setting of Kafka 4.1 is here or in a table of active
+//! Kafka settings that this broker does not use. Every broker setting of Kafka 4.4 is here or in a table of active
 //! settings, so that a properties file for Kafka works. Older names that common container images set are here too.
 
 use super::UnusedKeys;
@@ -45,6 +45,7 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
     UnusedKeys {
         reason: "tiered storage is not supported yet",
         names: &[
+            "follower.fetch.last.tiered.offset.enable",
             "remote.fetch.max.wait.ms",
             "remote.list.offsets.request.timeout.ms",
             "remote.log.",
@@ -82,6 +83,8 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
             "controller.performance.",
             "controller.quorum.append.linger.ms",
             "controller.quorum.election.backoff.max.ms",
+            "controller.quorum.fetch.max.bytes",
+            "controller.quorum.fetch.snapshot.max.bytes",
             "controller.quorum.request.timeout.ms",
             "controller.quorum.retry.backoff.ms",
             "controller.socket.timeout.ms",
@@ -172,7 +175,12 @@ pub(in crate::config) static ONLY_DEFAULT: &[UnusedKeys] = &[
     UnusedKeys { reason: "files grow as they are written", names: &["log.preallocate"] },
     UnusedKeys {
         reason: "tiered storage is not supported yet",
-        names: &["log.local.retention.bytes", "log.local.retention.ms"],
+        names: &[
+            "log.local.retention.bytes",
+            "log.local.retention.ms",
+            "log.remote.copy.lag.bytes",
+            "log.remote.copy.lag.ms",
+        ],
     },
     UnusedKeys { reason: "Millrace's lz4 codec has one level", names: &["compression.lz4.level"] },
 ];

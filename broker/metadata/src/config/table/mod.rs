@@ -1,4 +1,4 @@
-//! The tables of settings. Names, types, defaults and validators are those of Kafka 4.1 (`KafkaConfig` and
+//! The tables of settings. Names, types, defaults and validators are those of Kafka 4.4 (`KafkaConfig` and
 //! `LogConfig`), unless an entry says why its default differs.
 
 mod acls;

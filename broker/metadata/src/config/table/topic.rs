@@ -1,4 +1,4 @@
-//! All topic settings of Kafka 4.1, and the broker settings that are their defaults.
+//! All topic settings of Kafka 4.4, and the broker settings that are their defaults.
 
 use super::super::def::ConfigType::{Boolean, Double, Int, List, Long, String};
 use super::super::def::Validator::{Any, AtLeast, Between, Custom, Fraction, OneOf};
@@ -190,6 +190,16 @@ pub(in crate::config) const TOPIC: &[ConfigDef] = &[
         "Maximum time that a record waits for compaction, even below min.cleanable.dirty.ratio.",
     ),
     topic(
+        "max.decompressed.message.bytes",
+        Int,
+        "2147483639",
+        Between(1, 2_147_483_639),
+        &[same("max.decompressed.message.bytes")],
+        "Maximum size of one record of a compressed batch, after decompression. With a value below the default, the \
+         broker decompresses each new batch to check it. Stored records stay usable; in Kafka, larger ones make \
+         compaction and lookups by timestamp fail.",
+    ),
+    topic(
         "max.message.bytes",
         Int,
         "1048588",
@@ -253,6 +263,23 @@ pub(in crate::config) const TOPIC: &[ConfigDef] = &[
         &[same("log.preallocate")],
         "Has no effect: files grow as they are written. Kafka reserves the whole size of a segment if \
          this is true.",
+    ),
+    topic(
+        "remote.copy.lag.bytes",
+        Long,
+        "-1",
+        AtLeast(-1),
+        &[same("log.remote.copy.lag.bytes")],
+        "Has no effect: tiered storage is not supported yet. Kafka copies a segment to remote storage when this many \
+         bytes follow it.",
+    ),
+    topic(
+        "remote.copy.lag.ms",
+        Long,
+        "0",
+        AtLeast(-1),
+        &[same("log.remote.copy.lag.ms")],
+        "Has no effect: tiered storage is not supported yet. Kafka copies a segment to remote storage at this age.",
     ),
     topic("remote.log.copy.disable", Boolean, "false", Any, &[], TIERED),
     topic("remote.log.delete.on.disable", Boolean, "false", Any, &[], TIERED),
@@ -387,6 +414,13 @@ pub(super) static TOPIC_DEFAULTS: &[ConfigDef] = &[
     default_of!("preallocate", "log.preallocate", "no effect, because files grow as they are written"),
     default_of!("local.retention.bytes", "log.local.retention.bytes", "no effect without tiered storage"),
     default_of!("local.retention.ms", "log.local.retention.ms", "no effect without tiered storage"),
+    default_of!("remote.copy.lag.bytes", "log.remote.copy.lag.bytes", "no effect without tiered storage"),
+    default_of!("remote.copy.lag.ms", "log.remote.copy.lag.ms", "no effect without tiered storage"),
+    default_of!(
+        "max.decompressed.message.bytes",
+        "max.decompressed.message.bytes",
+        "maximum size of a decompressed record"
+    ),
     default_of!("max.message.bytes", "message.max.bytes", "maximum size of a record batch"),
     default_of!("compression.type", "compression.type", "codec of batches on disk"),
     default_of!(
