@@ -1,6 +1,7 @@
 //! The `millrace` command line and Kafka's command line tools, on top of `millrace-client`.
 
 mod acls;
+mod arguments;
 mod benchmark;
 mod commands;
 mod files;
@@ -8,11 +9,12 @@ mod io;
 mod kafka;
 mod properties;
 
+pub use arguments::without_secrets;
 pub use clap_complete::CompleteEnv;
 pub use commands::{CliCommand, usage_error_text};
 pub use io::{Captured, Io};
 pub use kafka::{Tool, run_tool};
-pub use properties::parse_properties;
+pub use properties::{parse_properties, unescape};
 
 /// The settings of property tests, which try the same cases in every run.
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use millrace_client::config::check_key_length;
+use millrace_client::config::{check_key_length, secrets};
 use millrace_client::text::{self, Fallback};
 
 use crate::commands::failure::Failure;
@@ -21,9 +21,19 @@ pub(crate) fn load(path: Option<&Path>) -> Result<Properties, Failure> {
 /// Parses an argument such as `acks=all`. The value may contain more equals signs.
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => Ok((key.to_owned(), value.to_owned())),
+        Some((key, value)) if !key.is_empty() => {
+            check_secrets(key, value).map(|()| (key.to_owned(), value.to_owned()))
+        }
         _ => Err("expected KEY=VALUE".to_owned()),
     }
+}
+
+/// Rejects an argument whose secret is in the wrong place, where later messages would show it.
+pub(crate) fn check_secrets(key: &str, value: &str) -> Result<(), String> {
+    if secrets::hidden(key.trim()) != key.trim() {
+        return Err("expected an equals sign after the key".to_owned());
+    }
+    secrets::check_value(key, value)
 }
 
 /// White space within a line, as Java defines it.
@@ -36,7 +46,7 @@ const PROPERTIES_MAX: usize = 2000;
 ///
 /// # Errors
 /// A text to follow `FILE:`. It is `LINE: REASON` for a malformed `\u` escape, a key that is too long or contains
-/// a misleading character, and too many properties; or the error of [`text::decode`].
+/// a misleading character, a value that has swallowed a secret setting, and too many properties; or the error of [`text::decode`].
 pub fn parse_properties(bytes: &[u8]) -> Result<Vec<(usize, String, String)>, String> {
     parse(&text::read_from(bytes, Fallback::Latin1).map_err(|error| format!(" {error}"))?)
 }
@@ -96,15 +106,17 @@ fn property(line: &str) -> Result<(String, String), String> {
     if let Some(letter) = key.chars().find(|letter| is_invisible(*letter) || ['＝', '：'].contains(letter))
     {
         return Err(format!(
-            "the key '{key}' contains U+{:04X}; type the line again in ASCII",
+            "the key '{}' contains U+{:04X}; type the line again in ASCII",
+            secrets::hidden(key),
             u32::from(letter)
         ));
     }
     let value = value.trim_start_matches(is_blank);
     let value = value.strip_prefix(['=', ':']).unwrap_or(value).trim_start_matches(is_blank);
-    unescape(key)
-        .zip(unescape(without_invisible_end(value)))
-        .ok_or_else(|| "malformed \\uxxxx escape".to_owned())
+    let (key, value) =
+        unescape(key).zip(unescape(without_invisible_end(value))).ok_or("malformed \\uxxxx escape")?;
+    secrets::check_value(&key, &value)?;
+    Ok((key, value))
 }
 
 /// Removes the blanks at the end if one of them is invisible. Java keeps spaces, and separators need them.
@@ -113,10 +125,13 @@ fn without_invisible_end(text: &str) -> &str {
     if text[trimmed.len()..].contains(is_invisible) && !ends_with_escape(trimmed) { trimmed } else { text }
 }
 
-fn unescape(text: &str) -> Option<String> {
+/// Replaces the escapes of a `.properties` file, and joins a line that ends with a backslash with the next one. `None` if an
+/// escape is malformed.
+#[must_use]
+pub fn unescape(text: &str) -> Option<String> {
     // UTF-16, because a character above U+FFFF is written as two escapes.
     let mut units = Vec::with_capacity(text.len());
-    let mut letters = text.chars();
+    let mut letters = text.chars().peekable();
     while let Some(mut letter) = letters.next() {
         if letter == '\\' {
             letter = match letters.next()? {
@@ -124,6 +139,11 @@ fn unescape(text: &str) -> Option<String> {
                 'n' => '\n',
                 'r' => '\r',
                 'f' => '\u{c}',
+                end @ ('\r' | '\n') => {
+                    letters.next_if(|next| (end, *next) == ('\r', '\n'));
+                    while letters.next_if(|next| BLANKS.contains(next)).is_some() {}
+                    continue;
+                }
                 'u' => {
                     let code =
                         (0..4).try_fold(0, |code, _| Some(code * 16 + letters.next()?.to_digit(16)?))?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{Args, Parser, ValueEnum};
+use millrace_client::config::secrets;
 use millrace_client::{
     AlterConfigOp, AlterOp, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ListGroupsOptions, QuotaEntity, QuotaMatch, ResourceKind, Target,
@@ -156,10 +157,10 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, String> {
         Some((key.trim().to_owned(), value.trim().to_owned()))
     };
     let entries = text.split(is_separator).filter(|entry| !entry.is_empty());
-    entries
-        .map(setting)
-        .collect::<Option<_>>()
-        .ok_or_else(|| "use key=value or key=[value1,value2]".to_owned())
+    let settings: Vec<_> =
+        entries.map(setting).collect::<Option<_>>().ok_or("use key=value or key=[value1,value2]")?;
+    settings.iter().try_for_each(|(key, value)| properties::check_secrets(key, value))?;
+    Ok(settings)
 }
 
 impl ConfigsArgs {
@@ -310,7 +311,7 @@ async fn alter_client(
         added.keys().chain(&args.delete_config).partition(|key| ScramHash::from_name(key).is_some());
     if let Some(unknown) = quotas.iter().find(|key| !known.contains(&key.as_str())) {
         let passwords = if kind == EntityType::Users { ", SCRAM-SHA-256, SCRAM-SHA-512" } else { "" };
-        let message = format!("{unknown} is not a setting of {}", value_name(&kind));
+        let message = format!("{} is not a setting of {}", secrets::hidden(unknown), value_name(&kind));
         return Err(Failure::usage(message).hint(format!("use one of {}{passwords}", known.join(", "))));
     }
     match (passwords.is_empty(), quotas.is_empty()) {

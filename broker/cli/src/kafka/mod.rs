@@ -157,7 +157,7 @@ fn parse<T: Parser>(arguments: &[String], io: &mut Io) -> Result<T, Failure> {
             io.print(error.render().to_string());
             Failure::silent(1)
         }
-        _ => usage_failure(&error),
+        _ => usage_failure(&crate::without_secrets(error, arguments)),
     })
 }
 

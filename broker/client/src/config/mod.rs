@@ -5,6 +5,7 @@ mod consumer;
 mod producer;
 mod properties;
 mod sasl;
+pub mod secrets;
 mod share_consumer;
 
 use std::sync::Arc;

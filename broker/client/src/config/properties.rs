@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::sasl::LIBRDKAFKA_KEYS;
+use super::secrets;
 use crate::error::ClientError;
 
 /// All properties of Kafka's producers, consumers and admin clients.
@@ -25,6 +26,7 @@ pub fn check_key_length(key: &str) -> Result<(), String> {
     if key.len() <= KEY_BYTES_MAX {
         return Ok(());
     }
+    let key = secrets::hidden(key);
     Err(format!("the key that starts with '{key:.40}' is longer than the limit of {KEY_BYTES_MAX} bytes"))
 }
 
@@ -105,8 +107,14 @@ impl Properties {
     pub(super) fn unknown(&self) -> Result<Vec<String>, ClientError> {
         let mut unknown = Vec::new();
         let is_known = |key: &str| KAFKA_KEYS.lines().chain(LIBRDKAFKA_KEYS).any(|known| known == key);
-        for key in self.0.keys().filter(|key| !is_known(key)) {
-            check_key_length(key).map_err(|message| rejected(key, message))?;
+        let has_secrets = self.0.keys().any(|key| secrets::is_mentioned(key));
+        for (key, value) in &self.0 {
+            secrets::check_value(key, value).map_err(|message| rejected(&secrets::hidden(key), message))?;
+            if is_known(key) {
+                continue;
+            }
+            let (whole_key, key) = (key, &*secrets::hidden(key));
+            check_key_length(whole_key).map_err(|message| rejected(key, message))?;
             // The difference of the lengths is a lower bound of the distance, which takes much longer to compute.
             let length = key.chars().count();
             let can_be_similar = |known: &&str| {
@@ -122,9 +130,14 @@ impl Properties {
                 Some((similarity, known)) if similarity >= SIMILARITY_MIN => {
                     return Err(rejected(key, format!("Unknown property {key}: did you mean {known}?")));
                 }
-                _ => unknown.push(key.clone()),
+                // It may be the next line of a private key or password, after a missing backslash.
+                _ if has_secrets && (value.is_empty() || !whole_key.contains('.')) => {
+                    unknown.push("a line".to_owned());
+                }
+                _ => unknown.push(key.to_owned()),
             }
         }
+        unknown.dedup();
         Ok(unknown)
     }
 }

@@ -10,7 +10,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use millrace_cli::{CliCommand, CompleteEnv, Io, Tool, usage_error_text};
+use millrace_cli::{CliCommand, CompleteEnv, Io, Tool, usage_error_text, without_secrets};
 
 /// A message log that speaks the Kafka wire protocol
 #[derive(Debug, Parser)]
@@ -77,6 +77,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Arguments { command: Command::Certs(certs) }) => certs.run(),
         Ok(Arguments { command: Command::Cli(command) }) => command.run(&mut Io::standard()).into(),
         Err(error) => {
+            let error = without_secrets(error, arguments.get(1..).unwrap_or_default());
             // The exit status is the same if the output is closed.
             let _written = match usage_error_text(&error, &arguments) {
                 Some(line) => writeln!(std::io::stderr(), "{line}"),

@@ -174,6 +174,7 @@ fn change(text: &str) -> Result<AlterConfigOp, String> {
     if name.trim().is_empty() {
         return Err("expected KEY=VALUE, KEY+=ENTRY or KEY-=ENTRY".to_owned());
     }
+    crate::properties::check_secrets(name, value)?;
     let value = units::setting_value(name.trim(), value.trim());
     Ok(AlterConfigOp { name: name.trim().to_owned(), op, value: Some(value) })
 }
