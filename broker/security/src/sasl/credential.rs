@@ -1,6 +1,6 @@
 //! What a cluster stores instead of a password (RFC 5802), and the text in which Kafka's tools take it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::num::NonZeroU32;
 use std::ops::RangeInclusive;
@@ -10,12 +10,16 @@ use base64::prelude::BASE64_STANDARD;
 use ring::rand::{SecureRandom as _, SystemRandom};
 use ring::{digest, hmac, pbkdf2};
 
+use super::ScramUsers;
+
 /// The iterations that a credential may have.
 pub const ITERATIONS: RangeInclusive<i32> = 4096..=16384;
 /// The iterations of Kafka's tools.
 pub const ITERATIONS_DEFAULT: i32 = 4096;
 /// The length of salts and nonces. Those of Kafka look the same, so the salt does not show which tool has created a user.
 const RANDOM_LETTERS: usize = 25;
+/// The letters at the end of a salt that are its mark. Another salt has them by chance with a probability of 2^-41.
+const MARK_LETTERS: usize = 8;
 
 /// The hash function of a SCRAM mechanism, with its number in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +95,14 @@ impl SaltedPassword {
         Ok(Self::derive(hash, password, random_text()?.into_bytes(), iterations))
     }
 
+    /// Derives the key with a salt that [`ScramCredential::is_marked`] recognises. Without `mark`, the salt looks random.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn marked(hash: ScramHash, password: &str, mark: &str) -> Result<Self, String> {
+        Ok(Self::derive(hash, password, with_mark(random_text()?.as_bytes(), mark), ITERATIONS_DEFAULT))
+    }
+
     /// Derives the key, which takes milliseconds. Like Kafka, this does not normalize the password.
     pub(super) fn derive(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: i32) -> Self {
         let (hmac, algorithm) = hash.algorithms();
@@ -132,6 +144,25 @@ pub struct ScramCredential {
     pub server_key: Vec<u8>,
     /// The iterations of the key derivation.
     pub iterations: i32,
+}
+
+impl ScramCredential {
+    /// Whether the credential belongs to this password. Takes milliseconds, and not a constant time.
+    pub fn has_password(&self, hash: ScramHash, password: &str) -> bool {
+        SaltedPassword::derive(hash, password, self.salt.clone(), self.iterations).credential() == *self
+    }
+
+    /// Whether [`SaltedPassword::marked`] has made the credential with this mark.
+    pub fn is_marked(&self, mark: &str) -> bool {
+        self.salt == with_mark(&self.salt, mark)
+    }
+}
+
+/// The start of `salt`, followed by letters that depend on that start and on `mark`.
+fn with_mark(salt: &[u8], mark: &str) -> Vec<u8> {
+    let start = &salt[..salt.len().min(RANDOM_LETTERS - MARK_LETTERS)];
+    let code = ScramHash::Sha256.hmac(mark.as_bytes(), start);
+    [start, letters(&code[..MARK_LETTERS]).as_bytes()].concat()
 }
 
 impl fmt::Debug for ScramCredential {
@@ -186,6 +217,24 @@ fn parse_iterations(text: Option<&str>) -> Result<i32, String> {
 /// # Errors
 /// A message without any part of the text.
 pub fn parse_initial_users(text: &str) -> Result<Vec<(String, SaltedPassword)>, String> {
+    parse_users(text, None)
+}
+
+/// The users in the text of [`parse_initial_users`] that `cluster` does not have with the same password.
+///
+/// # Errors
+/// As [`parse_initial_users`].
+pub fn missing_initial_users(text: &str, cluster: &dyn ScramUsers) -> Result<BTreeSet<String>, String> {
+    let users = parse_users(text, Some(cluster))?.into_iter();
+    let missing = users.filter(|(name, salted)| cluster.get(salted.hash, name) != Some(&salted.credential()));
+    Ok(missing.map(|(name, _)| name).collect())
+}
+
+/// Users without a salt get the one that they have in `cluster`, or a random one.
+fn parse_users(
+    text: &str,
+    cluster: Option<&dyn ScramUsers>,
+) -> Result<Vec<(String, SaltedPassword)>, String> {
     let expected = "expected SCRAM-SHA-256=[name=NAME,password=PASSWORD] or SCRAM-SHA-512=[...]";
     let arguments = text.trim().trim_end_matches(';').strip_suffix(']').ok_or(expected)?;
     let user = |argument: &str| {
@@ -195,12 +244,16 @@ pub fn parse_initial_users(text: &str) -> Result<Vec<(String, SaltedPassword)>, 
             let (key, value) = field.trim().split_once('=')?;
             Some((key, value.strip_prefix('"').and_then(|value| value.strip_suffix('"')).unwrap_or(value)))
         });
-        parse_user(hash, fields.collect::<Option<_>>().ok_or(expected)?)
+        parse_user(hash, fields.collect::<Option<_>>().ok_or(expected)?, cluster)
     };
     arguments.split("];").map(user).collect()
 }
 
-fn parse_user(hash: ScramHash, mut fields: BTreeMap<&str, &str>) -> Result<(String, SaltedPassword), String> {
+fn parse_user(
+    hash: ScramHash,
+    mut fields: BTreeMap<&str, &str>,
+    cluster: Option<&dyn ScramUsers>,
+) -> Result<(String, SaltedPassword), String> {
     let [name, iterations, password, salt, key] =
         ["name", "iterations", "password", "salt", "saltedpassword"]
             .map(|key| fields.remove(key).filter(|value| !value.is_empty()));
@@ -210,7 +263,10 @@ fn parse_user(hash: ScramHash, mut fields: BTreeMap<&str, &str>) -> Result<(Stri
     let decode = |text| BASE64_STANDARD.decode(text).map_err(|_| "salt and saltedpassword must be base64");
     let iterations = parse_iterations(iterations)?;
     let salted = match (password, salt, key) {
-        (Some(password), None, None) => SaltedPassword::new(hash, password, iterations)?,
+        (Some(password), None, None) => match cluster.zip(name).and_then(|(it, name)| it.get(hash, name)) {
+            Some(stored) => SaltedPassword::derive(hash, password, stored.salt.clone(), iterations),
+            None => SaltedPassword::new(hash, password, iterations)?,
+        },
         (Some(password), Some(salt), None) => {
             SaltedPassword::derive(hash, password, decode(salt)?, iterations)
         }

@@ -11,8 +11,8 @@ use std::fmt;
 
 pub use client::{ClientExchange, Login};
 pub use credential::{
-    ITERATIONS, ITERATIONS_DEFAULT, SaltedPassword, ScramCredential, ScramHash, parse_credential,
-    parse_initial_users, random_text,
+    ITERATIONS, ITERATIONS_DEFAULT, SaltedPassword, ScramCredential, ScramHash, missing_initial_users,
+    parse_credential, parse_initial_users, random_text,
 };
 pub use server::{
     Cause, Failure, ListenerUsers, PasswordCheck, ScramUsers, ServerExchange, Step, check_basic,

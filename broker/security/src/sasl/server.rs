@@ -41,6 +41,8 @@ pub struct ListenerUsers {
     pub plain_with: Vec<ScramHash>,
     /// A user whose credential takes precedence over that of the cluster.
     pub own: Option<(String, ScramHash, ScramCredential)>,
+    /// A user of the cluster that is unknown on this listener.
+    pub excluded: Option<String>,
 }
 
 /// Why a login has failed.
@@ -134,8 +136,9 @@ struct Account {
 }
 
 impl Account {
-    fn find(user: &str, hash: ScramHash, cluster: &dyn ScramUsers) -> Option<Self> {
-        let credential = cluster.get(hash, user)?.clone();
+    fn find(user: &str, hash: ScramHash, listener: &ListenerUsers, cluster: &dyn ScramUsers) -> Option<Self> {
+        let credential =
+            cluster.get(hash, user).filter(|_| listener.excluded.as_deref() != Some(user))?.clone();
         Some(Self { user: user.to_owned(), hash, credential, decoy: None })
     }
 
@@ -257,7 +260,7 @@ fn plain(token: &str, listener: &ListenerUsers, cluster: &dyn ScramUsers) -> Res
         }
         Some(_) => (None, Cause::WrongPassword),
         None => (
-            listener.plain_with.iter().find_map(|hash| Account::find(user, *hash, cluster)),
+            listener.plain_with.iter().find_map(|hash| Account::find(user, *hash, listener, cluster)),
             Cause::UnknownUser,
         ),
     };
@@ -342,7 +345,7 @@ fn challenge(
         Some((own, own_hash, credential)) if *own == user && *own_hash == hash => {
             Account { user, hash, credential: credential.clone(), decoy: None }
         }
-        _ => Account::find(&user, hash, cluster).unwrap_or(decoy),
+        _ => Account::find(&user, hash, listener, cluster).unwrap_or(decoy),
     };
     let nonces = format!("{client_nonce}{nonce}");
     let salt = BASE64_STANDARD.encode(&account.credential.salt);
