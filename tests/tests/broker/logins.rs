@@ -57,7 +57,7 @@ fn authenticate(connection: &mut Connection, token: &[u8]) -> SaslAuthenticateRe
 }
 
 /// Returns the last response, and the tokens that were sent.
-fn log_in(
+pub(super) fn log_in(
     connection: &mut Connection,
     mechanism: &str,
     user: &str,
@@ -84,7 +84,7 @@ fn salt_of_unknown_user(address: SocketAddr) -> String {
 }
 
 /// Runs `millrace` with arguments separated by spaces. Returns its standard output, or its standard error if it fails.
-fn run(
+pub(super) fn run(
     at: SocketAddr,
     [mechanism, user, password]: [&str; 3],
     arguments: &str,

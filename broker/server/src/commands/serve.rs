@@ -84,6 +84,7 @@ impl Serve {
             overrides,
             cluster_id: self.cluster_id,
             memory_limit_bytes,
+            ..Inputs::default()
         };
         let (config, warnings) = match LiveConfig::load_from(inputs) {
             Ok(loaded) => loaded,

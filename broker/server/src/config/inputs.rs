@@ -7,6 +7,7 @@ use std::mem::discriminant;
 use std::path::PathBuf;
 
 use millrace_cli::parse_properties;
+use millrace_client::config::secrets;
 use millrace_client::text::{self, Fallback};
 use millrace_metadata::config::{
     BrokerKey, ConfigError, ConfigMap, broker_def, check_key_length, classify_broker_key, is_disabled,
@@ -19,6 +20,7 @@ use millrace_security::sasl::oauth;
 
 use super::bitnami;
 use super::environment::{self, variable_of};
+use super::escapes::{self, Reading};
 use super::listeners::derive_listeners;
 use super::memory::derive_budgets;
 use super::sasl;
@@ -36,6 +38,8 @@ pub(crate) struct Inputs {
     pub(crate) cluster_id: Option<String>,
     /// The memory that the process may use, which limits the default budgets.
     pub(crate) memory_limit_bytes: Option<u64>,
+    /// Whether the passwords of keystores in variables have the escapes of a properties file.
+    pub(crate) unescapes_passwords: bool,
 }
 
 /// Where a setting was found. Error messages show it.
@@ -89,6 +93,8 @@ pub(super) struct Settings {
     pub(super) java_options: Secret,
     /// `KUBERNETES_SERVICE_HOST` and `KUBERNETES_SERVICE_PORT`.
     pub(super) api_server: [Option<String>; 2],
+    /// Whether [`Inputs::unescapes_passwords`] would change a password.
+    pub(super) has_ambiguous_password: bool,
     /// Settings that have no effect, and why.
     pub(super) warnings: Vec<String>,
 }
@@ -104,19 +110,19 @@ impl Inputs {
             errors.push(error);
             Vec::new()
         });
-        found.extend(environment::settings(&self.environment));
+        let mut settings = Settings { memory_limit_bytes: self.memory_limit_bytes, ..Settings::default() };
+        (settings.topics, settings.warnings) = environment::topics_to_create(&self.environment);
+        found.extend(self.read_variables(&mut settings));
         for text in &self.overrides {
             match text.split_once('=') {
                 Some((key, value)) => {
                     let (key, value) = (key.trim().to_owned(), value.to_owned());
                     found.push(Setting { key, value, source: Source::Override });
                 }
-                None => errors.push(format!("--override: {text}: expected KEY=VALUE")),
+                None => errors.push(format!("--override: {}: expected KEY=VALUE", secrets::only_key(text))),
             }
         }
         errors.extend(bitnami::translate(&mut found, &bitnami::CERTIFICATES).err());
-        let mut settings = Settings { memory_limit_bytes: self.memory_limit_bytes, ..Settings::default() };
-        (settings.topics, settings.warnings) = environment::topics_to_create(&self.environment);
         settings.cluster_id = self.cluster_id.clone().or_else(|| environment::cluster_id(&self.environment));
         if let Some(id) = settings.cluster_id.as_ref().filter(|id| id.parse::<Uuid>().is_err()) {
             errors.push(format!("cluster id {id:?} is not 16 bytes in base64, like MkU3OEVBNTcwNTJENDM2Qk"));
@@ -129,7 +135,16 @@ impl Inputs {
         settings.api_server = ["KUBERNETES_SERVICE_HOST", "KUBERNETES_SERVICE_PORT"].map(|variable| {
             self.environment.iter().find(|(name, _)| name == variable).map(|(_, value)| value.clone())
         });
-        for setting in found {
+        for mut setting in found {
+            if broker_def(&setting.key).is_some() {
+                if let Err(error) = secrets::check_value(&setting.key, &setting.value) {
+                    errors.push(format!("{}: {error}", setting.source));
+                    continue;
+                }
+            } else if !matches!(setting.source, Source::Variable(_)) {
+                // Without the equals sign after it, a key includes the start of its value.
+                setting.key = secrets::only_key(&setting.key).into_owned();
+            }
             if let Err(error) = check_key_length(&setting.key) {
                 errors.push(format!("{}: {error}", setting.source));
                 continue;
@@ -175,11 +190,39 @@ impl Inputs {
         if errors.is_empty() { Ok(settings) } else { Err(errors.join("\n")) }
     }
 
+    fn read_variables(&self, settings: &mut Settings) -> Vec<Setting> {
+        let mut found = environment::settings(&self.environment);
+        for Setting { key, value, source } in &mut found {
+            match escapes::read(key, value) {
+                Reading::Clear(meant) => *value = meant,
+                Reading::Ambiguous(in_image) if escapes::opens_file(key) => {
+                    settings.has_ambiguous_password = true;
+                    if self.unescapes_passwords {
+                        *value = in_image;
+                    }
+                }
+                Reading::Ambiguous(_) => settings.warnings.push(format!(
+                    "{source}: its backslashes are used as they are written, although Kafka's image would read \
+                     them as escapes; to get that meaning, set {key} in a properties file"
+                )),
+            }
+        }
+        found
+    }
+
     fn read_file(&self) -> Result<Vec<Setting>, String> {
         let Some(path) = &self.file else { return Ok(Vec::new()) };
         let text = text::read(path, Fallback::Latin1);
         let path = path.display();
-        let text = text.map_err(|error| format!("cannot read {path}: {error}"))?;
+        // The shell splits an unquoted secret at its spaces, and the second part is taken for the file.
+        let may_be_secret = !path.to_string().ends_with(".properties")
+            && self.overrides.iter().any(|it| secrets::is_mentioned(it));
+        let text = text.map_err(|error| match may_be_secret {
+            true => {
+                format!("cannot read the properties file: {error}; if a secret has spaces, put it in quotes")
+            }
+            false => format!("cannot read {path}: {error}"),
+        })?;
         let properties = parse_properties(text.as_bytes()).map_err(|error| format!("{path}:{error}"))?;
         let settings = properties.into_iter().map(|(line, key, value)| {
             let source = Source::File(format!("{path}:{line}"));
@@ -249,7 +292,11 @@ impl Settings {
 /// Hides what may be the next line of a private key or password, after a missing backslash.
 fn shown_key(Setting { key, value, source }: &Setting) -> &str {
     let is_unknown_line = matches!(source, Source::File(_)) && classify_broker_key(key).is_err();
-    if is_unknown_line && (value.is_empty() || !key.contains('.')) { "a line" } else { key }
+    if is_unknown_line && (value.is_empty() || !key.trim_end_matches('.').contains('.')) {
+        "a line"
+    } else {
+        key
+    }
 }
 
 /// Validates one setting. Returns the reason if it has no effect.

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use arc_swap::{ArcSwap, Guard};
 use millrace_metadata::config::{ConfigLayers, ConfigMap, UpdateMode, broker_def};
 use millrace_metadata::image::ClusterImage;
-use millrace_network::Listener;
+use millrace_network::{Listener, ListenerTls};
 use millrace_protocol::messages::create_topics::CreatableTopic;
+use millrace_quorum::VoterSet;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -16,6 +17,7 @@ use super::listeners::listeners;
 use super::quorum::{OWN_CLUSTER, OWN_CLUSTER_HELP};
 use super::sasl::SaslConfig;
 use super::server::{InvalidSetting, ServerConfig, Values};
+use super::stored;
 
 /// The current configuration. Reading it takes no lock.
 #[derive(Debug)]
@@ -57,6 +59,20 @@ impl LiveConfig {
     /// # Errors
     /// All invalid settings, one per line.
     pub(crate) fn load_from(inputs: Inputs) -> Result<(Self, Vec<String>), String> {
+        let (config, warnings) = Self::load_as(inputs.clone())?;
+        // Only the files can tell what the backslashes in their passwords mean.
+        let opens_files = |it: &Self| it.load().tls.iter().all(|tls| ListenerTls::load(tls.clone()).is_ok());
+        let is_ambiguous = config.layers.lock().settings.has_ambiguous_password;
+        if is_ambiguous && !opens_files(&config) {
+            let other = Self::load_as(Inputs { unescapes_passwords: true, ..inputs })?;
+            if opens_files(&other.0) {
+                return Ok(other);
+            }
+        }
+        Ok((config, warnings))
+    }
+
+    fn load_as(inputs: Inputs) -> Result<(Self, Vec<String>), String> {
         let settings = inputs.read()?;
         let mut warnings = settings.warnings.clone();
         let (stored, broker, default_broker) = Default::default();
@@ -68,6 +84,7 @@ impl LiveConfig {
         }
         warnings.extend(config.listener_warnings(config.properties.keys()));
         warnings.extend(super::tls::warnings(&config));
+        warnings.extend(super::exposure::warnings(&config));
         warnings.extend(config.groups.consumer.warnings());
         if config.cluster.ignores_zookeeper {
             warnings.push(format!("{OWN_CLUSTER}. {OWN_CLUSTER_HELP}"));
@@ -85,6 +102,20 @@ impl LiveConfig {
     /// The topics in `KAFKA_CREATE_TOPICS`.
     pub(crate) fn topics_to_create(&self) -> Vec<CreatableTopic> {
         self.layers.lock().settings.topics.clone()
+    }
+
+    /// A warning for each setting that has no effect because the cluster has stored something else. Derives keys of passwords.
+    pub(crate) fn ignored_by(&self, image: &ClusterImage, voters: &VoterSet) -> Vec<String> {
+        let (settings, config) = (self.layers.lock().settings.clone(), self.load());
+        let set = image.configs.broker_layers(&config.node_id.to_string(), &config.properties);
+        let (broker, default_broker) = (dynamic(set.broker), dynamic(set.default_broker));
+        let overridden = |key: &String| stored::overridden(&settings, key, [&broker, &default_broker]);
+        settings
+            .values
+            .keys()
+            .filter_map(overridden)
+            .chain(stored::initial(&settings, &config, image, voters))
+            .collect()
     }
 
     /// Applies the dynamic broker settings in `image`, and logs a warning for each new one that has no effect.
@@ -146,6 +177,8 @@ impl LiveConfig {
         let is_new = |warning: &&String| !layers.settings.warnings.contains(warning);
         let mut warnings: Vec<_> = settings.warnings.iter().filter(is_new).cloned().collect();
         warnings.extend(config.listener_warnings(applied.iter().filter(|key| new.contains_key(*key))));
+        let dynamic = [&layers.broker, &layers.default_broker];
+        warnings.extend(applied.iter().filter_map(|key| stored::overridden(&settings, key, dynamic)));
         layers.settings = settings;
         self.current.store(Arc::new(config));
         self.reloaded.notify_one();

@@ -4,6 +4,8 @@
 
 mod bitnami;
 mod environment;
+mod escapes;
+mod exposure;
 mod groups;
 mod inputs;
 mod listeners;
@@ -12,10 +14,11 @@ mod memory;
 mod quorum;
 mod sasl;
 mod server;
+mod stored;
 mod tls;
 
 pub(crate) use inputs::Inputs;
 pub(crate) use live::LiveConfig;
 pub(crate) use quorum::{OWN_CLUSTER, OWN_CLUSTER_HELP};
-pub(crate) use sasl::{INITIAL_USERS, SaslConfig};
+pub(crate) use sasl::{INITIAL_USERS, SaslConfig, VariableUsers};
 pub(crate) use server::{GroupsConfig, ServerConfig};

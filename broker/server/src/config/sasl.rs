@@ -3,7 +3,8 @@
 mod tokens;
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, HashMap};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,6 +58,18 @@ pub(crate) struct SaslConfig {
     pub(crate) http_users: Vec<ListenerUsers>,
     /// The users of a new cluster.
     pub(crate) initial_users: Vec<(String, SaltedPassword)>,
+    pub(crate) variable_users: VariableUsers,
+}
+
+/// The users in the variables of Bitnami's image.
+#[derive(Debug, Default)]
+pub(crate) struct VariableUsers {
+    /// Whether any of the variables is set, even to an empty list.
+    pub(crate) are_set: bool,
+    /// Those of `KAFKA_CLIENT_USERS` and `KAFKA_INTER_BROKER_USER`, by name.
+    pub(crate) passwords: BTreeMap<String, Secret>,
+    /// The brokers' user, unless clients have the same name and password.
+    only_for_brokers: Option<String>,
 }
 
 /// A listener of other nodes, at which this node may have to log in.
@@ -111,22 +124,34 @@ impl SaslConfig {
                 Err(_) => {}
             }
         }
+        if config.listeners.iter().any(|listener| listener.protocol.has_sasl()) {
+            sasl.variable_users = reader.bitnami_users(warnings)?;
+        }
         for listener in config.listeners.iter().filter(|listener| listener.protocol.has_sasl()) {
             reader.check_classes()?;
             let own = sasl.at_controllers.as_deref().filter(|_| listener.is_for_controller);
-            let logins = reader.listener(listener, own, warnings)?;
+            let mut logins = reader.listener(listener, own, warnings)?;
+            logins.users.excluded.clone_from(&sasl.variable_users.only_for_brokers);
             if !listener.is_for_controller
                 && logins.mechanisms.iter().any(|(it, _)| *it != Mechanism::OAuthBearer)
             {
                 sasl.http_users.push(logins.users.clone());
             }
+            if listener.name == cluster.inter_broker_listener {
+                logins.users.excluded = None;
+            }
             sasl.listeners.insert(listener.name.clone(), Arc::new(logins));
         }
         if let Some((key, text)) = reader.get(INITIAL_USERS) {
             sasl.initial_users = parse_initial_users(text).map_err(|reason| settings.error(key, &reason))?;
+            // In the first records of a cluster, only users of variables have SCRAM-SHA-256 right before SCRAM-SHA-512.
+            sasl.initial_users.sort_by_key(|(_, salted)| Reverse(salted.hash));
         }
-        if !sasl.listeners.is_empty() {
-            sasl.initial_users.extend(reader.bitnami_users()?);
+        for (name, password) in &sasl.variable_users.passwords {
+            for hash in ScramHash::ALL {
+                let salted = SaltedPassword::new(hash, password.expose(), ITERATIONS_DEFAULT)?;
+                sasl.initial_users.push((name.clone(), salted));
+            }
         }
         let used = reader.used.borrow();
         let keys = settings.values.keys().filter(|key| sasl_key(key).is_some());
@@ -310,8 +335,7 @@ impl<'a> Reader<'a> {
         self.bitnami(&format!("{prefix}.user")).zip(self.bitnami(&format!("{prefix}.password")))
     }
 
-    /// The users in `KAFKA_CLIENT_USERS` and `KAFKA_INTER_BROKER_USER`, with both SCRAM mechanisms.
-    fn bitnami_users(&self) -> Result<Vec<(String, SaltedPassword)>, String> {
+    fn bitnami_users(&self, warnings: &mut Vec<String>) -> Result<VariableUsers, String> {
         let [names, passwords] = ["client.users", "client.passwords"].map(|key| -> Vec<_> {
             self.bitnami(key).unwrap_or_default().split([',', ';', ' ']).filter(|it| !it.is_empty()).collect()
         });
@@ -320,12 +344,24 @@ impl<'a> Reader<'a> {
                 .settings
                 .error("client.users", "each user needs one password in KAFKA_CLIENT_PASSWORDS"));
         }
-        let users = names.into_iter().zip(passwords).chain(self.bitnami_login("inter.broker"));
-        let credentials = users.flat_map(|(name, password)| {
-            ScramHash::ALL
-                .map(|hash| Ok((name.to_owned(), SaltedPassword::new(hash, password, ITERATIONS_DEFAULT)?)))
-        });
-        credentials.collect()
+        let clients = names.into_iter().zip(passwords).map(|(name, it)| (name.to_owned(), Secret::new(it)));
+        let mut users = VariableUsers {
+            are_set: ["client.users", "inter.broker.user"]
+                .iter()
+                .any(|key| self.settings.related.contains_key(*key)),
+            passwords: clients.collect(),
+            only_for_brokers: None,
+        };
+        if let Some((name, password)) = self.bitnami_login("inter.broker") {
+            let of_client = users.passwords.insert(name.to_owned(), Secret::new(password));
+            if of_client.as_ref().is_none_or(|it| it.expose() != password) {
+                users.only_for_brokers = Some(name.to_owned());
+                warnings.extend(of_client.map(|_| {
+                    format!("ignoring {name} in KAFKA_CLIENT_USERS: it is the brokers' user, with another password")
+                }));
+            }
+        }
+        Ok(users)
     }
 }
 

@@ -48,6 +48,7 @@ mod tests;
 pub(crate) mod threads;
 mod tls;
 mod tokens;
+mod users;
 
 /// How long requests in progress can take after the broker was asked to stop.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
@@ -230,6 +231,10 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
         services.transactions.load();
     } else {
         lifecycle::wait_until_caught_up(quorum, metadata).await?;
+    }
+    users::follow_variables(services).await?;
+    for warning in blocking::in_place(|| services.config.ignored_by(&metadata.load(), &quorum.voters())) {
+        warn!("{warning}");
     }
     // After the registration, which fails if another process has the same node id.
     maintenance.spawn(lifecycle::join_voters(
