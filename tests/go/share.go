@@ -20,6 +20,7 @@ const backlog = 6000
 
 func runFranzGo() {
 	title, version = "franz-go (Go)", versionOf("github.com/twmb/franz-go")
+	capability("idempotent", restartedSequences)
 	capability("share-group", func() (string, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*deadline)
 		defer cancel()

@@ -53,5 +53,12 @@ CLIENTS = [
     ),
     Client("kafkajs", "kafkajs", ("node", CACHE / "node" / "matrix.mjs"), ("node", "node-client"), 14, CLASSIC_ONLY),
     Client("sarama", "Sarama (Go)", (CACHE / "bin" / "matrix-go",), ("go",), 17, CLASSIC_ONLY),
-    Client("franz-go", "franz-go (Go)", (CACHE / "bin" / "matrix-go", "franz-go"), ("go",), 0, runs=frozenset({"share-group"})),
+    Client(
+        "franz-go",
+        "franz-go (Go)",
+        (CACHE / "bin" / "matrix-go", "franz-go"),
+        ("go",),
+        0,
+        runs=frozenset({"idempotent", "share-group"}),
+    ),
 ]
