@@ -23,7 +23,7 @@ use crate::member::Client;
 use crate::offsets::Commit;
 use crate::outcome::{Outcome, Reply, Token};
 use crate::record::GroupRecord;
-use crate::share::members::{Activity, ShareInput};
+use crate::share::members::{Activity, DeletedGroups, ShareInput};
 use crate::timers::{TimerKey, Timers};
 
 /// The first SyncGroup version that requires protocol type and protocol name (KIP-559).
@@ -127,6 +127,7 @@ pub struct Shard {
     /// The classic groups.
     pub(crate) groups: BTreeMap<Arc<str>, Group>,
     pub(crate) share_activities: BTreeMap<Arc<str>, Activity>,
+    pub(crate) deleted_share_groups: DeletedGroups,
     pub(crate) timers: Timers,
     pub(crate) metadata: Metadata,
     pub(crate) rng: Rng,
@@ -143,6 +144,7 @@ impl Shard {
             committed: CommittedState::default(),
             groups: BTreeMap::new(),
             share_activities: BTreeMap::new(),
+            deleted_share_groups: DeletedGroups::default(),
             timers: Timers::default(),
             metadata: Metadata::default(),
             rng: Rng::with_seed(seed),
@@ -163,6 +165,7 @@ impl Shard {
 
     /// Applies a record: all records while loading, later those that `handle` and `tick` returned.
     pub fn replay(&mut self, record: &GroupRecord) {
+        self.remember_deleted_share_group(record);
         self.committed.replay(record);
         if !self.is_loaded {
             return;

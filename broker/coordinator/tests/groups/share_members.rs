@@ -393,6 +393,26 @@ fn a_group_is_deleted_only_after_its_state() {
     assert_eq!((shard.log.len(), shard.inner.summaries().count()), (0, 0));
 }
 
+/// A share coordinator refuses a write with a lower state epoch, so a late write for the deleted group changes nothing.
+#[test]
+fn a_group_that_is_created_again_has_higher_state_epochs_also_on_the_next_coordinator() {
+    let delete = |shard: &mut TestShard| {
+        shard.delete_state(None);
+        shard.execute();
+        assert_eq!(shard.answer(TestShard::delete_share_group), "NONE");
+    };
+    let mut shard = empty();
+    delete(&mut shard);
+    shard.alter(&[("t", 0, 7), ("t", 1, 0)]);
+    assert_eq!(shard.execute(), "epoch 5: t0=7 t1=0");
+    delete(&mut shard);
+    shard.restart();
+    assert_eq!(shard.share(joining("a", "t")), "6: ");
+    assert_eq!(shard.execute(), "epoch 6: t0=-1 t1=-1");
+    shard.restart();
+    assert_eq!(shard.share(beat("a", 6)), "7: t0 t1");
+}
+
 /// Kafka refuses to load tombstones in another order.
 #[test]
 fn records_have_kafkas_types_and_order() {

@@ -26,10 +26,13 @@ pub(super) struct Draft {
 }
 
 impl Shard {
-    /// A draft for a share group, which is empty if it does not exist.
+    /// A draft for a share group, which is empty if it does not exist. A new group continues the epochs of a deleted one.
     pub(super) fn share_draft(&self, id: &str) -> Draft {
         let group = self.committed.share_groups.get(id).cloned();
-        let group = group.unwrap_or_else(|| ShareGroup::new(id.into()));
+        let group = group.unwrap_or_else(|| {
+            let new = ShareGroup::new(id.into());
+            ShareGroup { epoch: self.deleted_share_groups.last_epoch(id).unwrap_or(new.epoch), ..new }
+        });
         let (image, first_epoch) = (Arc::clone(&self.metadata.image), group.epoch);
         Draft { group, records: Vec::new(), events: Vec::new(), image, running: None, first_epoch }
     }

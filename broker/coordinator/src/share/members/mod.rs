@@ -7,9 +7,11 @@
 //! | `assignor.rs` | the target assignment |
 //! | `heartbeat.rs` | ShareGroupHeartbeat and session timeouts |
 //! | `partitions.rs` | commands that initialize and delete the state of partitions; the requests that change offsets |
+//! | `deleted.rs` | the epochs of deleted groups |
 //! | `describe.rs` | ShareGroupDescribe, and what offsets and metrics need |
 
 mod assignor;
+mod deleted;
 mod describe;
 mod draft;
 mod group;
@@ -24,6 +26,7 @@ use millrace_protocol::messages::alter_share_group_offsets::AlterShareGroupOffse
 use millrace_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatRequest;
 use millrace_protocol::{ErrorCode, Uuid};
 
+pub(crate) use self::deleted::DeletedGroups;
 pub(crate) use self::group::ShareGroup;
 pub use self::group::ShareGroupRecord;
 use self::partitions::Running;
