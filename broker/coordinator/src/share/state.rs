@@ -85,7 +85,7 @@ pub fn uninitialized() -> ShareSnapshotValue {
 struct Entry {
     /// The latest snapshot with all later updates.
     state: ShareSnapshotValue,
-    /// It outlasts a reset, whose snapshot has the leader epoch 0.
+    /// It outlasts a reset, whose snapshot can have the leader epoch 0.
     leader_epoch_max: i32,
     snapshot_offset: i64,
     updates: usize,
@@ -222,7 +222,7 @@ impl Shard {
                 }
                 // A late copy of the first request must not erase the progress since. The group would skip to the end of the log.
                 let is_late = start_offset == NO_OFFSET && !self.unread.contains(&key);
-                Ok((!is_late).then(|| initialize(key, entry, state_epoch, start_offset, now_ms)))
+                Ok((!is_late).then(|| initialize(image, key, entry, state_epoch, start_offset, now_ms)))
             }
             (Operation::Summary, _) => {
                 let summary = |entry: &Entry| ShareSnapshotValue { state_batches: Vec::new(), ..entry.state };
@@ -247,7 +247,7 @@ impl Shard {
                     self.write(key, entry, ShareUpdateValue { leader_epoch, ..entry.empty_update() }, now_ms)
                 }
             }
-            // Epochs start again with a new group of the same id. The start offset of the deleted group would skip records.
+            // Epochs can start again with a new group of the same id. The start offset of the deleted group would skip records.
             (Operation::Write { state_epoch, .. }, Some(entry))
                 if state_epoch > entry.state.state_epoch || self.unread.contains(&key) =>
             {
@@ -364,16 +364,20 @@ fn check(
 }
 
 fn initialize(
+    image: &ClusterImage,
     key: Key,
     entry: Option<&Entry>,
     state_epoch: i32,
     start_offset: i64,
     now_ms: i64,
 ) -> StateRecord {
+    // Kafka stores the leader epoch 0. A leader could not tell such a start offset from one whose records were lost in its election.
+    let partition = image.topics.by_id(key.topic_id).and_then(|topic| topic.partition(key.partition));
+    let leader_epoch = partition.filter(|_| start_offset > 0).map_or(0, |partition| partition.leader_epoch);
     let snapshot = ShareSnapshotValue {
         snapshot_epoch: entry.map_or(0, |entry| entry.state.snapshot_epoch.wrapping_add(1)),
         state_epoch,
-        leader_epoch: 0,
+        leader_epoch,
         start_offset,
         delivery_complete_count: if start_offset == NO_OFFSET { UNKNOWN } else { 0 },
         create_timestamp: now_ms,

@@ -128,6 +128,13 @@ impl Partition {
         self.has_led_since(&self.read_leadership(), epoch)
     }
 
+    /// The leader epoch since which this broker leads without interruption, and the end of its log at that time. All records that
+    /// earlier leaders have committed are before that offset, unless they are lost. `None` for the first leader.
+    pub fn leadership_start(&self) -> Option<(i32, i64)> {
+        let first_epoch = self.leads_since.load(Ordering::Acquire);
+        Some((first_epoch, self.log.end_offset_for_epoch(first_epoch - 1)?.end_offset))
+    }
+
     /// Counts a ShareFetch in the metrics of the topic, like a Fetch.
     pub fn observe_share_fetch(&self, has_failed: bool, bytes: usize) {
         self.metrics.observe_fetch(has_failed, bytes);

@@ -1,6 +1,7 @@
 //! One share group in one partition that this broker leads. Requests change its [`Delivery`] under a lock, which is never held
 //! during a read of the disk. A task stores the changes, expires locks and sends dead letters.
 
+mod lost_records;
 mod task;
 
 use std::sync::Arc;

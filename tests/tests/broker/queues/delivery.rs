@@ -510,6 +510,43 @@ fn a_new_leader_continues_without_the_accepted_records() {
     assert_eq!(error(&member.fetch_with(10, |_| {})), ErrorCode::KAFKA_STORAGE_ERROR);
 }
 
+/// As after a power loss or an unclean election, the log ends before offsets that the group has finished.
+#[test]
+fn new_records_with_the_offsets_of_lost_ones_are_delivered() {
+    let mut broker = Millrace::start(&SMALL);
+    let queues = ["finished", "unfinished", "intact"].map(|name| Queue::create(&broker, name, &[]));
+    let [finished, unfinished, intact] = &queues;
+    for (queue, first) in [(finished, ACCEPT), (unfinished, RELEASE), (intact, ACCEPT)] {
+        queue.produce(3);
+        queue.produce(3);
+        let (mut member, types) = (queue.member("a"), [first, ACCEPT, ACCEPT, ACCEPT, ACCEPT, ACCEPT]);
+        assert_eq!((member.fetch(6).len(), member.acknowledge(0, &types)), (6, OK));
+    }
+    broker.process.kill();
+    for queue in [finished, unfinished] {
+        let path = broker.data.join(format!("{}-0/{:020}.log", queue.name, 0));
+        let first_batch = records::batch(&[&b"job"[..]; 3]).len() as u64;
+        std::fs::File::options().write(true).open(path).unwrap().set_len(first_batch).unwrap();
+    }
+    broker.restart();
+    // The log is longer than before when the first member fetches.
+    queues.iter().for_each(|queue| queue.produce(4));
+    let new = [(3, 1), (4, 1), (5, 1), (6, 1)];
+    let mut member = finished.member("a");
+    assert_eq!((member.fetch(10), member.acknowledge(3, &[ACCEPT; 4])), (new.to_vec(), OK));
+    assert_eq!(unfinished.member("a").fetch(10), [&[(0, 2)], &new[..]].concat());
+    assert!(broker.process.output().contains("has read up to offset 6, but the log ended at 3"));
+
+    // A reset to an offset of the new leader stays.
+    intact.initialize(&[broker.address], 2, 8);
+    assert_eq!(intact.member("a").fetch(10), [(8, 1), (9, 1)]);
+    // An election without a loss brings nothing back.
+    broker.process.kill();
+    broker.restart();
+    finished.produce(1);
+    assert_eq!(finished.member("a").fetch(10), [(7, 1)]);
+}
+
 /// Appends a record, and changes its value in the leader's file.
 fn produce_damaged(leader: &Millrace, topic: &str) {
     assert_eq!(records::produce(&mut leader.connect(), topic, records::batch(&[b"intact"])).error_code, OK);

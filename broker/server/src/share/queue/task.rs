@@ -34,7 +34,7 @@ static FAILURES: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// What the share coordinator has stored, unless the offsets were reset or deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Stored {
+pub(super) struct Stored {
     state_epoch: i32,
     /// See [`Delivery::progress`]. A group that is created again can have the same epoch.
     progress: (i64, i32),
@@ -156,8 +156,11 @@ impl Queue {
 
     /// Reads the stored state, and replaces the delivery unless that has written it.
     async fn load(&self, queues: &Queues, stored: &mut Option<Stored>, check: u64) -> Result<(), ErrorCode> {
+        if stored.is_none() {
+            self.forget_lost_records(queues).await?;
+        }
         let read::PartitionResult { state_epoch, mut start_offset, state_batches, .. } =
-            self.read(queues).await?;
+            self.read(queues, self.leader_epoch).await?;
         let config = queues.config(&self.group);
         if start_offset < 0 {
             *stored = None;
@@ -196,18 +199,24 @@ impl Queue {
         }
     }
 
-    async fn read(&self, queues: &Queues) -> Result<read::PartitionResult, ErrorCode> {
-        let partitions =
-            vec![read::PartitionData { partition: self.partition.index(), leader_epoch: self.leader_epoch }];
+    pub(super) async fn read(
+        &self,
+        queues: &Queues,
+        leader_epoch: i32,
+    ) -> Result<read::PartitionResult, ErrorCode> {
+        let partitions = vec![read::PartitionData { partition: self.partition.index(), leader_epoch }];
         let topics = vec![ReadStateData { topic_id: self.partition.topic_id(), partitions }];
         let response =
             queues.states.read(ReadShareGroupStateRequest { group_id: self.group.to_string(), topics }).await;
-        let result = response.results.into_iter().flat_map(|topic| topic.partitions).next();
-        let result = result.ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        if result.error_code.is_ok() { Ok(result) } else { Err(result.error_code) }
+        only_result(response.results.into_iter().flat_map(|topic| topic.partitions), |it| it.error_code)
     }
 
-    async fn write(&self, queues: &Queues, state_epoch: i32, changes: Changes) -> Result<Stored, ErrorCode> {
+    pub(super) async fn write(
+        &self,
+        queues: &Queues,
+        state_epoch: i32,
+        changes: Changes,
+    ) -> Result<Stored, ErrorCode> {
         let Changes { start_offset, delivery_complete_count, state_batches } = changes;
         let (partition, leader_epoch) = (self.partition.index(), self.leader_epoch);
         let data = write::PartitionData {
@@ -223,18 +232,8 @@ impl Queue {
             .states
             .write(WriteShareGroupStateRequest { group_id: self.group.to_string(), topics })
             .await;
-        match response
-            .results
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .next()
-            .map(|result| result.error_code)
-        {
-            Some(ErrorCode::NONE) => {
-                Ok(Stored { state_epoch, progress: (start_offset, delivery_complete_count) })
-            }
-            code => Err(code.unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR)),
-        }
+        only_result(response.results.into_iter().flat_map(|topic| topic.partitions), |it| it.error_code)?;
+        Ok(Stored { state_epoch, progress: (start_offset, delivery_complete_count) })
     }
 
     fn log_failure(&self, action: &str, code: ErrorCode) {
@@ -316,4 +315,14 @@ impl Queue {
             }
         }
     }
+}
+
+/// The result of a request to the share coordinator for one partition.
+pub(super) fn only_result<T>(
+    mut results: impl Iterator<Item = T>,
+    error_code: impl FnOnce(&T) -> ErrorCode,
+) -> Result<T, ErrorCode> {
+    let result = results.next().ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
+    let code = error_code(&result);
+    if code.is_ok() { Ok(result) } else { Err(code) }
 }
