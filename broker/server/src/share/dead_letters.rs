@@ -44,6 +44,16 @@ pub(crate) struct DeadLetter {
     pub(crate) is_rejected: bool,
 }
 
+/// What a dead letter has of its record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Copied {
+    Nothing,
+    /// As in Kafka.
+    KeyAndValue,
+    /// Also the headers.
+    Everything,
+}
+
 /// Some dead letters may not be stored. The reason has been logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Incomplete {
@@ -108,7 +118,8 @@ impl DeadLetters {
             }
             Incomplete { stored }
         };
-        let (mut stored, mut count_max, mut copies) = (0, letters.len(), group.copies_dead_letters);
+        let wanted = if group.copies_dead_letters { Copied::Everything } else { Copied::Nothing };
+        let (mut stored, mut count_max, mut copied) = (0, letters.len(), wanted);
         while stored < letters.len() {
             let target = self.target(&name, source.index()).await.map_err(|failure| fail(stored, failure))?;
             let _permit = self.batches.acquire().await;
@@ -116,7 +127,7 @@ impl DeadLetters {
                 group_id: group_id.to_owned(),
                 source: Arc::clone(source),
                 letters: letters[stored..].iter().take(count_max).copied().collect(),
-                copies,
+                copied,
                 bytes_max: target.batch_bytes_max,
                 decompressed_bytes_max: self.config.load().limits.decompressed_bytes_max,
             };
@@ -128,18 +139,19 @@ impl DeadLetters {
                 |code| matches!(code, ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE);
             match self.produce(&target, batch).await {
                 Ok(()) => {
+                    if copied != wanted {
+                        let part = if copied == Copied::Nothing { "record" } else { "record's headers" };
+                        let reason = format!("it would exceed max.message.bytes of {name}");
+                        warn_without(part, source, &letters[stored], &reason);
+                    }
                     self.count.fetch_add(count as u64, Ordering::Relaxed);
                     stored += count;
-                    (count_max, copies) = (letters.len().min(2 * count_max), group.copies_dead_letters);
+                    (count_max, copied) = (letters.len().min(2 * count_max), wanted);
                 }
                 Err(failure) if is_too_large(failure.code) && count > 1 => count_max = count / 2,
-                Err(failure) if is_too_large(failure.code) && copies => {
-                    warn_without_record(
-                        source,
-                        &letters[stored],
-                        &format!("it exceeds max.message.bytes of {name}"),
-                    );
-                    (count_max, copies) = (1, false);
+                Err(failure) if is_too_large(failure.code) && copied != Copied::Nothing => {
+                    count_max = 1;
+                    copied = if copied == Copied::Everything { Copied::KeyAndValue } else { Copied::Nothing };
                 }
                 Err(failure) => return Err(fail(stored, failure)),
             }
@@ -252,9 +264,9 @@ impl DeadLetters {
     }
 }
 
-fn warn_without_record(source: &Partition, letter: &DeadLetter, reason: &str) {
+fn warn_without(part: &str, source: &Partition, letter: &DeadLetter, reason: &str) {
     if let Some(suppressed) = MISSING_RECORDS.admit() {
         let (topic, partition, offset) = (source.topic(), source.index(), letter.offset);
-        warn!(topic, partition, offset, suppressed, "a dead letter has no copy of its record: {reason}");
+        warn!(topic, partition, offset, suppressed, "a dead letter has no copy of its {part}: {reason}");
     }
 }

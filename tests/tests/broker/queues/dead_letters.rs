@@ -12,7 +12,7 @@ use millrace_protocol::records::{BatchBuilder, BatchOptions, Batches, Compressio
 use millrace_tests::{Cluster, Connection, DEADLINE, Millrace, jobs, partition, records, until};
 use tokio::runtime::Runtime;
 
-pub(super) const ENABLE: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
+pub(crate) const ENABLE: (&str, &str) = ("errors.deadletterqueue.group.enable", "true");
 pub(super) const SMALL: [&str; 2] =
     ["offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1"];
 
@@ -100,7 +100,7 @@ async fn create_topic(admin: &Admin, name: &str, replicas: &[i32], configs: &[(&
 }
 
 /// Waits until a topic has at least `count` records, and returns all.
-pub(super) fn letters(leader: SocketAddr, topic: &str, count: usize) -> Vec<Record> {
+pub(crate) fn letters(leader: SocketAddr, topic: &str, count: usize) -> Vec<Record> {
     let mut leader = Connection::open(leader);
     until(&format!("{topic} has {count} records"), || {
         let fetched = records::fetch(&mut leader, topic, 0, 1 << 24).records?.in_memory()?.clone();
@@ -109,7 +109,7 @@ pub(super) fn letters(leader: SocketAddr, topic: &str, count: usize) -> Vec<Reco
     })
 }
 
-pub(super) fn headers(letter: &Record) -> Vec<String> {
+pub(crate) fn headers(letter: &Record) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     letter
         .headers
@@ -165,6 +165,28 @@ fn a_dead_letter_has_the_record_and_the_reason() {
         "__dlq.errors.message=Offset delivery count exceeded the threshold.",
     ];
     assert_eq!(headers(&letters[1])[4..], reason);
+}
+
+/// Kafka copies no headers, so they never cost it the value.
+#[test]
+fn headers_that_do_not_fit_do_not_cost_a_dead_letter_its_value() {
+    let broker = Millrace::start(&[SMALL[0], SMALL[1], "message.max.bytes=4000000"]);
+    let mut queue = Queue::new(broker.address, "jobs", &[1], "dlq.jobs");
+    queue.create_topic("dlq.jobs", &[1], &[ENABLE, ("max.message.bytes", "5000")]);
+    let mut random = fastrand::Rng::with_seed(1);
+    for (count, bytes) in (1..).zip([4800, 2 << 20]) {
+        let noise = Bytes::from_iter(std::iter::repeat_with(|| random.u8(..)).take(bytes));
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(1000, Some(b"key"), Some(b"value"), &[Header { key: "own".into(), value: Some(noise) }]);
+        queue.reject(broker.address, &batch.build().unwrap());
+        let letter = letters(broker.address, "dlq.jobs", count).remove(count - 1);
+        assert_eq!(
+            (letter.key.as_deref(), letter.value.as_deref()),
+            (Some(&b"key"[..]), Some(&b"value"[..]))
+        );
+        assert_eq!(headers(&letter)[0], "__dlq.errors.topic=jobs");
+    }
+    assert!(broker.process.output().contains("a dead letter has no copy of its record's headers"));
 }
 
 #[test]

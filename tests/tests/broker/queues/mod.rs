@@ -1,6 +1,6 @@
 //! Share groups (KIP-932), and the requests that their tests have in common.
 
-mod dead_letters;
+pub(crate) mod dead_letters;
 mod delivery;
 mod members;
 mod states;

@@ -8,13 +8,15 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{Batch, BatchBuilder, BatchOptions, Compression, Header, RecordRef};
 use millrace_runtime::clock::now_ms;
 
-use super::{DeadLetter, warn_without_record};
+use super::{Copied, DeadLetter, warn_without};
 
 const HEADER_PREFIX: &str = "__dlq.errors.";
 /// A batch of several dead letters is at most this large.
 const BATCH_BYTES: usize = 1024 * 1024;
 /// An upper bound for the size of a dead letter without its record, topic and group.
 const OVERHEAD_BYTES: usize = 320;
+/// An encoded list of headers starts with their number.
+const NO_HEADERS: &[u8] = &[0];
 
 /// What a batch is built from.
 pub(super) struct Draft {
@@ -22,7 +24,7 @@ pub(super) struct Draft {
     pub(super) source: Arc<Partition>,
     /// At least one, sorted by offset.
     pub(super) letters: Vec<DeadLetter>,
-    pub(super) copies: bool,
+    pub(super) copied: Copied,
     pub(super) bytes_max: usize,
     pub(super) decompressed_bytes_max: usize,
 }
@@ -31,9 +33,9 @@ impl Draft {
     /// Returns a batch with the first dead letters. It exceeds `bytes_max` only if it has a single one. Blocks on the disk.
     pub(super) fn build(&self) -> Result<Batch, Failure> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
-        let mut letters = self.letters.iter().peekable();
+        let (mut letters, copies) = (self.letters.iter().peekable(), self.copied != Copied::Nothing);
         'full: while let Some(&first) = letters.peek() {
-            let stored = if self.copies { self.read(first.offset)? } else { None };
+            let stored = if copies { self.read(first.offset)? } else { None };
             let last_offset =
                 stored.as_ref().map_or(first.offset, |it| it.header.next_offset() - 1).max(first.offset);
             // A record that cannot be decoded may be the very reason for its dead letter, which must not wait for it.
@@ -41,11 +43,9 @@ impl Draft {
             let mut records = body.iter().flat_map(|body| body.refs()).map_while(Result::ok).peekable();
             while let Some(letter) = letters.next_if(|letter| letter.offset <= last_offset) {
                 while records.next_if(|record| record.offset < letter.offset).is_some() {}
-                // Decoded headers take many times the memory of encoded ones.
-                let record =
-                    records.next_if(|it| it.offset == letter.offset && it.raw_headers.len() <= BATCH_BYTES);
-                if self.copies && record.is_none() {
-                    warn_without_record(&self.source, letter, "it is deleted or cannot be decoded");
+                let record = records.next_if(|it| it.offset == letter.offset).map(|it| self.copy(letter, it));
+                if copies && record.is_none() {
+                    warn_without("record", &self.source, letter, "it is deleted or cannot be decoded");
                 }
                 let bytes = builder.size_bytes() + self.size_bytes(record.as_ref());
                 let is_full = bytes > self.bytes_max.min(BATCH_BYTES);
@@ -64,6 +64,18 @@ impl Draft {
             }
         }
         builder.build_batch().map_err(|error| Failure::from_records(&error))
+    }
+
+    /// The parts of a record that its dead letter has.
+    fn copy<'a>(&self, letter: &DeadLetter, record: RecordRef<'a>) -> RecordRef<'a> {
+        if self.copied == Copied::Everything {
+            // Decoded headers take many times the memory of encoded ones.
+            if record.raw_headers.len() <= BATCH_BYTES {
+                return record;
+            }
+            warn_without("record's headers", &self.source, letter, "they have more than 1 MiB");
+        }
+        RecordRef { raw_headers: NO_HEADERS, ..record }
     }
 
     /// The batch with `offset`, or the next one if compaction has removed it. `None` if retention has. A damaged batch is an
