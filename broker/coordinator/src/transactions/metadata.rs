@@ -235,6 +235,12 @@ impl TransactionMetadata {
         }
     }
 
+    /// Checks an EndTxn that must wait for markers. As in Kafka, only the old protocol checks the producer first.
+    pub(super) fn check_end_while_prepared(&self, producer: Producer, version: i16) -> Result<(), ErrorCode> {
+        let may_repeat_commit = self.state == PrepareCommit && self.client_version >= EPOCH_BUMP_VERSION;
+        if version >= EPOCH_BUMP_VERSION || may_repeat_commit { Ok(()) } else { self.check(producer) }
+    }
+
     /// Whether `producer` is from before the increment of the epoch that ended the last transaction.
     fn has_just_ended(&self, producer: Producer) -> bool {
         let was_bumped =
@@ -285,6 +291,26 @@ impl TransactionMetadata {
             self.producer
         } else {
             Producer { id: self.next_producer_id, epoch: 0 }
+        }
+    }
+
+    /// Asserts that `next` may follow this state (Kafka's `TransactionState.VALID_PREVIOUS_STATES`). It holds for any state in the log.
+    pub(super) fn assert_transition(&self, next: &Self) {
+        let (from, to) = (self.state, next.state);
+        let is_valid = match to {
+            Empty => !from.is_open(),
+            Ongoing => !from.is_prepared(),
+            PrepareCommit | PrepareAbort => from == Ongoing,
+            CompleteCommit => from == PrepareCommit,
+            // An abort without partitions needs no markers.
+            CompleteAbort => from == PrepareAbort || !from.is_open(),
+        };
+        assert!(is_valid, "a transaction cannot change from {from:?} to {to:?}");
+        // A new producer id starts with epoch 0.
+        let (old, new) = (self.producer, next.producer);
+        assert!(new.epoch == 0 || (new.id == old.id && new.epoch >= old.epoch), "{new:?} follows {old:?}");
+        if from == Ongoing {
+            assert!(next.missing(&self.partitions).is_empty(), "a partition would get no marker");
         }
     }
 

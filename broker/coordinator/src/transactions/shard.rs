@@ -231,6 +231,11 @@ impl Shard {
         self.check_connection(request)?;
         let metadata = self.get(id).ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
         let (producer_now, state) = (metadata.producer, metadata.state);
+        assert_eq!(
+            state.is_open(),
+            self.open.contains_key(id),
+            "the timeout or the markers are missing in {state:?}"
+        );
         match *operation {
             Operation::Complete(decision) => {
                 if self.open.get(id).is_none_or(|open| open.decision != Some(decision)) {
@@ -254,6 +259,10 @@ impl Shard {
                 let next = metadata.fence(self.version, *new_producer_id, now.wall_ms)?;
                 outcome.events.push(Event::TimedOut(Arc::clone(id), next.timeout_ms));
                 Ok(self.decide(id, next, now, outcome))
+            }
+            Operation::End { producer, version, .. } if state.is_prepared() => {
+                metadata.check_end_while_prepared(producer, version)?;
+                Err(ErrorCode::CONCURRENT_TRANSACTIONS.into())
             }
             _ if state.is_prepared() => Err(ErrorCode::CONCURRENT_TRANSACTIONS.into()),
             Operation::Init { timeout_ms, current } => {
@@ -323,6 +332,9 @@ impl Shard {
 
     /// Returns the producer for the reply.
     fn write(&self, id: &Arc<str>, next: TransactionMetadata, outcome: &mut Outcome) -> Producer {
+        if let Some(previous) = self.get(id) {
+            previous.assert_transition(&next);
+        }
         let producer = next.next_producer();
         let has_tagged_fields = self.version > 0 || next.client_version >= EPOCH_BUMP_VERSION;
         let transactional_id = Arc::clone(id);
@@ -353,6 +365,10 @@ impl Shard {
         now: Now,
         outcome: &mut Outcome,
     ) {
+        assert!(
+            self.open.get(id).is_none_or(|open| open.decision.is_none()),
+            "a transaction is decided twice"
+        );
         self.decisions += 1;
         let decision = Decision { coordinator_epoch: self.coordinator_epoch, number: self.decisions };
         self.set_deadline(id, Some(now.steady_ms + HOLD_MS)).decision = Some(decision);

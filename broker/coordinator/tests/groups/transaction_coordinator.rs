@@ -381,6 +381,23 @@ fn the_next_coordinator_repeats_the_markers_and_an_earlier_response_completes_no
     );
 }
 
+/// Kafka's `endTransactionWithTV1` checks the producer before the pending transition, and `endTransaction` after it.
+#[test]
+fn only_the_old_protocol_fences_a_producer_while_markers_are_written() {
+    for (version, expected) in [(OLD, FENCED), (NEW, CONCURRENT)] {
+        let (mut c, first) = Coordinator::ongoing(version, 0);
+        c.advance(TIMEOUT_MS.into());
+        c.advance(500);
+        assert_eq!((c.end(first, true), c.metadata().state), (expected, PrepareAbort));
+    }
+    // Flink's repeated commit still waits for its result.
+    let (mut c, first) = Coordinator::ongoing(NEW, 0);
+    let result = c.end(first, true);
+    let repeated = c.hold(Operation::End { producer: first, is_commit: true, version: OLD });
+    c.complete();
+    assert_eq!(c.replies[&repeated], result);
+}
+
 #[test]
 fn a_transaction_keeps_its_timeout_after_a_fail_over_but_gets_ten_seconds() {
     for (elapsed_ms, remaining_ms) in [(20_000, 40_000), (59_000, 10_000), (-500_000, 60_000)] {
