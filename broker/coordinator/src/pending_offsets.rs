@@ -34,6 +34,7 @@ impl PendingOffsets {
             Some(at) => drop(all.remove(at)),
             None => self.by_producer.entry(producer_id).or_default().push(key_of(key)),
         }
+        assert!(all.iter().all(|it| it.producer_id != producer_id), "a producer has two pending offsets");
         all.push(Pending { producer_id, value: Some(value.clone()) });
     }
 
@@ -71,6 +72,10 @@ impl PendingOffsets {
             let (group, topic, partition) = key;
             valid.extend(value.map(|value| (OffsetCommitKey { group, topic, partition }, value)));
         }
+        assert!(
+            !self.by_producer.is_empty() || self.by_key.is_empty(),
+            "a pending offset has no transaction"
+        );
         valid
     }
 

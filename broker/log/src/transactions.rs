@@ -185,6 +185,11 @@ impl UnstableOffsets {
         self.unreplicated.truncate(earlier);
         self.unreplicated.push_back((transaction.first_offset, transaction.marker_offset));
         self.unreplicated.drain(..self.count_replicated(high_watermark));
+        assert!(
+            transaction.marker_offset < high_watermark
+                || self.last_stable_offset(high_watermark) <= transaction.first_offset,
+            "the last stable offset passes {transaction:?} before its marker is committed"
+        );
     }
 
     /// The smallest of the high watermark and the first offsets of ongoing and unreplicated transactions.

@@ -62,6 +62,8 @@ pub struct Delivery {
     changed: Vec<Range<i64>>,
     /// No lock or backoff ends earlier.
     next_deadline_ms: i64,
+    /// The start offset that was loaded, or taken for the last write.
+    stored_start_offset: i64,
     writes_started: u64,
     writes_committed: u64,
 }
@@ -255,7 +257,15 @@ impl Delivery {
     }
 
     fn set(&mut self, index: usize, state: State) {
-        self.unfinished[index].state = state;
+        // Kafka's `RecordState.validateTransition`. Only the stored dead letter finishes a record that waits for it.
+        let previous = std::mem::replace(&mut self.unfinished[index].state, state);
+        assert!(
+            matches!(
+                (previous, state),
+                (State::Acquired { .. }, _) | (State::Archiving { .. }, State::Finished)
+            ),
+            "a record cannot change from {previous:?} to {state:?}"
+        );
         self.next_deadline_ms = self.next_deadline_ms.min(state.deadline_ms());
     }
 

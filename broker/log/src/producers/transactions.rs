@@ -20,7 +20,14 @@ impl Producers {
     /// The ongoing transaction with the lowest first offset.
     pub(crate) fn oldest_transaction(&self) -> Option<OpenTransaction> {
         let (&(first_offset, producer_id), started_ms) = self.ongoing.first_key_value()?;
-        let producer = self.by_id.get(&producer_id)?;
+        let producer = self.by_id.get(&producer_id);
+        // Not in release builds, because a snapshot with a valid checksum could list a producer twice.
+        debug_assert_eq!(
+            producer.and_then(|it| it.txn_first_offset),
+            Some(first_offset),
+            "producer {producer_id}"
+        );
+        let producer = producer?;
         Some(OpenTransaction {
             producer_id,
             producer_epoch: producer.epoch,

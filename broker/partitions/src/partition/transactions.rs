@@ -43,6 +43,7 @@ impl Partition {
         let (origin, leader_epoch) = (AppendOrigin::Coordinator, leadership.leader_epoch);
         let appended = self.log.append_marker(end, &AppendOptions { origin, leader_epoch, now_ms: now_ms() });
         let info = appended.map_err(|error| self.log_failure(error))?;
+        assert!(!info.duplicate, "a marker was taken for a repeated batch, so its transaction stays open");
         Ok(self.appended(&leadership, &info, MARKER_BYTES).end)
     }
 

@@ -166,7 +166,8 @@ impl Delivery {
                 return false;
             }
             let taken = new.start..new.start + count as i64;
-            self.remove_unseen(&taken);
+            let is_new = self.remove_unseen(&taken) && self.indexes(&taken) == (index..index);
+            assert!(is_new, "the offsets {taken:?} would have two states");
             acquisition.add(taken.start, count, 1);
             offset = taken.end;
             self.unfinished

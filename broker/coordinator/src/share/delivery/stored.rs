@@ -68,6 +68,7 @@ impl Delivery {
             unseen,
             changed,
             next_deadline_ms: i64::MAX,
+            stored_start_offset: start_offset,
             writes_started: 0,
             writes_committed: 0,
         }
@@ -95,9 +96,17 @@ impl Delivery {
         let mut changed = std::mem::take(&mut self.changed);
         changed.sort_by_key(|offsets| offsets.start);
         let (start_offset, delivery_complete_count) = self.progress();
+        let previous = std::mem::replace(&mut self.stored_start_offset, start_offset);
+        assert!(previous <= start_offset, "the start offset goes back from {previous} to {start_offset}");
         let (mut state_batches, mut position) = (Vec::new(), start_offset);
         for offsets in changed {
             position = position.max(offsets.start);
+            // They would be stored as finished.
+            let unseen = self.unseen.get(self.unseen.partition_point(|range| range.end <= offsets.start));
+            assert!(
+                unseen.is_none_or(|it| offsets.end <= it.start),
+                "the changed offsets {offsets:?} are unseen"
+            );
             for record in &self.unfinished[self.indexes(&(position..offsets.end))] {
                 let stored = match record.state {
                     State::Archiving { .. } => (ARCHIVING, record.delivery_count),
