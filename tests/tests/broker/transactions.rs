@@ -115,3 +115,26 @@ fn a_late_commit_on_an_older_connection_does_not_end_the_next_transaction() {
     older.wait_until_closed();
     assert_eq!(producer.commit().read_from(5).notes(), "commit NONE; read NONE stable 7 of 7, aborted []");
 }
+
+/// As in Kafka's `TransactionStateManager.appendTransactionToLog`, the error is one after which clients repeat the commit.
+#[test]
+fn a_commit_that_is_not_replicated_has_no_final_error_and_no_markers() {
+    let replicas = ["transaction.state.log.replication.factor=3", "transaction.state.log.min.isr=3"];
+    let mut cluster = Cluster::start_with_controllers(1, 3, &[SETTINGS, &replicas].concat());
+    let mut producer = start_transaction(&cluster, "doubt", Protocol::New);
+
+    // Only the group's coordinator accepts its marker.
+    let (coordinator, _) = producer.find(Target::GroupCoordinator).unwrap();
+    producer.abort_at(cluster.broker(coordinator % 3 + 1).address, "__consumer_offsets", 0);
+    assert_eq!(producer.notes(), "marker NOT_LEADER_OR_FOLLOWER");
+    assert_eq!(outcome(&mut producer), OPEN);
+
+    cluster.broker_mut(3).process.terminate();
+    assert_eq!(producer.end_once(true).notes(), "commit COORDINATOR_NOT_AVAILABLE");
+    assert_eq!(producer.end_once(false).notes(), "abort CONCURRENT_TRANSACTIONS");
+    assert_eq!(producer.read().notes(), "read NONE stable 0 of 1, aborted []");
+
+    cluster.broker_mut(3).restart();
+    assert_ended(&mut producer, "[]", 7);
+    assert_eq!(producer.copy(Producer::abort).commit().notes(), "abort INVALID_TXN_STATE; commit epoch 1");
+}

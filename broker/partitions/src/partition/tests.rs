@@ -568,6 +568,32 @@ fn consumers_wait_until_a_marker_is_replicated() {
     assert_eq!(partition.upper_bound(FetchIsolation::LastStable), 3);
 }
 
+/// As Kafka's `UnifiedLog.truncateTo`, which rebuilds the producers. The coordinator repeats the marker after this error.
+#[tokio::test]
+async fn a_marker_that_the_next_leader_lacks_leaves_its_transaction_open() {
+    let partition = Arc::new(partition());
+    let stable = || partition.upper_bound(FetchIsolation::LastStable);
+    elect(&partition, 1, 1, &[1, 2]);
+    verify(&partition, 1)().unwrap();
+    replica_fetched(&partition, 1, 2);
+    let end = end_transaction(&partition, 1, false).unwrap();
+    assert_eq!((stable(), partition.oldest_open_transaction()), (0, None));
+
+    elect(&partition, 2, 2, &[1, 2]);
+    assert_eq!(partition.committed(end).await.unwrap_err().code, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let diverging_epoch = EpochEndOffset { epoch: 1, end_offset: 2 };
+    let data = PartitionData { diverging_epoch, high_watermark: 2, ..PartitionData::default() };
+    partition.handle_fetched(&partition.fetch_position().unwrap(), &data, Bytes::new()).unwrap();
+    assert_eq!((stable(), partition.oldest_open_transaction().map(|it| it.first_offset)), (0, Some(0)));
+
+    elect(&partition, 1, 3, &[1, 2]);
+    end_transaction(&partition, 1, false).unwrap();
+    assert_eq!(stable(), 0);
+    replica_fetched(&partition, 3, 3);
+    let (_, aborted) = partition.read_committed(0, 1 << 20, true).unwrap().unwrap();
+    assert_eq!((stable(), aborted.len()), (3, 1));
+}
+
 #[test]
 fn markers_and_aborted_batches_are_no_lag() {
     let partition = partition();

@@ -105,7 +105,7 @@ fn list_resources(connection: &mut Connection, version: i16, kinds: &[i8]) -> St
     format!("{:?}, [{}]", response.error_code, shown.collect::<Vec<_>>().join(", "))
 }
 
-fn describe(connection: &mut Connection, resource_type: i8, name: &str, keys: &[&str]) -> String {
+pub(super) fn describe(connection: &mut Connection, resource_type: i8, name: &str, keys: &[&str]) -> String {
     let resource = DescribeConfigsResource {
         resource_type,
         resource_name: name.to_owned(),
@@ -133,7 +133,7 @@ fn wait_for_config(connection: &mut Connection, key: &str, value: &str) -> Strin
     })
 }
 
-fn alter(
+pub(super) fn alter(
     connection: &mut Connection,
     resource_type: i8,
     name: &str,

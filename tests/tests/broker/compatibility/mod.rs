@@ -20,11 +20,13 @@ use millrace_tests::{Connection, Kafka, Millrace, paths, records};
 
 mod configs;
 mod consumer_groups;
+mod dead_letters;
 mod disabled;
 mod fetches;
 mod groups;
 mod idempotence;
 mod long;
+mod markers;
 mod newest;
 mod produces;
 mod protocol;
@@ -68,8 +70,10 @@ fn cases() -> impl Iterator<Item = &'static Case> {
         disabled::CASES,
         quotas::CASES,
         transactions::CASES,
+        markers::CASES,
         share_groups::CASES,
         share_fetches::CASES,
+        dead_letters::CASES,
         newest::CASES,
     ];
     tables.into_iter().flatten().filter(|(name, _)| is_selected(name))

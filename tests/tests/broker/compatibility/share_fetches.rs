@@ -14,9 +14,9 @@ use super::share_groups::{alter, described_offsets};
 use super::{Case, PRESENT};
 
 const GAP: i8 = 0;
-const ACCEPT: i8 = 1;
-const RELEASE: i8 = 2;
-const REJECT: i8 = 3;
+pub(super) const ACCEPT: i8 = 1;
+pub(super) const RELEASE: i8 = 2;
+pub(super) const REJECT: i8 = 3;
 const RENEW: i8 = 4;
 
 /// The first offset, the last offset and the types of an acknowledgement batch.
@@ -169,7 +169,7 @@ pub(super) const CASES: &[Case] = &[
 ];
 
 /// A share session for partition 0 of [`PRESENT`], on a connection of its own.
-struct Member {
+pub(super) struct Member {
     connection: Connection,
     group: &'static str,
     id: String,
@@ -178,7 +178,7 @@ struct Member {
     version: i16,
 }
 
-fn members<const N: usize>(connection: &mut Connection, group: &'static str) -> [Member; N] {
+pub(super) fn members<const N: usize>(connection: &mut Connection, group: &'static str) -> [Member; N] {
     assert_eq!(alter(connection, group, &[(PRESENT, 0, 0)]), r#"NONE ["present-0 NONE"]"#);
     let topic_id = metadata(connection, Some(PRESENT)).topics[0].topic_id;
     let address = connection.stream().peer_addr().unwrap();
@@ -189,7 +189,7 @@ fn members<const N: usize>(connection: &mut Connection, group: &'static str) -> 
 }
 
 impl Member {
-    fn fetch(&mut self, max_records: i32) -> String {
+    pub(super) fn fetch(&mut self, max_records: i32) -> String {
         self.fetch_with(max_records, &[], |_| ())
     }
 
@@ -252,7 +252,7 @@ impl Member {
         format!("fetch {ranges:?} for {} ms{errors}", response.acquisition_lock_timeout_ms)
     }
 
-    fn ack(&mut self, batches: &[Batch]) -> String {
+    pub(super) fn ack(&mut self, batches: &[Batch]) -> String {
         self.ack_with(batches, |_| ())
     }
 

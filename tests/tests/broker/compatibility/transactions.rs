@@ -255,7 +255,7 @@ pub(super) fn run(
     requests(&mut producer).notes().replace(&name, "NAME")
 }
 
-fn both(connection: &mut Connection, requests: fn(&mut Producer) -> &mut Producer) -> String {
+pub(super) fn both(connection: &mut Connection, requests: fn(&mut Producer) -> &mut Producer) -> String {
     format!(
         "old: {} | new: {}",
         run(connection, Protocol::Old, requests),
@@ -264,7 +264,7 @@ fn both(connection: &mut Connection, requests: fn(&mut Producer) -> &mut Produce
 }
 
 /// Writes commit markers. Each is given as differences to the producer's id and epoch, and a coordinator epoch.
-fn markers<'a>(producer: &'a mut Producer, markers: &[(i64, i16, i32)]) -> &'a mut Producer {
+pub(super) fn markers<'a>(producer: &'a mut Producer, markers: &[(i64, i16, i32)]) -> &'a mut Producer {
     let markers = markers.iter().map(|&(id, epoch, coordinator_epoch)| WritableTxnMarker {
         producer_id: producer.id + id,
         producer_epoch: producer.epoch + epoch,

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use bytes::Bytes;
 use millrace_protocol::messages::add_offsets_to_txn::AddOffsetsToTxnRequest;
 use millrace_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -15,6 +16,9 @@ use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchR
 use millrace_protocol::messages::produce::ProduceRequest;
 use millrace_protocol::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use millrace_protocol::messages::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use millrace_protocol::records::{BatchOptions, ProducerState};
 use millrace_protocol::{ErrorCode, Request};
@@ -224,9 +228,13 @@ impl Producer {
 
     /// Produces one record, without adding its partition.
     pub(crate) fn produce(&mut self) -> &mut Self {
+        self.produce_with(|options| records::build(options, &[b"x"]))
+    }
+
+    /// As [`Producer::produce`]. `build` returns the batch with the record.
+    pub(crate) fn produce_with(&mut self, build: impl FnOnce(BatchOptions) -> Bytes) -> &mut Self {
         let producer = Some(ProducerState { id: self.id, epoch: self.epoch, base_sequence: self.sequence });
-        let batch =
-            records::build(BatchOptions { transactional: true, producer, ..Default::default() }, &[b"x"]);
+        let batch = build(BatchOptions { transactional: true, producer, ..Default::default() });
         let request = ProduceRequest {
             transactional_id: Some(self.name.clone()),
             ..records::produce_request(&self.topic, 0, -1, Some(batch))
@@ -306,6 +314,29 @@ impl Producer {
             response.producer_id,
             response.producer_epoch,
         )
+    }
+
+    /// One EndTxn, whose error may be temporary.
+    pub(crate) fn end_once(&mut self, committed: bool) -> &mut Self {
+        let (_, coordinator) = self.find(Target::TransactionCoordinator).unwrap();
+        let version = if self.protocol == Protocol::Old { 4 } else { 5 };
+        let response = Connection::open(coordinator).request(&self.end_request(committed), version);
+        self.note(format!("{} {:?}", if committed { "commit" } else { "abort" }, response.error_code))
+    }
+
+    /// Sends an abort marker for one partition to a broker, as the first coordinator does.
+    pub(crate) fn abort_at(&mut self, broker: SocketAddr, topic: &str, index: i32) -> &mut Self {
+        let is_new = self.protocol == Protocol::New;
+        let marker = WritableTxnMarker {
+            producer_id: self.id,
+            producer_epoch: self.epoch + i16::from(is_new),
+            transaction_result: false,
+            topics: vec![WritableTxnMarkerTopic { name: topic.to_owned(), partition_indexes: vec![index] }],
+            coordinator_epoch: 0,
+            transaction_version: if is_new { 2 } else { 0 },
+        };
+        let response = Connection::open(broker).request(&WriteTxnMarkersRequest { markers: vec![marker] }, 2);
+        self.note(format!("marker {:?}", response.markers[0].topics[0].partitions[0].error_code))
     }
 
     pub(crate) fn commit(&mut self) -> &mut Self {
