@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request, State};
@@ -211,10 +211,7 @@ pub(super) fn is_local(client: Client, headers: &HeaderMap) -> bool {
         let address = name.parse::<IpAddr>();
         name.eq_ignore_ascii_case("localhost") || address.is_ok_and(|address| address.is_loopback())
     });
-    // Not all of 127.0.0.0/8: Istio's sidecar forwards remote clients from 127.0.0.6.
-    let address = client.0.ip().to_canonical();
-    is_local_name
-        && (address == IpAddr::V4(Ipv4Addr::LOCALHOST) || address == IpAddr::V6(Ipv6Addr::LOCALHOST))
+    is_local_name && client.is_on_this_machine()
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@ mod login;
 mod metrics;
 mod page;
 mod queues;
+mod sites;
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -34,6 +35,7 @@ use self::login::Attempts;
 pub(crate) use self::login::needs_login;
 use self::metrics::{RecordTimes, scrape};
 pub(crate) use self::page::{Page, creating_topic, program};
+pub(crate) use self::sites::Hosts;
 use crate::authorization::{Access, Authorization};
 use crate::config::LiveConfig;
 use crate::coordinators::{Groups, ShareStates, Transactions};
@@ -75,11 +77,20 @@ pub(crate) struct HttpState {
     /// Whether clients without a login get only probes, metrics and health.
     pub(crate) needs_login: bool,
     pub(crate) attempts: Arc<Mutex<Attempts>>,
+    pub(crate) hosts: Arc<Hosts>,
 }
 
 /// The client's address.
 #[derive(Debug, Clone, Copy)]
 struct Client(SocketAddr);
+
+impl Client {
+    /// Not all of 127.0.0.0/8: Istio's sidecar forwards remote clients from 127.0.0.6.
+    fn is_on_this_machine(self) -> bool {
+        let address = self.0.ip().to_canonical();
+        address == IpAddr::V4(Ipv4Addr::LOCALHOST) || address == IpAddr::V6(Ipv6Addr::LOCALHOST)
+    }
+}
 
 impl Connected<IncomingStream<'_, LimitedListener>> for Client {
     fn connect_info(stream: IncomingStream<'_, LimitedListener>) -> Self {
@@ -94,10 +105,12 @@ pub(crate) async fn serve(listener: LimitedListener, state: HttpState) {
     let restricted = restricted.route_layer(from_fn_with_state(state.clone(), login::require));
     let router = Router::new()
         .route("/metrics", get(get_metrics))
-        .route("/livez", get(async || "ok\n"))
-        .route("/readyz", get(ready))
         .merge(restricted)
         .merge(page::router())
+        .route_layer(from_fn_with_state(Arc::clone(&state.hosts), sites::check))
+        // Load balancers send all kinds of host names with their probes.
+        .route("/livez", get(async || "ok\n"))
+        .route("/readyz", get(ready))
         .with_state(state.clone())
         .into_make_service_with_connect_info::<Client>();
     tokio::select! {
@@ -242,6 +255,7 @@ mod tests {
             has_caught_up: Arc::default(),
             needs_login: false,
             attempts: Arc::default(),
+            hosts: Arc::default(),
         };
         let cases = [
             ("127.0.0.1:1", StatusCode::OK),

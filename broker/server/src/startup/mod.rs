@@ -114,6 +114,7 @@ pub(crate) async fn run_in(
         has_caught_up: Arc::default(),
         needs_login: http::needs_login(&settings),
         attempts: Arc::default(),
+        hosts: Arc::new(http::Hosts::new(&settings)?),
     };
     let http_task = http.map(|listener| tokio::spawn(http::serve(listener, http_state)));
 

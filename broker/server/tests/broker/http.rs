@@ -13,7 +13,7 @@ use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_tests::records::{
     FETCH_VERSION, PRODUCE_VERSION, batch, fetch_request, produce, produce_request,
 };
-use millrace_tests::{Millrace, until};
+use millrace_tests::{Connection, Millrace, until};
 
 /// Starts a broker with an HTTP listener.
 pub(crate) fn start() -> (Millrace, SocketAddr) {
@@ -333,5 +333,86 @@ fn open_connections_are_counted_under_both_names() {
     let _clients = [broker.connect(), broker.connect()];
     for name in ["millrace_connections", "kafka_server_socket_server_metrics_connection_count"] {
         until(name, || (sample(&get(http, "/metrics").1, name) == Some(2.0)).then_some(()));
+    }
+}
+
+/// The status of a request from the address `from`. `headers` are lines.
+fn status_from(from: [u8; 4], http: SocketAddr, route: &str, headers: &str) -> u16 {
+    let mut connection = Connection::open_from(from.into(), http);
+    let headers: String = headers.lines().map(|line| format!("{line}\r\n")).collect();
+    let body = if route.starts_with("PUT") { "warn" } else { "" };
+    let request = format!("{route} HTTP/1.0\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
+    connection.send_bytes(request.as_bytes());
+    std::io::read_to_string(connection.stream()).unwrap()[9..12].parse().unwrap()
+}
+
+const THIS_MACHINE: [u8; 4] = [127, 0, 0, 1];
+/// The broker takes it for another machine, such as the gateway of a container.
+const ELSEWHERE: [u8; 4] = [127, 0, 0, 6];
+
+#[test]
+fn a_website_that_resolves_to_this_machine_is_refused() {
+    let (_broker, http) = start();
+    let routes =
+        ["GET /", "GET /api/status", "GET /log-level", "PUT /log-level", "GET /metrics", "GET /livez"];
+    let statuses =
+        |from, host: &str| routes.map(|route| status_from(from, http, route, &format!("Host: {host}")));
+    for host in [
+        "site.test",
+        "site.test.:9644",
+        "localhost.site.test",
+        "127.0.0.1.site.test",
+        "a.svc.test",
+        "notlocal.notsvc",
+    ] {
+        assert_eq!(statuses(THIS_MACHINE, host), [403, 403, 403, 403, 403, 200], "{host}");
+        assert_eq!(statuses(ELSEWHERE, host), [403, 403, 403, 403, 200, 200], "{host}");
+    }
+    for host in [
+        "LocalHost:8080",
+        "mq.localhost",
+        "10.1.2.3:9644",
+        "[fd00::1]:9644",
+        "kafka_1:9644",
+        "main-brokers.shop.svc:9644",
+        "main-broker-0.main-brokers.shop.svc.cluster.local.:9644",
+        "host.docker.internal:9644",
+    ] {
+        assert_eq!([THIS_MACHINE, ELSEWHERE].map(|from| statuses(from, host)), [[200; 6]; 2], "{host}");
+    }
+}
+
+#[test]
+fn a_server_is_reached_under_any_name_until_its_names_are_listed() {
+    let statuses = |allowed: &str, from| {
+        let allowed = format!("http.allowed.hosts={allowed}");
+        let (_broker, http) = start_with(&["advertised.listeners=PLAINTEXT://mq.example.com:9092", &allowed]);
+        ["mq.example.com", "status.example.org:443", "a.example.net", "badexample.net"].map(|host| {
+            let status = |route| status_from(from, http, route, &format!("Host: {host}"));
+            assert_eq!(status("GET /api/status"), status("GET /metrics"), "{host}");
+            status("GET /")
+        })
+    };
+    assert_eq!(statuses("", ELSEWHERE), [200; 4]);
+    assert_eq!(statuses("", THIS_MACHINE), [200, 403, 403, 403]);
+    assert_eq!(statuses("Status.example.org, *.example.net", ELSEWHERE), [200, 200, 200, 403]);
+    assert_eq!(statuses("*", THIS_MACHINE), [200; 4]);
+}
+
+#[test]
+fn other_websites_can_only_link_to_the_broker() {
+    let (_broker, http) = start();
+    for (route, headers, status) in [
+        ("GET /", "Sec-Fetch-Site: cross-site\nSec-Fetch-Mode: navigate", 200),
+        ("GET /api/status", "Sec-Fetch-Site: same-origin\nSec-Fetch-Mode: cors", 200),
+        ("PUT /log-level", "Origin: http://localhost:9644", 200),
+        ("GET /api/status", "Sec-Fetch-Site: cross-site\nSec-Fetch-Mode: no-cors", 403),
+        ("GET /metrics", "Sec-Fetch-Site: same-site\nSec-Fetch-Mode: no-cors", 403),
+        ("PUT /log-level", "Origin: http://localhost:3000", 403),
+        ("PUT /log-level", "Origin: null", 403),
+        ("OPTIONS /log-level", "Origin: https://site.test\nAccess-Control-Request-Method: PUT", 403),
+    ] {
+        let headers = format!("Host: localhost:9644\n{headers}");
+        assert_eq!(status_from(THIS_MACHINE, http, route, &headers), status, "{route} {headers}");
     }
 }

@@ -132,7 +132,7 @@ fn other_websites_cannot_read_records() {
     for host in ["example.com", "localhost.example.com:9644", "127.0.0.1.example.com", "192.0.2.1", ""] {
         assert_eq!(status(http, host), 403, "{host}");
     }
-    let (broker, http) = start_with(&["http.records.enable=true"]);
+    let (broker, http) = start_with(&["http.records.enable=true", "http.allowed.hosts=example.com"]);
     broker.create_topic("private", &[]);
-    assert_eq!(status(http, "example.com"), 200);
+    assert_eq!(["example.com", "192.0.2.1", "site.test"].map(|host| status(http, host)), [200, 200, 403]);
 }

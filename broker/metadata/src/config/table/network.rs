@@ -206,6 +206,14 @@ pub(super) static NETWORK: &[ConfigDef] = &[
         "Maximum number of partitions in a response to DescribeTopicPartitions.",
     ),
     broker(
+        "http.allowed.hosts",
+        List,
+        None,
+        Any,
+        "Millrace only: further host names under which the status page and /metrics may be reached, such as \
+         mq.example.com, *.example.com or *. If it is set, unknown names are refused also from other machines.",
+    ),
+    broker(
         "http.listen",
         String,
         Some("127.0.0.1:9644"),
