@@ -11,7 +11,7 @@ use millrace_runtime::clock::now_ms;
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_security::Secret;
 use millrace_security::sasl::jwt::{KeySet, TokenError, TokenRules, Verified, discovered_issuer};
-use millrace_security::sasl::oauth::{Location, token_in_file};
+use millrace_security::sasl::oauth::{Location, NO_TOKEN, token_in_file};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
@@ -166,7 +166,7 @@ impl TokenVerifier {
             KeySource::Kubernetes { discovery, jwks, token } => {
                 let file = Location::File(token.clone());
                 let token = token_in_file(&read_location(&file, None).await?);
-                let token = token.ok_or_else(|| IssuerError::new(&file, "does not contain a token"))?;
+                let token = token.ok_or_else(|| IssuerError::new(&file, NO_TOKEN))?;
                 let authorization = Secret::new(format!("Bearer {}", token.expose()));
                 if rules.issuer.is_none() {
                     let issuer = discovered_issuer(&read_location(discovery, Some(&authorization)).await?);

@@ -34,7 +34,13 @@ impl KeySet {
     /// # Errors
     /// A message without any part of the document.
     pub fn parse(document: &[u8]) -> Result<Self, String> {
-        let document: Value = serde_json::from_slice(document).unwrap_or_default();
+        let document: Value = serde_json::from_slice(document).map_err(|error| {
+            format!(
+                "is not a JSON Web Key Set: line {}, column {} is not valid JSON",
+                error.line(),
+                error.column()
+            )
+        })?;
         let keys = document["keys"].as_array().ok_or("is not a JSON Web Key Set")?;
         if keys.len() > KEYS_MAX {
             return Err(format!("has more than {KEYS_MAX} keys"));
@@ -130,6 +136,27 @@ fn shown(value: &Value) -> String {
     format!("{:.200}", value.to_string())
 }
 
+/// Checks the types of the registered claims (RFC 7519, 4.1). `jsonwebtoken` accepts a list of issuers, and ignores the
+/// types of claims that it need not compare. As in Kafka, `null` counts as missing.
+fn check_types(claims: &Value, subject_claim: &str) -> Result<(), TokenError> {
+    let check = |name: &str, expected: &str, is_valid: fn(&Value) -> bool| match &claims[name] {
+        value if value.is_null() || is_valid(value) => Ok(()),
+        value => Err(refused(
+            "a claim of the token has the wrong type",
+            format!("{name} is {}, not {expected}", shown(value)),
+        )),
+    };
+    for name in ["iss", "sub", "jti", subject_claim] {
+        check(name, "a string", Value::is_string)?;
+    }
+    for name in ["exp", "nbf", "iat"] {
+        check(name, "a number", Value::is_number)?;
+    }
+    check("aud", "a string or a list of strings", |value| {
+        value.as_array().map_or(value.is_string(), |all| all.iter().all(Value::is_string))
+    })
+}
+
 impl TokenRules {
     /// Checks the signature and the claims of a token.
     ///
@@ -146,9 +173,7 @@ impl TokenRules {
             let time = jiff::Timestamp::from_millisecond(time_ms(&claims, claim).unwrap_or_default());
             format!("user {user:?}, {claim} is {}", time.unwrap_or(jiff::Timestamp::MAX))
         };
-        if !claims["nbf"].is_null()
-            && time_ms(&claims, "nbf").is_none_or(|ms| ms > now_ms.saturating_add(skew_ms))
-        {
+        if time_ms(&claims, "nbf").is_some_and(|ms| ms > now_ms.saturating_add(skew_ms)) {
             return Err(refused("the token is not valid yet", time("nbf")));
         }
         let expires_ms = time_ms(&claims, "exp").ok_or_else(|| missing("exp"))?;
@@ -158,7 +183,7 @@ impl TokenRules {
         }
     }
 
-    /// Checks the signature, the issuer and the audience.
+    /// Checks the types of the claims, the signature, the issuer and the audience.
     fn signed_claims(&self, jwt: &str, keys: &KeySet) -> Result<Value, TokenError> {
         install_provider();
         let malformed = || {
@@ -169,6 +194,8 @@ impl TokenRules {
         if header.alg.family() == AlgorithmFamily::Hmac {
             return Err(malformed());
         }
+        let unverified: Value = insecure_decode_claims(jwt).map_err(|_| malformed())?;
+        check_types(&unverified, &self.subject_claim)?;
         let mut validation = Validation::new(header.alg);
         // The library would read the clock.
         validation.validate_exp = false;
@@ -177,7 +204,7 @@ impl TokenRules {
         let required = [("iss", &validation.iss), ("aud", &validation.aud)].into_iter();
         validation.required_spec_claims =
             required.filter(|(_, expected)| expected.is_some()).map(|(name, _)| name.to_owned()).collect();
-        let claim = |name: &str| shown(&insecure_decode_claims::<Value>(jwt).unwrap_or_default()[name]);
+        let claim = |name: &str| shown(&unverified[name]);
         let key_id = || format!("kid is {}, iss is {}", shown(&header.kid.clone().into()), claim("iss"));
         let mut has_key = false;
         for key in keys.0.iter().filter(|key| header.kid.is_none() || key.id == header.kid) {
@@ -278,8 +305,11 @@ mod tests {
 
     /// A key, and a token of it that expires at second 100.
     fn signed(algorithm: &str) -> (Value, String) {
-        let parts =
-            [json!({ "alg": algorithm, "kid": "k" }), json!({ "sub": "alice", "iat": 0, "exp": 100 })];
+        signed_with(algorithm, json!({ "sub": "alice", "iat": 0, "exp": 100 }))
+    }
+
+    fn signed_with(algorithm: &str, claims: Value) -> (Value, String) {
+        let parts = [json!({ "alg": algorithm, "kid": "k" }), claims];
         let (message, random) =
             (parts.map(|part| BASE64.encode(part.to_string())).join("."), SystemRandom::new());
         let token = |signature: &[u8]| format!("{message}.{}", BASE64.encode(signature));
@@ -316,6 +346,44 @@ mod tests {
             assert_eq!(verify(&keys, token, 130_000), Err("the token has expired"));
             let others = [&keys[..index], &keys[index + 1..], &[signed("ES256").0]].concat();
             assert_eq!(verify(&others, token, 0), Err("the signature of the token is wrong"));
+        }
+    }
+
+    #[test]
+    fn each_claim_needs_its_type() {
+        let verify = |issuer: Option<&str>, name: &str, value: &Value| {
+            let mut claims =
+                json!({ "iss": "i", "aud": "a", "sub": "s", "name": "alice", "iat": 0, "exp": 100 });
+            claims[name] = value.clone();
+            let (key, token) = signed_with("EdDSA", claims);
+            let rules = TokenRules {
+                issuer: issuer.map(str::to_owned),
+                audiences: vec!["a".to_owned()],
+                subject_claim: "name".to_owned(),
+                clock_skew: Duration::ZERO,
+            };
+            let keys = KeySet::parse(json!({ "keys": [key] }).to_string().as_bytes()).unwrap();
+            rules.verify(&token, &keys, 1000).map(|verified| verified.user).map_err(|error| error.detail)
+        };
+        for issuer in [Some("i"), None] {
+            for (name, value, expected) in [
+                ("iss", json!(["i"]), "a string"),
+                ("iss", json!(["other", "i"]), "a string"),
+                ("iss", json!(7), "a string"),
+                ("sub", json!(7), "a string"),
+                ("name", json!(["alice"]), "a string"),
+                ("jti", json!({}), "a string"),
+                ("aud", json!(["a", 7]), "a string or a list of strings"),
+                ("aud", json!({ "a": "a" }), "a string or a list of strings"),
+                ("exp", json!("100"), "a number"),
+                ("nbf", json!("0"), "a number"),
+                ("iat", json!(true), "a number"),
+            ] {
+                assert_eq!(verify(issuer, name, &value), Err(format!("{name} is {value}, not {expected}")));
+            }
+            for (name, value) in [("aud", json!(["b", "a"])), ("nbf", json!(0.5)), ("jti", json!("7"))] {
+                assert_eq!(verify(issuer, name, &value).as_deref(), Ok("alice"), "{name}");
+            }
         }
     }
 

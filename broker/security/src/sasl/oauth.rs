@@ -170,6 +170,9 @@ impl TokenSource {
     }
 }
 
+/// The reason if [`token_in_file`] finds none.
+pub const NO_TOKEN: &str = "does not contain a token: expected one line of less than 64 KiB, in ASCII and without spaces or the word Bearer";
+
 /// The token in a file.
 pub fn token_in_file(bytes: &[u8]) -> Option<Secret> {
     let token = str::from_utf8(bytes).ok()?.trim();
