@@ -1,6 +1,6 @@
 //! `millrace users create`, `list` and `delete`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use millrace_client::Target;
@@ -8,6 +8,7 @@ use millrace_client::text::{self, Fallback};
 use millrace_protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
 };
+use millrace_security::Secret;
 use millrace_security::sasl::{ITERATIONS_DEFAULT, SaltedPassword, ScramHash, random_text};
 use serde::Serialize;
 use serde_json::json;
@@ -85,23 +86,7 @@ pub(super) async fn create(
     }
     let password = match &password_file {
         None => random_text().map_err(Failure::new)?,
-        Some(path) => {
-            let text = if path.as_os_str() == "-" {
-                text::read_from(screen.io().take_input(), Fallback::Latin1)
-            } else {
-                text::read(path, Fallback::Latin1)
-            };
-            let text = text.map_err(|error| Failure::file(path, &error))?;
-            match text.lines().collect::<Vec<_>>()[..] {
-                [line] if !line.is_empty() => line.to_owned(),
-                _ => {
-                    return Err(Failure::new(format!(
-                        "{}: expected one line with the password",
-                        path.display()
-                    )));
-                }
-            }
-        }
+        Some(path) => read_password(path, screen)?,
     };
     for hash in ScramHash::ALL {
         let salted = SaltedPassword::new(hash, &password, ITERATIONS_DEFAULT).map_err(Failure::new)?;
@@ -120,6 +105,31 @@ pub(super) async fn create(
         screen.line(format!("Set the password of user {name}."));
     }
     Ok(())
+}
+
+/// Spaces and quotes are valid in a password, so they are kept, with a warning.
+fn read_password(path: &Path, screen: &mut Screen<'_>) -> Result<String, Failure> {
+    let text = if path.as_os_str() == "-" {
+        text::read_from(screen.io().take_input(), Fallback::Latin1)
+    } else {
+        text::read(path, Fallback::Latin1)
+    };
+    let text = text.map_err(|error| Failure::file(path, &error))?;
+    let mut lines: Vec<_> = text.lines().filter(|line| !line.is_empty()).collect();
+    if lines.len() > 1 {
+        lines.retain(|line| !line.trim().is_empty());
+    }
+    let (path, count) = (path.display(), lines.len());
+    let [password] = lines[..] else {
+        return Err(Failure::new(format!("{path}: expected one line with the password, found {count}")));
+    };
+    if let Some(oddity) = Secret::new(password).oddity() {
+        screen.warn(format!(
+            "{path}: the password {oddity}, and clients must send it like that; if that is a mistake, correct it \
+             and repeat the command with --replace"
+        ));
+    }
+    Ok(password.to_owned())
 }
 
 pub(super) async fn delete(

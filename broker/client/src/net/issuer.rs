@@ -15,7 +15,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use millrace_security::Secret;
 use millrace_security::sasl::oauth::{self, Location, TokenRequest, TokenSource};
-use millrace_security::tls::TlsSettings;
+use millrace_security::tls::{TlsSettings, describe};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
@@ -101,11 +101,7 @@ async fn exchange(
     };
     let response = tokio::time::timeout(TIMEOUT, send(uri, &tls, authorization, form)).await;
     let response = response.map_err(|_| temporary(format!("no response within {TIMEOUT:?}")))?;
-    let (status, body) = response.map_err(|error| {
-        let cause =
-            std::iter::successors(Some(&*error as &(dyn Error + 'static)), |error| (*error).source()).last();
-        temporary(cause.map(ToString::to_string).unwrap_or_default())
-    })?;
+    let (status, body) = response.map_err(|error| temporary(root_cause(&*error)))?;
     if status == StatusCode::OK {
         return Ok(body);
     }
@@ -113,6 +109,20 @@ async fn exchange(
     let reason = format!("HTTP status {status}{}", code.unwrap_or_default());
     let is_temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
     Err(IssuerError { is_temporary, ..failed(reason) })
+}
+
+fn root_cause(mut error: &(dyn Error + 'static)) -> String {
+    loop {
+        if let Some(error) = error.downcast_ref::<rustls::Error>() {
+            return format!("the TLS handshake failed: {}", describe(error));
+        }
+        // `source` skips the error inside an `io::Error`.
+        let inner = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+        match inner.map(|inner| inner as &(dyn Error + 'static)).or_else(|| error.source()) {
+            Some(cause) => error = cause,
+            None => return error.to_string(),
+        }
+    }
 }
 
 async fn send(
@@ -155,7 +165,7 @@ pub(super) async fn token(source: &TokenSource) -> Result<Secret, IssuerError> {
     let location = &source.location;
     let Some(request) = &source.request else {
         let token = oauth::token_in_file(&read_location(location, None).await?);
-        return token.ok_or_else(|| IssuerError::new(location, "does not contain a token"));
+        return token.ok_or_else(|| IssuerError::new(location, oauth::NO_TOKEN));
     };
     let cache = cache(source);
     let mut cached = cache.lock().await;

@@ -45,6 +45,9 @@ impl Tls {
     /// # Errors
     /// A file cannot be read or used.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
+        for warning in settings.warnings() {
+            tracing::warn!("{warning}");
+        }
         let contents = settings.read(Self::read_file)?;
         let credentials = Credentials::new(settings, &contents, Self::system_certificates, UnixTime::now())?;
         Ok(Self::new(Arc::new(credentials.client()?)))
@@ -74,7 +77,7 @@ impl Tls {
         if File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
             return Err(io::Error::other(format!("has more than {FILE_BYTES_MAX} bytes")));
         }
-        // PKCS12 and JKS start with bytes that are not text.
+        // PKCS12, JKS and DER contain bytes that are not text.
         Ok(text::decode(&bytes, Fallback::None).map_or(bytes, String::into_bytes))
     }
 

@@ -11,7 +11,7 @@ use millrace_security::tls::{ClientAuth, Contents, Credentials, TlsError, TlsSet
 use parking_lot::Mutex;
 use rustls::pki_types::UnixTime;
 use tokio::sync::watch;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 pub(crate) use self::handshake::Accepted;
 use self::handshake::Handshakes;
@@ -65,6 +65,9 @@ impl TlsConfig {
         }
         self.check_own_name(&credentials)?;
         let client = Arc::new(credentials.client()?);
+        for warning in credentials.warnings() {
+            warn!(listener = self.listener, "{warning}");
+        }
         Ok(Arc::new(Loaded { contents, credentials: Arc::new(credentials), server, client }))
     }
 

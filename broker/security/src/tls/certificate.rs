@@ -16,7 +16,7 @@ use x509_parser::oid_registry::{
 use x509_parser::time::ASN1Time;
 use x509_parser::x509::{AlgorithmIdentifier, X509Version};
 
-use super::name;
+use super::{algorithms, name};
 
 /// A certificate. Parsing does not verify it.
 #[derive(Debug, Clone)]
@@ -40,8 +40,9 @@ pub struct Certificate {
     /// `SubjectPublicKeyInfo`.
     pub(super) key_info: Vec<u8>,
     /// The two parts of `key_info`.
-    key_algorithm: Vec<u8>,
+    pub(super) key_algorithm: Vec<u8>,
     pub(super) key: Vec<u8>,
+    signature_algorithm: Vec<u8>,
     /// Its subject alternative names. Without any, the common name, as in Java.
     dns_names: Vec<String>,
     addresses: Vec<IpAddr>,
@@ -74,6 +75,7 @@ impl Certificate {
             key_info: parsed.subject_pki.raw.to_vec(),
             key_algorithm: algorithm_id(&parsed.subject_pki.algorithm)?,
             key: whole_bytes(&parsed.subject_pki.subject_public_key)?.to_vec(),
+            signature_algorithm: algorithm_id(&parsed.signature_algorithm)?,
             dns_names: Vec::new(),
             addresses: Vec::new(),
         };
@@ -162,15 +164,12 @@ impl Certificate {
     }
 
     /// Whether `issuer` has signed this certificate.
-    pub(super) fn is_issued_by(
-        &self,
-        issuer: &Self,
-        algorithms: &[&'static dyn SignatureVerificationAlgorithm],
-    ) -> bool {
+    pub(super) fn is_issued_by(&self, issuer: &Self) -> bool {
         let verify = || {
             let parsed = parse(&self.der)?;
-            let kind = algorithm_id(&parsed.signature_algorithm)?;
-            let algorithms = algorithms.iter().filter(|it| it.signature_alg_id().as_ref() == kind);
+            let algorithms = algorithms::ALL
+                .iter()
+                .filter(|it| it.signature_alg_id().as_ref() == self.signature_algorithm);
             Some(issuer.has_signed(
                 parsed.tbs_certificate.as_ref(),
                 whole_bytes(&parsed.signature_value)?,
@@ -179,10 +178,20 @@ impl Certificate {
         };
         self.issuer == issuer.subject && verify() == Some(true)
     }
+
+    /// The name of the kind of its key, if signatures of that key cannot be verified.
+    pub(super) fn unsupported_key(&self) -> Option<String> {
+        algorithms::unsupported_key(&self.key_algorithm, &self.key)
+    }
+
+    /// The name of the algorithm with which its CA has signed it, if that cannot be verified.
+    pub(super) fn unsupported_signature(&self) -> Option<String> {
+        algorithms::unsupported_signature(&self.signature_algorithm)
+    }
 }
 
 /// Any client can send a certificate, so extensions that are not needed stay unparsed.
-fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+pub(super) fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     Some(X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?.1)
 }
 

@@ -10,8 +10,9 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
-use rustls::{ClientConfig, Error, ServerConfig};
+use rustls::{ClientConfig, Error, ServerConfig, SignatureAlgorithm};
 
+use super::algorithms::{SUPPORTED_KEYS, SUPPORTED_SIGNATURES, unsupported_own_key};
 use super::encryption::StoreError;
 use super::verifier::{Verifier, describe_certificate};
 use super::{Certificate, ClientAuth, Contents, Part, Store, TlsError, TlsSettings};
@@ -37,6 +38,7 @@ pub struct Credentials {
     chain: Vec<Certificate>,
     key: Option<Arc<CertifiedKey>>,
     verifier: Arc<Verifier>,
+    warnings: Vec<TlsError>,
 }
 
 impl Credentials {
@@ -51,20 +53,25 @@ impl Credentials {
         system: impl FnOnce() -> Vec<CertificateDer<'static>>,
         now: UnixTime,
     ) -> Result<Self, TlsError> {
-        let (mut chain, mut key) = (Vec::new(), None);
+        let (mut chain, mut key, mut warnings) = (Vec::new(), None, settings.warnings().to_vec());
         if let Some(part) = &settings.keystore {
+            let password = Password::new(&settings.keystore_password, &contents.keystore_password);
+            let store = parse(part, &contents.keystore, password, "ssl.keystore.password", &mut warnings)?;
+            let password = Password::new(&settings.key_password, &contents.key_password).or(password);
             let signer;
-            (signer, chain) = read_keystore(part, contents, settings, now)?;
+            (signer, chain) = read_keystore(part, &store, password, now)?;
             key = Some(Arc::new(CertifiedKey::new(chain.iter().map(|it| it.der.clone()).collect(), signer)));
         }
         let trusted = match &settings.truststore {
             Some(part) => {
-                let password = contents.truststore_password.as_ref();
-                let trusted =
-                    parse(part, &contents.truststore, password, "ssl.truststore.password")?.into_trusted();
+                let password = Password::new(&settings.truststore_password, &contents.truststore_password);
+                let store =
+                    parse(part, &contents.truststore, password, "ssl.truststore.password", &mut warnings)?;
+                let trusted = store.into_trusted();
                 if trusted.is_empty() {
                     return Err(part.error("contains no certificate"));
                 }
+                warnings.extend(trusted.iter().filter_map(trust_problem).map(|problem| part.error(problem)));
                 trusted
             }
             None => system().iter().filter_map(|der| Certificate::parse(der)).collect(),
@@ -74,7 +81,13 @@ impl Credentials {
             chain,
             key,
             verifier: Arc::new(Verifier::new(trusted, settings)),
+            warnings,
         })
+    }
+
+    /// The parts of the settings and files that are ignored, or that cannot verify the other side.
+    pub fn warnings(&self) -> &[TlsError] {
+        &self.warnings
     }
 
     /// The certificate of the key, followed by its issuers. Empty without a keystore.
@@ -137,11 +150,12 @@ impl Credentials {
     /// truststore.
     ///
     /// # Errors
-    /// The keystore is missing, or the truststore for the certificates of clients.
+    /// The keystore is missing, or the truststore for the certificates of clients, or no client could connect.
     pub fn server(&self) -> Result<ServerConfig, TlsError> {
         let missing =
             || TlsError::new("ssl.keystore.location", "is not set; TLS needs a key and a certificate");
-        let key = SingleCertAndKey::from(self.key.clone().ok_or_else(missing)?);
+        let key = self.key.clone().ok_or_else(missing)?;
+        self.check_usable(key.key.algorithm())?;
         let builder = ServerConfig::builder_with_provider(Arc::clone(&self.settings.provider));
         let builder = builder.with_protocol_versions(&self.settings.versions).map_err(no_suite)?;
         let builder = match self.settings.client_auth {
@@ -155,10 +169,27 @@ impl Credentials {
             }
             _ => builder.with_client_cert_verifier(self.verifier.clone()),
         };
-        let mut config = builder.with_cert_resolver(Arc::new(key));
+        let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(key)));
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
+    }
+
+    /// Checks that a listener with this kind of key does not refuse every client.
+    fn check_usable(&self, key: SignatureAlgorithm) -> Result<(), TlsError> {
+        let TlsSettings { provider, versions, truststore, client_auth, .. } = &self.settings;
+        let mut suites = provider.cipher_suites.iter().filter(|it| versions.contains(&it.version()));
+        if !suites.any(|suite| suite.usable_for_signature_algorithm(key)) {
+            let reason = format!("has no suite for the versions in ssl.enabled.protocols and an {key:?} key");
+            return Err(TlsError::new("ssl.cipher.suites", reason));
+        }
+        if let (Some(part), ClientAuth::Required) = (truststore, client_auth)
+            && self.trusted().iter().all(|it| it.unsupported_key().is_some())
+            && let Some(problem) = self.trusted().first().and_then(trust_problem)
+        {
+            return Err(part.error(format!("no client can be verified: {problem}")));
+        }
+        Ok(())
     }
 
     /// The configuration of a client.
@@ -189,43 +220,91 @@ fn reason(error: &Error) -> String {
     }
 }
 
-fn parse(part: &Part, bytes: &[u8], password: Option<&Secret>, key: &str) -> Result<Store, TlsError> {
-    Store::parse(bytes, password.map(Secret::expose)).map_err(|error| store_error(part, &error, key))
+/// Why a trusted certificate may verify nothing. Bundles of public CAs have a few of these.
+fn trust_problem(trusted: &Certificate) -> Option<String> {
+    let subject = &trusted.subject;
+    if let Some(key) = trusted.unsupported_key() {
+        return Some(format!(
+            "the certificate {subject} has a key of the kind {key}; Millrace supports only {SUPPORTED_KEYS}"
+        ));
+    }
+    // A CA probably signs others as it has signed itself, unless that was with a hash that is long out of use.
+    let is_current = |name: &String| !name.ends_with("SHA-1") && !name.ends_with("MD5");
+    let signature = trusted.unsupported_signature().filter(is_current)?;
+    (trusted.is_ca && *subject == trusted.issuer).then(|| {
+        format!(
+            "the CA {subject} has signed itself with {signature}, and certificates with such a signature are \
+             refused; Millrace supports only {SUPPORTED_SIGNATURES}"
+        )
+    })
 }
 
-fn store_error(part: &Part, error: &StoreError, password_key: &str) -> TlsError {
-    match error {
-        StoreError::Password => part.error(format!("{error}; check {password_key}")),
-        _ => part.error(error),
+/// A password, and the setting that it comes from.
+#[derive(Clone, Copy)]
+struct Password<'a> {
+    part: &'a Part,
+    secret: &'a Secret,
+}
+
+impl<'a> Password<'a> {
+    fn new(part: &'a Option<Part>, secret: &'a Option<Secret>) -> Option<Self> {
+        Some(Self { part: part.as_ref()?, secret: secret.as_ref()? })
     }
+}
+
+fn parse(
+    part: &Part,
+    bytes: &[u8],
+    password: Option<Password<'_>>,
+    password_key: &str,
+    warnings: &mut Vec<TlsError>,
+) -> Result<Store, TlsError> {
+    let store = Store::parse(bytes, password.map(|it| it.secret.expose()));
+    let store = store.map_err(|error| store_error(part, &error, password, password_key))?;
+    if store.has_stray_end {
+        warnings.push(part.error("ignoring a PEM section whose line -----BEGIN is missing or damaged"));
+    }
+    Ok(store)
+}
+
+fn store_error(
+    part: &Part,
+    error: &StoreError,
+    password: Option<Password<'_>>,
+    password_key: &str,
+) -> TlsError {
+    if *error != StoreError::Password {
+        return part.error(error);
+    }
+    let oddity = password.and_then(|it| Some(it.part.error(format!("the password {}", it.secret.oddity()?))));
+    part.error(match oddity {
+        Some(oddity) => format!("{error}; check {oddity}"),
+        None => format!("{error}; check {password_key}"),
+    })
 }
 
 /// The first key with a valid certificate, and its chain.
 fn read_keystore(
     part: &Part,
-    contents: &Contents,
-    settings: &TlsSettings,
+    store: &Store,
+    password: Option<Password<'_>>,
     now: UnixTime,
 ) -> Result<(Arc<dyn SigningKey>, Vec<Certificate>), TlsError> {
-    let store =
-        parse(part, &contents.keystore, contents.keystore_password.as_ref(), "ssl.keystore.password")?;
-    let password = contents.key_password.as_ref().or(contents.keystore_password.as_ref());
     // A renewed certificate may have the same key as an older one.
     let mut certificates: Vec<_> = store.certificates().collect();
     certificates.sort_by_key(|certificate| certificate.check_dates(now).is_err());
-    let algorithms = settings.provider.signature_verification_algorithms.all;
     let mut problem = part.error("contains no private key");
     for key in store.keys.iter() {
         let open = || {
-            let key = key.open(password.map_or("", Secret::expose));
-            let key = key.map_err(|error| store_error(part, &error, "ssl.key.password"))?;
+            let key = key.open(password.map_or("", |it| it.secret.expose()));
+            let key = key.map_err(|error| store_error(part, &error, password, "ssl.key.password"))?;
             let (signer, own) = find_certificate(&key, &certificates).map_err(|reason| part.error(reason))?;
             let mut chain = vec![own.clone()];
             while let Some(last) =
                 chain.last().filter(|it| it.subject != it.issuer && chain.len() < CHAIN_MAX)
                 && let Some(issuer) = certificates
                     .iter()
-                    .find(|it| last.is_issued_by(it, algorithms))
+                    .find(|it| last.is_issued_by(it))
                     // The other side may know a signature algorithm that this one does not.
                     .or_else(|| certificates.iter().find(|it| it.subject == last.issuer))
             {
@@ -260,11 +339,19 @@ fn find_certificate<'a>(
     });
     found.ok_or_else(|| match certificates.first() {
         None => "contains no certificate".to_owned(),
-        Some(first) if complete.is_some() => format!("the key does not match the certificate {}", first.subject),
-        Some(first) => format!(
-            "the key does not match the certificate {}, or is not RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519",
-            first.subject
-        ),
+        Some(first) if complete.is_some() => {
+            format!("the key does not match the certificate {}", first.subject)
+        }
+        Some(first) => {
+            let (subject, supported) =
+                (&first.subject, "RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519");
+            match unsupported_own_key(&first.key_algorithm, &first.key) {
+                Some(kind) => {
+                    format!("the certificate {subject} has a key of the kind {kind}; use {supported}")
+                }
+                None => format!("the key does not match the certificate {subject}, or is not {supported}"),
+            }
+        }
     })
 }
 

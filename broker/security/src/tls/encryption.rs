@@ -29,6 +29,9 @@ pub enum StoreError {
     /// It has this format or algorithm.
     #[error("{0} is not supported; convert the file with keytool -importkeystore or openssl pkcs8 -topk8")]
     Unsupported(String),
+    /// It is something else than a keystore, or has this mistake.
+    #[error("{0}")]
+    Content(String),
 }
 
 use StoreError::{Malformed, Password, Unsupported};

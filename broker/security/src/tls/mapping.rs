@@ -1,6 +1,8 @@
 //! `ssl.principal.mapping.rules` (KIP-371): from the subject of a certificate to the name of a user.
 
-use regex::bytes::{Captures, Regex, RegexBuilder};
+use regex::Regex;
+
+use super::pattern::Pattern;
 
 /// One rule and the comma after it. The rule may be empty.
 const RULE: &str = r"^\s*(?:(DEFAULT)|RULE:((?:\\.|[^\\/])*)/((?:\\.|[^\\/])*)/([LU]?)|)\s*(?:,|$)";
@@ -12,27 +14,30 @@ pub struct PrincipalMapper(Vec<Rule>);
 #[derive(Debug, Clone)]
 enum Rule {
     Default,
-    Replace { whole: Regex, pattern: Regex, replacement: String, case: Option<char> },
+    Replace { pattern: Pattern, replacement: Vec<Piece>, case: Option<char> },
+}
+
+/// A part of a replacement.
+#[derive(Debug, Clone)]
+enum Piece {
+    Letter(char),
+    Group(usize),
 }
 
 impl PrincipalMapper {
     /// Parses rules such as `RULE:^CN=(.*?),.*$/$1/L,DEFAULT`.
     ///
     /// # Errors
-    /// A rule is malformed, or its pattern has look-around or back references.
+    /// A rule is malformed, or its pattern uses a feature of Java's regular expressions that is not supported.
     pub fn parse(mut text: &str) -> Result<Self, String> {
-        let syntax = regex::Regex::new(RULE).map_err(|error| error.to_string())?;
+        let syntax = Regex::new(RULE).map_err(|error| error.to_string())?;
         let mut rules = Vec::new();
         while !text.is_empty() {
             let invalid = || format!("expected DEFAULT or RULE:PATTERN/REPLACEMENT/[LU], found {text}");
             let rule = syntax.captures(text).ok_or_else(invalid)?;
             if let Some(pattern) = rule.get(2).map(|pattern| pattern.as_str()) {
-                rules.push(Rule::Replace {
-                    pattern: compile(pattern)?,
-                    whole: compile(&format!(r"\A(?:{pattern})\z"))?,
-                    replacement: rule[3].to_owned(),
-                    case: rule[4].chars().next(),
-                });
+                let parsed = Rule::new(pattern, &rule[3], rule[4].chars().next());
+                rules.push(parsed.map_err(|reason| format!("cannot use the pattern {pattern}: {reason}"))?);
             } else if rule.get(1).is_some() {
                 rules.push(Rule::Default);
             }
@@ -41,78 +46,76 @@ impl PrincipalMapper {
         Ok(Self(rules))
     }
 
-    /// The result of the first rule that matches.
+    /// The result of the first rule that matches. `None` also if a line break in the subject could give it another name
+    /// than in Kafka.
     pub fn name(&self, subject: &str) -> Option<String> {
-        let matches = |rule: &&Rule| match rule {
-            Rule::Default => true,
-            Rule::Replace { whole, .. } => whole.is_match(subject.as_bytes()),
-        };
-        let Rule::Replace { pattern, replacement, case, .. } = self.0.iter().find(matches)? else {
-            return Some(subject.to_owned());
-        };
-        let name =
-            String::from_utf8(replace_all(pattern, subject.as_bytes(), replacement.as_bytes())).ok()?;
-        Some(match case {
-            Some('L') => name.to_lowercase(),
-            Some(_) => name.to_uppercase(),
-            None => name,
-        })
+        for rule in &self.0 {
+            let Rule::Replace { pattern, replacement, case } = rule else { return Some(subject.to_owned()) };
+            if pattern.matches(subject)? {
+                let name = replace_all(&pattern.anywhere, subject, replacement);
+                return Some(match case {
+                    Some('L') => name.to_lowercase(),
+                    Some(_) => name.to_uppercase(),
+                    None => name,
+                });
+            }
+        }
+        None
     }
 }
 
-/// Without Unicode, because Java's `\w`, `\d` and `(?i)` know only ASCII.
-fn compile(pattern: &str) -> Result<Regex, String> {
-    RegexBuilder::new(pattern).unicode(false).build().map_err(|error| {
-        let error = error.to_string();
-        let reason = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("cannot use the pattern {pattern}: {reason}")
-    })
+impl Rule {
+    fn new(pattern: &str, mut text: &str, case: Option<char>) -> Result<Self, String> {
+        let (pattern, mut replacement) = (Pattern::new(pattern)?, Vec::new());
+        while !text.is_empty() {
+            if let Some((group, rest)) = reference(&pattern.anywhere, text) {
+                if pattern.unreliable_groups.contains(&group) {
+                    return Err(format!("group {group} is in a repetition that can match the empty text"));
+                }
+                replacement.push(Piece::Group(group));
+                text = rest;
+            } else {
+                let mut letters = text.strip_prefix('\\').unwrap_or(text).chars();
+                replacement.extend(letters.next().map(Piece::Letter));
+                text = letters.as_str();
+            }
+        }
+        Ok(Self::Replace { pattern, replacement, case })
+    }
+}
+
+/// The group that the start of `text` refers to, and the rest. `$12` is group 12 if that exists, or else group 1 and a
+/// digit. A reference to no group is literal text.
+fn reference<'a>(pattern: &Regex, text: &'a str) -> Option<(usize, &'a str)> {
+    let text = text.strip_prefix('$')?;
+    if let Some(text) = text.strip_prefix('{') {
+        let (name, rest) = text.split_once('}')?;
+        return Some((pattern.capture_names().position(|other| other == Some(name))?, rest));
+    }
+    let numbers = text.bytes().take_while(u8::is_ascii_digit).scan(0, |number, digit| {
+        *number = *number * 10 + usize::from(digit - b'0');
+        (*number < pattern.captures_len()).then_some(*number)
+    });
+    let (position, number) = numbers.enumerate().last()?;
+    Some((number, &text[position + 1..]))
 }
 
 /// Java's `String.replaceAll`, which also replaces an empty match directly after another match.
-fn replace_all(pattern: &Regex, subject: &[u8], replacement: &[u8]) -> Vec<u8> {
-    let (mut result, mut copied, mut from) = (Vec::new(), 0, 0);
+fn replace_all(pattern: &Regex, subject: &str, replacement: &[Piece]) -> String {
+    let (mut result, mut copied, mut from) = (String::new(), 0, 0);
     while from <= subject.len()
         && let Some(groups) = pattern.captures_at(subject, from)
         && let Some(found) = groups.get(0)
     {
-        result.extend_from_slice(&subject[copied..found.start()]);
-        expand(&groups, replacement, &mut result);
-        (copied, from) = (found.end(), found.end() + usize::from(found.is_empty()));
-    }
-    result.extend_from_slice(&subject[copied..]);
-    result
-}
-
-/// `$12` is group 12 if that exists, or else group 1 and a digit. A reference to no group is literal text.
-fn expand(groups: &Captures<'_>, mut replacement: &[u8], result: &mut Vec<u8>) {
-    while let Some((&first, rest)) = replacement.split_first() {
-        replacement = rest;
-        if first == b'\\' {
-            result.extend(replacement.split_off_first());
-        } else if first == b'$'
-            && let Some((group, length)) = reference(groups, rest)
-        {
-            result.extend_from_slice(group);
-            replacement = &rest[length..];
-        } else {
-            result.push(first);
+        result += &subject[copied..found.start()];
+        for piece in replacement {
+            match piece {
+                Piece::Letter(letter) => result.push(*letter),
+                Piece::Group(number) => result.extend(groups.get(*number).map(|group| group.as_str())),
+            }
         }
+        let next_bytes = subject[found.end()..].chars().next().map_or(1, char::len_utf8);
+        (copied, from) = (found.end(), found.end() + if found.is_empty() { next_bytes } else { 0 });
     }
-}
-
-/// The group that the start of `text` names, and the length of that name.
-fn reference<'a>(groups: &Captures<'a>, text: &[u8]) -> Option<(&'a [u8], usize)> {
-    let (group, length) = if let Some(rest) = text.strip_prefix(b"{") {
-        let name = &rest[..rest.iter().position(|byte| *byte == b'}')?];
-        (groups.name(std::str::from_utf8(name).ok()?), name.len() + 2)
-    } else {
-        let numbers = text.iter().take_while(|byte| byte.is_ascii_digit()).scan(0, |number, digit| {
-            *number = *number * 10 + usize::from(digit - b'0');
-            (*number < groups.len()).then_some(*number)
-        });
-        let (position, number) = numbers.enumerate().last()?;
-        (groups.get(number), position + 1)
-    };
-    Some((group.map_or(&[][..], |group| group.as_bytes()), length))
+    result + &subject[copied..]
 }

@@ -1,11 +1,14 @@
 //! TLS: Kafka's `ssl.*` settings, keystores, the verification of certificates, and their principals.
 
+mod algorithms;
 mod authority;
 mod certificate;
+mod chain;
 mod credentials;
 mod encryption;
 mod mapping;
 mod name;
+mod pattern;
 mod settings;
 mod store;
 #[cfg(test)]

@@ -58,7 +58,7 @@ pub(super) fn read(name: &X509Name<'_>) -> Option<(String, Option<String>)> {
 }
 
 /// Such as `2.5.4.3`. `Oid::to_id_string` prints `2.999` wrongly, and needs quadratic time for a long number.
-fn dotted(oid: &Oid<'_>) -> Option<String> {
+pub(super) fn dotted(oid: &Oid<'_>) -> Option<String> {
     let mut text = String::new();
     for digits in oid.as_bytes().split_inclusive(|digit| digit & 0x80 == 0) {
         // Otherwise, several encodings would have the same text.

@@ -60,9 +60,9 @@ pub struct TlsSettings {
     pub keystore: Option<Part>,
     /// The trusted certificates.
     pub truststore: Option<Part>,
-    keystore_password: Option<Part>,
-    key_password: Option<Part>,
-    truststore_password: Option<Part>,
+    pub(super) keystore_password: Option<Part>,
+    pub(super) key_password: Option<Part>,
+    pub(super) truststore_password: Option<Part>,
     /// Whether a listener asks for certificates.
     pub client_auth: ClientAuth,
     /// Whether the certificate of a broker must name the host that the client has connected to.
@@ -71,6 +71,7 @@ pub struct TlsSettings {
     pub principals: PrincipalMapper,
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
     pub(super) provider: Arc<CryptoProvider>,
+    warnings: Vec<TlsError>,
 }
 
 /// What the files of [`TlsSettings`] contained at one time.
@@ -92,8 +93,10 @@ impl TlsSettings {
         let text = |key: &str| get(key).map(str::trim).filter(|value| !value.is_empty());
         let inline = |key| Some(Part { key, source: Source::Inline(Secret::new(text(key)?)) });
         let file = |key, dir| Some(Part { key, source: Source::Path(Path::new(dir).join(text(key)?)) });
-        let list =
-            |key| text(key).into_iter().flat_map(|it| it.split(',')).map(str::trim).collect::<Vec<_>>();
+        let list = |key| {
+            let elements = text(key).into_iter().flat_map(|it| it.split(',')).map(str::trim);
+            elements.filter(|element| !element.is_empty()).collect::<Vec<_>>()
+        };
         if text("ssl.engine.factory.class").is_some_and(|class| !class.ends_with(".DefaultSslEngineFactory"))
         {
             return Err(TlsError::new("ssl.engine.factory.class", "Millrace cannot run Java classes"));
@@ -113,6 +116,11 @@ impl TlsSettings {
             file("ssl.truststore.location", "").or_else(|| file("ssl.truststore.filename", SECRETS_DIR));
         let password = |key, in_file| inline(key).or_else(|| file(in_file, SECRETS_DIR));
         let rules = "ssl.principal.mapping.rules";
+        let mut warnings = Vec::new();
+        if text(rules).is_some_and(|rules| rules.contains("[[:") || rules.contains("[^[:")) {
+            let reason = r"as in Java, [[:alpha:]] is a list of characters; the POSIX class is \p{Alpha}";
+            warnings.push(TlsError::new(rules, reason));
+        }
         Ok(Self {
             keystore: one_of(pem, keystore)?,
             truststore: one_of(inline("ssl.truststore.certificates"), truststore)?,
@@ -124,8 +132,14 @@ impl TlsSettings {
             principals: PrincipalMapper::parse(text(rules).unwrap_or("DEFAULT"))
                 .map_err(|reason| TlsError::new(rules, reason))?,
             versions: versions(&list("ssl.enabled.protocols"))?,
-            provider: Arc::new(provider(&list("ssl.cipher.suites"))?),
+            provider: Arc::new(provider(&list("ssl.cipher.suites"), &mut warnings)?),
+            warnings,
         })
+    }
+
+    /// The parts of the settings that are ignored, or probably a mistake.
+    pub fn warnings(&self) -> &[TlsError] {
+        &self.warnings
     }
 
     /// Collects the contents of all files with `read_file`.
@@ -150,7 +164,9 @@ impl TlsSettings {
             bytes.map(Some).map_err(|reason| part.error(reason))
         };
         let password = |part: &Option<Part>| -> Result<_, TlsError> {
-            Ok(read(part, &[])?.map(|bytes| Secret::new(String::from_utf8_lossy(&bytes).trim())))
+            let latin_1 = |bytes: &[u8]| bytes.iter().copied().map(char::from).collect::<String>();
+            let decode = |bytes| String::from_utf8(bytes).unwrap_or_else(|error| latin_1(error.as_bytes()));
+            Ok(read(part, &[])?.map(|bytes| Secret::new(decode(bytes).trim())))
         };
         Ok(Contents {
             keystore: read(&self.keystore, &["tls.key", "tls.crt"])?.unwrap_or_default(),
@@ -210,18 +226,28 @@ fn versions(names: &[&str]) -> Result<Vec<&'static SupportedProtocolVersion>, Tl
     if versions.is_empty() { Err(error("these versions are not secure".to_owned())) } else { Ok(versions) }
 }
 
-fn provider(suites: &[&str]) -> Result<CryptoProvider, TlsError> {
+/// Lists for Java often have suites that rustls lacks. Leaving them out enables nothing that the list does not name.
+fn provider(names: &[&str], warnings: &mut Vec<TlsError>) -> Result<CryptoProvider, TlsError> {
     let mut provider = ring::default_provider();
+    if names.is_empty() {
+        return Ok(provider);
+    }
     let java_name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    let all = &provider.cipher_suites;
-    let chosen = suites.iter().map(|name| {
-        all.iter().copied().find(|suite| java_name(suite) == *name).ok_or_else(|| {
-            let known: Vec<_> = all.iter().map(java_name).collect();
-            TlsError::new("ssl.cipher.suites", format!("{name} is not one of {}", known.join(", ")))
-        })
-    });
-    if !suites.is_empty() {
-        provider.cipher_suites = chosen.collect::<Result<_, _>>()?;
+    let all = std::mem::take(&mut provider.cipher_suites);
+    let mut unknown = Vec::new();
+    for name in names {
+        match all.iter().find(|suite| java_name(suite) == *name) {
+            Some(suite) => provider.cipher_suites.push(*suite),
+            None => unknown.push(*name),
+        }
+    }
+    let about = |reason| TlsError::new("ssl.cipher.suites", reason);
+    if provider.cipher_suites.is_empty() {
+        let known: Vec<_> = all.iter().map(java_name).collect();
+        return Err(about(format!("{} is not one of {}", unknown.join(" or "), known.join(", "))));
+    }
+    if !unknown.is_empty() {
+        warnings.push(about(format!("ignoring {}, which Millrace does not support", unknown.join(", "))));
     }
     Ok(provider)
 }

@@ -1,4 +1,4 @@
-//! Keystores and truststores: PEM, PKCS12 and JKS. The content decides, because keytool writes PKCS12 into `.jks` files.
+//! Keystores and truststores: PEM, DER, PKCS12 and JKS. The content decides, because keytool writes PKCS12 into `.jks` files.
 
 use std::fmt;
 
@@ -7,18 +7,21 @@ use cms::encrypted_data::EncryptedData;
 use der::asn1::OctetStringRef;
 use der::oid::ObjectIdentifier;
 use der::oid::db::rfc5911::{ID_DATA, ID_ENCRYPTED_DATA};
-use der::{AnyRef, Decode as _};
+use der::{Any, AnyRef, Decode as _, Tag, Tagged as _};
 use pkcs12::pbe_params::EncryptedPrivateKeyInfo;
 use pkcs12::safe_bag::SafeContents;
 use pkcs12::{AuthenticatedSafe, CertBag, Pfx};
 use rustls::pki_types::PrivateKeyDer;
 
 use super::certificate::Certificate;
-use super::encryption::StoreError::{self, Malformed, Password, Unsupported};
+use super::encryption::StoreError::{self, Content, Malformed, Password, Unsupported};
 use super::encryption::{check_mac, decrypt, jks_digest};
+use crate::secret::has_no_width;
 
-/// The first byte of a PKCS12 file.
+/// The first byte of a PKCS12 or DER file.
 const SEQUENCE: u8 = 0x30;
+const BEGIN: &[u8] = b"-----BEGIN ";
+const END: &[u8] = b"-----END ";
 /// The attributes of a trusted certificate, and of the certificate of a key.
 const ENTRY_ATTRIBUTES: [ObjectIdentifier; 2] = [
     ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1"),
@@ -51,6 +54,8 @@ pub struct Store {
     pub(super) keys: Vec<Key>,
     /// Each with whether it is an entry of its own. The others only complete the chain of a key.
     certificates: Vec<(Certificate, bool)>,
+    /// Whether the text between the PEM sections has the end of another one.
+    pub(super) has_stray_end: bool,
 }
 
 impl fmt::Debug for Store {
@@ -70,8 +75,14 @@ impl Store {
             [0xfe, 0xed, 0xfe, 0xed, ..] => store.read_jks(bytes, password)?,
             [0xce, 0xce, 0xce, 0xce, ..] => return Err(Unsupported("the format JCEKS".to_owned())),
             [SEQUENCE, 0x80, ..] => return Err(Unsupported("PKCS12 with indefinite lengths".to_owned())),
-            [SEQUENCE, 0x81..=0x84, ..] => store.read_pkcs12(bytes, password)?,
-            _ => store.read_pem(&String::from_utf8_lossy(bytes))?,
+            [SEQUENCE, 0x81..=0x84, ..] if split_der(bytes).is_none() => {
+                store.read_pkcs12(bytes, password)?
+            }
+            // Joined files can have several encodings. PEM is ASCII, to which UTF-16 only adds zeros.
+            _ if find(bytes, b"-\0-\0-\0-\0-").is_some() => {
+                store.read_sections(&bytes.iter().copied().filter(|byte| *byte != 0).collect::<Vec<_>>())?;
+            }
+            _ => store.read_sections(bytes)?,
         }
         Ok(store)
     }
@@ -91,27 +102,48 @@ impl Store {
         Some(())
     }
 
-    /// In a property file, the lines of a PEM text are joined, so line breaks do not matter. PEM libraries need them.
-    fn read_pem(&mut self, text: &str) -> Result<(), StoreError> {
-        for section in text.split("-----BEGIN ").skip(1) {
-            let (label, rest) = section.split_once("-----").ok_or(Malformed)?;
-            let (body, _) = rest.split_once(&format!("-----END {label}-----")).ok_or(Malformed)?;
-            if body.contains("Proc-Type:") {
-                return Err(Unsupported("a key in OpenSSL's traditional encryption".to_owned()));
-            }
-            let body: String = body.split_whitespace().collect();
-            let der = base64::engine::general_purpose::STANDARD.decode(body).map_err(|_| Malformed)?;
-            match label {
-                "CERTIFICATE" => self.add_certificate(&der, true).ok_or(Malformed)?,
-                "PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Pkcs8(der.into()))),
-                "RSA PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Pkcs1(der.into()))),
-                "EC PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Sec1(der.into()))),
-                "ENCRYPTED PRIVATE KEY" => self.keys.push(Key::Encrypted(der)),
-                "EC PARAMETERS" => {}
-                other => return Err(Unsupported(format!("the PEM section {other:.30?}"))),
-            }
+    /// Reads PEM sections and DER values in any order, and skips the text before a section.
+    fn read_sections(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        let mut rest = bytes.trim_ascii_start();
+        while !rest.is_empty() {
+            let (label, der, after) = if let Some((label, der, after)) = split_der(rest) {
+                (label, der.to_vec(), after)
+            } else {
+                let start = find(rest, BEGIN);
+                self.has_stray_end |= find(&rest[..start.unwrap_or(rest.len())], END).is_some();
+                let Some(start) = start else { break };
+                split_pem(&rest[start + BEGIN.len()..])?
+            };
+            self.add_section(label, der)?;
+            rest = after.trim_ascii_start();
         }
-        if self.keys.is_empty() && self.certificates.is_empty() { Err(Malformed) } else { Ok(()) }
+        if self.keys.is_empty() && self.certificates.is_empty() { Err(why_empty(bytes)) } else { Ok(()) }
+    }
+
+    fn add_section(&mut self, label: &str, der: Vec<u8>) -> Result<(), StoreError> {
+        let contains = |what: &str| Err(Content(format!("contains {what}")));
+        match label {
+            "CERTIFICATE" | "X509 CERTIFICATE" => {
+                if self.add_certificate(&der, true).is_none() {
+                    return contains("a certificate that is damaged, or is a request or a revocation list");
+                }
+            }
+            "PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Pkcs8(der.into()))),
+            "RSA PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Pkcs1(der.into()))),
+            "EC PRIVATE KEY" => self.keys.push(Key::Plain(PrivateKeyDer::Sec1(der.into()))),
+            "ENCRYPTED PRIVATE KEY" => self.keys.push(Key::Encrypted(der)),
+            "EC PARAMETERS" => {}
+            "PKCS7" => return contains("PKCS7; extract the certificates with openssl pkcs7 -print_certs"),
+            "TRUSTED CERTIFICATE" => {
+                return contains("OpenSSL's trust settings; remove them with openssl x509");
+            }
+            "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => {
+                return contains("a certificate request; use the certificate that the CA has issued for it");
+            }
+            "PUBLIC KEY" | "RSA PUBLIC KEY" => return contains("a public key; use the certificate instead"),
+            other => return Err(Unsupported(format!("the PEM section {other:?}"))),
+        }
+        Ok(())
     }
 
     /// Keys stay encrypted, because they may have another password than the file. p12-keystore, which is built on the same
@@ -192,6 +224,68 @@ impl Store {
         }
         file.0.is_empty().then_some(())
     }
+}
+
+fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
+    bytes.windows(part.len()).position(|window| window == part)
+}
+
+/// If `bytes` start with a key or a certificate in DER: its label in PEM, its bytes, and the rest.
+fn split_der(bytes: &[u8]) -> Option<(&str, &[u8], &[u8])> {
+    use Tag::{BitString, Integer, OctetString, Sequence};
+    let (fields, rest) = Vec::<Any>::from_der_partial(bytes).ok()?;
+    let label = match fields.iter().map(|field| field.tag()).collect::<Vec<_>>()[..] {
+        [Sequence, Sequence, BitString] => "CERTIFICATE",
+        [Integer, Sequence, OctetString, ..] => "PRIVATE KEY",
+        [Integer, Integer, Integer, ..] => "RSA PRIVATE KEY",
+        [Integer, OctetString, ..] => "EC PRIVATE KEY",
+        [Sequence, OctetString] => "ENCRYPTED PRIVATE KEY",
+        [Sequence, BitString] => "PUBLIC KEY",
+        [Tag::ObjectIdentifier, _] => "PKCS7",
+        _ => return None,
+    };
+    Some((label, &bytes[..bytes.len() - rest.len()], rest))
+}
+
+/// The label and the content of the PEM section that follows [`BEGIN`], and the rest. In a property file, the lines of a
+/// PEM text are joined, so line breaks do not matter. PEM libraries need them.
+fn split_pem(bytes: &[u8]) -> Result<(&str, Vec<u8>, &[u8]), StoreError> {
+    // Without its hyphens, the label would include the key, which no error may print.
+    let label =
+        find(bytes, b"-----").filter(|end| *end <= 40).and_then(|end| str::from_utf8(&bytes[..end]).ok());
+    let label =
+        label.ok_or_else(|| Content("a line -----BEGIN does not end with five hyphens".to_owned()))?;
+    let (rest, end) = (&bytes[label.len() + "-----".len()..], format!("-----END {label}-----"));
+    let length = find(rest, end.as_bytes()).filter(|length| find(&rest[..*length], BEGIN).is_none());
+    let length = length.ok_or_else(|| Content(format!("the line {end:?} is missing or damaged")))?;
+    let body = String::from_utf8_lossy(&rest[..length]);
+    if body.contains("Proc-Type:") {
+        return Err(Unsupported("a key in OpenSSL's traditional encryption".to_owned()));
+    }
+    // JSON and environment files write line breaks as escapes.
+    let mut body = body.replace("\\n", "").replace("\\r", "");
+    body.retain(|letter| !letter.is_whitespace() && !has_no_width(letter));
+    let der = base64::engine::general_purpose::STANDARD.decode(body);
+    let der =
+        der.map_err(|_| Content(format!("the PEM section {label:?} is damaged: it is not valid base64")))?;
+    Ok((label, der, &rest[length + end.len()..]))
+}
+
+/// Why a file has neither a key nor a certificate.
+fn why_empty(bytes: &[u8]) -> StoreError {
+    let text = bytes.trim_ascii();
+    let reason = if text.is_empty() {
+        "is empty"
+    } else if text.starts_with(b"LS0tLS1CRUdJTi") {
+        "is PEM that was encoded with base64 again, as in a Secret of Kubernetes; decode it with base64 -d"
+    } else if text.starts_with(b"MI") || text.starts_with(b"/u3+7Q") {
+        "is base64 without the lines -----BEGIN and -----END; decode it with base64 -d"
+    } else if find(text, b"BEGIN").is_some() || find(text, END).is_some() {
+        "has no line that starts with -----BEGIN and a space"
+    } else {
+        return Malformed;
+    };
+    Content(reason.to_owned())
 }
 
 /// The rest of a JKS file.

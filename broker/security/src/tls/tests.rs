@@ -9,7 +9,7 @@ use pkcs12::pbe_params::{EncryptedPrivateKeyInfo, Pbes2Params};
 use rustls::pki_types::UnixTime;
 
 use super::store::Key;
-use super::{Certificate, Credentials, Store, StoreError, TlsSettings, Usage};
+use super::{Certificate, Credentials, PrincipalMapper, Store, StoreError, TlsSettings, Usage};
 
 const STORE: (&str, &str) = ("ssl.keystore.password", "store-secret");
 const KEY: (&str, &str) = ("ssl.key.password", "key-secret");
@@ -188,4 +188,136 @@ fn bytes_after_a_pkcs12_file_are_ignored() {
         super::Store::parse(&[file("unencrypted.p12"), b"\n".to_vec()].concat(), None).unwrap().keys.len(),
         1
     );
+}
+
+fn pem_of(name: &str) -> String {
+    String::from_utf8(file(name)).unwrap()
+}
+
+fn trusted(bytes: &[u8]) -> Result<Credentials, String> {
+    load("ssl.truststore.location", bytes, &[])
+}
+
+#[test]
+fn certificates_are_read_as_people_save_them() {
+    let (pem, leaf) = (pem_of("ca.pem"), leaf().der.to_vec());
+    let der = trusted(pem.as_bytes()).unwrap().trusted()[0].der.to_vec();
+    let utf_16: Vec<u8> = format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let texts = [
+        format!("0 s:CN = ca\nBag Attributes\n{pem}\n\nend\n"),
+        pem.replace('\n', " \r\n"),
+        pem.replace('\n', "\\n"),
+        pem.replace('\n', "\u{200b}\n\u{a0}"),
+    ];
+    for bytes in texts.iter().map(|text| text.as_bytes()).chain([&der[..], &utf_16]) {
+        let loaded = trusted(bytes).unwrap();
+        assert_eq!((subjects(loaded.trusted()), loaded.warnings()), (vec!["CN=ca"], &[][..]));
+    }
+    for (parts, expected) in [
+        ([&leaf[..], &der], [LEAF, "CN=ca"]),
+        ([&leaf, pem.as_bytes()], [LEAF, "CN=ca"]),
+        ([pem.as_bytes(), &leaf], ["CN=ca", LEAF]),
+        ([pem.as_bytes(), &utf_16], ["CN=ca", "CN=ca"]),
+    ] {
+        assert_eq!(subjects(trusted(&parts.concat()).unwrap().trusted()), expected);
+    }
+    let loaded = trusted((pem.replacen("-----", "----", 1) + &pem).as_bytes()).unwrap();
+    assert_eq!(
+        loaded.warnings()[0].reason,
+        "file: ignoring a PEM section whose line -----BEGIN is missing or damaged"
+    );
+}
+
+#[test]
+fn keys_are_read_in_der() {
+    let Key::Encrypted(key) = &Store::parse(&file("aes.pem"), None).unwrap().keys[0] else { panic!() };
+    let plain = Key::Encrypted(key.clone()).open(KEY.1).unwrap();
+    for key in [key, plain.secret_der()] {
+        let loaded = keystore(&[key, &leaf().der, b"\r\n"].concat(), &[KEY]).unwrap();
+        assert_eq!(subjects(loaded.chain()), [LEAF]);
+    }
+}
+
+#[test]
+fn a_file_of_another_kind_is_named() {
+    use base64::prelude::{BASE64_STANDARD, Engine as _};
+    let pem = pem_of("ca.pem");
+    for (text, cause) in [
+        ("\n".to_owned(), "is empty"),
+        (BASE64_STANDARD.encode(&pem), "is PEM that was encoded with base64 again"),
+        (BASE64_STANDARD.encode(leaf().der), "is base64 without the lines"),
+        (pem.replace("-----", "——"), "has no line that starts with -----BEGIN"),
+        (pem.replacen("E-----", "E", 1), "a line -----BEGIN does not end with five hyphens"),
+        (pem[..200].to_owned() + &pem, r#"the line "-----END CERTIFICATE-----" is missing or damaged"#),
+        (pem.replacen("\nMI", "\n> MI", 1), r#"the PEM section "CERTIFICATE" is damaged"#),
+        (pem.replace("CERTIFICATE", "PKCS7"), "contains PKCS7; extract"),
+        (pem.replace("CERTIFICATE", "CERTIFICATE REQUEST"), "contains a certificate request"),
+    ] {
+        let error = trusted(text.as_bytes()).unwrap_err();
+        assert!(error.starts_with(&format!("file: {cause}")), "{error}");
+    }
+}
+
+#[test]
+fn a_wrong_password_in_a_file_names_what_is_odd_about_it() {
+    let open = |password: &str| {
+        let keys = ["ssl.keystore.location", "ssl.keystore.credentials"];
+        let settings = TlsSettings::new(|key| keys.into_iter().find(|it| *it == key)).unwrap();
+        let read = |path: &Path| Ok(if path.ends_with(keys[0]) { file("aes.p12") } else { password.into() });
+        Credentials::new(&settings, &settings.read(read).unwrap(), Vec::new, now())
+    };
+    open("\n store-secret \r\n\r\n").unwrap();
+    for (password, oddity) in [
+        ("# comment\nstore-secret", "has several lines"),
+        ("store-secret\u{200b}", "contains an invisible character"),
+        ("\"store-secret\"\n", "is in quotes"),
+    ] {
+        let error = open(password).unwrap_err().reason;
+        assert!(
+            error.contains("wrong or missing; check ssl.keystore.credentials: /etc/kafka/secrets/"),
+            "{error}"
+        );
+        assert!(error.ends_with(&format!("the password {oddity}")) && !error.contains(STORE.1), "{error}");
+    }
+}
+
+#[test]
+fn unknown_cipher_suites_are_ignored_while_a_usable_one_remains() {
+    let old = "TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA";
+    let load =
+        |suite| keystore(&file("aes.p12"), &[STORE, ("ssl.cipher.suites", &format!("{old}, {suite},"))]);
+    let loaded = load("TLS_AES_128_GCM_SHA256").unwrap();
+    assert_eq!(loaded.warnings()[0].reason, format!("ignoring {old}, which Millrace does not support"));
+    let suites = loaded.server().unwrap().crypto_provider().cipher_suites.clone();
+    assert_eq!(suites, [rustls::crypto::ring::cipher_suite::TLS13_AES_128_GCM_SHA256]);
+    let error = load("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256").unwrap().server().unwrap_err();
+    assert_eq!(error.reason, "has no suite for the versions in ssl.enabled.protocols and an ECDSA key");
+}
+
+#[test]
+fn patterns_without_a_translation_are_refused() {
+    for (rule, cause) in [
+        (r"(?<!a)b/x", "look-around"),
+        (r"(?>a)/x", "atomic groups"),
+        (r"(a)\1/x", "back references"),
+        (r"a*+a/x", "possessive quantifiers"),
+        (r"\p{L}+/x", r"\p{L} is not supported"),
+        (r"(a*)+/$1", "group 1 is in a repetition that can match the empty text"),
+        (r"[a&&]/x", "&& needs a set on both sides"),
+        (r"[b-a]/x", "the range that starts with b"),
+        (r"\y/x", r"\y is not supported"),
+        (r"a)(b/x", "a ) closes no group"),
+        (&("(".repeat(10_000) + "/x"), "more than 50 levels"),
+    ] {
+        let error = PrincipalMapper::parse(&format!("RULE:{rule}/")).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+/// In Java, the first rule matches, because `$` also matches before the last line break.
+#[test]
+fn a_line_break_at_an_anchor_gives_no_principal() {
+    let mapper = PrincipalMapper::parse(r"RULE:^CN=(\w+)$\s/$1/,DEFAULT").unwrap();
+    assert_eq!(mapper.name("CN=a\n"), None);
+    assert_eq!(mapper.name("CN=a\nb").as_deref(), Some("CN=a\nb"));
 }

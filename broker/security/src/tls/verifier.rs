@@ -1,30 +1,26 @@
-//! Verifies the certificate of the other side. webpki verifies chains. As in Java, and unlike in browsers, a certificate is
+//! Verifies the certificate of the other side. `chain.rs` verifies chains. As in Java, and unlike in browsers, a certificate is
 //! also accepted if the truststore contains it, or if it has version 1 and a trusted CA has signed it directly.
 
-use std::sync::Arc;
-
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
     AlertDescription, CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
     SignatureScheme,
 };
 
 use super::certificate::{Certificate, show_time};
+use super::chain::{self, Reason};
 use super::{ClientAuth, TlsSettings, Usage};
 
 #[derive(Debug)]
 pub(super) struct Verifier {
     pub(super) trusted: Vec<Certificate>,
     /// The trusted certificates that are CAs. The owner of another one must not be able to sign for others.
-    roots: Arc<RootCertStore>,
-    /// `None` if there are no roots.
-    clients: Option<Arc<dyn ClientCertVerifier>>,
+    roots: RootCertStore,
     subjects: Vec<DistinguishedName>,
+    /// For the signatures in handshakes.
     algorithms: WebPkiSupportedAlgorithms,
     requires_clients: bool,
     verifies_hosts: bool,
@@ -39,11 +35,9 @@ impl Verifier {
             );
             store
         };
-        let (roots, subjects) = (Arc::new(store(true)), store(false).subjects());
-        let provider: Arc<CryptoProvider> = Arc::clone(&settings.provider);
+        let (roots, subjects) = (store(true), store(false).subjects());
         Self {
-            algorithms: provider.signature_verification_algorithms,
-            clients: WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider).build().ok(),
+            algorithms: settings.provider.signature_verification_algorithms,
             trusted,
             roots,
             subjects,
@@ -61,7 +55,6 @@ impl Verifier {
     ) -> Result<Certificate, Error> {
         let certificate = parse(der)?;
         certificate.check_dates(now)?;
-        let all = self.algorithms.all;
         if self.trusted.iter().any(|trusted| trusted.der == certificate.der) {
             return Ok(certificate);
         }
@@ -70,15 +63,14 @@ impl Verifier {
         }
         if certificate.is_version_1 {
             let mut cas = self.trusted.iter().filter(|ca| ca.is_ca && !ca.has_name_constraints);
-            cas.find(|ca| certificate.is_issued_by(ca, all)).ok_or(CertificateError::UnknownIssuer)?;
+            if !cas.any(|ca| certificate.is_issued_by(ca)) {
+                let cause = chain::unsupported_algorithm(&[certificate], &self.trusted);
+                return Err(cause.unwrap_or(CertificateError::UnknownIssuer).into());
+            }
         } else if certificate.subject == certificate.issuer && certificate.is_ca {
             return Err(CertificateError::UnknownIssuer.into());
-        } else if usage == Usage::Server {
-            let parsed = ParsedCertificate::try_from(der)?;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, all)?;
         } else {
-            let clients = self.clients.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-            clients.verify_client_cert(der, intermediates, now)?;
+            chain::verify(usage, der, intermediates, &self.roots.roots, &self.trusted, now)?;
         }
         Ok(certificate)
     }
@@ -195,13 +187,20 @@ pub fn describe(error: &Error) -> String {
     use AlertDescription as Alert;
     match error {
         Error::InvalidCertificate(error) => format!("its certificate {}", describe_certificate(error)),
-        Error::NoCertificatesPresented => "it has no certificate, and ssl.client.auth is required".to_owned(),
+        Error::NoCertificatesPresented => {
+            "it has no certificate, and ssl.client.auth is required; clients also \
+             send none if the truststore lacks their CA, or if their key is not RSA, P-256, P-384 or Ed25519"
+                .to_owned()
+        }
         Error::AlertReceived(alert) => match alert {
             Alert::CertificateRequired => {
                 "it requires a client certificate; set ssl.keystore.location".to_owned()
             }
             Alert::CertificateExpired => "it reports that our certificate has expired".to_owned(),
             Alert::UnknownCA => "it does not trust the CA of our certificate".to_owned(),
+            Alert::UnsupportedCertificate => {
+                "it does not accept our certificate for this use; check its extendedKeyUsage".to_owned()
+            }
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::DecryptError => {
                 "it does not accept our certificate; check its truststore and the host name".to_owned()
             }
@@ -230,9 +229,19 @@ pub(super) fn describe_certificate(error: &CertificateError) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "is not signed by a CA in the truststore, or an intermediate certificate is missing".to_owned()
         }
-        // rustls has no variant for this error of webpki.
-        CertificateError::Other(other) if format!("{other:?}").contains("CaUsedAsEndEntity") => {
-            "is that of a CA; issue it with basicConstraints=CA:FALSE".to_owned()
+        CertificateError::InvalidPurpose => {
+            "is not meant for this use: extendedKeyUsage needs serverAuth for a \
+             broker and clientAuth for a client, and the keyUsage of a client needs digitalSignature"
+                .to_owned()
+        }
+        CertificateError::BadEncoding => {
+            "is malformed, or one of its intermediate certificates is".to_owned()
+        }
+        CertificateError::Other(other) if other.0.is::<Reason>() => other.0.to_string(),
+        // rustls would print the identifiers of the algorithms as lists of bytes.
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            "has a key that does not fit the signature algorithm of the handshake".to_owned()
         }
         other => format!("is not valid: {other}"),
     }

@@ -66,8 +66,11 @@ impl Certs {
 }
 
 fn check(config: TlsConfig, days: Option<u16>) -> Result<String, String> {
-    let principals = config.settings.principals.clone();
+    let (listener, principals) = (config.listener.clone(), config.settings.principals.clone());
     let credentials = ListenerTls::load(config).map_err(|error| error.to_string())?.credentials();
+    for warning in credentials.warnings() {
+        eprintln!("warning: listener {listener}: {}", escape::text(&warning.to_string()));
+    }
     let days_left = |certificate: &Certificate| {
         (certificate.not_after.cast_signed() - Timestamp::now().as_second()).div_euclid(24 * 3600)
     };

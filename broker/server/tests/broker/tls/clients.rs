@@ -8,7 +8,7 @@ use rustls::pki_types::UnixTime;
 
 use super::{Client, Secured, assert_fails, millrace, properties, write_records};
 
-const JAVA: &str = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dfile.encoding=UTF-8";
+pub(super) const JAVA: &str = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Dfile.encoding=UTF-8";
 
 const CONFLUENT_KAFKA: &str = "
 from confluent_kafka import Consumer, TopicPartition

@@ -1,11 +1,14 @@
 //! TLS: listeners, keystores, client certificates and reloads, with keys from `openssl` and `keytool`.
 
+mod algorithms;
 mod clients;
 mod cluster;
 mod dev;
 mod keystores;
 mod limits;
 mod nodes;
+mod password_files;
+mod patterns;
 mod protocols;
 mod reload;
 
