@@ -54,6 +54,10 @@ pub trait Disk: Send + Sync + Debug {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Locks an existing file until the returned guard is dropped. Returns `WouldBlock` if it is locked already.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Debug + Send + Sync>>;
+    /// Removes all permissions for a file or directory from users other than its owner and its group. New ones have none.
+    fn deny_others(&self, _path: &Path) -> io::Result<()> {
+        Ok(())
+    }
     /// Size and free space of the file system that contains `path`.
     fn space(&self, path: &Path) -> io::Result<DiskSpace> {
         os::space(path)

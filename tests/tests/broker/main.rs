@@ -13,6 +13,7 @@ mod deleted_topics;
 mod dev;
 mod disk;
 mod file_descriptors;
+mod file_modes;
 mod groups;
 mod health;
 mod large_requests;

@@ -7,11 +7,14 @@ use std::fmt::Debug;
 use std::fs::{self, File};
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 
 use super::{DirEntry, Disk, DiskFile, DiskSpace, FileStat, OpenMode};
+
+/// The permission bits of other users. The umask decides about the group, which Kubernetes (`fsGroup`) and OpenShift rely on.
+const OTHERS: u32 = 0o007;
 
 /// The operating system's file system.
 #[derive(Debug, Clone, Copy, Default)]
@@ -20,7 +23,7 @@ pub struct OsDisk;
 impl Disk for OsDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let mut options = File::options();
-        options.read(true);
+        options.read(true).mode(0o666 & !OTHERS);
         match mode {
             OpenMode::Read => &mut options,
             OpenMode::ReadWrite => options.write(true),
@@ -50,7 +53,7 @@ impl Disk for OsDisk {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir_all(path)
+        fs::DirBuilder::new().recursive(true).mode(0o777 & !OTHERS).create(path)
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -75,6 +78,15 @@ impl Disk for OsDisk {
             Ok(()) => Ok(Box::new(file)),
             Err(fs::TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
             Err(fs::TryLockError::Error(error)) => Err(error),
+        }
+    }
+
+    fn deny_others(&self, path: &Path) -> io::Result<()> {
+        let mode = fs::metadata(path)?.mode() & 0o7777;
+        if mode & OTHERS == 0 {
+            Ok(())
+        } else {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode & !OTHERS))
         }
     }
 }

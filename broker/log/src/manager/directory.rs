@@ -12,9 +12,9 @@ use super::checkpoints::Checkpoints;
 use super::partitions::{LogState, LogStates};
 use super::{ManagerConfig, clean_shutdown};
 use crate::checkpoint::read_text;
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{DirEntry, Disk, OpenMode};
 use crate::identity::{META_PROPERTIES, MetaProperties, random_id, read_topic_id};
-use crate::names::{DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX, MOVED_DIR_SUFFIX};
+use crate::names::{DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX, MOVED_DIR_SUFFIX, STRAY_DIR_SUFFIX};
 use crate::{LogError, TopicPartition};
 
 /// The server opens the log of this topic itself.
@@ -183,6 +183,7 @@ impl OnlineDirectory {
             }
         };
         let checkpoints = Mutex::new(Checkpoints::read(disk, path)?);
+        deny_others(disk, path);
         Ok(Self {
             _lock: lock,
             id,
@@ -190,6 +191,31 @@ impl OnlineDirectory {
             has_clean_shutdown_file: Mutex::new(is_clean),
             checkpoints,
         })
+    }
+}
+
+/// Protects what Kafka or an earlier version has created in a data directory. The directory itself and unknown entries keep their
+/// permissions, because other programs may use them.
+fn deny_others(disk: &dyn Disk, dir: &Path) {
+    let is_known = |DirEntry { name, is_dir }: &DirEntry| {
+        if !is_dir {
+            return name == META_PROPERTIES || name == LOCK_FILE || name.ends_with("checkpoint");
+        }
+        let suffixes = [DELETE_DIR_SUFFIX, FUTURE_DIR_SUFFIX, MOVED_DIR_SUFFIX, STRAY_DIR_SUFFIX];
+        name.starts_with(METADATA_TOPIC)
+            || TopicPartition::from_dir_name(name).is_some()
+            || suffixes.iter().any(|suffix| name.ends_with(suffix))
+    };
+    let errors: Vec<_> = match disk.list(dir) {
+        Ok(entries) => {
+            let known = entries.into_iter().filter(is_known);
+            known.filter_map(|entry| disk.deny_others(&dir.join(entry.name)).err()).collect()
+        }
+        Err(error) => vec![error],
+    };
+    if let Some(error) = errors.first() {
+        let dir = dir.display();
+        tracing::warn!(%error, "other users may be able to read records and credentials; run `chmod -R o= {dir}`");
     }
 }
 

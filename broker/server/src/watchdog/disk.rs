@@ -100,6 +100,10 @@ impl<D: Disk> Disk for WatchedDisk<D> {
         self.disk.lock(path)
     }
 
+    fn deny_others(&self, path: &Path) -> io::Result<()> {
+        self.disk.deny_others(path)
+    }
+
     fn write_pending_for(&self, dir: &Path) -> Duration {
         self.writes_in(dir).since.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
     }
