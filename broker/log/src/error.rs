@@ -202,6 +202,14 @@ impl LogError {
         matches!(self, Self::Storage { action: SYNC, .. })
     }
 
+    /// The file, if reading it has failed.
+    pub(crate) fn failed_read(&self) -> Option<&Path> {
+        match self {
+            Self::Storage { action: "read", path, .. } => Some(path),
+            _ => None,
+        }
+    }
+
     /// Whether the disk caused the error, not the request.
     #[must_use]
     pub fn is_storage(&self) -> bool {

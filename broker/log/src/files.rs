@@ -1,12 +1,19 @@
-//! A bounded pool of open files. Files are opened on use, and the pool closes those not used recently.
+//! A bounded pool of open files. Files are opened on use, and the pool closes those not used recently. It
+//! syncs them first if they were written, because Linux can forget a failed write of a file that is not open.
+
+mod unreadable;
+
+pub(crate) use unreadable::replace_unreadable;
 
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
+use self::unreadable::{Blocks, Filled};
 use crate::LogError;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::SYNC;
@@ -31,6 +38,8 @@ pub struct FilePool {
 struct Clock {
     files: Vec<Weak<LogFile>>,
     hand: usize,
+    /// Whether a file had to be synced before it was closed. This is logged once.
+    has_synced: bool,
 }
 
 impl FilePool {
@@ -96,7 +105,13 @@ impl FilePool {
             pool: Arc::clone(self),
             base_offset,
             kind,
-            state: Mutex::new(FileState { dir: Arc::clone(dir), stage, handle: None }),
+            state: Mutex::new(FileState {
+                dir: Arc::clone(dir),
+                stage,
+                handle: None,
+                is_dirty: false,
+                unreadable: None,
+            }),
             recently_used: AtomicBool::new(false),
             failed_sync: Mutex::new(None),
             has_failed_read: AtomicBool::new(false),
@@ -108,34 +123,55 @@ impl FilePool {
     fn add(&self, file: &Arc<LogFile>) {
         let mut clock = self.clock.lock();
         clock.files.push(Arc::downgrade(file));
-        // The first round clears the `recently_used` flags, the second one closes files.
-        let mut steps = clock.files.len() * 2;
+        // The first round clears the `recently_used` flags, the second one closes files. A sync is a further step.
+        let mut steps = clock.files.len() * 3;
         while clock.files.len() > self.open_max && steps > 0 {
             steps -= 1;
-            clock.advance();
+            let Some((dirty, handle)) = clock.advance() else { continue };
+            if !std::mem::replace(&mut clock.has_synced, true) {
+                tracing::warn!(
+                    open_max = self.open_max,
+                    "syncing files to close them, which slows down requests; raise log.max.open.files or `ulimit -n`"
+                );
+            }
+            MutexGuard::unlocked(&mut clock, move || {
+                // The file keeps the error for the next flush of its log.
+                let _ = self.run_blocking(|| dirty.sync_handle(&handle));
+            });
         }
         self.open_count.store(clock.files.len(), Ordering::Relaxed);
     }
 }
 
 impl Clock {
-    fn advance(&mut self) {
+    /// Closes or passes one file. If that file must be synced first, returns it and stays there.
+    fn advance(&mut self) -> Option<(Arc<LogFile>, Arc<dyn DiskFile>)> {
         if self.hand >= self.files.len() {
             self.hand = 0;
         }
         let Some(file) = self.files[self.hand].upgrade() else {
             self.files.swap_remove(self.hand);
-            return;
+            return None;
         };
         // A file that is being opened or closed is skipped, because waiting for it could deadlock.
         if !file.recently_used.swap(false, Ordering::Relaxed)
             && let Some(mut state) = file.state.try_lock()
         {
-            state.handle = None;
-            self.files.swap_remove(self.hand);
-        } else {
-            self.hand += 1;
+            match state.handle.as_ref().filter(|_| state.is_dirty && state.stage != Stage::Deleted) {
+                None => {
+                    state.close();
+                    self.files.swap_remove(self.hand);
+                    return None;
+                }
+                Some(handle) if Arc::strong_count(&handle.file) == 1 => {
+                    return Some((Arc::clone(&file), Arc::clone(&handle.file)));
+                }
+                // A write may still follow. The descriptor would stay open anyway.
+                Some(_) => {}
+            }
         }
+        self.hand += 1;
+        None
     }
 }
 
@@ -156,7 +192,7 @@ pub(crate) struct LogFile {
     recently_used: AtomicBool,
     /// Linux reports a lost write to one sync only, so syncs take turns and all later ones fail as well.
     failed_sync: Mutex<Option<io::ErrorKind>>,
-    /// A read for a response has failed with `EIO`, and no request has reported it yet.
+    /// A read has failed, and no request has reported it yet. In a replicated log: the file was not checked since.
     pub(crate) has_failed_read: AtomicBool,
     /// Unwritten records were dropped from the page cache, so a response could contain zeros.
     pub(crate) has_lost_pages: AtomicBool,
@@ -168,6 +204,23 @@ struct FileState {
     dir: Arc<Path>,
     stage: Stage,
     handle: Option<Handle>,
+    /// The handle may have been written since its last sync.
+    is_dirty: bool,
+    unreadable: Option<Blocks>,
+}
+
+impl FileState {
+    fn close(&mut self) {
+        (self.handle, self.is_dirty) = (None, false);
+    }
+}
+
+/// What a caller does with a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Access {
+    Read,
+    SetLen,
+    Write,
 }
 
 impl LogFile {
@@ -200,28 +253,43 @@ impl LogFile {
         self.pool.disk()
     }
 
-    /// The file, opened for reading. It must exist.
+    /// The file, opened for reading. It must exist. The blocks of [`LogFile::set_unreadable`] contain a filler.
     pub(crate) fn reader(self: &Arc<Self>) -> Result<Arc<dyn DiskFile>, LogError> {
-        Ok(self.open(OpenMode::ReadWrite)?.file)
+        Ok(match self.open(Access::Read)? {
+            (Handle { file, .. }, Some(blocks)) => Arc::new(Filled { file, blocks }),
+            (Handle { file, .. }, None) => file,
+        })
+    }
+
+    /// As [`LogFile::reader`], but reads of unreadable blocks fail, so that the filler never leaves the broker.
+    pub(crate) fn raw_reader(self: &Arc<Self>) -> Result<Arc<dyn DiskFile>, LogError> {
+        Ok(self.open(Access::Read)?.0.file)
     }
 
     /// The file, opened for writing. It is created if it does not exist.
     pub(crate) fn writer(self: &Arc<Self>) -> Result<Arc<dyn DiskFile>, LogError> {
-        let handle = self.open(OpenMode::Create)?;
+        self.open_to_change(Access::Write)
+    }
+
+    fn open_to_change(self: &Arc<Self>, access: Access) -> Result<Arc<dyn DiskFile>, LogError> {
+        let (handle, _) = self.open(access)?;
         match handle.read_only {
             None => Ok(handle.file),
             Some(kind) => Err(LogError::storage("write", &self.path())(kind.into())),
         }
     }
 
-    fn open(self: &Arc<Self>, mode: OpenMode) -> Result<Handle, LogError> {
+    fn open(self: &Arc<Self>, access: Access) -> Result<(Handle, Option<Blocks>), LogError> {
+        let mode = if access == Access::Read { OpenMode::ReadWrite } else { OpenMode::Create };
         let mut state = self.state.lock();
+        let unreadable = state.unreadable.clone();
+        state.is_dirty |= access == Access::Write;
         self.recently_used.store(true, Ordering::Relaxed);
         if let Some(handle) = &state.handle
             // A read-only disk may have become writable again.
             && (handle.read_only.is_none() || mode != OpenMode::Create)
         {
-            return Ok(handle.clone());
+            return Ok((handle.clone(), unreadable));
         }
         let is_in_pool = state.handle.is_some();
         let path = self.path_in(&state);
@@ -243,11 +311,11 @@ impl LogFile {
         if !is_in_pool {
             self.pool.add(self);
         }
-        Ok(handle)
+        Ok((handle, unreadable))
     }
 
     pub(crate) fn close(&self) {
-        self.state.lock().handle = None;
+        self.state.lock().close();
         self.recently_used.store(false, Ordering::Relaxed);
     }
 
@@ -292,10 +360,45 @@ impl LogFile {
         self.reader()?.read_at(buf, offset).map_err(self.storage_error("read"))
     }
 
+    /// Reads the first `len` bytes, and returns the blocks that the disk cannot read. Fails if there are many.
+    pub(crate) fn find_unreadable(self: &Arc<Self>, len: u64) -> Result<Vec<Range<u64>>, LogError> {
+        unreadable::find(&*self.raw_reader()?, len).map_err(self.storage_error("read"))
+    }
+
+    /// Sets the blocks that [`LogFile::reader`] does not read.
+    pub(crate) fn set_unreadable(&self, blocks: Vec<Range<u64>>) {
+        self.state.lock().unreadable = (!blocks.is_empty()).then(|| Arc::new(blocks));
+    }
+
+    pub(crate) fn unreadable(&self) -> Vec<Range<u64>> {
+        self.state.lock().unreadable.as_deref().cloned().unwrap_or_default()
+    }
+
+    /// Whether the disk can read one of the blocks of [`LogFile::set_unreadable`] now.
+    pub(crate) fn has_recovered(self: &Arc<Self>) -> bool {
+        let blocks = self.unreadable();
+        !blocks.is_empty() && self.raw_reader().is_ok_and(|file| unreadable::can_read_any(&*file, &blocks))
+    }
+
+    /// Whether a sync has failed. Does not wait for one that is running.
+    pub(crate) fn has_failed_sync(&self) -> bool {
+        self.failed_sync.try_lock().is_some_and(|failed| failed.is_some())
+    }
+
     /// Makes the contents durable. The file must exist; a removed file is not created again.
     pub(crate) fn sync(self: &Arc<Self>) -> Result<(), LogError> {
-        let file = self.reader()?;
+        self.sync_handle(&self.raw_reader()?)
+    }
+
+    fn sync_handle(&self, file: &Arc<dyn DiskFile>) -> Result<(), LogError> {
         let mut failed = self.failed_sync.lock();
+        let mut state = self.state.lock();
+        // A third holder of the handle could write after the sync.
+        if Arc::strong_count(file) == 2 && state.handle.as_ref().is_some_and(|it| Arc::ptr_eq(&it.file, file))
+        {
+            state.is_dirty = false;
+        }
+        drop(state);
         let synced = failed.map_or_else(|| file.sync_data(), |kind| Err(kind.into()));
         *failed = synced.as_ref().err().map(io::Error::kind);
         if failed.is_some() && self.kind == FileKind::Log && self.state.lock().stage == Stage::Live {
@@ -313,7 +416,10 @@ impl LogFile {
     }
 
     pub(crate) fn set_len(self: &Arc<Self>, len: u64) -> Result<(), LogError> {
-        self.writer()?.set_len(len).map_err(self.storage_error("truncate"))
+        self.open_to_change(Access::SetLen)?.set_len(len).map_err(self.storage_error("truncate"))?;
+        let kept = self.unreadable().into_iter().map(|block| block.start..block.end.min(len));
+        self.set_unreadable(kept.filter(|block| !block.is_empty()).collect());
+        Ok(())
     }
 }
 
@@ -360,6 +466,33 @@ mod tests {
             let mut contents = [9; 4];
             assert_eq!(file.read_at(&mut contents, 0).unwrap(), 3);
             assert_eq!(contents, [0, 1, 2, 9]);
+        }
+    }
+
+    #[test]
+    fn written_files_are_synced_before_they_are_closed() {
+        let disk = SimDisk::new();
+        disk.create_dir_all(Path::new("/d")).unwrap();
+        let pool = FilePool::new(Arc::new(disk.clone()), 8);
+        let dir = Path::new("/d").into();
+        let files: Vec<_> = (0..40).map(|n| pool.file(&dir, n, FileKind::Log, Stage::Live)).collect();
+        let (written, others) = files.split_at(20);
+        let slow_writer = written[0].writer().unwrap();
+        written[0].sync().unwrap();
+        for file in &written[1..] {
+            file.writer().unwrap().write_all_at(&mut [IoSlice::new(b"records")], 0).unwrap();
+        }
+        slow_writer.write_all_at(&mut [IoSlice::new(b"records")], 0).unwrap();
+        drop(slow_writer);
+        for _ in 0..3 {
+            others.iter().for_each(|file| file.set_len(0).unwrap());
+        }
+        assert!(written.iter().all(|file| file.state.lock().handle.is_none()));
+        written[0].sync_dir().unwrap();
+        written.iter().for_each(|file| disk.mark_clean(&file.path()).unwrap());
+        disk.crash(0);
+        for file in written {
+            assert_eq!(crate::disk::read_file(&disk, &file.path()).unwrap(), b"records", "{:?}", file.path());
         }
     }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -70,6 +71,8 @@ struct Inode {
     durable: Vec<u8>,
     pending: Vec<Change>,
     modified_ms: i64,
+    /// Reads of these bytes fail.
+    unreadable: Vec<Range<u64>>,
 }
 
 impl Inode {
@@ -258,6 +261,17 @@ impl SimDisk {
         Ok(())
     }
 
+    /// Makes reads of these bytes of a file fail with `EIO`, as at a bad sector. Writing them does not help.
+    ///
+    /// # Errors
+    /// The file does not exist.
+    pub fn make_unreadable(&self, path: &Path, bytes: Range<u64>) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let number = state.lookup(path)?.ok_or(io::ErrorKind::IsADirectory)?;
+        state.file(number)?.unreadable.push(bytes);
+        Ok(())
+    }
+
     /// Removes a file, or a directory with all files below it, for good.
     pub fn remove_all(&self, path: &Path) {
         let mut state = self.state.lock();
@@ -284,8 +298,8 @@ impl SimDisk {
                 state.add_inode(Inode {
                     durable: contents.clone(),
                     contents,
-                    pending: Vec::new(),
                     modified_ms,
+                    ..Inode::default()
                 })
             });
             state.names.insert(path, number);
@@ -303,6 +317,7 @@ impl SimDisk {
     pub fn clear_faults(&self) {
         let mut state = self.state.lock();
         state.faults.clear();
+        state.inodes.values_mut().for_each(|inode| inode.unreadable.clear());
         state.slow_dirs.clear();
         state.capacity_bytes = None;
         state.read_only = false;
@@ -609,9 +624,12 @@ impl SimFile {
 impl DiskFile for SimFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut state = self.checked_state(Call::Read, false)?;
-        let contents = &state.file(self.number)?.contents;
+        let Inode { contents, unreadable, .. } = state.file(self.number)?;
         let from = (offset as usize).min(contents.len());
         let read = buf.len().min(contents.len() - from);
+        if unreadable.iter().any(|bytes| bytes.start.max(offset) < bytes.end.min(offset + read as u64)) {
+            return Err(rustix::io::Errno::IO.into());
+        }
         buf[..read].copy_from_slice(&contents[from..from + read]);
         Ok(read)
     }

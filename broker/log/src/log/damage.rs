@@ -13,6 +13,7 @@ use super::Log;
 use super::segment_list::SegmentList;
 use crate::LogError;
 use crate::disk::{Disk, OpenMode};
+use crate::files::LogFile;
 use crate::scan::FULL_WINDOW_BYTES;
 use crate::segment::Segment;
 use crate::verify::{Cursor, Damage, Verified, Verifier};
@@ -29,6 +30,8 @@ pub(super) struct ReplicaState {
     is_replicated: AtomicBool,
     /// False if no segment is damaged.
     may_be_damaged: AtomicBool,
+    /// A segment waits for [`Log::check_failed_reads`].
+    has_failed_read: AtomicBool,
     /// -1 unless the log is outdated.
     outdated_to: AtomicI64,
     /// A repair has replaced transactions, so the `.txnindex` files must be rebuilt.
@@ -49,6 +52,7 @@ impl ReplicaState {
         Self {
             is_replicated: AtomicBool::new(is_replicated),
             may_be_damaged: AtomicBool::new(is_replicated),
+            has_failed_read: AtomicBool::new(false),
             outdated_to: AtomicI64::new(list.outdated_to.filter(|_| is_replicated).unwrap_or(-1)),
             has_stale_transactions: AtomicBool::new(list.has_stale_transactions),
             led: Mutex::new(list.led),
@@ -133,10 +137,10 @@ impl Log {
         self.damage().into_iter().map(|(_, damage)| damage.offsets).collect()
     }
 
-    /// Whether records are damaged, missing or outdated.
+    /// Whether records are damaged, missing or outdated, or could not be read.
     #[must_use]
     pub fn needs_repair(&self) -> bool {
-        self.outdated_to().is_some() || !self.damage().is_empty()
+        self.outdated_to().is_some() || self.has_failed_read() || !self.damage().is_empty()
     }
 
     /// The damage after the start of the log.
@@ -181,11 +185,23 @@ impl Log {
     }
 
     /// Verifies about `max_bytes` of batches from `offset` on, within one segment, and records their damage. Blocks on the
-    /// disk.
+    /// disk. A segment that cannot be read is left to [`Log::check_failed_reads`].
     ///
     /// # Errors
     /// [`LogError::Storage`].
     pub fn verify(&self, offset: i64, max_bytes: u64) -> Result<ScanProgress, LogError> {
+        match self.verify_batches(offset, max_bytes) {
+            Err(error) if self.note_failed_read(&error) => {
+                let view = self.view.read();
+                let next = view.segments.get(view.segment_at(offset) + 1);
+                let next_offset = next.map_or(view.end_offset, |next| next.base_offset());
+                Ok(ScanProgress { next_offset, bytes: 0 })
+            }
+            verified => verified,
+        }
+    }
+
+    fn verify_batches(&self, offset: i64, max_bytes: u64) -> Result<ScanProgress, LogError> {
         let (segment, end_offset, size, generation) = {
             let view = self.view.read();
             let at = view.segment_at(offset);
@@ -215,6 +231,75 @@ impl Log {
         }
         let Cursor { position, offset: next_offset, .. } = verifier.cursor();
         Ok(ScanProgress { next_offset, bytes: position - start.position })
+    }
+
+    /// Whether [`Log::check_failed_reads`] has work to do.
+    #[must_use]
+    pub fn has_failed_read(&self) -> bool {
+        self.replica.has_failed_read.load(Ordering::Acquire)
+    }
+
+    /// Returns whether `error` is a failed read of records that other replicas can replace. Their segment is then checked.
+    pub(crate) fn note_failed_read(&self, error: &LogError) -> bool {
+        let Some(path) = error.failed_read().filter(|_| self.is_replicated()) else { return false };
+        let segments = self.view.read().segments.clone();
+        let mut files = segments.iter().map(|segment| segment.log_file());
+        let file = files.find(|file| file.path() == path && !file.has_lost_pages.load(Ordering::Relaxed));
+        file.inspect(|file| self.await_check(file)).is_some()
+    }
+
+    pub(super) fn await_check(&self, file: &LogFile) {
+        file.has_failed_read.store(true, Ordering::SeqCst);
+        self.replica.has_failed_read.store(true, Ordering::SeqCst);
+    }
+
+    /// Reads the segments in which a read has failed, and records the batches in unreadable sectors as damage. Until then, reads
+    /// of these segments fail. Blocks on the disk.
+    ///
+    /// # Errors
+    /// [`LogError::Storage`] if more than a few sectors are affected.
+    pub fn check_failed_reads(&self) -> Result<(), LogError> {
+        let next = || {
+            let view = self.view.read();
+            let failed = view.segments.iter().find(|it| it.log_file().has_failed_read.load(Ordering::SeqCst));
+            failed.map(|segment| (Arc::clone(segment), view.generation))
+        };
+        for _ in 0..self.segment_count() {
+            let Some((segment, generation)) = next() else { break };
+            self.check_segment(&segment, generation)?;
+        }
+        self.replica.has_failed_read.store(false, Ordering::SeqCst);
+        self.replica.has_failed_read.fetch_or(next().is_some(), Ordering::SeqCst);
+        Ok(())
+    }
+
+    fn check_segment(&self, segment: &Arc<Segment>, generation: u64) -> Result<(), LogError> {
+        let file = segment.log_file();
+        let found = file.find_unreadable(segment.size_bytes());
+        // Ends a compaction, which would give the filler a checksum.
+        let maintenance = self.maintenance.lock();
+        let is_current = {
+            let view = self.view.read();
+            view.generation == generation && view.segments.iter().any(|it| Arc::ptr_eq(it, segment))
+        };
+        if !is_current {
+            return Ok(());
+        }
+        let (blocks, known) = (found?, file.unreadable());
+        let bytes = blocks.iter().map(|block| block.end - block.start).sum::<u64>();
+        tracing::warn!(path = %file.path().display(), unreadable_bytes = bytes, "checked a segment after a failed read");
+        if blocks != known {
+            for Damage { offsets, bytes } in segment.damage() {
+                if known.iter().any(|block| block.start < bytes.end && bytes.start < block.end) {
+                    segment.remove_damage(offsets);
+                }
+            }
+            file.set_unreadable(blocks);
+        }
+        drop(maintenance);
+        self.verify_batches(segment.base_offset(), u64::MAX)?;
+        file.has_failed_read.store(false, Ordering::SeqCst);
+        Ok(())
     }
 
     fn add_damage(&self, segment: &Segment, damage: Damage, generation: u64) {

@@ -133,8 +133,8 @@ impl Log {
             let view = self.view.read();
             (view.segments.clone(), view.end_offset)
         };
-        let mut count =
-            self.count_deletable(&segments, end_offset, &config.retention, now_ms, is_disk_full)?;
+        let count = self.count_deletable(&segments, end_offset, &config.retention, now_ms, is_disk_full);
+        let mut count = count.inspect_err(|error| _ = self.note_failed_read(error))?;
         if count == segments.len() && !self.roll_if_unchanged(end_offset, now_ms)? {
             count -= 1;
         }
@@ -246,6 +246,12 @@ impl Log {
             removed += 1;
         }
         Ok(removed)
+    }
+
+    /// Takes the log offline if the pool of open files could not sync the active segment.
+    pub(crate) fn check_syncs(&self) -> Result<(), LogError> {
+        let has_failed = self.view.read().segments.last().is_some_and(|it| it.log_file().has_failed_sync());
+        if has_failed { self.flush(i64::MAX).map(drop) } else { Ok(()) }
     }
 
     /// Notes how much the log has grown, and removes its padding if it is no longer busy. Call it every second or so.

@@ -102,7 +102,9 @@ impl FileRange {
     /// [`LogError::Storage`].
     pub fn read_to_bytes(&self) -> Result<Bytes, LogError> {
         let mut buf = BytesMut::zeroed(self.len);
-        self.read_exact_at(&mut buf, 0).map_err(self.segment.log_file().storage_error("read"))?;
+        self.read_exact_at(&mut buf, 0)
+            .inspect_err(|error| self.note_error(error))
+            .map_err(self.segment.log_file().storage_error("read"))?;
         Ok(buf.freeze())
     }
 }
@@ -142,7 +144,20 @@ impl Log {
     /// # Errors
     /// [`LogError::OffsetOutOfRange`] outside the log, [`LogError::Storage`]; [`LogError::BadFile`] at damaged records.
     pub fn read(&self, request: &ReadRequest) -> Result<Option<FileRange>, LogError> {
-        retry_if_deleted(|| self.try_read(request))
+        self.checked_read(|| self.try_read(request))
+    }
+
+    /// Reads again if a segment was deleted or replaced before its file was opened. A failed read of a replica is damage, and not
+    /// a failure of the whole disk, unless [`Log::check_failed_reads`] finds one.
+    fn checked_read<T>(&self, read: impl Fn() -> Result<T, LogError>) -> Result<T, LogError> {
+        let result = match read() {
+            Err(LogError::Storage { kind: io::ErrorKind::NotFound, .. }) => read(),
+            result => result,
+        };
+        result.map_err(|error| match (self.note_failed_read(&error), error) {
+            (true, LogError::Storage { path, reason, .. }) => LogError::BadFile { path, reason },
+            (_, error) => error,
+        })
     }
 
     fn try_read(&self, request: &ReadRequest) -> Result<Option<FileRange>, LogError> {
@@ -233,12 +248,14 @@ impl Log {
             }
         }
         let log_file = segment.log_file();
-        if log_file.has_failed_read.swap(false, Ordering::Relaxed)
+        let has_failed = &log_file.has_failed_read;
+        if has_failed.load(Ordering::Relaxed)
+            && (self.is_replicated() || has_failed.swap(false, Ordering::Relaxed))
             || log_file.has_lost_pages.load(Ordering::Relaxed)
         {
             return Err(log_file.storage_error("read")(Errno::IO.into()));
         }
-        let file = log_file.reader()?;
+        let file = log_file.raw_reader()?;
         self.cache_end_position(readable, end, &*file)?;
         let len = (end - position) as usize;
         Ok(Some(FileRange { file, segment: Arc::clone(segment), position, len }))
@@ -273,14 +290,6 @@ impl Log {
     }
 }
 
-/// Reads again if a segment was deleted or replaced before its file was opened.
-fn retry_if_deleted<T>(read: impl Fn() -> Result<T, LogError>) -> Result<T, LogError> {
-    match read() {
-        Err(LogError::Storage { kind: io::ErrorKind::NotFound, .. }) => read(),
-        result => result,
-    }
-}
-
 /// A record found by its timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OffsetAndTimestamp {
@@ -298,7 +307,7 @@ impl Log {
     /// # Errors
     /// [`LogError::Storage`], [`LogError::BadFile`].
     pub fn offset_for_timestamp(&self, timestamp_ms: i64) -> Result<Option<OffsetAndTimestamp>, LogError> {
-        retry_if_deleted(|| self.find_timestamp(timestamp_ms))
+        self.checked_read(|| self.find_timestamp(timestamp_ms))
     }
 
     fn find_timestamp(&self, timestamp_ms: i64) -> Result<Option<OffsetAndTimestamp>, LogError> {
@@ -322,7 +331,7 @@ impl Log {
     /// # Errors
     /// [`LogError::Storage`], [`LogError::BadFile`].
     pub fn max_timestamp(&self) -> Result<Option<OffsetAndTimestamp>, LogError> {
-        retry_if_deleted(|| self.find_max_timestamp())
+        self.checked_read(|| self.find_max_timestamp())
     }
 
     fn find_max_timestamp(&self) -> Result<Option<OffsetAndTimestamp>, LogError> {

@@ -189,6 +189,14 @@ impl Repair {
     /// [`LogError::Interrupted`], also if records are still needed; [`LogError::Storage`].
     pub fn finish(mut self) -> Result<(), LogError> {
         let log = Arc::clone(&self.log);
+        let file = self.segment.log_file();
+        // After an outage of the disk, the old file may have the only copy.
+        if file.has_recovered() {
+            log.await_check(file);
+            return Err(LogError::Interrupted);
+        }
+        // A bad sector may stay unreadable after a write.
+        let can_overwrite = self.is_damaged && file.unreadable().is_empty();
         let _maintenance = log.maintenance.lock();
         log.writer.lock().check_running()?;
         let is_current = {
@@ -218,7 +226,7 @@ impl Repair {
             // The other replica is compacted more or less than this one.
             log.mark_outdated(log.end_offset());
         }
-        if self.is_damaged && is_same_size {
+        if can_overwrite && is_same_size {
             self.overwrite()?;
         } else {
             if log.lower_first_dirty_offset(self.offsets.start) {

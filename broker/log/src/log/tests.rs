@@ -11,4 +11,5 @@ mod maintenance;
 mod padding;
 mod timestamps;
 mod transactions;
+mod unreadable;
 mod verification;

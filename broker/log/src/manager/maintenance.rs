@@ -62,17 +62,24 @@ impl LogManager {
     /// Does the work that is due. Call it about once a second. Blocks on the disk. Errors are logged, and the next call
     /// tries again.
     pub fn maintenance(&self, now_ms: i64) {
+        self.maintenance_with_expiry(now_ms, Some(now_ms));
+    }
+
+    /// As [`LogManager::maintenance`], with another clock for retention and the expiration of producers. Both wait while
+    /// `expiry_ms` is `None`.
+    pub fn maintenance_with_expiry(&self, now_ms: i64, expiry_ms: Option<i64>) {
         // If the last call is still running, this one does nothing.
         let Some(mut state) = self.maintenance.try_lock() else { return };
-        let retention = state.retention.is_due(now_ms);
-        let producer_expiry = state.producer_expiry.is_due(now_ms);
+        let retention = expiry_ms.is_some() && state.retention.is_due(now_ms);
+        let producer_expiry = expiry_ms.is_some() && state.producer_expiry.is_due(now_ms);
+        let expiry_ms = expiry_ms.unwrap_or(now_ms);
         let release_memory = state.release_memory.is_due(now_ms);
         let mut failed = Vec::new();
         for log in self.logs() {
             if producer_expiry {
-                log.expire_producers(now_ms);
+                log.expire_producers(expiry_ms);
             }
-            match maintain(&log, now_ms, retention, release_memory) {
+            match maintain(&log, now_ms, expiry_ms, retention, release_memory) {
                 // The log was deleted.
                 Err(LogError::Closed) => {}
                 Err(error) => {
@@ -98,19 +105,26 @@ impl LogManager {
     }
 }
 
-fn maintain(log: &Log, now_ms: i64, retention: bool, release_memory: bool) -> Result<(), LogError> {
+fn maintain(
+    log: &Log,
+    now_ms: i64,
+    expiry_ms: i64,
+    retention: bool,
+    release_memory: bool,
+) -> Result<(), LogError> {
+    log.check_syncs()?;
     if !log.flush_if_due(now_ms)? {
         log.flush_inactive_segments()?;
     }
     log.check_growth()?;
     log.update_segment_list()?;
     if retention {
-        log.apply_retention(now_ms)?;
+        log.apply_retention(expiry_ms)?;
     }
     if release_memory {
         log.release_idle_memory()?;
     }
-    log.remove_deleted_files(now_ms).map(drop)
+    log.remove_deleted_files(expiry_ms).map(drop)
 }
 
 /// The state of [`LogManager::compact_dirtiest_log`].

@@ -14,6 +14,7 @@ use super::directory::Directory;
 use super::moves::{RenamedDir, Target};
 use super::{LogDir, LogManager, LogSpec};
 use crate::files::remove_if_exists;
+use crate::files::replace_unreadable;
 use crate::identity::random_id;
 use crate::names::{DELETE_DIR_SUFFIX, STRAY_DIR_SUFFIX};
 use crate::{Log, LogError, OpenLog, TopicPartition};
@@ -287,7 +288,7 @@ impl LogManager {
             now_ms,
         };
         drop(checkpoints);
-        let log = Log::open_replica(&self.pool, params, leader_epoch)?;
+        let log = self.open_despite_bad_sectors(&params, leader_epoch)?;
         if let Some(expected) = log.lost_end()
             && log.topic_id().is_none_or(|id| id == spec.topic_id)
         {
@@ -295,6 +296,31 @@ impl LogManager {
             self.states.lock().shortened.insert(partition.clone());
         }
         Ok(log)
+    }
+
+    /// Turns unreadable sectors that prevent a replica from being opened into ordinary damage, which other replicas repair.
+    fn open_despite_bad_sectors(&self, params: &OpenLog, leader_epoch: Option<i32>) -> Result<Log, LogError> {
+        let mut failed: Vec<LogError> = Vec::new();
+        loop {
+            let error = match Log::open_replica(&self.pool, params.clone(), leader_epoch) {
+                Ok(log) => {
+                    failed.iter().for_each(|error| _ = log.note_failed_read(error));
+                    return Ok(log);
+                }
+                Err(error) => error,
+            };
+            let path = error.failed_read().filter(|path| {
+                leader_epoch.is_some()
+                    && path.extension().is_some_and(|it| it == "log")
+                    && failed.iter().all(|earlier| earlier.failed_read() != Some(*path))
+            });
+            let Some(path) = path else { return Err(error) };
+            if !replace_unreadable(self.pool.disk(), path).map_err(LogError::storage("copy", path))? {
+                return Err(error);
+            }
+            tracing::error!(%error, "replaced a segment with a copy of its readable sectors");
+            failed.push(error);
+        }
     }
 
     /// Renames logs that were not opened to `-stray`: their partitions are not in the cluster metadata (KAFKA-16234).

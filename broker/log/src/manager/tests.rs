@@ -1,5 +1,6 @@
 //! Tests of whole data directories on a simulated disk.
 
+mod disks;
 mod moves;
 mod stops;
 

@@ -68,6 +68,13 @@ impl Partition {
         }
     }
 
+    /// Turns the unreadable sectors that reads have met into damage, or reports a failed disk. Blocks on the disk.
+    pub fn check_failed_reads(&self) {
+        if let Err(error) = self.log.check_failed_reads() {
+            self.log_failure(error);
+        }
+    }
+
     /// Notes if the batch at `offset` has the `epoch` that a reader expects, but the checkpoint has another. No checksum covers
     /// either, so the response still follows the checkpoint.
     pub(super) fn check_epoch_at(&self, offset: i64, epoch: i32) {

@@ -112,6 +112,10 @@ pub(super) async fn run(replication: Arc<Replication>) {
             in_progress.insert(key(&partition));
             let replication = Arc::clone(&replication);
             repairs.spawn(async move {
+                if partition.log().has_failed_read() {
+                    let shared = Arc::clone(&partition);
+                    blocking::run(move || shared.check_failed_reads()).await;
+                }
                 if let Err(error) = Repairer::describe(&replication, &partition).await.repair().await
                     && let Some(suppressed) = NOT_REPAIRED.admit()
                 {

@@ -7,6 +7,7 @@
 //! MILLRACE_SIMULATION_SEEDS=100 MILLRACE_SIMULATION_FAULTS=kill,flip cargo test -p millrace --lib acknowledged_records
 //! ```
 
+mod bad_sectors;
 mod checks;
 mod cluster;
 mod faults;
