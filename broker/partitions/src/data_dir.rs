@@ -175,6 +175,11 @@ impl DataDir {
         self.hung_error().or_else(|| self.state.lock().error(&self.path))
     }
 
+    /// Whether a lack of space is the reason why clients cannot write here.
+    pub fn is_full(&self) -> bool {
+        matches!(self.error(), Some(DiskError::Full { .. }))
+    }
+
     pub fn is_hung(&self) -> bool {
         self.is_hung.load(Ordering::Acquire)
     }

@@ -2,6 +2,7 @@
 //! arrives through [`Partitions::apply`], and proposed changes of in-sync replicas leave as [`IsrProposals`].
 
 mod changed_partitions;
+mod clock;
 mod config;
 mod data_dir;
 mod failure;
@@ -17,6 +18,7 @@ mod table;
 mod waiters;
 
 pub(crate) use changed_partitions::ChangedPartitions;
+pub use clock::ClusterClock;
 pub use config::ReplicationConfig;
 pub use data_dir::{DiskError, Space};
 pub use failure::Failure;

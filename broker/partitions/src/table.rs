@@ -16,6 +16,7 @@ use millrace_runtime::rate_limit::ByteRate;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::clock::ClusterClock;
 use super::data_dir::{DataDir, DiskError};
 use super::flushes::FlushSchedule;
 use super::isr::{IsrManager, Racks};
@@ -163,6 +164,7 @@ pub struct Partitions {
     has_disk_failures: AtomicBool,
     /// The ids of the data directories that have failed or are full.
     offline_dirs: watch::Sender<Vec<Uuid>>,
+    clock: ClusterClock,
 }
 
 impl Partitions {
@@ -194,6 +196,7 @@ impl Partitions {
             leaderships: watch::Sender::default(),
             has_disk_failures: AtomicBool::new(false),
             offline_dirs: watch::Sender::default(),
+            clock: ClusterClock::default(),
         })
     }
 
@@ -268,6 +271,11 @@ impl Partitions {
     /// The logs of all partitions.
     pub fn logs(&self) -> &Arc<LogManager> {
         &self.logs
+    }
+
+    /// The time by which data expires.
+    pub fn clock(&self) -> &ClusterClock {
+        &self.clock
     }
 
     /// The logs that wait for a flush.
@@ -354,11 +362,12 @@ impl Partitions {
     }
 
     fn apply_retention_on_full_disks(&self) {
-        for partition in self.all().iter().filter(|it| it.log().is_replicated()) {
-            if matches!(partition.data_dir().error(), Some(DiskError::Full { .. })) {
-                // The regular retention logs errors.
-                let _ = partition.log().apply_retention_on_full_disk(now_ms());
-            }
+        let Some(expiry_ms) = self.clock.confirmed_ms() else { return };
+        for partition in self.matching(|it| it.log().is_replicated() && it.data_dir().is_full()) {
+            // The regular retention logs errors.
+            let _ = partition.log().apply_retention_on_full_disk(expiry_ms);
+            // DeleteRecords waits for the followers, which fetch only when they have space.
+            let _ = partition.log().remove_deleted_files(i64::MAX);
         }
     }
 

@@ -43,3 +43,4 @@ mod transactional_writes;
 mod transactions;
 mod variables;
 mod voters;
+mod wrong_clock;

@@ -22,6 +22,9 @@ pub struct DescribeReplicasResponse {
     pub broker_epoch: i64,
     /// In the order of the request.
     pub replicas: Vec<DescribeReplicasResponseReplica>,
+    /// The time on the broker's own clock, in milliseconds since 1970. Earlier versions do not send it.
+    #[field(versions = "0+", tag = 0, default = -1, ignorable)]
+    pub now_ms: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]

@@ -1,11 +1,14 @@
 //! The tasks that keep replicas alike: they report changes of in-sync replicas to the controller, notice that this broker is cut
-//! off, and find and repair damage. A broker without other brokers starts none of them.
+//! off, find and repair damage, and free full disks. A broker without other brokers starts none of them, and compares no clocks.
 
+mod clocks;
 mod isolation;
 mod isr;
 mod repair;
 mod scan;
 mod tombstones;
+
+pub(crate) use clocks::compare_clocks;
 
 use std::sync::Arc;
 

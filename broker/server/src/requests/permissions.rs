@@ -270,6 +270,7 @@ impl Refusable for m::describe_replicas::DescribeReplicasRequest {
         m::describe_replicas::DescribeReplicasResponse {
             broker_epoch: -1,
             replicas: vec![replica; self.replicas.len()],
+            now_ms: -1,
         }
     }
 }

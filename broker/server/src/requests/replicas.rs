@@ -11,6 +11,7 @@ use millrace_protocol::messages::describe_replicas::{
     DescribeReplicasResponseReplica, OffsetRange,
 };
 use millrace_runtime::blocking;
+use millrace_runtime::clock::now_ms;
 
 use super::context::RequestContext;
 use super::services::Services;
@@ -35,7 +36,7 @@ pub(super) async fn describe_replicas(
         });
         replicas.collect()
     });
-    DescribeReplicasResponse { broker_epoch, replicas: replicas.await }
+    DescribeReplicasResponse { broker_epoch, replicas: replicas.await, now_ms: now_ms() }
 }
 
 /// A replica without a log, because its data directory was replaced.

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tracing::warn;
 
 use crate::controller::run_elections;
-use crate::replication::Replication;
+use crate::replication::{Replication, compare_clocks};
 use crate::requests::Services;
 use crate::{coordinators, watchdog};
 
@@ -21,6 +21,8 @@ pub(crate) const METADATA_INTERVAL: Duration = Duration::from_secs(30);
 const FLUSHERS_MAX: usize = 8;
 
 pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
+    // Before any task that deletes data.
+    services.partitions.clock().await_others();
     tasks.spawn(maintain_logs(Arc::clone(services)));
     tasks.spawn(maintain_metadata(Arc::clone(services)));
     tasks.spawn(flush_logs(Arc::clone(services)));
@@ -31,6 +33,8 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     if !services.config.load().cluster.is_broker {
         return tasks.spawn(run_elections(Arc::clone(&services.controller.local)));
     }
+    let (peers, partitions) = (Arc::clone(&services.peers), Arc::clone(&services.partitions));
+    tasks.spawn(compare_clocks(services.config.load().node_id, services.metadata.clone(), peers, partitions));
     tasks.spawn(follow_other_brokers(Arc::clone(services), tasks.clone()));
     tasks.spawn(Arc::clone(&services.lifecycle).send_heartbeats());
     tasks.spawn(coordinators::run_timers(Arc::clone(&services.groups)));
@@ -107,7 +111,7 @@ async fn maintain_logs(services: Arc<Services>) {
         tokio::time::sleep(LOG_INTERVAL).await;
         let partitions = Arc::clone(&services.partitions);
         let can_reopen_partitions = blocking::run(move || {
-            partitions.logs().maintenance(now_ms());
+            partitions.logs().maintenance_with_expiry(now_ms(), partitions.clock().confirmed_ms());
             partitions.check_disks()
         });
         if can_reopen_partitions.await {
@@ -141,7 +145,11 @@ async fn compact_logs(services: Arc<Services>) {
     loop {
         let back_off = services.config.load().log.cleaner.back_off;
         let logs = Arc::clone(services.partitions.logs());
-        if !blocking::run(move || logs.compact_dirtiest_log(now_ms())).await {
+        let Some(expiry_ms) = services.partitions.clock().confirmed_ms() else {
+            tokio::time::sleep(LOG_INTERVAL).await;
+            continue;
+        };
+        if !blocking::run(move || logs.compact_dirtiest_log(expiry_ms)).await {
             tokio::time::sleep(back_off).await;
         }
     }

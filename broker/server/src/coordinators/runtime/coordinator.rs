@@ -10,7 +10,7 @@ use millrace_log::EndTransaction;
 use millrace_partitions::{OffsetAndEpoch, Partition};
 use millrace_protocol::ErrorCode;
 use millrace_runtime::blocking;
-use millrace_runtime::clock::{now_ms, steady_ms};
+use millrace_runtime::clock::steady_ms;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -161,7 +161,7 @@ impl<S: CoordinatorShard> Coordinator<S> {
             commands: None,
         }));
         self.write(state, |active, replies| {
-            let result = active.shard.on_loaded(records, now());
+            let result = active.shard.on_loaded(records, self.now());
             self.apply(active, result, replies)
         });
     }
@@ -187,7 +187,7 @@ impl<S: CoordinatorShard> Coordinator<S> {
             let token = Token(active.next_token);
             active.next_token += 1;
             active.pending.insert(token, sender);
-            let result = handle(&mut active.shard, token, now());
+            let result = handle(&mut active.shard, token, self.now());
             self.apply_in(transaction, active, result, replies)?;
             // The request may have set a timer that is due at once.
             self.run_timers(active, replies)
@@ -256,6 +256,10 @@ impl<S: CoordinatorShard> Coordinator<S> {
         Ok(result)
     }
 
+    fn now(&self) -> Now {
+        Now { wall_ms: self.shared.partitions.clock().now_ms(), steady_ms: steady_ms() }
+    }
+
     fn commit_deadline(&self) -> Instant {
         Instant::now() + S::settings(self.context()).commit_timeout
     }
@@ -322,7 +326,7 @@ impl<S: CoordinatorShard> Coordinator<S> {
         replies: &mut Replies<S::Reply>,
     ) -> Result<(), MustReload> {
         for _ in 0..TIMERS_MAX {
-            let now = now();
+            let now = self.now();
             if active.shard.next_deadline_ms().is_none_or(|deadline_ms| deadline_ms > now.steady_ms) {
                 break;
             }
@@ -447,10 +451,6 @@ impl<S: CoordinatorShard> Coordinator<S> {
             _ => send(replies),
         }
     }
-}
-
-fn now() -> Now {
-    Now { wall_ms: now_ms(), steady_ms: steady_ms() }
 }
 
 impl<S: CoordinatorShard> ActiveShard<S> {
