@@ -116,7 +116,8 @@ impl Log {
     }
 
     /// As [`Log::apply_retention`], and also deletes expired records above the high watermark. If the disks of all replicas are
-    /// full, they cannot be committed, and would keep their whole segment.
+    /// full, they cannot be committed, and would keep their whole segment. The active segment is deleted too if all its
+    /// records are before the start of the log.
     ///
     /// # Errors
     /// [`LogError::Storage`].
@@ -180,7 +181,7 @@ impl Log {
             if !(is_committed || is_disk_full) || (is_active && size == 0) {
                 return Ok(at);
             }
-            let is_below_start = !is_active && next_base <= start_offset;
+            let is_below_start = (!is_active || is_disk_full) && next_base <= start_offset;
             let exceeds_size = is_committed && excess >= size && excess > 0;
             let is_old = || segment.retention_time_ms().map(|ms| now_ms.saturating_sub(ms) > retention.ms);
             let is_expired = retention.policy.delete

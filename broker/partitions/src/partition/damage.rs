@@ -1,5 +1,6 @@
 //! What a partition does about damaged records: it verifies what other brokers copy, and stays out of the ISR during a repair.
 
+use millrace_protocol::messages::fetch::PartitionData;
 use millrace_replication::follower::FetchPosition;
 
 use super::*;
@@ -98,6 +99,19 @@ impl Partition {
             self.truncate(offset)?;
         }
         Ok(!leadership.is_leader)
+    }
+
+    /// Where this follower would fetch, if its log ends with records that its leader may not have.
+    pub fn uncommitted_position(&self) -> Option<FetchPosition> {
+        self.fetch_position().filter(|it| it.fetch_offset > self.high_watermark() && !self.is_held())
+    }
+
+    /// Truncates the log if the leader's response to a Fetch at `sent` says so, and appends nothing. Blocks on the disk.
+    pub fn truncate_if_diverged(&self, sent: &FetchPosition, data: &PartitionData) -> Result<(), Failure> {
+        if data.error_code.is_ok() && data.diverging_epoch.epoch >= 0 {
+            self.handle_fetched(sent, data, bytes::Bytes::new())?;
+        }
+        Ok(())
     }
 
     /// Truncates the log of a follower. Returns the number of removed records that were committed: after an unclean election,

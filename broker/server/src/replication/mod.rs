@@ -2,6 +2,7 @@
 //! off, find and repair damage, and free full disks. A broker without other brokers starts none of them, and compares no clocks.
 
 mod clocks;
+mod full_disks;
 mod isolation;
 mod isr;
 mod repair;
@@ -38,6 +39,7 @@ impl Replication {
         let replication = Arc::new(self);
         tasks.spawn(isr::run(Arc::clone(&replication)));
         tasks.spawn(isolation::run(Arc::clone(&replication)));
+        tasks.spawn(full_disks::run(Arc::clone(&replication)));
         tasks.spawn(repair::run(Arc::clone(&replication)));
         tasks.spawn(scan::run(Arc::clone(&replication)));
         tasks.spawn(tombstones::run(replication));
