@@ -60,7 +60,7 @@ async fn commit_known<F: Future<Output = Result<Reply, ErrorCode>>>(
     let image = metadata.load();
     let (mut known, mut topics) = (Vec::new(), Vec::new());
     for OffsetCommitRequestTopic { mut name, mut topic_id, partitions } in request.topics {
-        let allowed = resolve(&image, has_ids, &mut name, &mut topic_id)
+        let allowed = resolve(&image, &context.access, has_ids, &mut name, &mut topic_id)
             .and_then(|()| context.access.check_topic(Operation::READ, &name));
         let (partitions, unknown): (Vec<_>, Vec<_>) = partitions.into_iter().partition(|partition| {
             allowed.is_ok() && partition_exists(&image, &name, partition.partition_index)
@@ -107,9 +107,15 @@ async fn commit_known<F: Future<Output = Result<Reply, ErrorCode>>>(
 }
 
 /// Sets the name of a topic that a request names by id, or the reverse. An unknown name keeps the zero id.
-fn resolve(image: &ClusterImage, has_ids: bool, name: &mut String, id: &mut Uuid) -> Result<(), ErrorCode> {
+fn resolve(
+    image: &ClusterImage,
+    access: &Access,
+    has_ids: bool,
+    name: &mut String,
+    id: &mut Uuid,
+) -> Result<(), ErrorCode> {
     if has_ids {
-        *name = image.topics.by_id(*id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name.to_string();
+        *name = image.topics.by_id(*id).ok_or_else(|| access.unknown_topic_id())?.name.to_string();
     } else {
         *id = topic_id(image, name);
     }
@@ -265,7 +271,7 @@ async fn fetch_group(
     let (mut allowed, mut failed) = (Vec::new(), Vec::new());
     for topic in group.topics.iter().flatten() {
         let (mut name, mut id) = (topic.name.clone(), topic.topic_id);
-        let checked = resolve(&image, has_ids, &mut name, &mut id);
+        let checked = resolve(&image, access, has_ids, &mut name, &mut id);
         match checked.and_then(|()| access.check_topic(Operation::DESCRIBE, &name)) {
             Ok(()) => {
                 let partition_indexes = topic.partition_indexes.clone();
