@@ -231,6 +231,9 @@ impl ClientError {
             Self::NoOffset { .. } | Self::OffsetOutOfRange { .. } => {
                 "set auto.offset.reset to earliest or latest, or commit an offset first"
             }
+            Self::Unsupported { api: ApiKey::Metadata, broker_versions: None, .. } => {
+                "this port is a listener for controllers; connect to a listener for clients"
+            }
             Self::Unsupported { .. } => "the broker is older or newer than this client",
             Self::Api { code, .. } => hint_for_code(*code)?,
             _ => return None,

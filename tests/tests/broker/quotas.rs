@@ -257,6 +257,33 @@ fn consumers_requests_and_connections_are_limited() {
 }
 
 #[test]
+fn the_debt_of_many_connections_does_not_end_a_session() {
+    use millrace_protocol::messages as m;
+    let broker = Millrace::start(&[]);
+    let address = broker.address;
+    set(&[address], "client-id=busy", REQUEST, Some(0.000_001));
+    // Each request adds a second to the debt. Heartbeats do not wait for it.
+    let connections = || (0..200).map(|_| App::new(address, "busy"));
+    let mut first = App::new(address, "busy");
+    first.request(&MetadataRequest::default(), 12);
+    connections().for_each(|mut app| drop(app.request(&m::heartbeat::HeartbeatRequest::default(), 4)));
+    assert!(first.request(&MetadataRequest::default(), 12).throttle_time_ms > 45_000);
+
+    fn is_throttled_briefly<R: Request>(app: &mut App, request: R) {
+        let mut response = app.request(&request, R::API_KEY.versions().last);
+        let throttle_ms = *millrace_protocol::Message::throttle_time_ms(&mut response).unwrap();
+        assert!((1..=1000).contains(&throttle_ms), "{}: {throttle_ms}", R::API_KEY.name());
+    }
+    let app = || App::new(address, "busy");
+    is_throttled_briefly(&mut app(), m::share_group_heartbeat::ShareGroupHeartbeatRequest::default());
+    is_throttled_briefly(&mut app(), m::offset_fetch_v10::OffsetFetchRequest::default());
+    is_throttled_briefly(&mut app(), m::end_txn::EndTxnRequest::default());
+    let mut member = app();
+    is_throttled_briefly(&mut member, m::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest::default());
+    is_throttled_briefly(&mut member, FetchRequest::default());
+}
+
+#[test]
 fn the_controller_limits_changes_of_partitions_through_any_broker() {
     let cluster = Cluster::start(2, &["controller.quota.window.num=1"]);
     let brokers = [2, 1].map(|id| cluster.broker(id).address);

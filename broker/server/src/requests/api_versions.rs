@@ -55,7 +55,7 @@ pub(super) fn api_versions(
         api_keys: ApiKey::ALL
             .iter()
             .copied()
-            .filter(|key| api(*key).is_served(&context.session))
+            .filter(|key| api(*key).is_served(&context.session, context.is_for_broker))
             .map(entry)
             .collect(),
         supported_features: supported.collect(),

@@ -46,7 +46,7 @@ pub(super) fn describe_cluster(
     if context.session.is_for_controller && request.endpoint_type == CONTROLLER_ENDPOINTS {
         // Kafka asks for ALTER. Nodes find their cluster with this request.
         if !context.access.allows(Operation::ALTER, Resource::CLUSTER)
-            && let Err(error_code) = context.access.check(Operation::CLUSTER_ACTION, Resource::CLUSTER)
+            && let Err(error_code) = context.access.check_node(-1)
         {
             let error_message = Some(error_code.message().to_owned());
             return DescribeClusterResponse {

@@ -22,6 +22,8 @@ pub(crate) struct SessionState {
     pub(super) number: ConnectionNumber,
     /// Whether the client has named itself as that of Apache Kafka in ApiVersions.
     pub(super) is_java_client: AtomicBool,
+    /// Whether the client has sent a heartbeat of a group while it had a quota.
+    pub(super) has_heartbeats: AtomicBool,
     is_forwarded: AtomicBool,
 }
 
@@ -51,6 +53,9 @@ impl SessionState {
 #[derive(Debug, Clone)]
 pub(crate) struct RequestContext {
     pub(crate) session: Arc<Session>,
+    /// Whether the listener serves the APIs of a broker. A listener for controllers does so only if it is also
+    /// `inter.broker.listener.name`.
+    pub(crate) is_for_broker: bool,
     pub(crate) api_key: ApiKey,
     /// A version that the broker supports.
     pub(crate) api_version: i16,

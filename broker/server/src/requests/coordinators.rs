@@ -50,7 +50,7 @@ pub(super) async fn find_coordinator(
         GROUP => context.access.check(Operation::DESCRIBE, Resource::group(key)),
         TRANSACTION => context.access.check(Operation::DESCRIBE, Resource::transactional_id(key)),
         SHARE if context.api_version >= FIRST_WITH_SHARE => {
-            context.access.check(Operation::CLUSTER_ACTION, Resource::CLUSTER)?;
+            context.access.check_node(-1)?;
             Key::parse(key).map(drop).ok_or(ErrorCode::INVALID_REQUEST)
         }
         _ => Err(ErrorCode::INVALID_REQUEST),

@@ -22,16 +22,24 @@ pub(super) enum HeaderError {
     Invalid(String),
 }
 
-/// Returns the header and a reader for the body.
-pub(super) fn decode(session: &Arc<Session>, frame: Bytes) -> Result<(RequestContext, Reader), HeaderError> {
+/// Returns the header and a reader for the body. `is_for_broker` is as in [`RequestContext`].
+pub(super) fn decode(
+    session: &Arc<Session>,
+    is_for_broker: bool,
+    frame: Bytes,
+) -> Result<(RequestContext, Reader), HeaderError> {
     let invalid = |reason: String| HeaderError::Invalid(reason);
     let Some(&[k0, k1, v0, v1]) = frame.first_chunk::<KEY_AND_VERSION_BYTES>() else {
         return Err(invalid(format!("a request of {} bytes", frame.len())));
     };
     let (number, api_version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
-    let api_key = ApiKey::from_number(number)
-        .filter(|key| api(*key).is_served(session))
-        .ok_or_else(|| invalid(format!("API {number} is not supported")))?;
+    let api_key =
+        ApiKey::from_number(number).ok_or_else(|| invalid(format!("API {number} is not supported")))?;
+    if !api(api_key).is_served(session, is_for_broker) {
+        let (name, listener) = (api_key.name(), &session.listener);
+        let role = if is_for_broker { "brokers and clients" } else { "controllers" };
+        return Err(invalid(format!("{name} is not served on the listener {listener}, which is for {role}")));
+    }
     let supported = api_key.versions().contains(api_version);
     if !supported && api_key != ApiKey::ApiVersions {
         return Err(invalid(format!("version {api_version} of {} is not supported", api_key.name())));
@@ -43,6 +51,7 @@ pub(super) fn decode(session: &Arc<Session>, frame: Bytes) -> Result<(RequestCon
         .map_err(|error| invalid(format!("invalid header: {error}")))?;
     let context = RequestContext {
         session: Arc::clone(session),
+        is_for_broker,
         api_key,
         api_version,
         correlation_id: header.correlation_id,

@@ -94,7 +94,9 @@ impl Handler for Services {
     }
 
     fn handle(self: &Arc<Self>, session: &Arc<Session>, frame: Bytes) -> Dispatched {
-        match header::decode(session, frame) {
+        let is_for_broker = !session.is_for_controller
+            || *session.listener == *self.config.load().cluster.inter_broker_listener;
+        match header::decode(session, is_for_broker, frame) {
             Ok((context, body)) => start(self, context, body),
             Err(HeaderError::UnsupportedApiVersions(context)) => Dispatched::Done(
                 Encoder::new(self, &context).encode_api_versions_error(api_versions::unsupported_version()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_log::{EpochEnd, OffsetAndTimestamp};
-use millrace_metadata::acls::{Operation, Resource};
+use millrace_metadata::acls::Operation;
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_partitions::fetch::READ_COMMITTED;
 use millrace_partitions::{FetchIsolation, Partition, Partitions};
@@ -173,7 +173,7 @@ pub(super) fn offset_for_leader_epoch(
     access: &Access,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let is_node = access.allows(Operation::CLUSTER_ACTION, Resource::CLUSTER);
+    let is_node = access.is_node();
     let end_offset = |topic: &str, requested: &OffsetForLeaderPartition| {
         let partition = requested.partition;
         let allowed = if is_node { Ok(()) } else { access.check_topic(Operation::DESCRIBE, topic) };

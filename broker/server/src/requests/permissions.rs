@@ -137,7 +137,6 @@ refusable! {
     m::add_raft_voter_v1::AddRaftVoterRequest: error_message,
     m::allocate_producer_ids::AllocateProducerIdsRequest,
     m::alter_partition::AlterPartitionRequest,
-    m::alter_partition_reassignments::AlterPartitionReassignmentsRequest: error_message,
     m::assign_replicas_to_dirs::AssignReplicasToDirsRequest,
     m::begin_quorum_epoch::BeginQuorumEpochRequest,
     m::broker_heartbeat_v2::BrokerHeartbeatRequest,
@@ -190,11 +189,16 @@ of_nodes! {
     m::broker_registration::BrokerRegistrationRequest: |it| [it.broker_id],
     m::controller_registration::ControllerRegistrationRequest: |it| [it.controller_id],
     m::end_quorum_epoch::EndQuorumEpochRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.leader_id),
+    m::delete_share_group_state::DeleteShareGroupStateRequest: |_| [],
     m::envelope::EnvelopeRequest: |_| [],
     m::fetch_snapshot::FetchSnapshotRequest: |it| [it.replica_id],
+    m::initialize_share_group_state::InitializeShareGroupStateRequest: |_| [],
+    m::read_share_group_state::ReadShareGroupStateRequest: |_| [],
+    m::read_share_group_state_summary::ReadShareGroupStateSummaryRequest: |_| [],
     m::resign_replicas::ResignReplicasRequest: |it| [it.broker_id],
     m::update_raft_voter::UpdateRaftVoterRequest: |it| [it.voter_id],
     m::vote::VoteRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.replica_id),
+    m::write_share_group_state::WriteShareGroupStateRequest: |_| [],
 }
 
 macro_rules! of_groups {
@@ -235,6 +239,12 @@ impl Refusable for m::alter_client_quotas::AlterClientQuotasRequest {
                 entity: entry.entity.clone(),
             });
         m::alter_client_quotas::AlterClientQuotasResponse { throttle_time_ms: 0, entries: entries.collect() }
+    }
+}
+
+impl Refusable for m::alter_partition_reassignments::AlterPartitionReassignmentsRequest {
+    fn refuse(&self, error_code: ErrorCode, _: i16) -> Self::Response {
+        super::topics::not_reassigned(self, error_code, error_code.message())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use millrace_metadata::image::QuotaKind;
 use millrace_network::{Dispatched, Mute};
@@ -12,6 +13,7 @@ use millrace_protocol::wire::{Reader, RecordSet};
 use millrace_protocol::{ApiKey, ErrorCode};
 use millrace_runtime::blocking::measure;
 
+use super::apis::{Throttle, api};
 use super::context::RequestContext;
 use super::execute::{Handled, HandlerResult};
 use super::{Services, fetch, run};
@@ -19,15 +21,16 @@ use crate::quotas::{Caller, FirstWait, Meter};
 
 /// The first version of Fetch that returns a batch although it exceeds the limit (KIP-74).
 const FIRST_WITH_SOFT_LIMIT: i16 = 3;
-/// A long throttle time after these requests would let sessions expire.
-const KEEP_MEMBERS_IN_GROUPS: [ApiKey; 5] =
-    [ApiKey::FindCoordinator, ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::Heartbeat, ApiKey::OffsetCommit];
 
 /// Starts a request in a cluster that has quotas.
 pub(super) fn start(services: &Arc<Services>, mut context: RequestContext, body: Reader) -> Dispatched {
     let Some(meter) = meter(services, &context).map(Arc::new) else { return run(services, context, body) };
     context.meter = Some(Arc::clone(&meter));
-    if KEEP_MEMBERS_IN_GROUPS.contains(&context.api_key) {
+    let (throttle, has_heartbeats) = (api(context.api_key).throttle, &context.session.state.has_heartbeats);
+    if throttle == Throttle::Session {
+        has_heartbeats.store(true, Ordering::Relaxed);
+    }
+    if throttle != Throttle::Debt || has_heartbeats.load(Ordering::Relaxed) {
         meter.set_urgent();
         return run_timed(services, context, body, meter);
     }

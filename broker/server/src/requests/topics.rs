@@ -5,7 +5,8 @@ use std::collections::HashSet;
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::messages::alter_partition_reassignments::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartitionResponse,
+    ReassignableTopicResponse,
 };
 use millrace_protocol::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
@@ -248,13 +249,30 @@ pub(super) async fn alter_partition_reassignments(
     context: &RequestContext,
     request: &AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
-    controller.forward(context.origin(), request).await.unwrap_or_else(|error| {
-        AlterPartitionReassignmentsResponse {
-            error_code: error.code(),
-            error_message: Some(error.to_string()),
-            ..AlterPartitionReassignmentsResponse::default()
-        }
-    })
+    let response = controller.forward(context.origin(), request).await;
+    response.unwrap_or_else(|error| not_reassigned(request, error.code(), &error.to_string()))
+}
+
+/// Java's admin client reports an unknown error unless the response lists each partition of the request.
+pub(super) fn not_reassigned(
+    request: &AlterPartitionReassignmentsRequest,
+    error_code: ErrorCode,
+    message: &str,
+) -> AlterPartitionReassignmentsResponse {
+    let responses = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| ReassignablePartitionResponse {
+            partition_index: partition.partition_index,
+            error_code,
+            error_message: None,
+        });
+        ReassignableTopicResponse { name: topic.name.clone(), partitions: partitions.collect() }
+    });
+    AlterPartitionReassignmentsResponse {
+        error_code,
+        error_message: Some(message.to_owned()),
+        responses: responses.collect(),
+        ..AlterPartitionReassignmentsResponse::default()
+    }
 }
 
 pub(super) async fn unregister_broker(

@@ -90,7 +90,7 @@ impl Handler for WithoutCluster {
 /// An error is the reason to close the connection.
 fn answer(node_id: i32, session: &Arc<Session>, frame: Bytes) -> Result<Response, String> {
     let no_cluster = || "this node does not belong to a cluster yet".to_owned();
-    let (context, mut body) = header::decode(session, frame).map_err(|_| no_cluster())?;
+    let (context, mut body) = header::decode(session, false, frame).map_err(|_| no_cluster())?;
     let RequestContext { api_key, api_version, correlation_id, .. } = context;
     let response = match api_key {
         ApiKey::ApiVersions => {

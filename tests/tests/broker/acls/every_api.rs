@@ -23,21 +23,6 @@ const OPEN: &str = "open";
 /// The name of a topic and of a group that exist, and one that does not.
 const SECRET: &str = "secret";
 const ABSENT: &str = "absent";
-const CONTROLLER_APIS: [ApiKey; 13] = [
-    ApiKey::AllocateProducerIds,
-    ApiKey::AlterPartition,
-    ApiKey::AssignReplicasToDirs,
-    ApiKey::BeginQuorumEpoch,
-    ApiKey::BrokerHeartbeat,
-    ApiKey::BrokerRegistration,
-    ApiKey::ControllerRegistration,
-    ApiKey::EndQuorumEpoch,
-    ApiKey::Envelope,
-    ApiKey::FetchSnapshot,
-    ApiKey::ResignReplicas,
-    ApiKey::UpdateRaftVoter,
-    ApiKey::Vote,
-];
 
 /// A message with default values in all other fields.
 macro_rules! new {
@@ -65,6 +50,11 @@ fn envelope<R: Request>(request: &R, version: i16) -> m::envelope::EnvelopeReque
     }
 }
 
+fn served(connection: &mut Connection) -> Vec<ApiKey> {
+    let listed = connection.request(&m::api_versions::ApiVersionsRequest::default(), 0).api_keys;
+    listed.iter().filter_map(|api| ApiKey::from_number(api.api_key)).collect()
+}
+
 /// Sends requests, and collects each response as text, with the error that a client without permissions must get.
 struct Caller {
     connection: Connection,
@@ -83,6 +73,11 @@ impl Caller {
             version: 0,
             responses: Vec::new(),
         }
+    }
+
+    /// The APIs that the listener serves. An Envelope can contain any.
+    fn apis(&mut self) -> Vec<ApiKey> {
+        if self.uses_envelopes { ApiKey::ALL.to_vec() } else { served(&mut self.connection) }
     }
 
     fn send<R: Request<Response: std::fmt::Debug>>(&mut self, error: &'static str, request: R) {
@@ -124,7 +119,15 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::Fetch => {
             let mut request = records::fetch_request(name, 0, 1 << 20);
             request.topics[0].topic_id = id;
-            c.send(TOPIC, request.clone());
+            // Versions before 7 have no error code for the whole response.
+            let error = if !c.is_controller {
+                TOPIC
+            } else if version < 7 {
+                OMITS
+            } else {
+                CLUSTER
+            };
+            c.send(error, request.clone());
             // A follower, and a broker that repairs its replica.
             for replica_id in [2, -2] {
                 let mut request = request.clone();
@@ -133,7 +136,7 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
                 } else {
                     &mut request.replica_state.replica_id
                 }) = replica_id;
-                c.send(TOPIC, request);
+                c.send(error, request);
             }
             if c.is_controller && version >= 12 {
                 (request.topics[0].topic, request.topics[0].topic_id) =
@@ -510,6 +513,13 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         }
         ApiKey::OffsetFetch => {
             let group = new!(offset_fetch_v10::OffsetFetchRequestGroup { group_id: n(), topics: None });
+            c.send(GROUP, new!(offset_fetch_v10::OffsetFetchRequest { groups: vec![group.clone()] }));
+            let topic = m::offset_fetch_v10::OffsetFetchRequestTopics {
+                name: n(),
+                topic_id: id,
+                partition_indexes: vec![0],
+            };
+            let group = m::offset_fetch_v10::OffsetFetchRequestGroup { topics: Some(vec![topic]), ..group };
             c.send(GROUP, new!(offset_fetch_v10::OffsetFetchRequest { groups: vec![group] }));
         }
         ApiKey::OffsetDelete => {
@@ -568,7 +578,12 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         }
         ApiKey::AlterPartition => c.send(CLUSTER, new!(alter_partition::AlterPartitionRequest {})),
         ApiKey::AlterPartitionReassignments => {
-            c.send(CLUSTER, new!(alter_partition_reassignments::AlterPartitionReassignmentsRequest {}))
+            let partitions = vec![Default::default()];
+            let topics = vec![m::alter_partition_reassignments::ReassignableTopic { name: n(), partitions }];
+            c.send(
+                CLUSTER,
+                new!(alter_partition_reassignments::AlterPartitionReassignmentsRequest { topics: topics }),
+            )
         }
         ApiKey::AssignReplicasToDirs => {
             c.send(CLUSTER, new!(assign_replicas_to_dirs::AssignReplicasToDirsRequest {}))
@@ -820,7 +835,7 @@ fn a_client_without_permissions_changes_nothing_and_learns_nothing() {
         ("envelopes", Caller::new(ADMIN, controller, true, true)),
     ];
     for (path, mut caller) in callers {
-        for &key in ApiKey::ALL.iter().filter(|key| path != "clients" || !CONTROLLER_APIS.contains(key)) {
+        for key in caller.apis() {
             for version in versions(key) {
                 let present = call(&mut caller, key, version, SECRET, id);
                 let absent = call(&mut caller, key, version, ABSENT, absent_id);
@@ -843,14 +858,79 @@ fn a_client_without_permissions_changes_nothing_and_learns_nothing() {
     assert_eq!(state(broker.address, id), before);
 
     // The same requests are not refused with permissions. Some of them would end the broker or the permissions.
-    let admin = &mut Caller::new(ADMIN, controller, true, false);
+    let mut admins =
+        [Caller::new(ADMIN, broker.address, false, false), Caller::new(ADMIN, controller, true, false)];
+    let of_broker = admins[0].apis();
     let skipped = [ApiKey::UnregisterBroker, ApiKey::DeleteAcls, ApiKey::FindCoordinator];
     for &key in ApiKey::ALL.iter().filter(|key| !skipped.contains(key)) {
+        let admin = &mut admins[usize::from(!of_broker.contains(&key))];
         for (_, response) in call(admin, key, key.versions().last, SECRET, id) {
             assert!(!response.contains("AUTHORIZATION_FAILED"), "{response}");
         }
     }
     assert_ne!(state(broker.address, id), before);
+}
+
+#[test]
+fn a_client_that_may_describe_no_topic_cannot_tell_whether_an_id_exists() {
+    let (broker, _) = start();
+    let (id, absent_id) = (prepare(broker.address), Uuid([7; 16]));
+    let acls = [ResourceKind::GROUP, ResourceKind::TRANSACTIONAL_ID]
+        .map(|kind| allow(GUEST, Operation::ALL, kind, "*"));
+    super::create_acls(&mut connect(ADMIN, broker.address), &acls);
+    let guest = &mut Caller::new(GUEST, broker.address, false, false);
+    until("the ACLs apply", || {
+        errors(&call(guest, ApiKey::OffsetFetch, 9, SECRET, id)[0].1).is_empty().then_some(())
+    });
+    use ApiKey::*;
+    for key in
+        [Produce, Fetch, Metadata, DeleteTopics, OffsetCommit, OffsetFetch, TxnOffsetCommit, ShareFetch]
+    {
+        let [present, absent] = [id, absent_id].map(|id| {
+            let responses = call(guest, key, key.versions().last, SECRET, id);
+            format!("{responses:?}").replace(&format!("{id:?}"), "ID")
+        });
+        assert!(errors(&present).contains(&TOPIC), "{present}");
+        assert_eq!(present, absent, "{}", key.name());
+    }
+}
+
+#[test]
+fn a_listener_for_controllers_serves_only_what_kafkas_does() {
+    let (address, controller) = (local_address(), local_address());
+    let listeners = format!("listeners=PLAINTEXT://{address},CONTROLLER://{controller}");
+    let voters = format!("controller.quorum.voters=1@{controller}");
+    let broker = Millrace::start_at(address, &[&listeners, &voters, "controller.listener.names=CONTROLLER"]);
+    broker.create_topic(SECRET, &[]);
+    assert!(records::produce(&mut broker.connect(), SECRET, records::batch(&[b"x"])).error_code.is_ok());
+    let id = metadata(&mut broker.connect(), Some(SECRET)).topics[0].topic_id;
+
+    let caller = &mut Caller::new(ADMIN, controller, true, false);
+    for version in versions(ApiKey::Fetch) {
+        // The fourth request reads the metadata log.
+        for (_, response) in call(caller, ApiKey::Fetch, version, SECRET, id).into_iter().take(3) {
+            assert!(response.contains("responses: []"), "{response}");
+            assert_eq!(errors(&response).concat(), if version < 7 { "" } else { "INVALID_REQUEST" });
+        }
+    }
+    let ours = caller.apis();
+    for key in ApiKey::ALL.iter().filter(|key| !ours.contains(key)) {
+        let mut connection = Connection::open(controller);
+        connection.send_body(key.number(), key.versions().last, 2, &[0; 64]);
+        connection.wait_until_closed();
+    }
+
+    let mut of_kafka = None;
+    let settings = |listener: &str| {
+        of_kafka = listener.trim_start_matches("CONTROLLER://").parse().ok();
+        Vec::new()
+    };
+    let Some(_kafka) = Kafka::start_at(local_address(), settings) else {
+        return paths::report_skipped("acls", "Kafka's jars are not installed");
+    };
+    let theirs = served(&mut Connection::open(of_kafka.unwrap()));
+    let differs = |key: &&ApiKey| key.is_kafkas() && ours.contains(key) != theirs.contains(key);
+    assert_eq!(Vec::from_iter(ApiKey::ALL.iter().filter(differs).map(|key| key.name())), [""; 0]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod commands;
 mod consumer_groups;
 mod decisions;
 mod every_api;
+mod long;
 mod scenarios;
 mod share_groups;
 mod transactions;

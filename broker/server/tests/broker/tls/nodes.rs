@@ -7,6 +7,7 @@ use millrace_protocol::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use millrace_protocol::messages::envelope::EnvelopeRequest;
 use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use millrace_protocol::messages::vote::{VoteRequest, VoteRequestPartition, VoteRequestTopic};
+use millrace_protocol::messages::write_share_group_state::{WriteShareGroupStateRequest, WriteStateData};
 use millrace_protocol::{ErrorCode, Request, decode_from_bytes, encode_to_bytes};
 use millrace_tests::{Connection, Millrace, Pki, local_address, partition, until, wait_for_replicas};
 
@@ -103,6 +104,13 @@ fn running_nodes_change_to_certificates_with_which_each_acts_only_as_itself() {
                 .error_code,
         ];
         assert_eq!(errors.map(|error| error == REFUSED), [is_refused; 3], "{user} as {id}: {errors:?}");
+    }
+    let topics = vec![WriteStateData { partitions: vec![Default::default()], ..Default::default() }];
+    let write = WriteShareGroupStateRequest { group_id: "g".to_owned(), topics };
+    for (user, listener, is_refused) in [(&*node, nodes, false), ("admin", nodes, true), ("admin", tls, true)]
+    {
+        let error = ask(&pki, user, listener, &write, 0).results[0].partitions[0].error_code;
+        assert_eq!(error == REFUSED, is_refused, "{user} writes the state of a share group: {error}");
     }
     assert_eq!(ask(&pki, "admin", controller, &EnvelopeRequest::default(), 0).error_code, REFUSED);
     let log = brokers[leader as usize - 1].process.output();
