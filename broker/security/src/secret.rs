@@ -21,7 +21,9 @@ impl Secret {
     pub fn oddity(&self) -> Option<&'static str> {
         let text = self.expose();
         let is_quoted = |quote| text.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote));
-        if text.contains('\n') {
+        if text.is_empty() {
+            Some("is empty")
+        } else if text.contains('\n') {
             Some("has several lines")
         } else if text.ends_with(char::is_whitespace) {
             Some("ends with white space")

@@ -112,6 +112,9 @@ impl Session {
         if !config.unknown.is_empty() {
             screen.warn(format!("unknown properties have no effect: {}", config.unknown.join(", ")));
         }
+        for warning in config.security.tls.iter().flat_map(|tls| tls.warnings()) {
+            screen.warn(warning.to_string());
+        }
         let client = Client::new(config)?;
         let mut session = Self::new(client.clone(), properties);
         let limit = match retry_limit {

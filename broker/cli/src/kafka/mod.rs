@@ -230,6 +230,9 @@ async fn check_connection(client: &Client, io: &mut Io) -> Result<(), Failure> {
     if !unknown.is_empty() {
         io.error_line(format!("warning: unknown properties have no effect: {unknown}"));
     }
+    for warning in client.config().security.tls.iter().flat_map(|tls| tls.warnings()) {
+        io.error_line(format!("warning: {warning}"));
+    }
     if let Err(error) = client.metadata(TopicScope::None).await
         && error.is_retriable()
     {

@@ -68,7 +68,11 @@ impl IssuerError {
 pub fn check_location(location: &Location) -> Result<(), IssuerError> {
     let checked = match location {
         Location::File(path) => Tls::read_file(path).map(drop).map_err(|error| error.to_string()),
-        Location::Http { tls, .. } => load_tls(tls).map(drop),
+        Location::Http { tls, .. } => load_tls(tls).map(|tls| {
+            for warning in tls.warnings() {
+                tracing::warn!("{location}: {warning}");
+            }
+        }),
     };
     checked.map_err(|reason| IssuerError::new(location, reason))
 }

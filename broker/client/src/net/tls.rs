@@ -25,6 +25,7 @@ pub struct Tls {
     config: Mutex<Arc<rustls::ClientConfig>>,
     /// The name to verify instead of the host of the address.
     host: Option<Arc<str>>,
+    warnings: Vec<TlsError>,
 }
 
 impl std::fmt::Debug for Tls {
@@ -37,7 +38,7 @@ impl Tls {
     /// Uses a configuration of rustls.
     #[must_use]
     pub fn new(config: Arc<rustls::ClientConfig>) -> Self {
-        Self { config: Mutex::new(config), host: None }
+        Self { config: Mutex::new(config), host: None, warnings: Vec::new() }
     }
 
     /// Reads the files of `settings`. Blocks on the disk.
@@ -45,12 +46,15 @@ impl Tls {
     /// # Errors
     /// A file cannot be read or used.
     pub fn load(settings: &TlsSettings) -> Result<Self, TlsError> {
-        for warning in settings.warnings() {
-            tracing::warn!("{warning}");
-        }
         let contents = settings.read(Self::read_file)?;
         let credentials = Credentials::new(settings, &contents, Self::system_certificates, UnixTime::now())?;
-        Ok(Self::new(Arc::new(credentials.client()?)))
+        Ok(Self { warnings: settings.warnings().to_vec(), ..Self::new(Arc::new(credentials.client()?)) })
+    }
+
+    /// The parts of its settings that are ignored.
+    #[must_use]
+    pub fn warnings(&self) -> &[TlsError] {
+        &self.warnings
     }
 
     /// Changes the configuration for new connections.

@@ -268,6 +268,7 @@ fn a_wrong_password_in_a_file_names_what_is_odd_about_it() {
     };
     open("\n store-secret \r\n\r\n").unwrap();
     for (password, oddity) in [
+        ("\n", "is empty"),
         ("# comment\nstore-secret", "has several lines"),
         ("store-secret\u{200b}", "contains an invisible character"),
         ("\"store-secret\"\n", "is in quotes"),

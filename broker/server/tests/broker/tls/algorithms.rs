@@ -156,6 +156,12 @@ fn the_start_and_the_log_name_what_cannot_be_verified() {
         "does not accept our certificate",
     );
     secured.wait_for_line("its certificate is signed with ECDSA with SHA-512");
+    let suites = ["ssl.cipher.suites=TLS_AES_128_GCM_SHA256,OLDER".to_owned()];
+    let without_certificate = [&properties(pki, None)[..], &suites].concat();
+    assert_fails(
+        millrace("topics list", secured.tls, &without_certificate),
+        "warning: ssl.cipher.suites: ignoring OLDER",
+    );
 
     create_ca(pki, "p521", P521);
     create_ca(pki, "sha512", &format!("{P256} -sha512"));

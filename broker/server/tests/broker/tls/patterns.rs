@@ -65,7 +65,10 @@ fn patterns_mean_what_they_mean_in_java() {
     for rule in rules {
         let mapper = PrincipalMapper::parse(&rule).unwrap();
         for subject in SUBJECTS {
-            assert_eq!(mapper.name(subject).unwrap(), names.next().unwrap(), "{rule} for {subject}");
+            // Anchors at line breaks have no translation, so these clients are refused.
+            let is_refused = rule.contains("(?m)") && (subject.is_empty() || subject.contains('\u{85}'));
+            let expected = Some(names.next().unwrap()).filter(|_| !is_refused);
+            assert_eq!(mapper.name(subject).as_deref(), expected, "{rule} for {subject}");
         }
     }
 }
