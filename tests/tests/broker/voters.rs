@@ -114,6 +114,32 @@ fn controllers_are_added_replaced_and_removed_under_load() {
 }
 
 #[test]
+fn tools_work_at_a_listener_for_controllers() {
+    let (directory, controller) = (tempfile::tempdir().unwrap(), local_address());
+    let mut cluster = Cluster { brokers: vec![spawn(1, &[controller], directory.path())] };
+    cluster.broker_mut(1).wait_ready();
+    let at_broker = run(&cluster, "kafka-cluster cluster-id --bootstrap-server {brokers}");
+    let id = at_broker.trim_start_matches("Cluster ID: ").trim();
+    for (tool, arguments, expected) in [
+        ("kafka-cluster cluster-id", "", id),
+        ("kafka-cluster list-endpoints", "", "controller"),
+        ("kafka-metadata-quorum", " describe --status", id),
+        ("kafka-features", " describe", "metadata.version"),
+        (
+            "kafka-configs",
+            " --alter --entity-type brokers --entity-default --add-config log.retention.ms=7",
+            "",
+        ),
+        ("kafka-configs", " --describe --entity-type brokers --entity-default", "log.retention.ms=7"),
+    ] {
+        until(tool, || {
+            let output = run(&cluster, &format!("{tool} --bootstrap-controller {controller}{arguments}"));
+            output.contains(expected).then_some(())
+        });
+    }
+}
+
+#[test]
 fn a_quorum_continues_from_one_node_after_the_others_were_lost() {
     let directories = [1, 2, 3].map(|_| tempfile::tempdir().unwrap());
     let controllers = [local_address(), local_address(), local_address()];

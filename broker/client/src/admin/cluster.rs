@@ -32,19 +32,41 @@ use crate::topic_partition::by_partition;
 
 /// The metadata topic.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
+/// The endpoint type of DescribeCluster that controllers answer (KIP-919).
+const CONTROLLER_ENDPOINTS: i8 = 2;
 
 impl Admin {
-    /// Cluster id, controller and brokers.
+    /// Cluster id, controller and brokers. A listener for controllers names no brokers.
     ///
     /// # Errors
     /// If no broker is reachable.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, ClientError> {
-        let view = self.metadata(TopicScope::None).await?;
+        let view = match self.metadata(TopicScope::None).await {
+            Err(ClientError::Unsupported { broker_versions: None, .. }) => {
+                return self.describe_cluster_at_controller().await;
+            }
+            view => view?,
+        };
         Ok(ClusterDescription {
             cluster_id: view.cluster_id.clone().unwrap_or_default(),
             controller: view.controller,
             brokers: view.brokers.values().cloned().collect(),
         })
+    }
+
+    /// A listener for controllers does not serve Metadata.
+    async fn describe_cluster_at_controller(&self) -> Result<ClusterDescription, ClientError> {
+        let request = |_: i16| DescribeClusterRequest {
+            endpoint_type: CONTROLLER_ENDPOINTS,
+            ..DescribeClusterRequest::default()
+        };
+        self.send(Target::Any, request, |response| {
+            let (api, message) = (ApiKey::DescribeCluster, response.error_message);
+            ClientError::check_with(api, response.error_code, message, "controllers")?;
+            let controller = Some(response.controller_id).filter(|id| *id >= 0);
+            Ok(ClusterDescription { cluster_id: response.cluster_id, controller, brokers: Vec::new() })
+        })
+        .await
     }
 
     /// All registered brokers, also those that are down. Before Kafka 4.0, brokers return only those that are running
