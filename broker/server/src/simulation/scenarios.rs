@@ -45,6 +45,16 @@ async fn partitions(admin: &Admin, topic: &str) -> Option<Vec<PartitionView>> {
     Some(described.ok()?.partitions)
 }
 
+/// Waits until all three controllers are voters, so that two can elect another one. Returns the active one.
+async fn active_controller(admin: &Admin) -> i32 {
+    until(async || {
+        let quorum = admin.describe_quorum().await.ok()?;
+        let end_offsets: Vec<_> = quorum.voters.iter().map(|voter| voter.log_end_offset).collect();
+        quorum.leader.filter(|_| end_offsets == [quorum.high_watermark; 3])
+    })
+    .await
+}
+
 /// Waits until all replicas of a topic are in sync.
 async fn in_sync(admin: &Admin, topic: &str) {
     until(async || {
@@ -215,7 +225,7 @@ async fn silent_controller(mut cluster: Cluster) {
     create_topic(cluster.client(), "t", 6).await;
     in_sync(&admin, "t").await;
     let before = partitions(&admin, "t").await.unwrap();
-    let controller = until(async || admin.describe_quorum().await.ok()?.leader).await;
+    let controller = active_controller(&admin).await;
     let silent = HostId::try_from(controller).unwrap();
     for other in cluster.brokers().into_iter().filter(|id| *id != silent) {
         cluster.network.cut(silent, other);
@@ -454,8 +464,7 @@ fn a_controller_that_cannot_read_its_log_is_replaced() {
 async fn unreadable_log(mut cluster: Cluster) {
     let admin = admin(&mut cluster);
     create_topic(cluster.client(), "before", 1).await;
-    let active = until(async || admin.describe_quorum().await.ok()?.leader).await;
-    let active = HostId::try_from(active).unwrap();
+    let active = HostId::try_from(active_controller(&admin).await).unwrap();
     let disk = cluster.disk(active).clone();
     disk.fail(Call::Read, "__cluster_metadata-0/00000000000000000000.log", EIO, 0, usize::MAX);
     create_topic(cluster.client(), "after", 1).await;

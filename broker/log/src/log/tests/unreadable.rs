@@ -3,10 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustix::io::Errno;
-
 use super::damage::{contents, repair, scan};
-use crate::disk::sim::Call;
 use crate::disk::{Disk, read_file};
 use crate::tests::*;
 use crate::{Log, LogError, ReadRequest};
@@ -87,7 +84,7 @@ fn several_unreadable_sectors_of_a_segment_are_repaired() {
 fn records_that_can_be_read_again_are_not_given_up() {
     let (fixture, log) = replica();
     let before = contents(&fixture);
-    fixture.disk.fail(Call::Read, "0.log", Errno::IO.raw_os_error(), 0, usize::MAX);
+    fixture.disk.make_unreadable(&segment(&log, 0), 0..u64::MAX).unwrap();
     scan(&log);
     log.check_failed_reads().unwrap();
     let mut repair = log.repair_damage(0, NOW_MS).unwrap();
