@@ -7,13 +7,13 @@ mod handover;
 mod marker_channel;
 mod shard;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use millrace_coordinator::transactions::{
-    Command, EPOCH_BUMP_VERSION, Operation, Refusal, Reply, Request, Shard,
+    Command, EPOCH_BUMP_VERSION, Operation, Producer, Refusal, Reply, Request, Shard,
 };
 use millrace_metadata::image::ClusterImage;
 use millrace_network::Peers;
@@ -47,6 +47,8 @@ pub(crate) struct Transactions {
     counts: Arc<Counts>,
     /// For each partition, the leader epoch in which [`Transactions::wait_for_kafka`] has ended.
     handed_over: Mutex<BTreeMap<i32, i32>>,
+    /// The last commits for which [`Transactions::is_being_replaced`] has waited, newest first, and since when.
+    refused_commits: Mutex<VecDeque<(Producer, Instant)>>,
 }
 
 /// The transactions that this broker has decided since its start.
@@ -89,6 +91,7 @@ impl Transactions {
                 config,
                 counts,
                 handed_over: Mutex::default(),
+                refused_commits: Mutex::default(),
             }
         })
     }
@@ -145,12 +148,10 @@ impl Transactions {
                     tokio::time::sleep(LOAD_CHECK).await
                 }
                 Ok(Err(Refusal::Error(code @ ErrorCode::INVALID_TXN_STATE)))
-                    if matches!(
-                        request.operation,
-                        Operation::End { is_commit: true, version: EPOCH_BUMP_VERSION.., .. }
-                    ) =>
+                    if let Operation::End { producer, is_commit: true, version: EPOCH_BUMP_VERSION.. } =
+                        request.operation =>
                 {
-                    let is_replaced = self.is_being_replaced(&request.transactional_id).await;
+                    let is_replaced = self.is_being_replaced(&request.transactional_id, producer).await;
                     return Err(if is_replaced { ErrorCode::NOT_COORDINATOR } else { code }.into());
                 }
                 reply => return reply?,

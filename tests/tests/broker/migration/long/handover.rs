@@ -8,6 +8,7 @@ use millrace_protocol::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use millrace_protocol::messages::end_txn::EndTxnRequest;
+use millrace_protocol::records::ProducerState;
 use millrace_tests::{MixedCluster, RawProducer, local_address, paths, wait_for_replicas};
 use rustix::process::Signal;
 
@@ -24,7 +25,7 @@ fn a_commit_at_the_former_coordinator_is_not_fatal() {
         return paths::report_skipped("mixed", "Kafka's jars are not installed");
     };
     let kafka = cluster.start_kafka(kafka_id);
-    let [first, second] = ["first", "second"].map(|id| RawProducer::init(&[kafka.address], id, "t").state);
+    let [first, second, third] = ["first", "second", "third"].map(|id| RawProducer::init(&[kafka.address], id, "t").state);
     let millrace = cluster.start_millrace(millrace_id);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let reassign = |brokers: &[i32]| {
@@ -54,14 +55,18 @@ fn a_commit_at_the_former_coordinator_is_not_fatal() {
     assert_eq!(added.topic_results[0].results_by_partition[0].partition_error_code, ErrorCode::NONE);
 
     reassign(&[millrace_id, kafka_id]);
-    let commit = EndTxnRequest {
-        transactional_id: "second".to_owned(),
-        producer_id: second.id,
-        producer_epoch: second.epoch,
+    let commit = |id: &str, producer: ProducerState| EndTxnRequest {
+        transactional_id: id.to_owned(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
         committed: true,
     };
-    assert_eq!(connection.request(&commit, 5).error_code, ErrorCode::INVALID_TXN_STATE, "nothing moves");
-    connection.send(&commit, 5);
+    let refused = commit("second", second);
+    assert_eq!(connection.request(&refused, 5).error_code, ErrorCode::INVALID_TXN_STATE, "nothing moves");
+    connection.send(&refused, 5);
+    assert!(!connection.is_idle_for(Duration::from_secs(4)), "a producer that has timed out waits again");
+    assert_eq!(connection.receive::<EndTxnRequest>(5).error_code, ErrorCode::INVALID_TXN_STATE);
+    connection.send(&commit("third", third), 5);
     assert!(connection.is_idle_for(MOMENT), "the transaction may have begun at a new coordinator");
     reassign(&[kafka_id]);
     assert_eq!(connection.receive::<EndTxnRequest>(5).error_code, ErrorCode::NOT_COORDINATOR);
