@@ -38,6 +38,7 @@ fn malformed_secrets_are_not_printed() {
         ("serve|--override|ssl.key.password:hunter2=", "", "ignoring ssl.key.password..."),
         ("serve|--override|ssl.key.password|hunter2", "", "ssl.key.password: expected KEY=VALUE"),
         ("serve|--override|num.partitions=1 ssl.keystore.password=hunter2", "", swallowed),
+        ("serve|--override|num.partitions=1 KAFKA_CLIENT_PASSWORDS=hunter2", "", "setting client.passwords"),
         ("serve|--add-scram|SCRAM-SHA-512=[name=a,|password=hunter2]", "", "put it in quotes"),
         ("serve|f|--add-scram|SCRAM-SHA-512=[name=a,password=a|hunter2]", "", "unexpected argument"),
         ("serve|--add-scram|SCRAM-SHA-512=[name=a,hunter2]", "", "expected SCRAM-SHA-256="),

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 /// The ends of the keys of brokers and clients whose values are secret.
-const KEYS: [&str; 13] = [
+const KEYS: [&str; 17] = [
     "ssl.keystore.password",
     "ssl.truststore.password",
     "ssl.key.password",
@@ -18,6 +18,11 @@ const KEYS: [&str; 13] = [
     "private.key.passphrase",
     "token.secret.key",
     "basic.auth.user.info",
+    // The variables of Bitnami's image.
+    "client.passwords",
+    "inter.broker.password",
+    "controller.password",
+    "certificate.password",
 ];
 
 /// Other text after which a secret may follow.
