@@ -118,6 +118,7 @@ fn tools_work_at_a_listener_for_controllers() {
     let (directory, controller) = (tempfile::tempdir().unwrap(), local_address());
     let mut cluster = Cluster { brokers: vec![spawn(1, &[controller], directory.path())] };
     cluster.broker_mut(1).wait_ready();
+    cluster.create_topic(1, "t", 1, 1);
     let at_broker = run(&cluster, "kafka-cluster cluster-id --bootstrap-server {brokers}");
     let id = at_broker.trim_start_matches("Cluster ID: ").trim();
     for (tool, arguments, expected) in [
@@ -128,9 +129,10 @@ fn tools_work_at_a_listener_for_controllers() {
         (
             "kafka-configs",
             " --alter --entity-type brokers --entity-default --add-config log.retention.ms=7",
-            "",
+            "Completed",
         ),
         ("kafka-configs", " --describe --entity-type brokers --entity-default", "log.retention.ms=7"),
+        ("kafka-configs", " --describe --topic t", "configs for topic t"),
     ] {
         until(tool, || {
             let output = run(&cluster, &format!("{tool} --bootstrap-controller {controller}{arguments}"));

@@ -446,7 +446,11 @@ async fn groups_with_settings(session: &Session) -> Result<Vec<String>, Failure>
 async fn exists(session: &Session, kind: EntityType, name: &str) -> Result<bool, Failure> {
     if kind == EntityType::Topics {
         // The broker rejects invalid names.
-        let topics = session.admin().describe_topics(vec![name.to_owned()]).await?;
+        let topics = match session.admin().describe_topics(vec![name.to_owned()]).await {
+            // A listener for controllers does not serve Metadata. DescribeConfigs then reports an unknown topic.
+            Err(ClientError::Unsupported { .. }) => return Ok(true),
+            topics => topics?,
+        };
         let error = topics.into_iter().find_map(|(_, topic)| topic.err());
         return match error {
             None => Ok(true),
