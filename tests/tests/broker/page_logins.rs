@@ -96,7 +96,7 @@ fn a_user_sees_only_what_it_may_describe_or_read() {
         assert_eq!(by("ghost", route).0, 401, "{route}");
         // DNS rebinding, or a proxy that has received the password from the network.
         assert_eq!(
-            request(http, route, &login("admin", "admin-pw").replace("localhost", "broker.test")).0,
+            request(http, route, &login("admin", "admin-pw").replace("localhost", "broker.internal")).0,
             403
         );
         for user in ["nobody", "shop"] {
@@ -184,7 +184,7 @@ fn without_acls_the_page_needs_a_login_if_all_clients_do_and_limits_failures() {
     assert_eq!(ROUTES.map(|route| request(http, route, "host: localhost\r\n").0), [403; 5]);
     let status = |headers: &str| request(http, "GET /api/status", headers);
     assert!(status("host: localhost\r\n").1.contains(r#""can_log_in":true"#));
-    assert!(status("host: broker.test\r\n").1.contains(r#""can_log_in":false"#));
+    assert!(status("host: broker.internal\r\n").1.contains(r#""can_log_in":false"#));
     assert!(status(&login("nobody", "nobody-pw")).1.contains("\"process\""));
     assert_eq!(status(&login("nobody", "other-pw")).0, 200, "the password for each listener is valid");
 
