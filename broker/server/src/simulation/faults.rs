@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use bytes::Bytes;
 use millrace_log::disk::sim::Backup;
 use millrace_quorum::voters_in;
 use parking_lot::Mutex;
@@ -12,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::PARTITIONS;
 use super::checks::{METADATA, compare_partitions, end_offset, valid_batches};
 use super::cluster::{CLIENT_PORT, CONTROLLER_PORT, Cluster, Crash, DATA_DIRS};
-use super::files::Field;
+use super::files::{Attack, BANK_PARTITIONS, Field};
 use super::network::{HostId, Ports};
 use super::workload::{Consumed, Leaders};
 
@@ -41,7 +42,7 @@ pub(super) enum Kind {
     Shorten,
     /// A segment or the directory of a partition is removed.
     Remove,
-    /// An index, checkpoint or other small file is damaged, shortened or removed.
+    /// An index, checkpoint or other small file is damaged, shortened, outdated or removed, or all of one type are.
     SmallFile,
     /// The directory of a partition, or the whole disk, is replaced with an earlier copy.
     Restore,
@@ -99,6 +100,8 @@ pub(super) struct Injector<'a> {
     /// The only voter whose metadata log may be damaged or outdated, because a majority must keep theirs.
     damaged_voter: Option<HostId>,
     backups: BTreeMap<HostId, Vec<(PathBuf, Backup)>>,
+    /// The small files of each broker when it was last attacked.
+    earlier_files: BTreeMap<(HostId, PathBuf), Bytes>,
     /// When stopped brokers start, and when the faults of disks and the network end.
     restarts: BTreeMap<HostId, Instant>,
     disk_repairs: BTreeMap<HostId, (Instant, Kind)>,
@@ -121,6 +124,7 @@ impl<'a> Injector<'a> {
             damaged: BTreeSet::new(),
             damaged_voter: None,
             backups: BTreeMap::new(),
+            earlier_files: BTreeMap::new(),
             restarts: BTreeMap::new(),
             disk_repairs: BTreeMap::new(),
             network_repair: None,
@@ -359,22 +363,47 @@ impl<'a> Injector<'a> {
 
     fn damage_small_file(&mut self, id: HostId) {
         let root = Path::new(DATA_DIRS[0]);
-        let dir = if self.random.bool() { root.to_owned() } else { root.join(self.partition()) };
-        let mut files = self.cluster.files(id, &dir, "");
-        // A broker refuses to start in a directory whose identity it does not know.
-        files.retain(|file| {
-            file.extension().is_none_or(|kind| kind != "log") && !file.ends_with("meta.properties")
-        });
+        let dir = match self.random.u32(..6) {
+            0 | 1 => root.to_owned(),
+            2 => root.join(self.partition()),
+            3 => root.join(METADATA),
+            _ => root.join(self.random.choice(BANK_PARTITIONS).unwrap()),
+        };
         // Each type of file is equally likely, although there are many indexes.
-        self.random.shuffle(&mut files);
-        let by_type: BTreeMap<_, _> =
-            files.iter().map(|file| (file.extension().or(file.file_name()), file)).collect();
-        let Some(file) = self.random.choice(by_type.into_values()) else { return };
-        match (self.cluster.read(id, file).len(), self.random.u32(..3)) {
-            (0, _) | (_, 0) => self.cluster.remove(id, file),
-            (length, 1) => self.cluster.shorten(id, file, self.random.usize(..length)),
-            (length, _) => self.cluster.flip_bit(id, file, self.random.usize(..length * 8)),
+        let mut by_type = BTreeMap::<_, Vec<_>>::new();
+        for file in self.small_files(id, &dir) {
+            by_type
+                .entry(file.extension().or(file.file_name()).map(ToOwned::to_owned))
+                .or_default()
+                .push(file);
         }
+        let dirs =
+            PARTITIONS.iter().map(|(name, _)| root.join(name)).chain([root.to_owned(), root.join(METADATA)]);
+        let all = dirs.flat_map(|dir| self.small_files(id, &dir));
+        let now: Vec<_> = all.map(|file| ((id, file.clone()), self.cluster.read(id, &file))).collect();
+        let mut files = self.random.choice(by_type.into_values()).unwrap_or_default();
+        self.random.shuffle(&mut files);
+        if self.random.bool() {
+            files.truncate(1);
+        }
+        let attack = self.random.choice(Attack::ALL).unwrap();
+        for file in files {
+            let earlier = self.earlier_files.get(&(id, file.clone()));
+            self.cluster.attack(id, &file, attack, earlier, &mut self.random);
+        }
+        self.earlier_files.extend(now);
+    }
+
+    /// The files in a directory that are derived from the logs.
+    fn small_files(&self, id: HostId, dir: &Path) -> Vec<PathBuf> {
+        let mut files = self.cluster.files(id, dir, "");
+        // A broker refuses to start in a directory whose identity it does not know. Votes and snapshots of the metadata are originals.
+        files.retain(|file| {
+            file.extension().is_none_or(|kind| kind != "log" && kind != "checkpoint")
+                && !file.ends_with("meta.properties")
+                && !file.ends_with("quorum-state")
+        });
+        files
     }
 
     /// Copies the disk and a partition, while the broker runs or after a clean shutdown.

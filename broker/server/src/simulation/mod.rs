@@ -193,4 +193,5 @@ async fn random_faults(seed: u64) {
     }
     assert!(check_logs(&cluster, &produced, &consumed.lock()) > 0);
     check_table(&cluster, "keys-0", &cluster.brokers(), &table);
+    cluster.check_aborted_transactions();
 }
