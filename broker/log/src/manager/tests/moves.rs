@@ -169,7 +169,8 @@ fn a_crash_at_any_point_loses_no_flushed_record() {
         finish(&logs);
         assert!(log.start_offset() == 2 && log.end_offset() >= flushed, "{what}");
         assert_eq!(places(&fixture), [if had_started { "/b/t-0" } else { "/a/t-0" }], "{what}");
-        let retry = log.append(producer_batch(1, i32::try_from(flushed - 1).unwrap(), &["again"]), &CLIENT);
+        let n = i32::try_from(flushed - 1).unwrap();
+        let retry = log.append(producer_batch(1, n, &[&format!("value {n}")]), &CLIENT);
         assert!(retry.unwrap().duplicate, "{what}");
         assert_complete(&log, &what);
     }
