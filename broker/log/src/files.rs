@@ -219,7 +219,8 @@ impl FileState {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Access {
     Read,
-    SetLen,
+    /// Creates it or changes its size, and writes no page.
+    Resize,
     Write,
 }
 
@@ -269,6 +270,11 @@ impl LogFile {
     /// The file, opened for writing. It is created if it does not exist.
     pub(crate) fn writer(self: &Arc<Self>) -> Result<Arc<dyn DiskFile>, LogError> {
         self.open_to_change(Access::Write)
+    }
+
+    /// Creates the file if it does not exist.
+    pub(crate) fn create(self: &Arc<Self>) -> Result<(), LogError> {
+        self.open_to_change(Access::Resize).map(drop)
     }
 
     fn open_to_change(self: &Arc<Self>, access: Access) -> Result<Arc<dyn DiskFile>, LogError> {
@@ -416,7 +422,7 @@ impl LogFile {
     }
 
     pub(crate) fn set_len(self: &Arc<Self>, len: u64) -> Result<(), LogError> {
-        self.open_to_change(Access::SetLen)?.set_len(len).map_err(self.storage_error("truncate"))?;
+        self.open_to_change(Access::Resize)?.set_len(len).map_err(self.storage_error("truncate"))?;
         let kept = self.unreadable().into_iter().map(|block| block.start..block.end.min(len));
         self.set_unreadable(kept.filter(|block| !block.is_empty()).collect());
         Ok(())

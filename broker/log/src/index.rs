@@ -244,7 +244,7 @@ impl<E: Entry> IndexFile<E> {
         }
         self.write_pending(&mut state)?;
         if self.load(&mut state)? == 0 {
-            self.file.writer()?;
+            self.file.create()?;
         }
         if state.trust == Trust::Rebuilding {
             state.trust = Trust::Verified;
