@@ -57,6 +57,8 @@ impl Loader<'_> {
                 break;
             }
         }
+        // The next start compares the first epoch with the checkpoint of the start offset.
+        self.epochs.truncate_from_start(self.params.log_start_offset.min(self.end_offset));
         self.epochs.save_below(self.pool.disk(), self.dir, self.end_offset)?;
         Ok(restored)
     }

@@ -178,3 +178,20 @@ fn a_repair_corrects_epochs_that_were_rebuilt_without_the_batch() {
         assert_eq!((epochs_of(&log), log.needs_repair()), (EPOCHS.to_vec(), false), "{offset}");
     }
 }
+
+/// Recovery reads the epochs of deleted records too, and the first epoch is evidence of the start offset.
+#[test]
+fn deleted_records_do_not_return_after_two_crashes() {
+    let mut fixture = Fixture::new();
+    let log = fixture.open();
+    for value in ["a", "b", "c"] {
+        log.put(&[value]);
+    }
+    log.advance_high_watermark(i64::MAX);
+    fixture.params.log_start_offset = log.delete_records(2).unwrap();
+    for _ in 0..2 {
+        fixture.disk.kill();
+        fixture.restart();
+        assert_eq!(fixture.open().values(), ["c"]);
+    }
+}
