@@ -1,7 +1,8 @@
 //! `millrace recover-quorum`: continues with the metadata of one node after a majority of the controllers was lost for good.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use clap::Args;
 use jiff::Timestamp;
 use millrace_log::MetaProperties;
 use millrace_log::disk::{Disk, OsDisk};
+use millrace_metadata::image::CLUSTER_METADATA_TOPIC;
 use millrace_quorum::{RecoveryReport, recover_quorum};
 use millrace_replication::raft::ReplicaKey;
 
@@ -67,6 +69,22 @@ impl RecoverQuorum {
     }
 }
 
+/// Gives the files that root has created in `dir` to the owner of `dir`. Otherwise the broker cannot read them after `sudo`.
+fn restore_owner(dir: &Path) -> std::io::Result<()> {
+    let owner = std::fs::metadata(dir)?;
+    if !rustix::process::geteuid().is_root() || owner.uid() == 0 {
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        let file = entry.metadata()?;
+        if file.is_file() && file.uid() == 0 && file.nlink() == 1 {
+            lchown(entry.path(), Some(owner.uid()), Some(owner.gid()))?;
+        }
+    }
+    Ok(())
+}
+
 /// Returns a description of the node's metadata, and of what may be lost.
 fn recover(settings: &ServerConfig, is_confirmed: bool) -> anyhow::Result<String> {
     let disk: Arc<dyn Disk> = Arc::new(OsDisk);
@@ -77,8 +95,14 @@ fn recover(settings: &ServerConfig, is_confirmed: bool) -> anyhow::Result<String
     let properties =
         properties.with_context(|| format!("{}: no meta.properties found; set --data-dir", dir.display()))?;
     let replica = ReplicaKey { id: settings.node_id, directory_id: properties.directory_id };
-    let RecoveryReport { end, written_at_ms, others, only_on_others } =
-        recover_quorum(disk, &settings.cluster.quorum, &settings.log.metadata, replica, is_confirmed)?;
+    let report =
+        recover_quorum(disk, &settings.cluster.quorum, &settings.log.metadata, replica, is_confirmed);
+    let log_dir = dir.join(format!("{CLUSTER_METADATA_TOPIC}-0"));
+    let restored = restore_owner(&log_dir);
+    let RecoveryReport { end, written_at_ms, others, only_on_others } = report?;
+    if let Err(error) = restored {
+        eprintln!("warning: cannot give the files in {} to the broker's user: {error}", log_dir.display());
+    }
     let (id, cluster) = (properties.node_id, properties.cluster_id);
     let written_at = Timestamp::from_millisecond(written_at_ms)?;
     let mut text = format!(

@@ -1,5 +1,6 @@
 //! `millrace recover-quorum` on a controller that has missed changes.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -114,6 +115,26 @@ fn the_only_controller_skips_the_producer_ids_after_its_backup() {
     wait_until_leader(&node, 1);
     write_as_new_producer(&node);
     assert_eq!(read_all(&mut node.connect(), "t").len(), 600);
+}
+
+/// Only root can give files to another user. For other users, the test checks that the owner stays the same.
+#[test]
+fn a_recovery_by_root_leaves_the_files_to_the_brokers_user() {
+    let mut node = Millrace::start(&["node.id=1"]);
+    assert_eq!(node.process.terminate(), Some(0));
+    let log = node.data.join("__cluster_metadata-0");
+    if rustix::process::geteuid().is_root() {
+        assert!(Command::new("chown").args(["-R", "1000:1000"]).arg(&log).status().unwrap().success());
+    }
+    let mut command = Command::new(paths::millrace());
+    command.args(["recover-quorum", "--yes", "--override", "node.id=1", "--data-dir"]);
+    let output = command.arg(&node.data).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    let owner = log.metadata().unwrap().uid();
+    for name in names(&log) {
+        assert_eq!(log.join(&name).metadata().unwrap().uid(), owner, "{name}");
+    }
 }
 
 mod long {
