@@ -200,7 +200,7 @@ fn the_response_contains_the_effective_configs() {
     let result = &decision.reply.topics[0];
     assert_eq!((result.num_partitions, result.replication_factor), (1, 1));
     let configs = result.configs.as_ref().expect("described");
-    assert_eq!(configs.len(), 34);
+    assert_eq!(configs.len(), 37);
     let shown = |name: &str| {
         let found = configs.iter().find(|config| config.name == name).expect(name);
         (found.value.as_deref(), found.config_source)

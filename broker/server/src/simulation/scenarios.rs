@@ -93,7 +93,7 @@ fn only_the_partitions_of_a_failed_disk_move() {
 }
 
 async fn failed_disk(mut cluster: Cluster) {
-    const PARTITIONS: i32 = 12;
+    const PARTITIONS: i32 = 24;
     let admin = admin(&mut cluster);
     create_topic(cluster.client(), "t", PARTITIONS).await;
     in_sync(&admin, "t").await;

@@ -44,7 +44,7 @@ fn limits_are_named() {
         ("/dev/zero".into(), "larger than the limit of 32 MiB"),
         (file("key", "x".repeat(100_000) + "=1"), "longer than the limit of 1024 bytes"),
         (file("lines", "a line of some log\n".repeat(100_000)), "more than the limit of 2000 properties"),
-        (file("escape", "num.partition\x1b=1".to_owned()), "num.partition\\u{1b}: no such key"),
+        (file("escape", "num.partition\x1b=1".to_owned()), "num.partition...: no such key"),
     ];
     for (path, expected) in cases {
         let mut command = Command::new("sh");

@@ -25,7 +25,8 @@ fn a_commit_at_the_former_coordinator_is_not_fatal() {
         return paths::report_skipped("mixed", "Kafka's jars are not installed");
     };
     let kafka = cluster.start_kafka(kafka_id);
-    let [first, second, third] = ["first", "second", "third"].map(|id| RawProducer::init(&[kafka.address], id, "t").state);
+    let [first, second, third] =
+        ["first", "second", "third"].map(|id| RawProducer::init(&[kafka.address], id, "t").state);
     let millrace = cluster.start_millrace(millrace_id);
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let reassign = |brokers: &[i32]| {
