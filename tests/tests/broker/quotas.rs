@@ -263,10 +263,11 @@ fn the_debt_of_many_connections_does_not_end_a_session() {
     let address = broker.address;
     set(&[address], "client-id=busy", REQUEST, Some(0.000_001));
     // Each request adds a second to the debt. Heartbeats do not wait for it.
-    let connections = || (0..200).map(|_| App::new(address, "busy"));
     let mut first = App::new(address, "busy");
     first.request(&MetadataRequest::default(), 12);
-    connections().for_each(|mut app| drop(app.request(&m::heartbeat::HeartbeatRequest::default(), 4)));
+    for _ in 0..200 {
+        App::new(address, "busy").request(&m::heartbeat::HeartbeatRequest::default(), 4);
+    }
     assert!(first.request(&MetadataRequest::default(), 12).throttle_time_ms > 45_000);
 
     fn is_throttled_briefly<R: Request>(app: &mut App, request: R) {
