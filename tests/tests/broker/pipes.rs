@@ -22,6 +22,9 @@ const CONSUMERS: [&str; 4] = [
     "millrace kafka-console-consumer --bootstrap-server $B --topic jobs --group $G",
 ];
 
+/// How many of [`CONSUMERS`] read a queue.
+const OF_QUEUES: usize = 2;
+
 fn shell(broker: &Millrace, group: &str, script: &str) -> Command {
     let mut command = Command::new("bash");
     command.args(["-o", "pipefail", "-c", &script.replace("millrace ", "\"$M\" ")]);
@@ -41,18 +44,19 @@ fn job(number: usize) -> String {
     format!("{number:099}")
 }
 
-/// Calls `test` with each of [`CONSUMERS`] and a group of its own, which starts at the first of [`RECORDS`] jobs.
-fn each_consumer(test: impl Fn(&Millrace, &str, &str) + Sync) {
+/// Calls `test` with each of the first `count` of [`CONSUMERS`] and a group of its own, which starts at the first of [`RECORDS`] jobs.
+fn each_consumer(count: usize, test: impl Fn(&Millrace, &str, &str) + Sync) {
     let broker = Millrace::start(&[]);
     broker.create_topic("jobs", &[]);
     let jobs = Vec::from_iter((0..RECORDS).map(job));
     let records = batch(&Vec::from_iter(jobs.iter().map(String::as_bytes)));
     assert!(produce(&mut broker.connect(), "jobs", records).error_code.is_ok());
     std::thread::scope(|scope| {
-        for (number, consumer) in CONSUMERS.into_iter().enumerate() {
+        for (number, consumer) in CONSUMERS.into_iter().enumerate().take(count) {
             let (broker, test) = (&broker, &test);
             scope.spawn(move || {
-                let (group, queue) = (format!("group-{number}"), if number < 2 { "--queue" } else { "" });
+                let (group, queue) =
+                    (format!("group-{number}"), if number < OF_QUEUES { "--queue" } else { "" });
                 run(
                     broker,
                     &group,
@@ -71,8 +75,8 @@ fn finished(broker: &Millrace, group: &str) -> usize {
 }
 
 #[test]
-fn only_the_records_that_head_prints_are_finished() {
-    each_consumer(|broker, group, consumer| {
+fn only_the_jobs_that_head_prints_are_finished() {
+    each_consumer(OF_QUEUES, |broker, group, consumer| {
         for first in [0, 5] {
             let expected: String = (first..first + 5).map(|number| job(number) + "\n").collect();
             assert_eq!(run(broker, group, &format!("{consumer} | head -n 5")), expected, "{consumer}");
@@ -86,7 +90,7 @@ fn only_the_records_that_head_prints_are_finished() {
 
 #[test]
 fn an_output_that_cannot_be_written_is_an_error_and_finishes_nothing() {
-    each_consumer(|broker, group, consumer| {
+    each_consumer(CONSUMERS.len(), |broker, group, consumer| {
         let (full, read_only) = (File::create("/dev/full").unwrap(), File::open("/dev/null").unwrap());
         for (file, reason) in [(full, "No space left on device"), (read_only, "Bad file descriptor")] {
             let script = format!("{consumer} --max-messages 3");
@@ -99,8 +103,8 @@ fn an_output_that_cannot_be_written_is_an_error_and_finishes_nothing() {
 }
 
 #[test]
-fn a_signal_finishes_only_the_records_that_were_read() {
-    each_consumer(|broker, group, consumer| {
+fn a_signal_finishes_only_the_jobs_that_were_read() {
+    each_consumer(OF_QUEUES, |broker, group, consumer| {
         let mut child =
             shell(broker, group, &format!("exec {consumer}")).stdout(Stdio::piped()).spawn().unwrap();
         // This reader takes nothing from the pipe that it does not need.
@@ -111,6 +115,19 @@ fn a_signal_finishes_only_the_records_that_were_read() {
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(143), "{consumer}");
         assert_eq!(finished(broker, group), 4, "{consumer}");
+    });
+}
+
+#[test]
+fn a_consumer_group_ends_before_its_output_is_read() {
+    each_consumer(CONSUMERS.len(), |broker, group, consumer| {
+        if !CONSUMERS[..OF_QUEUES].contains(&consumer) {
+            let script = format!("exec {consumer} --max-messages 3");
+            let mut child = shell(broker, group, &script).stdout(Stdio::piped()).spawn().unwrap();
+            until("the command ends", || child.try_wait().unwrap());
+            assert!(child.wait().unwrap().success(), "{consumer}");
+            assert_eq!(finished(broker, group), 3, "{consumer}");
+        }
     });
 }
 

@@ -1,7 +1,7 @@
 //! Hands records over to the reader of standard output, for `millrace consume` and Kafka's console consumers. An offset is
-//! committed, and a job is acknowledged, only if the write has succeeded and the reader of a pipe has read the record.
+//! committed only if the write has succeeded, and a job is acknowledged only if the reader of a pipe has also read it.
 //!
-//! A reader such as `head` reads all that is in its pipe, and drops what it does not need. So records enter a pipe one by one.
+//! A reader such as `head` reads all that is in its pipe, and drops what it does not need. So jobs enter a pipe one by one.
 
 use std::time::Duration;
 
@@ -13,61 +13,27 @@ use crate::commands::failure::Failure;
 use crate::commands::units;
 use crate::io::{Io, Signals};
 
-/// After this many records, a fast reader gets whole polls of a consumer group, because single records are much slower.
-const SINGLE_RECORDS: usize = 1000;
-/// A reader that needs longer for the records of one poll is slow. The consumer then commits, or acknowledges and renews.
+/// A reader that needs longer for the jobs of one poll is slow. The consumer then acknowledges and renews.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 
-/// Prints the records of a consumer, and leaves its positions at the first records that were not handed over.
-#[derive(Debug)]
-pub(crate) struct RecordHandover {
-    commits_offsets: bool,
-    single_records_left: usize,
-}
-
-impl RecordHandover {
-    pub(crate) fn new(commits_offsets: bool) -> Self {
-        Self { commits_offsets, single_records_left: SINGLE_RECORDS }
-    }
-
-    /// Returns how many records were handed over; the next poll returns the others again. A failure of `print` ends the
-    /// command after that record, and a signal becomes a silent [`Failure`].
-    pub(crate) async fn print<O: AsMut<Io>>(
-        &mut self,
-        consumer: &mut Consumer,
-        records: &[ConsumerRecord],
-        out: &mut O,
-        signals: &mut Signals,
-        mut print: impl FnMut(&ConsumerRecord, &mut O) -> Result<(), Failure>,
-    ) -> Result<usize, Failure> {
-        let waits = self.commits_offsets && out.as_mut().is_pipe();
-        let (slow_at, mut count, mut result) = (Instant::now() + SLOW_AFTER, 0, Ok(()));
-        for (record, printed) in records.iter().zip(1..) {
-            result = print(record, out);
-            let is_single = waits && self.single_records_left > 0;
-            if !is_single && printed < records.len() && result.is_ok() {
-                continue;
-            }
-            let io = out.as_mut();
-            io.flush();
-            let waited = if waits { wait_until_read(io, signals).await } else { Ok(()) };
-            let is_unread = waited.is_err() && io.has_unread();
-            result = result.and(waited);
-            if io.is_broken() || is_unread {
-                break;
-            }
-            (count, self.single_records_left) = (printed, self.single_records_left.saturating_sub(1));
-            if Instant::now() >= slow_at {
-                self.single_records_left = SINGLE_RECORDS;
-                break;
-            }
-            if result.is_err() {
-                break;
-            }
-        }
-        seek_back(consumer, &records[count..])?;
-        result.map(|()| count)
-    }
+/// Prints the records of a consumer, and returns their number. If the output breaks, the consumer goes back to the first one,
+/// so that none is committed. A failure of `print` ends the command after that record.
+pub(crate) fn write_out<O: AsMut<Io>>(
+    consumer: &mut Consumer,
+    records: &[ConsumerRecord],
+    out: &mut O,
+    mut print: impl FnMut(&ConsumerRecord, &mut O) -> Result<(), Failure>,
+) -> Result<usize, Failure> {
+    let mut count = 0;
+    let result = records.iter().try_for_each(|record| {
+        count += 1;
+        print(record, out)
+    });
+    let io = out.as_mut();
+    io.flush();
+    let count = if io.is_broken() { 0 } else { count };
+    seek_back(consumer, &records[count..])?;
+    result.map(|()| count)
 }
 
 /// Prints and acknowledges the jobs of a share consumer.

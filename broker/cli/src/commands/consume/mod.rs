@@ -18,7 +18,7 @@ use super::session::Session;
 use super::value_name;
 use crate::io::{STOP_TIMEOUT, Signals};
 use format::{Printer, Template};
-use handover::RecordHandover;
+use handover::write_out;
 
 /// Poll timeout: how often the stop condition is checked.
 const POLL_TIMEOUT: Duration = Duration::from_millis(250);
@@ -98,13 +98,12 @@ pub(super) async fn run(
         return Err(Failure::usage("--release and --reject need --queue"));
     }
     let config = ConsumerConfig::from_properties(session.properties(&settings(&args)?))?;
-    let handover = RecordHandover::new(config.offsets.auto_commit);
     let mut consumer = Consumer::new(config).await?;
     set_positions(session, &args, &mut consumer).await?;
     if args.from.is_none() && args.group.is_none() && screen.io().is_interactive {
         screen.note("waiting for new records; use --from-beginning to include existing records");
     }
-    let printed = print_records(&mut consumer, handover, &args, screen).await;
+    let printed = print_records(&mut consumer, &args, screen).await;
     let is_interrupted = printed.as_ref().is_err_and(|failure| failure.message.is_empty());
     let close_timeout = if is_interrupted { STOP_TIMEOUT } else { CLOSE_TIMEOUT };
     let closed = consumer.close(close_timeout).await.map_err(|error| match &args.group {
@@ -162,7 +161,6 @@ async fn set_positions(
 
 async fn print_records(
     consumer: &mut Consumer,
-    mut handover: RecordHandover,
     args: &ConsumeArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
@@ -179,7 +177,7 @@ async fn print_records(
             printer.print(record, None, screen);
             Ok(())
         };
-        remaining -= handover.print(consumer, &records, screen, &mut signals, print).await?;
+        remaining -= write_out(consumer, &records, screen, print)?;
     }
     Ok(())
 }

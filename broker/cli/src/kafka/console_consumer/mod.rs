@@ -15,7 +15,7 @@ use millrace_client::{
 use regex::Regex;
 
 use super::{ClientArgs, check_connection, report, topic_pattern};
-use crate::commands::consume::handover::RecordHandover;
+use crate::commands::consume::handover::write_out;
 use crate::commands::consume::poll;
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
@@ -127,13 +127,12 @@ impl ConsoleConsumerArgs {
 pub(super) async fn run(args: ConsoleConsumerArgs, io: &mut Io) -> Result<(), Failure> {
     let formatter = Formatter::new(&args.formatter, io.is_terminal)?;
     let config = ConsumerConfig::from_properties(args.properties()?)?;
-    let handover = RecordHandover::new(config.offsets.auto_commit);
     let mut consumer = Consumer::new(config).await?;
     subscribe(&mut consumer, &args)?;
     check_connection(consumer.client(), io).await?;
     warn_if_missing(consumer.client(), args.source.topic.as_deref(), io).await;
     let mut count = 0;
-    let result = print_records(&mut consumer, handover, &args, &formatter, &mut count, io).await;
+    let result = print_records(&mut consumer, &args, &formatter, &mut count, io).await;
     // Kafka's tool does not report errors of the last commit either.
     let _closed = consumer.close(CLOSE_TIMEOUT).await;
     io.error_line(format!("Processed a total of {count} messages"));
@@ -176,7 +175,6 @@ fn subscribe(consumer: &mut Consumer, args: &ConsoleConsumerArgs) -> Result<(), 
 /// Prints records until a limit is reached. Like Kafka's tool, this one exits with 0 if the consumer fails.
 async fn print_records(
     consumer: &mut Consumer,
-    mut handover: RecordHandover,
     args: &ConsoleConsumerArgs,
     formatter: &Formatter,
     count: &mut usize,
@@ -210,7 +208,7 @@ async fn print_records(
             }
             Ok(())
         };
-        handover.print(consumer, &records, io, &mut signals, print).await?;
+        write_out(consumer, &records, io, print)?;
     }
     Ok(())
 }
