@@ -366,7 +366,8 @@ fn a_node_without_the_acls_answers_only_super_users() {
          username=\"node\" password=\"secret\" user_node=\"secret\";",
     ]);
     let mut client = until("the node listens", || Connection::try_open(controller));
-    client.send(&new!(metadata::MetadataRequest { topics: None }), 12);
+    let describe = new!(describe_cluster::DescribeClusterRequest {});
+    client.send(&describe, 0);
     client.wait_until_closed();
     until("the reason is logged", || {
         node.process.output().contains("User:ANONYMOUS is not in super.users").then_some(())
@@ -375,5 +376,5 @@ fn a_node_without_the_acls_answers_only_super_users() {
     node.process.kill();
     node.respawn_with(&["super.users=User:ANONYMOUS"]);
     let mut client = until("the node listens", || Connection::try_open(controller));
-    assert_eq!(metadata(&mut client, None).cluster_id.as_deref(), Some("MillraceTestsMixed000w"));
+    assert_eq!(client.request(&describe, 0).cluster_id, "MillraceTestsMixed000w");
 }
