@@ -5,7 +5,7 @@ use millrace_protocol::header::{RequestHeader, request_header_version};
 use millrace_protocol::messages as m;
 use millrace_protocol::messages::fetch::FetchRequest;
 use millrace_protocol::{ApiKey, ErrorCode, encode_to_bytes};
-use millrace_tests::{Cluster, Connection, Millrace, http_get, local_address, metadata, records, until};
+use millrace_tests::{Cluster, Connection, Millrace, http_get, local_address, records, until};
 
 use super::every_api::{commit, new};
 use super::{
