@@ -97,7 +97,7 @@ struct Node {
     can_be_empty: bool,
 }
 
-/// What an escape stands for.
+/// The meaning of an escape.
 enum Item {
     Letter(char),
     /// A class in brackets.
