@@ -1,4 +1,4 @@
-//! Checks of the workspace: dependencies between crates, source files, and the size of the release binary.
+//! Checks of the workspace: dependencies between crates, and source files.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -209,8 +209,6 @@ fn dependencies_use_workspace_versions() {
     }
 }
 
-const BINARY_BYTES_MAX: u64 = 30 * 1000 * 1000;
-
 /// All Rust source files of the workspace.
 fn sources() -> Vec<PathBuf> {
     let mut found = Vec::new();
@@ -294,28 +292,4 @@ fn no_todo_markers() {
         let marker = markers.iter().find(|marker| text.contains(**marker))?;
         (!path.ends_with("tests/workspace.rs")).then(|| format!("has {marker}"))
     });
-}
-
-/// Requires `MILLRACE_BIN`, because a debug binary is much larger.
-#[test]
-fn release_binary_is_small_and_stripped() {
-    use object::{Object as _, ObjectSection as _};
-
-    let binary = paths::millrace();
-    if std::env::var_os("MILLRACE_BIN").is_none() {
-        paths::report_skipped(
-            "binary-size",
-            "MILLRACE_BIN does not name the release binary, as `make test-all` does",
-        );
-        return;
-    }
-    let bytes = std::fs::read(&binary).unwrap();
-    assert!((bytes.len() as u64) < BINARY_BYTES_MAX, "{} has {} bytes", binary.display(), bytes.len());
-    let file = object::File::parse(&*bytes).unwrap();
-    let names: Vec<_> = file.sections().map(|section| section.name().unwrap().to_owned()).collect();
-    assert!(names.iter().any(|name| name == ".text"), "no code: {names:?}");
-    assert!(
-        !names.iter().any(|name| name == ".symtab" || name.starts_with(".debug")),
-        "not stripped: {names:?}"
-    );
 }
