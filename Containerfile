@@ -9,8 +9,8 @@ RUN cargo build --release --locked --package millrace --package millrace-operato
 
 FROM scratch
 COPY --from=build /root-of-image /
-# Copied files belong to root otherwise.
-COPY --from=build --chown=1000:1000 /root-of-image/var/lib/millrace /var/lib/millrace
+# Copied files can belong to root.
+RUN chown -R 1000:0 /bitnami /etc/confluent/docker /kafka /tmp/kafka-logs /tmp/kraft-combined-logs /var/lib/kafka /var/lib/millrace
 USER 1000:1000
 WORKDIR /var/lib/millrace
 VOLUME /var/lib/millrace
@@ -18,5 +18,9 @@ ENV PATH=/usr/local/bin:/bin \
     MILLRACE_PROPERTIES=/etc/millrace/server.properties \
     KAFKA_ADVERTISED_HOST_NAME=localhost
 EXPOSE 9092 9644 8080
-ENTRYPOINT ["/usr/local/bin/millrace"]
+LABEL org.opencontainers.image.title="millrace" \
+    org.opencontainers.image.description="A message log that speaks the Kafka wire protocol" \
+    org.opencontainers.image.licenses="Apache-2.0"
+HEALTHCHECK --interval=5s --start-period=300s CMD ["/usr/local/libexec/millrace/healthcheck"]
+ENTRYPOINT ["/usr/local/libexec/millrace/entrypoint"]
 CMD ["serve"]

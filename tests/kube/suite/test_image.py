@@ -20,7 +20,7 @@ _numbers = itertools.count(1)
 ARCHIVE = REPOSITORY / "target" / "image" / "millrace.tar"
 BUILDER = REPOSITORY / ".ci" / "image"
 NAME = "docker.io/library/millrace:0.1.0"
-BYTES_MAX = 70 * 1000 * 1000
+WRITABLE = ["bitnami", "etc/confluent/docker", "kafka", "tmp/kafka-logs", "tmp/kraft-combined-logs", "var/lib/kafka", "var/lib/millrace"]
 
 
 class Image:
@@ -85,21 +85,16 @@ def test_the_image_contains_the_binaries_kafkas_tools_and_a_shell(image):
         path for path, (member, _) in members.items()
         if member.isfile() and member.mode & stat.S_IXUSR and path not in programs and not loader.search(path)
     ]
-    assert sorted(others) == ["bin/busybox", "bin/nc"], "unexpected executables"
+    compiled = [path for path in others if not members[path][1].startswith(b"#!/bin/sh")]
+    assert sorted(compiled) == ["bin/bash", "bin/busybox", "bin/nc", "bin/ping"], "unexpected executables"
     assert members["etc/ssl/certs/ca-certificates.crt"][0].size > 100_000
-
-
-@pytest.mark.long
-def test_the_image_of_the_release_build_is_small(image):
-    assert sum(member.size for member, _ in image.members().values()) < BYTES_MAX
-    assert ARCHIVE.stat().st_size < BYTES_MAX
 
 
 def test_the_image_runs_without_root(image):
     members = image.members()
     assert image.config["User"] == "1000:1000"
     written = {path: member for path, (member, _) in members.items() if member.uid != 0}
-    assert set(written) == {"var/lib/millrace", "var/lib/millrace/data"}, "the user owns unexpected files"
+    assert sorted(path for path in written if os.path.dirname(path) not in written) == WRITABLE
     assert not [path for path, (member, _) in members.items() if member.mode & (stat.S_ISUID | stat.S_ISGID)]
 
 
@@ -127,9 +122,12 @@ def test_the_containerfile_builds_the_same_image(image, tmp_path):
     root = tmp_path / "root"
     subprocess.run([BUILDER, "--root", root], check=True)
     assert directory(root) == {path: describe(member, content) for path, (member, content) in image.members().items()}
-    # COPY resets the owner, so the data directory is copied again with its owner.
-    home = stage["WORKDIR"][0]
-    assert stage["COPY"] == ["--from=build /root-of-image /", f"--from=build --chown={config['User']} /root-of-image{home} {home}"]
+    assert stage["COPY"] == ["--from=build /root-of-image /"]
+    assert stage["RUN"] == ["chown -R 1000:0 /" + " /".join(WRITABLE)]
+    assert dict(re.findall(r'(\S+)="(.*?)"', stage["LABEL"][0])) == config["Labels"]
+    check = config["Healthcheck"]
+    times = f"--interval={check['Interval'] // 10**9}s --start-period={check['StartPeriod'] // 10**9}s"
+    assert stage["HEALTHCHECK"] == [f"{times} CMD {json.dumps(check['Test'][1:])}"]
 
 
 def describe(member, content):

@@ -1,12 +1,14 @@
 //! `millrace serve`: runs a broker and handles signals.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use rustix::process::{Signal, getpid, getppid, kill_process};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::process::{Signal, getgid, getpid, getppid, getuid, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -96,6 +98,7 @@ impl Serve {
         if let Some(limit_bytes) = memory_limit_bytes {
             log_budgets(limit_bytes, &config.load());
         }
+        let log_dirs = config.load().log_dirs.clone();
         let result = startup::threads::runtime().build().map_err(anyhow::Error::from).and_then(|runtime| {
             let result = runtime.block_on(serve(Arc::new(config), levels));
             // Does not wait for blocking operations of clients.
@@ -106,9 +109,22 @@ impl Serve {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => {
                 error!("{error:#}");
+                log_dirs.iter().for_each(|dir| explain_permissions(dir));
                 ExitCode::FAILURE
             }
         }
+    }
+}
+
+/// Names the remedy if this user may not write to a data directory, as after Docker has created it for a bind mount.
+fn explain_permissions(dir: &Path) {
+    let Some(existing) = dir.ancestors().find(|it| it.exists()) else { return };
+    if access(existing, Access::WRITE_OK | Access::EXEC_OK) == Err(Errno::ACCESS) {
+        let (user, group, existing) = (getuid().as_raw(), getgid().as_raw(), existing.display());
+        error!(
+            "user {user} may not write to {existing}; give it the data directory with `chown -R {user}:{group} DIRECTORY`. \
+             For a container, that is the mounted directory on the host"
+        );
     }
 }
 

@@ -23,7 +23,7 @@ use super::environment::{self, variable_of};
 use super::escapes::{self, Reading};
 use super::listeners::derive_listeners;
 use super::memory::derive_budgets;
-use super::sasl;
+use super::{sasl, volumes};
 
 /// The sources of settings. They are read at startup and again on SIGHUP.
 #[derive(Debug, Clone, Default)]
@@ -187,6 +187,11 @@ impl Inputs {
         settings.warnings.extend(ignored);
         derive_listeners(&mut settings);
         derive_budgets(&mut settings);
+        if self.file.as_deref() == Some(volumes::IMAGE_PROPERTIES.as_ref())
+            && matches!(settings.sources.get("log.dirs"), Some(Source::File(_)))
+        {
+            volumes::derive_data_dir(&mut settings);
+        }
         if errors.is_empty() { Ok(settings) } else { Err(errors.join("\n")) }
     }
 

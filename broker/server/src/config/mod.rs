@@ -16,6 +16,7 @@ mod sasl;
 mod server;
 mod stored;
 mod tls;
+mod volumes;
 
 pub(crate) use inputs::Inputs;
 pub(crate) use live::LiveConfig;

@@ -1,0 +1,80 @@
+//! In the container image, finds the volume of a Compose file that was written for another Kafka image. Otherwise the records
+//! would be lost with the container.
+
+use std::path::{Path, PathBuf};
+
+use super::inputs::Settings;
+
+/// The properties file of the image, and its `log.dirs`. Both are in `.ci/image`.
+pub(super) const IMAGE_PROPERTIES: &str = "/etc/millrace/server.properties";
+const IMAGE_DATA: &str = "/var/lib/millrace/data";
+/// The data directories of the images of Apache and Confluent, Bitnami, Apache's defaults, and wurstmeister.
+const OF_OTHER_IMAGES: [&str; 5] = [
+    "/var/lib/kafka/data",
+    "/bitnami/kafka/data",
+    "/tmp/kraft-combined-logs",
+    "/tmp/kafka-logs",
+    "/kafka/data",
+];
+
+/// Replaces the image's `log.dirs` with the directory of such a volume, unless it has data already.
+pub(super) fn derive_data_dir(settings: &mut Settings) {
+    if settings.get("log.dirs") != Some(IMAGE_DATA) {
+        return;
+    }
+    let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    // A directory that this user cannot read may have data.
+    let has_data = |dir: &str| Path::new(dir).join("meta.properties").try_exists().unwrap_or(true);
+    let (dir, warnings) = choose(&mounts, has_data);
+    settings.warnings.extend(warnings);
+    if let Some(dir) = dir {
+        settings.derive("log.dirs", dir.to_owned(), "log.dirs");
+    }
+}
+
+/// The directory to use instead of [`IMAGE_DATA`], and a warning for each volume that is not used. `mounts` has the format
+/// of `/proc/self/mounts`.
+fn choose(mounts: &str, has_data: impl Fn(&str) -> bool) -> (Option<&'static str>, Vec<String>) {
+    let volumes = mounts.lines().filter_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
+        [_, path, _, options, ..] if options.starts_with("rw") && !["/", "/tmp"].contains(&path) => {
+            Some(PathBuf::from(path))
+        }
+        _ => None,
+    });
+    let volumes: Vec<_> = volumes.collect();
+    let mut mounted = OF_OTHER_IMAGES.to_vec();
+    mounted.retain(|dir| volumes.iter().any(|volume| Path::new(dir).starts_with(volume)));
+    let with_data = [IMAGE_DATA].iter().chain(&mounted).find(|dir| has_data(dir)).copied();
+    let chosen = with_data.or(mounted.first().copied()).unwrap_or(IMAGE_DATA);
+    let unused = mounted.iter().filter(|dir| **dir != chosen).map(|dir| {
+        format!(
+            "the volume at {dir} is not used, because the data is in {chosen}; check that this is on a volume too, or \
+             set KAFKA_LOG_DIRS"
+        )
+    });
+    (Some(chosen).filter(|dir| *dir != IMAGE_DATA), unused.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn existing_data_wins_over_the_first_volume() {
+        let choice = |volumes: &[&str], with_data: &str| {
+            let mounts = volumes.iter().map(|path| format!("/dev/vda {path} ext4 rw,relatime 0 0\n"));
+            let fixed = "overlay / overlay rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/vda /kafka ext4 ro 0 0\n";
+            let (dir, warnings) = choose(&(mounts.collect::<String>() + fixed), |dir| dir == with_data);
+            (dir, warnings.len())
+        };
+        let (apache, bitnami) = (OF_OTHER_IMAGES[0], OF_OTHER_IMAGES[1]);
+        assert_eq!(
+            choice(&["/var/lib/millrace", "/bitnami/kafka/config", "/var/lib/kafka-ui"], ""),
+            (None, 0)
+        );
+        assert_eq!(choice(&["/var/lib/kafka"], ""), (Some(apache), 0));
+        assert_eq!(choice(&[apache], IMAGE_DATA), (None, 1));
+        assert_eq!(choice(&[apache, "/bitnami"], ""), (Some(apache), 1));
+        assert_eq!(choice(&[apache, "/bitnami"], bitnami), (Some(bitnami), 1));
+    }
+}
