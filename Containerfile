@@ -5,7 +5,10 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --package millrace --package millrace-operator && .ci/image --root /root-of-image
+# `--build-arg PROFILE=quick` builds in half the time, for a first try.
+ARG PROFILE=release
+RUN cargo build --profile "$PROFILE" --locked --package millrace --package millrace-operator \
+    && .ci/image --release "target/$PROFILE" --root /root-of-image
 
 FROM scratch
 COPY --from=build /root-of-image /

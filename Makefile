@@ -1,7 +1,9 @@
 # Users need `make run`, `make demo` and `make test`. The other targets are for development.
 
 CARGO ?= cargo
-BIN := target/release/millrace
+# Cargo.toml describes the profiles: quick, release and dist.
+PROFILE ?= release
+BIN = target/$(PROFILE)/millrace
 PREFIX ?= /usr/local
 INSTALLED = $(DESTDIR)$(PREFIX)
 KAFKA_TOOLS := topics console-producer console-consumer consumer-groups configs get-offsets delete-records \
@@ -11,12 +13,16 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-install simulate soak fuzz verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive wheel test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-run: broker ## build and start a broker on 127.0.0.1:9092, data in ./millrace-data
+run: PROFILE = quick
+run: ## build and start a broker on 127.0.0.1:9092, data in ./millrace-data
+	@test -x $(BIN) || echo "The first build takes about five minutes on two cores."
+	@$(MAKE) --no-print-directory broker PROFILE=$(PROFILE)
+	@echo 'The program is $(CURDIR)/$(BIN). In another terminal: export PATH="$(CURDIR)/target/$(PROFILE):$$PATH"'
 	exec $(BIN) serve
 
 # charts/demo/README.md describes the variables.
@@ -24,19 +30,21 @@ demo-flag = $(if $(DEMO_$(1)),--$(2)='$(DEMO_$(1))')
 DEMO_CLUSTER_FLAGS = $(call demo-flag,CONTEXT,context) $(call demo-flag,STATE,state)
 demo: ## start three brokers with clients, Prometheus and Grafana on a new Kubernetes cluster
 	@charts/demo/demo up $(DEMO_CLUSTER_FLAGS) $(call demo-flag,PORT,port) $(call demo-flag,IMAGE,image) $(call demo-flag,ARCHIVE,archive) \
-		$(call demo-flag,PROMETHEUS_IMAGE,prometheus-image) $(call demo-flag,GRAFANA_IMAGE,grafana-image)
+		$(call demo-flag,PROMETHEUS_IMAGE,prometheus-image) $(call demo-flag,GRAFANA_IMAGE,grafana-image) $(call demo-flag,NODE_IMAGE,node-image)
 
 demo-down: ## remove the demo
 	@charts/demo/demo down $(DEMO_CLUSTER_FLAGS)
 
-broker: ## build target/release/millrace
+# Both targets name both packages, so that the dependencies have the same features and are compiled once.
+CARGO_BUILD = $(CARGO) build --profile $(PROFILE) --locked --package millrace --package millrace-operator
+broker: ## build target/release/millrace (PROFILE=quick builds sooner, PROFILE=dist adds link-time optimisation)
 	@.ci/dependencies restore
-	$(CARGO) build --release --locked --package millrace
+	$(CARGO_BUILD) --bin millrace
 	@.ci/dependencies save
 
 build: ## build target/release/millrace and millrace-operator
 	@.ci/dependencies restore
-	$(CARGO) build --release --locked --package millrace --package millrace-operator
+	$(CARGO_BUILD)
 	@.ci/dependencies save
 
 # It does not build, because root usually has no Rust. `millrace apply` runs millrace-operator.
@@ -61,10 +69,13 @@ archive: ## pack what `make install` installs as a release archive in target/dis
 	cp LICENSE "$(DIST)/millrace"
 	cd "$(DIST)" && tar czf "millrace-$$(uname -s | tr A-Z a-z)-$$(uname -m).tar.gz" millrace && rm -r millrace
 
+wheel: ## build the Python package with the broker and fixtures for pytest in target/wheels
+	.ci/wheel $(PROFILE)
+
 image: ## build the container image target/image/millrace.tar with Debian's tools, without Docker
 	@.ci/image --check
-	@$(MAKE) --no-print-directory build
-	.ci/image
+	@$(MAKE) --no-print-directory build PROFILE=$(PROFILE)
+	.ci/image --release "$${MILLRACE_IMAGE_BINARIES:-target/$(PROFILE)}"
 
 setup: ## install the tools for the tests (Debian packages as root)
 	tests/setup
@@ -101,8 +112,15 @@ test-migration: setup broker ## move clusters of Kafka to Millrace and back whil
 test-kube: setup image ## run the Kubernetes tests (KUBECONFIG, kind or a local node)
 	tests/bin/test-all --only kube
 
+test-container: image ## run the container, Compose and Testcontainers on private engines of Docker and Podman (as root)
+	MILLRACE_BIN=$(CURDIR)/$(BIN) tests/container/run
+
+test-kind: PROFILE = quick
+test-kind: test-container ## also run the Containerfile, the demo and the chart's README on kind (as root)
+	MILLRACE_BIN=$(CURDIR)/$(BIN) tests/kind/run
+
 test-install: setup image ## install with cargo, from the release archive and from the packaged chart, and use each (long; as root)
-	tests/bin/installation make archive cargo chart
+	tests/bin/installation make archive cargo wheel chart
 
 SEEDS ?= 10000
 BROKER_SEEDS ?= $$((($(SEEDS) + 99) / 100))
@@ -134,8 +152,10 @@ fix: ## format the code and apply clippy's suggestions
 	$(CARGO) fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
+bench: PROFILE = dist
 bench: broker ## run the benchmarks, and compare with Apache Kafka and MariaDB
-	tests/bin/bench
+	MILLRACE_BIN=$${MILLRACE_BIN:-$(BIN)} tests/bin/bench
 
+bench-kube: PROFILE = dist
 bench-kube: setup image ## measure three brokers with 10,000 partitions on Kubernetes
-	tests/kube/run --no-setup -- -s bench_scale.py
+	MILLRACE_IMAGE_BINARIES=$(CURDIR)/target/$(PROFILE) tests/kube/run --no-setup -- -s bench_scale.py
