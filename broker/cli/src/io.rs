@@ -9,13 +9,11 @@
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Cursor, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use millrace_client::escape;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -29,12 +27,6 @@ pub(crate) const STOP_TIMEOUT: Duration = Duration::from_millis(700);
 /// How long after a signal the process exits, whatever the command does.
 const EXIT_TIMEOUT: Duration = Duration::from_millis(900);
 
-/// The first and the longest pause between two checks whether a pipe is empty. No event reports that.
-const PIPE_PAUSE_MIN: Duration = Duration::from_micros(20);
-const PIPE_PAUSE_MAX: Duration = Duration::from_millis(10);
-/// The resolution of tokio's timers. Shorter pauses block the thread.
-const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
-
 /// Standard input, output and error.
 pub struct Io {
     out: Box<dyn Write + Send>,
@@ -42,8 +34,6 @@ pub struct Io {
     input: Option<Box<dyn BufRead + Send>>,
     /// The first error of standard output. Nothing is written after it, so the output has no gap.
     error: Option<std::io::Error>,
-    /// Standard output, if it is a pipe.
-    pipe: Option<File>,
     /// Standard output is a terminal: use colors and progress bars.
     pub is_terminal: bool,
     /// Standard input and output are terminals: a prompt is possible.
@@ -65,18 +55,16 @@ impl Io {
     #[must_use]
     pub fn standard() -> Self {
         let is_terminal = std::io::stdout().is_terminal();
-        let file = || std::io::stdout().as_fd().try_clone_to_owned().map(File::from).ok();
         // `Stdout` reports success if the descriptor is not open for writing.
-        let out: Box<dyn Write + Send> = match file() {
-            Some(file) => Box::new(file),
-            None => Box::new(std::io::stdout()),
+        let out: Box<dyn Write + Send> = match std::io::stdout().as_fd().try_clone_to_owned() {
+            Ok(descriptor) => Box::new(File::from(descriptor)),
+            Err(_) => Box::new(std::io::stdout()),
         };
         Self {
             out: Box::new(BufWriter::with_capacity(BUFFER_BYTES, out)),
             err: Box::new(std::io::stderr()),
             input: Some(Box::new(BufReader::with_capacity(BUFFER_BYTES, std::io::stdin()))),
             error: None,
-            pipe: file().filter(|file| file.metadata().is_ok_and(|it| it.file_type().is_fifo())),
             is_terminal,
             is_interactive: is_terminal && std::io::stdin().is_terminal(),
             takes_signals: true,
@@ -93,7 +81,6 @@ impl Io {
             err: Box::new(captured.err.clone()),
             input: Some(Box::new(Cursor::new(input.to_vec()))),
             error: None,
-            pipe: None,
             is_terminal: false,
             is_interactive: false,
             takes_signals: false,
@@ -149,35 +136,6 @@ impl Io {
         }
     }
 
-    /// Whether standard output is a pipe.
-    pub(crate) fn is_pipe(&self) -> bool {
-        self.pipe.is_some()
-    }
-
-    /// Whether standard output is a pipe with bytes that its reader has not read.
-    pub(crate) fn has_unread(&self) -> bool {
-        self.pipe.as_ref().is_some_and(|pipe| rustix::io::ioctl_fionread(pipe).is_ok_and(|bytes| bytes > 0))
-    }
-
-    /// Waits while [`Io::has_unread`] is true. If the reader leaves earlier, the output is broken.
-    pub(crate) async fn wait_until_read(&mut self) {
-        let mut pause = PIPE_PAUSE_MIN;
-        while self.error.is_none() {
-            // In this order, because a reader may read everything and leave.
-            let has_left = self.pipe.as_ref().is_some_and(has_no_reader);
-            if !self.has_unread() {
-                return;
-            } else if has_left {
-                self.error = Some(ErrorKind::BrokenPipe.into());
-            } else if pause < TIMER_RESOLUTION {
-                std::thread::sleep(pause);
-            } else {
-                tokio::time::sleep(pause).await;
-            }
-            pause = PIPE_PAUSE_MAX.min(pause * 2);
-        }
-    }
-
     /// Flushes standard output, and adds its failure to the result of a command.
     pub(crate) fn finish(&mut self, result: Result<(), Failure>) -> Result<(), Failure> {
         self.flush();
@@ -214,12 +172,6 @@ impl AsMut<Self> for Io {
     fn as_mut(&mut self) -> &mut Self {
         self
     }
-}
-
-fn has_no_reader(pipe: &File) -> bool {
-    let mut polled = [PollFd::new(pipe, PollFlags::OUT)];
-    poll(&mut polled, Some(&Timespec::default())).is_ok()
-        && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
 /// The first SIGINT or SIGTERM. A command that receives it finishes its requests and leaves its consumer group.

@@ -1,7 +1,6 @@
 //! The consumers of the command line in pipes and on a full disk: no record is finished before it is written out.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
@@ -75,16 +74,11 @@ fn finished(broker: &Millrace, group: &str) -> usize {
 }
 
 #[test]
-fn only_the_jobs_that_head_prints_are_finished() {
-    each_consumer(OF_QUEUES, |broker, group, consumer| {
-        for first in [0, 5] {
-            let expected: String = (first..first + 5).map(|number| job(number) + "\n").collect();
-            assert_eq!(run(broker, group, &format!("{consumer} | head -n 5")), expected, "{consumer}");
-            assert_eq!(finished(broker, group), first + 5, "{consumer}");
-        }
-        let rest = RECORDS - 10;
-        let lines = run(broker, group, &format!("{consumer} --max-messages {rest} | sort -u | wc -l"));
-        assert_eq!((lines.trim(), finished(broker, group)), (&*rest.to_string(), RECORDS), "{consumer}");
+fn a_pipe_without_a_reader_finishes_nothing() {
+    each_consumer(CONSUMERS.len(), |broker, group, consumer| {
+        let (_, writer) = std::io::pipe().unwrap();
+        let output = shell(broker, group, consumer).stdout(writer).output().unwrap();
+        assert_eq!((output.status.code(), finished(broker, group)), (Some(0), 0), "{consumer}");
     });
 }
 
@@ -103,42 +97,30 @@ fn an_output_that_cannot_be_written_is_an_error_and_finishes_nothing() {
 }
 
 #[test]
-fn a_signal_finishes_only_the_jobs_that_were_read() {
+fn a_signal_finishes_only_the_jobs_that_were_written() {
     each_consumer(OF_QUEUES, |broker, group, consumer| {
         let mut child =
             shell(broker, group, &format!("exec {consumer}")).stdout(Stdio::piped()).spawn().unwrap();
-        // This reader takes nothing from the pipe that it does not need.
-        let mut reader = BufReader::with_capacity(1, child.stdout.take().unwrap());
-        assert_eq!((&mut reader).lines().take(4).count(), 4);
-        let has_more = || rustix::io::ioctl_fionread(reader.get_ref()).unwrap() > 0;
-        until("the next record is in the pipe", || has_more().then_some(()));
+        let pipe = child.stdout.take().unwrap();
+        until("a job is in the pipe", || (rustix::io::ioctl_fionread(&pipe).unwrap() > 0).then_some(()));
         kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         assert_eq!(child.wait().unwrap().code(), Some(143), "{consumer}");
-        assert_eq!(finished(broker, group), 4, "{consumer}");
+        let written = std::io::read_to_string(pipe).unwrap().matches('\n').count();
+        assert!(finished(broker, group) <= written, "{consumer}");
     });
 }
 
 #[test]
-fn a_consumer_group_ends_before_its_output_is_read() {
+fn a_consumer_ends_before_its_output_is_read() {
     each_consumer(CONSUMERS.len(), |broker, group, consumer| {
-        if !CONSUMERS[..OF_QUEUES].contains(&consumer) {
-            let script = format!("exec {consumer} --max-messages 3");
-            let mut child = shell(broker, group, &script).stdout(Stdio::piped()).spawn().unwrap();
-            until("the command ends", || child.try_wait().unwrap());
-            assert!(child.wait().unwrap().success(), "{consumer}");
-            assert_eq!(finished(broker, group), 3, "{consumer}");
-        }
+        let script = format!("exec {consumer} --max-messages 3");
+        let mut child = shell(broker, group, &script).stdout(Stdio::piped()).spawn().unwrap();
+        until("the command ends", || child.try_wait().unwrap());
+        let output = child.wait_with_output().unwrap();
+        let expected: String = (0..3).map(|number| job(number) + "\n").collect();
+        assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{consumer}");
+        assert_eq!((output.status.code(), finished(broker, group)), (Some(0), 3), "{consumer}");
     });
-}
-
-#[test]
-fn a_job_stays_locked_while_it_waits_for_a_slow_reader() {
-    let locks = ["group.share.min.record.lock.duration.ms=3000", "group.share.record.lock.duration.ms=3000"];
-    let broker = Millrace::start(&locks);
-    let script = "millrace topics create jobs >&2 && seq 3 | millrace produce jobs &&
-                  millrace groups reset $G --queue --topic jobs --to earliest --yes >&2 &&
-                  millrace consume jobs --queue $G --until-end | { read -r first; sleep 4; cat; }";
-    assert_eq!(run(&broker, "workers", script), "2\n3\n");
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! `millrace consume --queue`, with functions for `kafka-console-share-consumer`.
+//! `millrace consume --queue`, with functions for `kafka-console-share-consumer`. A record is acknowledged only after
+//! it was written to standard output.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,13 +9,13 @@ use millrace_client::{
 };
 
 use super::format::Printer;
-use super::handover::JobHandover;
 use super::{CLOSE_TIMEOUT, ConsumeArgs, POLL_TIMEOUT};
 use crate::commands::failure::Failure;
 use crate::commands::groups::share::share_offsets;
 use crate::commands::position::selected_partitions;
 use crate::commands::screen::Screen;
 use crate::commands::session::Session;
+use crate::commands::units;
 use crate::io::{STOP_TIMEOUT, Signals};
 use crate::properties::Properties;
 
@@ -64,23 +65,18 @@ async fn print_records(
     let kind = acknowledge_type(args.release, args.reject);
     let mut signals = screen.io().signals();
     let (mut remaining, mut result) = (args.count.unwrap_or(usize::MAX), Ok(()));
-    let mut handover = JobHandover::new(screen.io());
     while remaining > 0 {
-        let jobs = poll(consumer, POLL_TIMEOUT, remaining.min(handover.jobs_max), &mut signals).await?;
-        let print = |job: &ShareRecord, screen: &mut Screen<'_>| {
-            printer.print(&job.record, Some(job.delivery_count), screen);
-            Ok(kind)
-        };
-        let printed = handover.print(consumer, &jobs, screen, &mut signals, print).await;
-        for warning in handover.warnings.drain(..) {
-            screen.warn(warning);
-            result = Err(Failure::new("some records were not acknowledged"));
-        }
-        printed?;
+        let records = poll(consumer, POLL_TIMEOUT, remaining, &mut signals).await?;
+        records.iter().for_each(|it| printer.print(&it.record, Some(it.delivery_count), screen));
+        screen.io().flush();
         if screen.io().is_broken() {
             break;
         }
-        remaining -= jobs.len();
+        remaining -= records.len();
+        if let Err(failure) = acknowledge(consumer, records.iter().map(|it| (it, kind)).collect()).await {
+            screen.warn(failure.message);
+            result = Err(Failure::new("some records were not acknowledged"));
+        }
         if let Some(ends) = &ends
             && has_reached_end(session, group, ends).await?
         {
@@ -132,6 +128,17 @@ pub(crate) async fn poll(
         status = signals.next() => Err(Failure::silent(status)),
         records = consumer.poll_at_most(limit, timeout) => Ok(records?),
     }
+}
+
+/// Fails with the number of records whose acknowledgement is not confirmed.
+pub(crate) async fn acknowledge(
+    consumer: &ShareConsumer,
+    records: Vec<(&ShareRecord, AcknowledgeType)>,
+) -> Result<(), Failure> {
+    let errors: Vec<_> = consumer.acknowledge(records).await.into_iter().filter_map(Result::err).collect();
+    let Some(error) = errors.first() else { return Ok(()) };
+    let count = units::plural(errors.len() as i64, "record");
+    Err(Failure::new(format!("{count} may be delivered again, because the acknowledgement failed: {error}")))
 }
 
 /// Leaves the group after a command has ended with `result`.

@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Parser;
-use millrace_client::{AcknowledgeType, ShareConsumer, ShareRecord};
+use millrace_client::{AcknowledgeType, ShareConsumer};
 
 use super::formatter::{Formatter, FormatterArgs};
 use super::warn_if_missing;
-use crate::commands::consume::handover::JobHandover;
 use crate::commands::consume::queue;
 use crate::commands::failure::Failure;
 use crate::io::Io;
@@ -98,34 +97,42 @@ async fn print_records(
     let limit = usize::try_from(args.max_messages).unwrap_or(usize::MAX);
     let timeout = u64::try_from(args.timeout_ms).map_or(Duration::MAX, Duration::from_millis);
     let kind = queue::acknowledge_type(args.release, args.reject);
-    let (mut signals, mut handover) = (io.signals(), JobHandover::new(io));
-    while *count < limit && !io.is_broken() {
-        let records =
-            match queue::poll(consumer, timeout, handover.jobs_max.min(limit - *count), &mut signals).await {
-                Ok(records) if records.is_empty() => break,
-                Ok(records) => records,
-                Err(signal) if signal.message.is_empty() => return Err(signal),
-                Err(failure) => {
-                    report(&failure, io);
-                    break;
-                }
-            };
-        let print = |it: &ShareRecord, io: &mut Io| {
+    let (mut signals, mut result) = (io.signals(), Ok(()));
+    while *count < limit && result.is_ok() {
+        let records = match queue::poll(consumer, timeout, limit - *count, &mut signals).await {
+            Ok(records) if records.is_empty() => break,
+            Ok(records) => records,
+            Err(signal) if signal.message.is_empty() => return Err(signal),
+            Err(failure) => {
+                report(&failure, io);
+                break;
+            }
+        };
+        let mut printed = Vec::with_capacity(records.len());
+        for it in &records {
             *count += 1;
             let mut line = Vec::new();
             let written = formatter.write(&it.record, Some(it.delivery_count), &mut line);
             io.print(&line);
-            let Err(message) = written else { return Ok(kind) };
+            let Err(message) = written else {
+                printed.push((it, kind));
+                continue;
+            };
             let failure = Failure::new(format!("{}@{}: {message}", it.record.partition, it.record.offset));
             if !args.reject_message_on_error {
-                return Err(failure);
+                result = Err(failure);
+                break;
             }
             report(&failure, io);
-            Ok(AcknowledgeType::Reject)
-        };
-        let printed = handover.print(consumer, &records, io, &mut signals, print).await;
-        handover.warnings.drain(..).for_each(|warning| io.error_line(format!("warning: {warning}")));
-        printed?;
+            printed.push((it, AcknowledgeType::Reject));
+        }
+        io.flush();
+        if io.is_broken() {
+            break;
+        }
+        if let Err(failure) = queue::acknowledge(consumer, printed).await {
+            io.error_line(format!("warning: {}", failure.message));
+        }
     }
-    Ok(())
+    result
 }
