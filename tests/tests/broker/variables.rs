@@ -98,7 +98,8 @@ fn the_variables_decide_about_their_users_at_each_start() {
     assert_eq!(accepted(node.brokers, "broker:2"), "");
 }
 
-/// A controller stores the users of a new cluster without a mark, as earlier versions did.
+/// A controller stores the users of a new cluster without a mark, as earlier versions did. They stored a user of `--add-scram`
+/// exactly like `bob`.
 #[test]
 fn the_first_users_of_a_cluster_follow_the_variables_of_a_broker() {
     let (directories, node) = ([(); 3].map(|()| tempfile::tempdir().unwrap()), Bitnami::new());
@@ -122,10 +123,11 @@ fn the_first_users_of_a_cluster_follow_the_variables_of_a_broker() {
     let _controller = node.start(directories[0].path(), &[&quorum[..], &first].concat());
     let changed =
         ["CFG_PROCESS_ROLES=broker", "INTER_BROKER_PASSWORD=2", "CLIENT_USERS=alice", "CLIENT_PASSWORDS=2"];
-    let _broker = node.start(directories[1].path(), &[&quorum[..], &changed].concat());
+    let broker = node.start(directories[1].path(), &[&quorum[..], &changed].concat());
     let logins = "admin:1 alice:1 alice:2 bob:1 broker:1 broker:2";
-    assert_eq!(accepted(node.clients, logins), "admin:1 alice:2");
-    assert_eq!(accepted(node.brokers, logins), "admin:1 alice:2 broker:2");
+    assert_eq!(accepted(node.clients, logins), "admin:1 alice:2 bob:1");
+    assert_eq!(accepted(node.brokers, logins), "admin:1 alice:2 bob:1 broker:2");
+    assert!(broker.output().contains("keeping bob: "), "{}", broker.output());
 
     let jaas = "CFG_LISTENER_NAME_INTERNAL_PLAIN_SASL_JAAS_CONFIG=\
         org.apache.kafka.common.security.plain.PlainLoginModule required username=broker password=\"2\";";

@@ -2,7 +2,8 @@
 //!
 //! The users are SCRAM credentials in the metadata, so that Apache Kafka and earlier versions know them too. A mark in the salt
 //! tells them from the credentials that an administrator has set, which are never changed. The credentials with which a cluster
-//! is created have no mark yet; their order in its first records identifies them.
+//! is created have no mark yet. Their order in its first records suggests that they are from the variables, but earlier versions
+//! stored users of `--add-scram` in the same order, so only marked credentials are removed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,6 +39,8 @@ enum Action {
     Remove,
     /// The password in the variable is ignored, because an administrator has set another one.
     Keep,
+    /// The credential stays, because it may come from earlier variables or from `--add-scram`.
+    Report,
 }
 
 /// What happens to one credential.
@@ -65,7 +68,13 @@ pub(super) async fn follow_variables(services: &Services) -> anyhow::Result<()> 
              set; to use theirs, run millrace users delete and restart the broker"
         );
     }
-    changes.retain(|(action, ..)| *action != Action::Keep);
+    if let Some(users) = names(&changes, &[Action::Report]) {
+        warn!(
+            "keeping {users}: not in {VARIABLES}, but created with the cluster, by these variables or by --add-scram; \
+             run millrace users delete to remove a user, or millrace users create --replace to end this warning"
+        );
+    }
+    changes.retain(|(action, ..)| ![Action::Keep, Action::Report].contains(action));
     let differing = names(&changes, &[Action::Set, Action::Remove]);
     // Other brokers may have the variables that this one lacks.
     let is_alone = cluster.quorum.is_only_voter() && image.brokers.len() == 1;
@@ -154,7 +163,8 @@ fn plan(sasl: &SaslConfig, image: &ClusterImage, first_records: &[MetadataRecord
         sasl.initial_users.iter().map(|(name, _)| name.as_str()).chain(own_logins).collect();
     for (mechanism, name, credential) in image.users.iter().filter(|(_, name, _)| !needed.contains(name)) {
         let hash = ScramHash::from_id(mechanism).filter(|hash| is_of_variables(*hash, name, credential));
-        changes.extend(hash.map(|hash| (Action::Remove, name.to_owned(), hash)));
+        let action = if credential.is_marked(&mark) { Action::Remove } else { Action::Report };
+        changes.extend(hash.map(|hash| (action, name.to_owned(), hash)));
     }
     changes
 }
