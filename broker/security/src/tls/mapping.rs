@@ -46,13 +46,13 @@ impl PrincipalMapper {
         Ok(Self(rules))
     }
 
-    /// The result of the first rule that matches. `None` also if a line break in the subject could give it another name
-    /// than in Kafka.
+    /// The result of the first rule that matches. `None` also if a line break in the subject or a possessive
+    /// quantifier could give it another name than in Kafka.
     pub fn name(&self, subject: &str) -> Option<String> {
         for rule in &self.0 {
             let Rule::Replace { pattern, replacement, case } = rule else { return Some(subject.to_owned()) };
             if pattern.matches(subject)? {
-                let name = replace_all(&pattern.anywhere, subject, replacement);
+                let name = replace_all(pattern, subject, replacement)?;
                 return Some(match case {
                     Some('L') => name.to_lowercase(),
                     Some(_) => name.to_uppercase(),
@@ -68,11 +68,13 @@ impl Rule {
     fn new(pattern: &str, mut text: &str, case: Option<char>) -> Result<Self, String> {
         let (pattern, mut replacement) = (Pattern::new(pattern)?, Vec::new());
         while !text.is_empty() {
-            if let Some((group, rest)) = reference(&pattern.anywhere, text) {
+            if let Some((group, rest)) = reference(&pattern, text) {
                 if pattern.unreliable_groups.contains(&group) {
-                    return Err(format!("group {group} is in a repetition that can match the empty text"));
+                    return Err(format!(
+                        "group {group} is in a repetition that can match the empty text, or in a possessive one"
+                    ));
                 }
-                replacement.push(Piece::Group(group));
+                replacement.extend(pattern.groups().nth(group).map(|(number, _)| Piece::Group(number)));
                 text = rest;
             } else {
                 let mut letters = text.strip_prefix('\\').unwrap_or(text).chars();
@@ -86,27 +88,31 @@ impl Rule {
 
 /// The group that the start of `text` refers to, and the rest. `$12` is group 12 if that exists, or else group 1 and a
 /// digit. A reference to no group is literal text.
-fn reference<'a>(pattern: &Regex, text: &'a str) -> Option<(usize, &'a str)> {
+fn reference<'a>(pattern: &Pattern, text: &'a str) -> Option<(usize, &'a str)> {
     let text = text.strip_prefix('$')?;
     if let Some(text) = text.strip_prefix('{') {
         let (name, rest) = text.split_once('}')?;
-        return Some((pattern.capture_names().position(|other| other == Some(name))?, rest));
+        return Some((pattern.groups().position(|(_, other)| other == Some(name))?, rest));
     }
     let numbers = text.bytes().take_while(u8::is_ascii_digit).scan(0, |number, digit| {
         *number = *number * 10 + usize::from(digit - b'0');
-        (*number < pattern.captures_len()).then_some(*number)
+        (*number < pattern.groups().count()).then_some(*number)
     });
     let (position, number) = numbers.enumerate().last()?;
     Some((number, &text[position + 1..]))
 }
 
-/// Java's `String.replaceAll`, which also replaces an empty match directly after another match.
-fn replace_all(pattern: &Regex, subject: &str, replacement: &[Piece]) -> String {
+/// Java's `String.replaceAll`, which also replaces an empty match directly after another match. `None` if Java could
+/// find other matches.
+fn replace_all(pattern: &Pattern, subject: &str, replacement: &[Piece]) -> Option<String> {
     let (mut result, mut copied, mut from) = (String::new(), 0, 0);
     while from <= subject.len()
-        && let Some(groups) = pattern.captures_at(subject, from)
+        && let Some(groups) = pattern.anywhere.captures_at(subject, from)
         && let Some(found) = groups.get(0)
     {
+        if !pattern.is_match_in_java(subject, &groups) {
+            return None;
+        }
         result += &subject[copied..found.start()];
         for piece in replacement {
             match piece {
@@ -117,5 +123,5 @@ fn replace_all(pattern: &Regex, subject: &str, replacement: &[Piece]) -> String 
         let next_bytes = subject[found.end()..].chars().next().map_or(1, char::len_utf8);
         (copied, from) = (found.end(), found.end() + if found.is_empty() { next_bytes } else { 0 });
     }
-    result + &subject[copied..]
+    Some(result + &subject[copied..])
 }

@@ -3,7 +3,7 @@
 
 use std::sync::LazyLock;
 
-use regex::Regex;
+use regex::{Captures, Regex};
 
 /// Maximum nesting of groups and classes.
 const DEPTH_MAX: usize = 50;
@@ -14,6 +14,11 @@ const POSIX_CLASSES: [&str; 13] = [
     "ASCII", "Alnum", "Alpha", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct", "Space",
     "Upper", "XDigit",
 ];
+/// Unicode's general categories, except for those with surrogates or unassigned characters.
+const CATEGORIES: &str =
+    "L Lu Ll Lt Lm Lo M Mn Mc Me N Nd Nl No P Pc Pd Ps Pe Pi Pf Po S Sm Sc Sk So Z Zs Zl Zp Cc Cf Co";
+/// The start of the name of the group around a possessive repetition. Java allows no underscore in a name.
+const POSSESSIVE: &str = "_possessive";
 
 /// A compiled expression.
 #[derive(Debug, Clone)]
@@ -23,7 +28,10 @@ pub(super) struct Pattern {
     /// For `Matcher.matches`.
     whole: Regex,
     /// The groups inside a repetition that can match the empty text. Java repeats it once more, and captures other text.
+    /// Also those inside a possessive repetition, where Java keeps the text of attempts that have failed.
     pub(super) unreliable_groups: Vec<usize>,
+    /// Each possessive repetition on its own. The translation has a greedy one in its place.
+    possessive: Vec<Regex>,
     anchors: Anchors,
 }
 
@@ -54,18 +62,38 @@ impl Pattern {
             anywhere: compile(&text)?,
             whole: compile(&format!(r"\A(?:{text})\z"))?,
             unreliable_groups: parser.unreliable_groups,
+            possessive: parser.possessive.iter().map(|text| compile(text)).collect::<Result<_, _>>()?,
             anchors: parser.anchors,
         })
     }
 
-    /// Whether it matches all of `text`. `None` if line breaks in the text could give another result than in Java.
+    /// Whether it matches all of `text`. `None` if line breaks or a possessive repetition could give another result in Java.
     pub(super) fn matches(&self, text: &str) -> Option<bool> {
         let is_certain = match self.anchors {
             Anchors::None => true,
             Anchors::LastLine => !text.ends_with(LINE_ENDS),
             Anchors::EveryLine => !text.contains(LINE_ENDS) && !text.is_empty(),
         };
-        is_certain.then(|| self.whole.is_match(text))
+        match self.whole.captures(text) {
+            Some(groups) => (is_certain && self.is_match_in_java(text, &groups)).then_some(true),
+            None => is_certain.then_some(false),
+        }
+    }
+
+    /// Whether no possessive repetition has given back characters for this match. Java then finds the same one, because it
+    /// tries a subset of the same possibilities in the same order.
+    pub(super) fn is_match_in_java(&self, text: &str, groups: &Captures<'_>) -> bool {
+        self.possessive.iter().enumerate().all(|(number, alone)| {
+            groups.name(&format!("{POSSESSIVE}{number}")).is_none_or(|found| {
+                alone.find_at(text, found.start()).is_some_and(|first| first.range() == found.range())
+            })
+        })
+    }
+
+    /// Java's groups in their order, each with its number in the translation and its name.
+    pub(super) fn groups(&self) -> impl Iterator<Item = (usize, Option<&str>)> {
+        let all = self.anywhere.capture_names().enumerate();
+        all.filter(|(_, name)| !name.is_some_and(|name| name.starts_with(POSSESSIVE)))
     }
 }
 
@@ -112,6 +140,7 @@ struct Parser<'a> {
     depth: usize,
     groups: usize,
     unreliable_groups: Vec<usize>,
+    possessive: Vec<String>,
     anchors: Anchors,
 }
 
@@ -165,14 +194,14 @@ impl<'a> Parser<'a> {
         let (mut text, mut earlier_can_be_empty, mut can_be_empty) = (String::new(), false, true);
         loop {
             self.skip_comments();
-            let groups_before = self.groups;
+            let (groups_before, possessive_before) = (self.groups, self.possessive.len());
             if self.rest.is_empty() || self.rest.starts_with(')') {
                 return Ok(Node { text, can_be_empty: can_be_empty || earlier_can_be_empty });
             } else if self.eat("|") {
                 text.push('|');
                 earlier_can_be_empty |= std::mem::replace(&mut can_be_empty, true);
             } else if let Some(atom) = self.atom()? {
-                let node = self.repeated(atom, groups_before)?;
+                let node = self.repeated(atom, groups_before, possessive_before)?;
                 text += &node.text;
                 can_be_empty &= node.can_be_empty;
             }
@@ -219,7 +248,12 @@ impl<'a> Parser<'a> {
     }
 
     /// Applies the quantifier after `atom`, if there is one.
-    fn repeated(&mut self, atom: Node, groups_before: usize) -> Result<Node, String> {
+    fn repeated(
+        &mut self,
+        atom: Node,
+        groups_before: usize,
+        possessive_before: usize,
+    ) -> Result<Node, String> {
         self.skip_comments();
         let (min, max) = if self.eat("?") {
             (0, "1")
@@ -237,14 +271,23 @@ impl<'a> Parser<'a> {
             return Ok(atom);
         };
         self.skip_comments();
-        if self.eat("+") {
-            return Err("possessive quantifiers such as *+ are not supported".to_owned());
+        let (is_possessive, repeats_empty) = (self.eat("+"), atom.can_be_empty && max != "1");
+        // A match shows only the last round of a repetition, so the earlier ones cannot be checked.
+        if max != "1" && self.possessive.len() > possessive_before {
+            return Err("possessive quantifiers such as *+ are not supported inside a repetition".to_owned());
         }
-        if atom.can_be_empty && max != "1" {
+        if is_possessive && repeats_empty {
+            return Err("possessive quantifiers such as *+ cannot repeat the empty text".to_owned());
+        }
+        if is_possessive || repeats_empty {
             self.unreliable_groups.extend(groups_before + 1..=self.groups);
         }
-        let lazy = if self.eat("?") { "?" } else { "" };
-        let text = format!("(?:{}){{{min},{max}}}{lazy}", atom.text);
+        let lazy = if !is_possessive && self.eat("?") { "?" } else { "" };
+        let mut text = format!("(?:{}){{{min},{max}}}{lazy}", atom.text);
+        if is_possessive {
+            let group = format!("(?<{POSSESSIVE}{}>{text})", self.possessive.len());
+            self.possessive.push(std::mem::replace(&mut text, group));
+        }
         Ok(Node { text, can_be_empty: atom.can_be_empty || min == 0 })
     }
 
@@ -360,15 +403,17 @@ impl<'a> Parser<'a> {
         Ok(Item::Set(format!("[{}{set}]", if letter.is_ascii_uppercase() { "^" } else { "" })))
     }
 
-    /// The program has no tables of Unicode's categories and scripts.
+    /// The program has no tables of Unicode's scripts and blocks.
     fn property(&mut self) -> Result<String, String> {
         let name = if self.eat("{") { self.until('}')?.to_owned() } else { self.letter()?.to_string() };
         match name.as_str() {
-            _ if self.has('U') => Err(r"\p is not supported with the flag U".to_owned()),
+            "Lu" | "Ll" | "Lt" if self.has('i') => Ok(r"\p{gc=Lu}\p{gc=Ll}\p{gc=Lt}".to_owned()),
+            name if CATEGORIES.split(' ').any(|it| it == name) => Ok(format!(r"\p{{gc={name}}}")),
+            _ if self.has('U') => Err(format!(r"\p{{{name}}} is not supported with the flag U")),
             "Lower" | "Upper" if self.has('i') => Ok("[:alpha:]".to_owned()),
             name if POSIX_CLASSES.contains(&name) => Ok(format!("[:{}:]", name.to_lowercase())),
             _ => Err(format!(
-                r"\p{{{name}}} is not supported; use a POSIX class such as \p{{Alpha}}, a range, or [^,]"
+                r"\p{{{name}}} is not supported; use a class such as \p{{L}} or \p{{Alpha}}, a range, or [^,]"
             )),
         }
     }

@@ -301,8 +301,10 @@ fn patterns_without_a_translation_are_refused() {
         (r"(?<!a)b/x", "look-around"),
         (r"(?>a)/x", "atomic groups"),
         (r"(a)\1/x", "back references"),
-        (r"a*+a/x", "possessive quantifiers"),
-        (r"\p{L}+/x", r"\p{L} is not supported"),
+        (r"(?:a*+a)+/x", "not supported inside a repetition"),
+        (r"(?:|a)*+/x", "cannot repeat the empty text"),
+        (r"(a)++/$1", "or in a possessive one"),
+        (r"\p{IsGreek}+/x", r"\p{IsGreek} is not supported"),
         (r"(a*)+/$1", "group 1 is in a repetition that can match the empty text"),
         (r"[a&&]/x", "&& needs a set on both sides"),
         (r"[b-a]/x", "the range that starts with b"),
@@ -312,6 +314,21 @@ fn patterns_without_a_translation_are_refused() {
     ] {
         let error = PrincipalMapper::parse(&format!("RULE:{rule}/")).unwrap_err();
         assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_possessive_quantifier_never_gives_back_characters() {
+    for (rule, subject, expected) in [
+        (r"^CN=(\p{L}++),O=(?<o>.*+)$/$1@$2@${o}", "CN=Jürgen,O=shop", Some("Jürgen@shop@shop")),
+        (r"^\w++=([^,]++).*$/$1", "CN=a,O=shop", Some("a")),
+        (r"^CN=(\w++),.*$/$1", "CN=a", Some("CN=a")),
+        // In Java, these rules do not match. A greedy quantifier would give the client another name.
+        (r"^CN=(\w*+)a$/$1", "CN=anna", None),
+        (r"^CN=(a?+)a$/$1", "CN=a", None),
+    ] {
+        let mapper = PrincipalMapper::parse(&format!("RULE:{rule}/,DEFAULT")).unwrap();
+        assert_eq!(mapper.name(subject).as_deref(), expected, "{rule}");
     }
 }
 

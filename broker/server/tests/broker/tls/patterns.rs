@@ -26,7 +26,8 @@ const PATTERNS: &str = r"
     \p{Upper} \p{XDigit} \P{Alnum} \w \W \d \D \s \S \h \H \v \V \R . .{2} .{2,3}? \w{2,} [^,] ü+ 名前? 😀 ] }
     \Qa.b\E \Q.\E+ \Q\w\E \\Q \< \> \- \ü \0141 \075 \x41 \x{1F600} \u00fc \ud83d\ude00 \t \cI ^. .$ \A. .\z .\Z
     (?i)k (?i)ü (?i)[^a-c] (?i)[X-b] (?i)\p{Lower} (?i)\P{Upper} (?iu)ü (?iu)[à-ÿ] (?iu)k (?iu)i (?i:c)n c(?i)n|a
-    ((?i)c)N (?i)(?-i)a (?U)\w+ (?U)\d (?U)\S+ (?s). (?d). (?m)^. (?<word>\w+)= x*y";
+    ((?i)c)N (?i)(?-i)a (?U)\w+ (?U)\d (?U)\S+ (?s). (?d). (?m)^. (?<word>\w+)= x*y
+    \w++ \w++= [^,]*+, .{2}+ \p{L} \P{L} \pN \p{Lu} (?i)\p{Lu} [\p{Ll}\p{Nd}] \p{P} \p{Sc} \p{Z} \p{Cc}";
 
 const SUBJECTS: [&str; 6] = [
     "CN=app-1.example_x,OU=a.b,O=Kk",
