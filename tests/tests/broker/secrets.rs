@@ -47,6 +47,8 @@ fn malformed_secrets_are_not_printed() {
         (&format!("{user}|SCRAM-SHA-512=[password=hunter2"), "", "use key=value"),
         (&format!("{user}|SCRAM-SHA-512:hunter2=a"), "", "expected an equals sign"),
         (&format!("{user}|SCRAM-SHA-512=[password=a]|hunter2"), "", "unexpected argument"),
+        (&format!("{user}|SCRAM-SHA-512=[password=a],hunter2=b]"), "", "the text after a password"),
+        ("kafka-configs|--alter|--broker|1|--add-config|ssl.key.password=a,hunter2=", "", "after a password"),
         (&format!("{user}-file|f"), "SCRAM-SHA-512[hunter2]", "is not a setting of users"),
         ("kafka-topics|--list|--command-property|key:hunter2", "", "'key...'"),
         ("config|set|broker|1|ssl.key.password:hunter2", "", "expected KEY=VALUE"),

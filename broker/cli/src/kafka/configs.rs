@@ -9,7 +9,7 @@ use millrace_client::{
     AlterConfigOp, AlterOp, ClientError, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
     ListGroupsOptions, QuotaEntity, QuotaMatch, ResourceKind, Target,
 };
-use millrace_metadata::config::NO_EFFECT;
+use millrace_metadata::config::{NO_EFFECT, broker_def};
 use millrace_metadata::image::QuotaKind;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_user_scram_credentials as scram;
@@ -160,7 +160,24 @@ fn parse_settings(text: &str) -> Result<Vec<(String, String)>, String> {
     let settings: Vec<_> =
         entries.map(setting).collect::<Option<_>>().ok_or("use key=value or key=[value1,value2]")?;
     settings.iter().try_for_each(|(key, value)| properties::check_secrets(key, value))?;
+    // A comma can split a password, and later messages would show the rest as an unknown key.
+    let mut from_secret = settings.iter().map(|(key, _)| key).skip_while(|key| !secrets::is_mentioned(key));
+    if from_secret.next().is_some() && !from_secret.all(|key| can_be_key(key)) {
+        return Err(
+            "the text after a password is not a setting; use --add-config-file for a password with a comma"
+                .to_owned(),
+        );
+    }
     Ok(settings)
+}
+
+/// Kafka also stores the settings of plugins, so any name with dots can be a key.
+fn can_be_key(text: &str) -> bool {
+    let is_name = text.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-_".contains(letter));
+    (is_name && text.contains('.'))
+        || broker_def(text).is_some()
+        || ScramHash::from_name(text).is_some()
+        || QuotaKind::OF_CLIENTS.iter().any(|kind| kind.key() == text)
 }
 
 impl ConfigsArgs {
