@@ -32,6 +32,35 @@ pub trait ScramUsers {
     }
 }
 
+/// The users of a cluster, without one that is unknown on a listener.
+#[derive(Clone, Copy)]
+pub struct UsersExcept<'a> {
+    /// All users.
+    pub cluster: &'a dyn ScramUsers,
+    /// The name of the user that cannot log in.
+    pub excluded: Option<&'a str>,
+}
+
+impl std::fmt::Debug for UsersExcept<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("UsersExcept").field("excluded", &self.excluded).finish_non_exhaustive()
+    }
+}
+
+impl ScramUsers for UsersExcept<'_> {
+    fn get(&self, hash: ScramHash, user: &str) -> Option<&ScramCredential> {
+        self.cluster.get(hash, user).filter(|_| self.excluded != Some(user))
+    }
+
+    fn first(&self, hash: ScramHash) -> Option<&ScramCredential> {
+        self.cluster.first(hash)
+    }
+
+    fn secret(&self) -> Option<&[u8]> {
+        self.cluster.secret()
+    }
+}
+
 /// The users that the configuration of a listener adds to those of the cluster.
 #[derive(Debug, Clone, Default)]
 pub struct ListenerUsers {
@@ -41,8 +70,6 @@ pub struct ListenerUsers {
     pub plain_with: Vec<ScramHash>,
     /// A user whose credential takes precedence over that of the cluster.
     pub own: Option<(String, ScramHash, ScramCredential)>,
-    /// A user of the cluster that is unknown on this listener.
-    pub excluded: Option<String>,
 }
 
 /// Why a login has failed.
@@ -136,9 +163,8 @@ struct Account {
 }
 
 impl Account {
-    fn find(user: &str, hash: ScramHash, listener: &ListenerUsers, cluster: &dyn ScramUsers) -> Option<Self> {
-        let credential =
-            cluster.get(hash, user).filter(|_| listener.excluded.as_deref() != Some(user))?.clone();
+    fn find(user: &str, hash: ScramHash, cluster: &dyn ScramUsers) -> Option<Self> {
+        let credential = cluster.get(hash, user)?.clone();
         Some(Self { user: user.to_owned(), hash, credential, decoy: None })
     }
 
@@ -260,7 +286,7 @@ fn plain(token: &str, listener: &ListenerUsers, cluster: &dyn ScramUsers) -> Res
         }
         Some(_) => (None, Cause::WrongPassword),
         None => (
-            listener.plain_with.iter().find_map(|hash| Account::find(user, *hash, listener, cluster)),
+            listener.plain_with.iter().find_map(|hash| Account::find(user, *hash, cluster)),
             Cause::UnknownUser,
         ),
     };
@@ -345,7 +371,7 @@ fn challenge(
         Some((own, own_hash, credential)) if *own == user && *own_hash == hash => {
             Account { user, hash, credential: credential.clone(), decoy: None }
         }
-        _ => Account::find(&user, hash, listener, cluster).unwrap_or(decoy),
+        _ => Account::find(&user, hash, cluster).unwrap_or(decoy),
     };
     let nonces = format!("{client_nonce}{nonce}");
     let salt = BASE64_STANDARD.encode(&account.credential.salt);

@@ -15,7 +15,7 @@ use axum::response::{IntoResponse, Response};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_network::{Identity, Listener, Principal};
 use millrace_runtime::blocking;
-use millrace_security::sasl::{Cause, Failure, ListenerUsers, ScramUsers, Step, check_basic};
+use millrace_security::sasl::{Cause, Failure, ListenerUsers, ScramUsers, Step, UsersExcept, check_basic};
 use millrace_security::tls::ClientAuth;
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -136,7 +136,11 @@ async fn log_in(
     let mut attempts = state.attempts.lock().await;
     let image = std::sync::Arc::clone(&sources.metadata.load());
     // Without an await, so that a client cannot avoid the count by leaving.
-    let result = blocking::in_place(|| check_password(header, &sources.config.sasl.http_users, &*image));
+    let result = blocking::in_place(|| {
+        let sasl = &sources.config.sasl;
+        let excluded = sasl.variable_users.only_for_brokers.as_deref();
+        check_password(header, &sasl.http_users, &UsersExcept { cluster: &*image, excluded })
+    });
     let name = result.as_deref().unwrap_or_else(|failure| failure.user.as_deref().unwrap_or_default());
     let Some(user) = attempts.of(name, Instant::now()) else {
         sources.metrics.observe_login(HTTP, Err("too_many"));
