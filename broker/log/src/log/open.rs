@@ -129,7 +129,10 @@ impl Log {
         let has_checksums = needs_checksums && names.iter().any(|name| name == checksums::FILE);
         let checksums = if has_checksums { Checksums::read(disk, dir)? } else { None };
         let saved_start = checksums.as_ref().map(|checksums| checksums.start_offset);
-        let start_offset = agreed_start_offset(params.log_start_offset, first_epoch_start, saved_start)
+        // The recovery of earlier versions moves the first epoch back to the start of a segment, and they write no checksums.
+        let epoch_start =
+            first_epoch_start.filter(|offset| saved_start.is_some() || is_inside_segment(&names, *offset));
+        let start_offset = agreed_start_offset(params.log_start_offset, epoch_start, saved_start)
             .min(list.start_offset.unwrap_or(i64::MAX));
         if start_offset < params.log_start_offset {
             tracing::warn!(partition = %params.partition, checkpoint = params.log_start_offset, start_offset, "ignoring a start offset that is too high");
@@ -204,6 +207,13 @@ fn agreed_start_offset(checkpoint: i64, first_epoch_start: Option<i64>, saved: O
     let mut offsets = [checkpoint, first_epoch_start, saved.unwrap_or(-1)];
     offsets.sort_unstable();
     offsets[1]
+}
+
+/// Whether `offset` is after the base offset of its segment. `names` are the files of the log.
+fn is_inside_segment(names: &[String], offset: i64) -> bool {
+    let files = names.iter().filter_map(|name| parse_segment_file(name));
+    let segments = files.filter(|&(base_offset, kind, _)| kind == FileKind::Log && base_offset <= offset);
+    segments.map(|(base_offset, ..)| base_offset).max().is_some_and(|base_offset| base_offset < offset)
 }
 
 impl Loader<'_> {

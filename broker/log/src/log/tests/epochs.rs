@@ -195,3 +195,25 @@ fn deleted_records_do_not_return_after_two_crashes() {
         assert_eq!(fixture.open().values(), ["c"]);
     }
 }
+
+/// Version 6758108 writes no checksums, and its recovery saves the epochs from the start of a segment on.
+#[test]
+fn deleted_records_do_not_return_after_a_recovery_by_an_earlier_version() {
+    for (epoch_start, has_first_segment) in [(0, true), (3, true), (0, false), (3, false)] {
+        let mut fixture = Fixture::with(|config| config.segment.bytes = 3 * batch(&["x"]).len() as u32);
+        let log = fixture.open();
+        for value in ["a", "b", "c", "d", "e", "f"] {
+            log.put(&[value]);
+        }
+        log.advance_high_watermark(i64::MAX);
+        fixture.params.log_start_offset = log.delete_records(5).unwrap();
+        if !has_first_segment {
+            assert_eq!(log.apply_retention(NOW_MS).unwrap(), 1);
+        }
+        end(&mut fixture, &log, false);
+        fixture.disk.remove_all(&path(&fixture, "checksums"));
+        let epochs = format!("0\n1\n0 {epoch_start}\n");
+        write_file(&fixture.disk, &path(&fixture, CHECKPOINT), epochs.as_bytes(), true).unwrap();
+        assert_eq!(fixture.open().values(), ["f"], "{epoch_start}, {has_first_segment}");
+    }
+}
