@@ -3,7 +3,7 @@
 
 mod unreadable;
 
-pub(crate) use unreadable::replace_unreadable;
+pub(crate) use unreadable::{original_paths, replace_unreadable};
 
 use std::io;
 use std::ops::Range;

@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use rustix::io::Errno;
@@ -17,6 +17,8 @@ const BLOCK_BYTES: usize = 4096;
 const BLOCKS_MAX: usize = 1024;
 /// Zeros could be the real contents, and then the checksum would not show the damage.
 const FILLER: &[u8] = b"\xff<unreadable sector>";
+/// How often a start may replace the same segment before its originals are deleted.
+const ORIGINALS_MAX: usize = 4;
 
 /// The unreadable parts of a file, in ascending order.
 pub(super) type Blocks = Arc<Vec<Range<u64>>>;
@@ -57,14 +59,25 @@ fn can_read(file: &dyn DiskFile, bytes: &Range<u64>, buffer: &mut [u8]) -> io::R
     }
 }
 
-/// Replaces a segment that no log has open with a copy that has the filler. Returns false, and changes nothing, if all of it
-/// can be read, or nothing.
-pub(crate) fn replace_unreadable(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+/// The names under which [`replace_unreadable`] keeps the originals of a segment.
+pub(crate) fn original_paths(segment: &Path) -> impl Iterator<Item = PathBuf> {
+    (1..=ORIGINALS_MAX).map(move |number| segment.with_extension(format!("{number}.unreadable")))
+}
+
+/// Replaces a segment that no log has open with a copy that has the filler. The original gets another name, which is returned,
+/// because the error may end and no other replica may have the records. Changes nothing if all of it can be read, or nothing.
+pub(crate) fn replace_unreadable(disk: &dyn Disk, path: &Path) -> io::Result<Option<PathBuf>> {
     let (file, len) = (disk.open(path, OpenMode::Read)?, disk.stat(path)?.len);
     let blocks = find(&*file, len)?;
     if blocks.is_empty() || blocks.len() as u64 == len.div_ceil(BLOCK_BYTES as u64) {
-        return Ok(false);
+        return Ok(None);
     }
+    let is_free = |it: &PathBuf| disk.stat(it).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let original = original_paths(path).find(is_free).ok_or_else(|| {
+        io::Error::other(
+            "sectors are unreadable, and the segment's `.unreadable` files must be deleted first",
+        )
+    })?;
     let old = Filled { file: file.into(), blocks: Arc::new(blocks) };
     // A start removes such a file.
     let staged = path.with_extension("log.cleaned");
@@ -75,10 +88,12 @@ pub(crate) fn replace_unreadable(disk: &dyn Disk, path: &Path) -> io::Result<boo
             new.write_all_at(&mut [IoSlice::new(&buffer[..read])], window.start)?;
         }
         new.sync_data()?;
-        disk.rename(&staged, path)
+        // After a crash in between, the segment is missing, which other replicas repair too.
+        disk.rename(path, &original)?;
+        disk.rename(&staged, path).inspect_err(|_| drop(disk.rename(&original, path)))
     };
     copy().inspect_err(|_| drop(disk.remove_file(&staged)))?;
-    path.parent().map_or(Ok(()), |dir| disk.sync_dir(dir)).map(|()| true)
+    path.parent().map_or(Ok(()), |dir| disk.sync_dir(dir)).map(|()| Some(original))
 }
 
 /// A file whose unreadable blocks contain the filler.

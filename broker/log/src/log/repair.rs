@@ -12,7 +12,8 @@ use millrace_protocol::records::{Batch, Batches};
 use super::Log;
 use super::damage::{keep_aside, read_chunks};
 use crate::LogError;
-use crate::files::remove_if_exists;
+use crate::disk::OpenMode;
+use crate::files::{original_paths, remove_if_exists};
 use crate::names::{FileKind, Stage, segment_file};
 use crate::segment::{Segment, remove_segment};
 
@@ -43,12 +44,18 @@ pub struct Repair {
 }
 
 impl Log {
-    /// Begins to replace the damage that starts at `offset` ([`Log::damaged_offsets`]). `None` if there is none.
+    /// Begins to replace the damage that starts at `offset` ([`Log::damaged_offsets`]). `None` if there is none. No records
+    /// remain to be copied if the damage comes from sectors that were unreadable at a start, and can be read now.
     #[must_use]
     pub fn repair_damage(self: &Arc<Self>, offset: i64, now_ms: i64) -> Option<Repair> {
         let generation = self.view.read().generation;
         let (segment, damage) = self.damage().into_iter().find(|(_, it)| it.offsets.start == offset)?;
-        Some(self.repair(segment, generation, damage.offsets, damage.bytes, true, now_ms))
+        let mut repair = self.repair(segment, generation, damage.offsets, damage.bytes, true, now_ms);
+        if let Some(records) = self.pool.run_blocking(|| repair.read_original()) {
+            // No offset counts as committed, so the leader epochs must match. The log may have been truncated since.
+            repair.append(records, -1).ok()?;
+        }
+        Some(repair)
     }
 
     /// Begins to replace the outdated records of the segment that contains `offset` ([`Log::mark_outdated`]). `None` if there
@@ -151,6 +158,25 @@ impl Repair {
             self.write_pending()?;
         }
         Ok(self.next_offset > before)
+    }
+
+    /// The damaged batches from a file that a start has replaced because of unreadable sectors, if all of them are intact there.
+    fn read_original(&self) -> Option<Bytes> {
+        let len = usize::try_from(self.bytes.end - self.bytes.start).ok().filter(|len| *len <= MEMORY_MAX)?;
+        let segment = self.segment.log_file().path();
+        let mut originals = original_paths(&segment);
+        originals.find_map(|path| {
+            let file = self.log.pool.disk().open(&path, OpenMode::Read).ok()?;
+            let mut records = vec![0; len];
+            file.read_at(&mut records, self.bytes.start).ok()?;
+            let records = Bytes::from(records);
+            let mut end = self.offsets.start;
+            for batch in Batches::new(records.clone()) {
+                let batch = batch.ok().filter(|it| it.header.base_offset == end && it.validate().is_ok())?;
+                end = batch.header.next_offset();
+            }
+            (end == self.offsets.end).then_some(records)
+        })
     }
 
     /// Continues without the records before `offset`, because no replica has them.

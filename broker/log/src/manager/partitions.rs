@@ -315,10 +315,10 @@ impl LogManager {
                     && failed.iter().all(|earlier| earlier.failed_read() != Some(*path))
             });
             let Some(path) = path else { return Err(error) };
-            if !replace_unreadable(self.pool.disk(), path).map_err(LogError::storage("copy", path))? {
-                return Err(error);
-            }
-            tracing::error!(%error, "replaced a segment with a copy of its readable sectors");
+            let original =
+                replace_unreadable(self.pool.disk(), path).map_err(LogError::storage("copy", path))?;
+            let Some(original) = original else { return Err(error) };
+            tracing::error!(%error, original = %original.display(), "replaced a segment with a copy of its readable sectors; delete the original after the repair");
             failed.push(error);
         }
     }

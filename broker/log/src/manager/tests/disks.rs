@@ -34,6 +34,7 @@ fn a_replica_with_an_unreadable_sector_is_opened_for_a_repair() {
     (0..20).for_each(|_| _ = log.put(&[&"x".repeat(1000)]));
     log.set_high_watermark(20);
     logs.maintenance(NOW_MS + 10_000);
+    let values = log.values();
     fixture.disk.kill();
     fixture.disk.make_unreadable(Path::new("/a/t-0/00000000000000000000.log"), 9000..9512).unwrap();
 
@@ -42,4 +43,11 @@ fn a_replica_with_an_unreadable_sector_is_opened_for_a_repair() {
     let log = open(&logs, Some(0)).unwrap();
     log.check_failed_reads().unwrap();
     assert_eq!((log.damaged_offsets().pop(), log.end_offset()), (Some(7..12), 20));
+    assert_eq!(log.repair_damage(7, NOW_MS).unwrap().remaining(), 7..12);
+
+    // The error was temporary, and no other replica has the records.
+    fixture.disk.clear_faults();
+    log.repair_damage(7, NOW_MS).unwrap().finish().unwrap();
+    assert!(!log.needs_repair());
+    assert_eq!(log.values(), values);
 }
