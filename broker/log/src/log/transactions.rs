@@ -186,8 +186,14 @@ impl Log {
         }
         segments.iter().try_for_each(|it| self.verify(it.base_offset(), u64::MAX).map(drop))?;
         check_intact()?;
+        // Compaction removes the first batches of transactions, and their offsets stay in these files.
+        let may_be_intact = segment.end_snapshot().is_none() && self.config().retention.policy.compact;
         let (partition, segment) = (&self.partition, segment.base_offset());
-        tracing::warn!(%partition, segment, "`.txnindex` or a snapshot does not match the log, rebuilding them");
+        if may_be_intact {
+            tracing::info!(%partition, segment, "rebuilding the transactions of a compacted log that has no checksums yet");
+        } else {
+            tracing::warn!(%partition, segment, "`.txnindex` or a snapshot does not match the log, rebuilding them");
+        }
         let mut writer = self.writer.lock();
         writer.check_running()?;
         self.rebuild_transactions(&mut writer)

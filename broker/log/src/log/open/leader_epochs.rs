@@ -55,7 +55,10 @@ impl Loader<'_> {
         }
         self.epochs.truncate_from_end(0);
         self.are_epochs_rebuilt = true;
-        tracing::info!(partition = %self.params.partition, "rebuilding leader epochs from the log");
+        // The metadata log keeps no epochs across a restart, and a log that was never flushed has none yet.
+        if self.has_wrong_epochs || self.params.clean || self.params.recovery_point > 0 {
+            tracing::info!(partition = %self.params.partition, "rebuilding leader epochs from the log");
+        }
         for segment in &self.segments {
             // The checksum does not cover the epoch, and a wrong one could win an election.
             let start = Cursor { position: 0, offset: segment.base_offset(), epoch: self.epochs.latest() };
