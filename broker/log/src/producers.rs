@@ -3,7 +3,7 @@
 
 mod transactions;
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::io::IoSlice;
 use std::path::Path;
 
@@ -472,9 +472,12 @@ impl Producers {
         if count.and_then(|count| count.checked_mul(SNAPSHOT_PRODUCER_BYTES)) != Some(rest.len()) {
             return Err("number of producers does not match the size");
         }
-        let mut producers = Self::default();
+        let (mut producers, mut ids) = (Self::default(), HashSet::new());
         for mut fields in rest.chunks_exact(SNAPSHOT_PRODUCER_BYTES) {
             let producer_id = fields.get_i64();
+            if !ids.insert(producer_id) {
+                return Err("a producer is listed twice");
+            }
             let mut producer = Producer::new(fields.get_i16());
             let (last_sequence, last_offset) = (fields.get_i32(), fields.get_i64());
             let (offset_delta, timestamp_ms) = (fields.get_i32(), fields.get_i64());

@@ -155,6 +155,19 @@ fn damaged_snapshots_are_rejected() {
     assert!(matches!(read_snapshot(&disk, path), Err(LogError::BadFile { .. })));
 }
 
+#[test]
+fn a_snapshot_that_lists_a_producer_twice_is_rejected() {
+    let mut producers = Producers::default();
+    producers.update(&batch(5, 0, 0, 1, 0), 10);
+    producers.update(&batch(6, 0, 0, 1, 1), 10);
+    let mut bytes = producers.encode();
+    let second = SNAPSHOT_HEADER_BYTES + SNAPSHOT_PRODUCER_BYTES;
+    bytes[second..second + 8].copy_from_slice(&5i64.to_be_bytes());
+    let crc = crc32c(&bytes[SNAPSHOT_CRC_FROM..]);
+    bytes[SNAPSHOT_CRC_AT..SNAPSHOT_CRC_FROM].copy_from_slice(&crc.to_be_bytes());
+    assert_eq!(Producers::decode(&bytes).err(), Some("a producer is listed twice"));
+}
+
 proptest! {
     #[test]
     fn any_bytes_can_be_decoded(bytes: Vec<u8>) {

@@ -21,7 +21,7 @@ impl Producers {
     pub(crate) fn oldest_transaction(&self) -> Option<OpenTransaction> {
         let (&(first_offset, producer_id), started_ms) = self.ongoing.first_key_value()?;
         let producer = self.by_id.get(&producer_id);
-        // Not in release builds, because a snapshot with a valid checksum could list a producer twice.
+        // Not in release builds, because each append gets here.
         debug_assert_eq!(
             producer.and_then(|it| it.txn_first_offset),
             Some(first_offset),
