@@ -99,6 +99,8 @@ enum Input {
     Describe(oneshot::Sender<Vec<Progress>>),
     /// Makes this node the first voter of a new cluster.
     Create,
+    /// The log could not be read for another node.
+    ReadFailed,
     /// Changes the voters. `endpoints` are the addresses of a new or updated voter. The response has the epoch of the
     /// VotersRecord and the offset after it.
     ChangeVoters {
@@ -307,6 +309,13 @@ impl Quorum {
         }
     }
 
+    /// As [`Quorum::resign`], and leaves the next elections to the other voters.
+    pub(crate) async fn resign_after_failed_read(&self) {
+        if self.voters().keys.len() > 1 {
+            let _ = self.inputs.send(Input::ReadFailed).await;
+        }
+    }
+
     /// Waits for the requests to other nodes, but not longer than 500 ms.
     pub async fn finish_requests(&self) {
         self.requests.close();
@@ -494,6 +503,11 @@ impl Driver {
                 });
                 let _ = response.send(replicas.collect());
                 Ok(())
+            }
+            Input::ReadFailed => {
+                let now = self.now();
+                self.raft.postpone_candidacy(now);
+                self.handle(Event::Resign, &Bytes::new())
             }
             Input::Create => {
                 let appended = {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_log::LogError;
 use millrace_metadata::image::{CLUSTER_METADATA_TOPIC, CLUSTER_METADATA_TOPIC_ID};
 use millrace_protocol::messages::begin_quorum_epoch::{
     self, BeginQuorumEpochRequest, BeginQuorumEpochResponse, BeginQuorumEpochResponsePartition,
@@ -29,7 +30,7 @@ use millrace_replication::raft::{Content, Fetch, Fetched, OffsetAndEpoch, Replic
 use millrace_runtime::blocking;
 use tracing::{error, warn};
 
-use crate::Quorum;
+use crate::{ControllerError, Quorum};
 
 /// Limits the memory for one response of FetchSnapshot.
 const SNAPSHOT_PART_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -248,7 +249,12 @@ impl Quorum {
             Ok(records) => records.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(error) => {
                 error!("cannot read the metadata log for another node: {error}");
-                self.resign().await;
+                if matches!(error, ControllerError::Log(LogError::Storage { .. } | LogError::BadFile { .. }))
+                {
+                    self.resign_after_failed_read().await;
+                } else {
+                    self.resign().await;
+                }
                 Err(error.code())
             }
         }

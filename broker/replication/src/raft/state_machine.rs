@@ -15,6 +15,9 @@ const SUCCESSION_MS: u64 = 20;
 /// Time between two Fetch requests if the first one failed.
 const RETRY_BACKOFF_MS: u64 = 20;
 
+/// For how many fetch timeouts [`Raft::postpone_candidacy`] lasts. The other voters have time for several elections.
+const POSTPONED_TIMEOUTS: u64 = 5;
+
 /// The timers of the quorum, in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timeouts {
@@ -68,6 +71,8 @@ pub struct Raft {
     fetch_at: u64,
     /// When a voter starts an election, and an observer looks for another leader.
     election_at: u64,
+    /// See [`Raft::postpone_candidacy`].
+    candidate_from: u64,
     reported: (i32, Option<i32>),
     actions: Vec<Action>,
 }
@@ -97,6 +102,7 @@ impl Raft {
             fetch: None,
             fetch_at: now,
             election_at: now,
+            candidate_from: 0,
             reported: (0, None),
             actions: Vec::new(),
         };
@@ -114,6 +120,16 @@ impl Raft {
     /// leader, it is no voter of a static list, which has no directory ids to tell the two apart.
     pub fn replace_voter(&mut self) {
         self.is_replacement = true;
+    }
+
+    /// Makes this replica start no election for some time, because it cannot read its log. That log is usually the longest, so
+    /// the replica would win again. It still votes, and tries again later, because the others may be unable to win.
+    pub fn postpone_candidacy(&mut self, now: u64) {
+        self.candidate_from = now.saturating_add(self.timeouts.fetch_ms.saturating_mul(POSTPONED_TIMEOUTS));
+    }
+
+    fn may_be_candidate(&self, now: u64) -> bool {
+        self.is_voter && now >= self.candidate_from
     }
 
     /// Handles an event. The caller carries out the actions in their order before it passes the next event.
@@ -424,7 +440,9 @@ impl Raft {
                 if self.leader().is_none_or(|known| known == leader) {
                     self.change_role(Role::Unattached, now);
                     // The leader itself asks for this election, so the others need not be asked first.
-                    if self.is_voter && successors.first().is_some_and(|first| self.is_self(first)) {
+                    if self.may_be_candidate(now)
+                        && successors.first().is_some_and(|first| self.is_self(first))
+                    {
                         self.start_election(log, now);
                     }
                 }
@@ -629,7 +647,7 @@ impl Raft {
     /// Starts an election after a timeout, or fetches from the leader.
     fn tick_follower(&mut self, log: &impl LogView, now: u64) {
         if now >= self.election_at {
-            if !self.is_voter {
+            if !self.may_be_candidate(now) {
                 self.change_role(Role::Unattached, now);
             } else if is_on(Rule::PreVote) {
                 self.change_role(Role::Prospective(vec![self.replica.id]), now);

@@ -114,6 +114,38 @@ fn a_killed_leader_is_replaced_within_200_ms() {
     }
 }
 
+/// A voter has a record that the two others lack, so it wins every election that it starts first.
+fn voter_with_an_unreadable_record(seed: u64) -> Result<(Simulation, usize), String> {
+    let (mut simulation, broken) = three_voters(seed)?;
+    let others = [(broken + 1) % 3, (broken + 2) % 3];
+    others.into_iter().for_each(|other| simulation.crash(other));
+    simulation.write(broken, Value::Number(7))?;
+    simulation.run_until(3000, "the leader resigns", |quorum| quorum.nodes[broken].leads.is_none())?;
+    let now = simulation.now;
+    simulation.nodes[broken].raft.as_mut().ok_or("the voter has stopped")?.postpone_candidacy(now);
+    Ok((simulation, broken))
+}
+
+#[test]
+fn a_voter_that_cannot_read_its_log_leaves_the_election_to_the_others() {
+    for seed in 0..20 {
+        let (mut simulation, broken) = voter_with_an_unreadable_record(seed).unwrap();
+        simulation.start((broken + 1) % 3);
+        simulation.start((broken + 2) % 3);
+        simulation.run_until(4000, "a new leader", |quorum| quorum.leader().is_some()).unwrap();
+        assert_ne!(simulation.leader(), Some(broken), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_voter_that_could_not_read_its_log_leads_again_if_no_other_can() {
+    let (mut simulation, broken) = voter_with_an_unreadable_record(1).unwrap();
+    simulation.start((broken + 1) % 3);
+    simulation.run_for(4000).unwrap();
+    assert_eq!(simulation.leader(), None);
+    simulation.run_until(4000, "the voter leads again", |quorum| quorum.leader() == Some(broken)).unwrap();
+}
+
 /// Figure 8 of the Raft paper: a majority has a record of an earlier epoch, and a later epoch replaces it nevertheless.
 fn earlier_epoch_is_replaced() -> Checked {
     let (mut simulation, first) = three_voters(1)?;
