@@ -73,3 +73,13 @@ fn json_keeps_the_text_without_control_characters() {
     let events: Vec<serde_json::Value> = events.map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(events.iter().any(|event| event["message"].as_str().unwrap().contains('\u{202e}')), "{log}");
 }
+
+#[test]
+fn a_restart_reports_no_rebuilt_files() {
+    let mut broker = millrace_tests::Millrace::start(&[]);
+    broker.create_topic("t", &[]);
+    assert_eq!(broker.process.terminate(), Some(0));
+    broker.restart();
+    let output = broker.process.output();
+    assert!(!output.contains("rebuilding"), "{output}");
+}
