@@ -128,6 +128,7 @@ impl DeadLetters {
                 source: Arc::clone(source),
                 letters: letters[stored..].iter().take(count_max).copied().collect(),
                 copied,
+                timestamp_ms: self.partitions.clock().now_ms(),
                 bytes_max: target.batch_bytes_max,
                 decompressed_bytes_max: self.config.load().limits.decompressed_bytes_max,
             };

@@ -19,6 +19,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) const METADATA_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of logs that are flushed at the same time.
 const FLUSHERS_MAX: usize = 8;
+/// Compaction waits while the time is less certain than this, because it stores when each tombstone is removed.
+const CLOCK_UNCERTAINTY_MAX_MS: u64 = 3_600_000;
 
 pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     // Before any task that deletes data.
@@ -145,7 +147,9 @@ async fn compact_logs(services: Arc<Services>) {
     loop {
         let back_off = services.config.load().log.cleaner.back_off;
         let logs = Arc::clone(services.partitions.logs());
-        let Some(expiry_ms) = services.partitions.clock().confirmed_ms() else {
+        let range = services.partitions.clock().range_ms();
+        let certain = range.filter(|it| it.end().abs_diff(*it.start()) <= CLOCK_UNCERTAINTY_MAX_MS);
+        let Some(expiry_ms) = certain.map(|it| *it.start()) else {
             tokio::time::sleep(LOG_INTERVAL).await;
             continue;
         };

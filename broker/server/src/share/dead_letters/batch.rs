@@ -6,7 +6,6 @@ use bytes::Bytes;
 use millrace_partitions::{Failure, FetchIsolation, Partition};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{Batch, BatchBuilder, BatchOptions, Compression, Header, RecordRef};
-use millrace_runtime::clock::now_ms;
 
 use super::{Copied, DeadLetter, warn_without};
 
@@ -25,6 +24,8 @@ pub(super) struct Draft {
     /// At least one, sorted by offset.
     pub(super) letters: Vec<DeadLetter>,
     pub(super) copied: Copied,
+    /// The cluster's time. With that of a clock that is behind, all replicas would delete the dead letters early.
+    pub(super) timestamp_ms: i64,
     pub(super) bytes_max: usize,
     pub(super) decompressed_bytes_max: usize,
 }
@@ -131,6 +132,11 @@ impl Draft {
         });
         let headers: Vec<_> = own.chain(errors).collect();
         // With the record's own timestamp, retention could delete the dead letter at once.
-        builder.append(now_ms(), record.and_then(|it| it.key), record.and_then(|it| it.value), &headers);
+        builder.append(
+            self.timestamp_ms,
+            record.and_then(|it| it.key),
+            record.and_then(|it| it.value),
+            &headers,
+        );
     }
 }
