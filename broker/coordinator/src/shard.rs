@@ -132,6 +132,7 @@ pub struct Shard {
     pub(crate) metadata: Metadata,
     pub(crate) rng: Rng,
     is_loaded: bool,
+    clock_uncertainty_ms: i64,
 }
 
 impl Shard {
@@ -149,6 +150,7 @@ impl Shard {
             metadata: Metadata::default(),
             rng: Rng::with_seed(seed),
             is_loaded: false,
+            clock_uncertainty_ms: 0,
         }
     }
 
@@ -156,6 +158,11 @@ impl Shard {
     #[must_use]
     pub fn committed_state(&self) -> &CommittedState {
         &self.committed
+    }
+
+    /// Sets how far [`Now::wall_ms`] may be ahead of the right time. Offsets expire that much later, and never with `i64::MAX`.
+    pub fn set_clock_uncertainty_ms(&mut self, uncertainty_ms: i64) {
+        self.clock_uncertainty_ms = uncertainty_ms;
     }
 
     /// Updates [`Settings::record_bytes_max`] after a change of `max.message.bytes`.
@@ -273,7 +280,7 @@ impl Shard {
             TimerKey::ShareSession(group, member) => return self.share_member_timed_out(group, member, now),
             TimerKey::ShareCommand(group) => return self.next_share_command(group, now),
             TimerKey::Expiry => {
-                self.expire_offsets(now.wall_ms, &mut outcome);
+                self.expire_offsets(now.wall_ms.saturating_sub(self.clock_uncertainty_ms), &mut outcome);
                 let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);
                 self.timers.schedule(TimerKey::Expiry, next_ms);
                 return outcome;

@@ -72,6 +72,7 @@ pub struct Shard {
     /// The finalized level of `transaction.version`.
     version: i16,
     record_bytes_max: usize,
+    clock_uncertainty_ms: i64,
     entries: BTreeMap<Arc<str>, Entry>,
     open: BTreeMap<Arc<str>, Open>,
     deadlines: BTreeSet<(i64, Arc<str>)>,
@@ -90,6 +91,7 @@ impl Shard {
             coordinator_epoch,
             version: 0,
             record_bytes_max: usize::MAX,
+            clock_uncertainty_ms: 0,
             entries: BTreeMap::new(),
             open: BTreeMap::new(),
             deadlines: BTreeSet::new(),
@@ -107,6 +109,11 @@ impl Shard {
     /// Sets the maximum size of the key and value of a record.
     pub fn set_record_bytes_max(&mut self, bytes: usize) {
         self.record_bytes_max = bytes;
+    }
+
+    /// Sets how far [`Now::wall_ms`] may be ahead of the right time. Transactional ids expire that much later, and never with `i64::MAX`.
+    pub fn set_clock_uncertainty_ms(&mut self, uncertainty_ms: i64) {
+        self.clock_uncertainty_ms = uncertainty_ms;
     }
 
     /// The state of a transactional id.
@@ -189,7 +196,7 @@ impl Shard {
             }
             _ if self.next_expiration_check_ms <= now.steady_ms => {
                 self.schedule_expiration_check(now);
-                let limit_ms = now.wall_ms.saturating_sub(self.settings.id_expiration_ms);
+                let limit_ms = self.earliest_ms(now).saturating_sub(self.settings.id_expiration_ms);
                 let expired =
                     self.iter().filter(|(_, it)| !it.state.is_open() && it.update_timestamp_ms <= limit_ms);
                 outcome.records.extend(expired.map(|(id, _)| TransactionRecord::tombstone(id)));
@@ -390,7 +397,7 @@ impl Shard {
 
     fn start_timeout(&mut self, id: &Arc<str>, ongoing: &TransactionMetadata, now: Now) {
         let timeout_ms = i64::from(ongoing.timeout_ms);
-        let elapsed_ms = now.wall_ms.saturating_sub(ongoing.start_timestamp_ms);
+        let elapsed_ms = self.earliest_ms(now).saturating_sub(ongoing.start_timestamp_ms);
         let remaining_ms = timeout_ms.saturating_sub(elapsed_ms).max(AFTER_LOADING_MS).min(timeout_ms);
         self.set_deadline(id, (ongoing.timeout_ms != NO_TIMEOUT_MS).then_some(now.steady_ms + remaining_ms));
     }
@@ -403,6 +410,11 @@ impl Shard {
         }
         self.deadlines.extend(deadline_ms.map(|deadline_ms| (deadline_ms, Arc::clone(id))));
         open
+    }
+
+    /// The earliest time that may be right.
+    fn earliest_ms(&self, now: Now) -> i64 {
+        now.wall_ms.saturating_sub(self.clock_uncertainty_ms)
     }
 
     fn schedule_expiration_check(&mut self, now: Now) {

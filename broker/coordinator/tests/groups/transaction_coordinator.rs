@@ -446,6 +446,18 @@ fn only_idle_ids_expire() {
 }
 
 #[test]
+fn ids_expire_by_the_earliest_time_that_may_be_right() {
+    const MONTH_MS: i64 = 30 * 24 * 3_600_000;
+    let mut c = Coordinator::at_epoch(NEW, 0);
+    c.now.wall_ms += MONTH_MS;
+    for (uncertainty_ms, ids) in [(i64::MAX, 1), (MONTH_MS, 1), (0, 0)] {
+        c.shard.set_clock_uncertainty_ms(uncertainty_ms);
+        c.advance(3_600_000);
+        assert_eq!(c.shard.iter().count(), ids, "with an uncertainty of {uncertainty_ms} ms");
+    }
+}
+
+#[test]
 fn limits_reject_new_work_and_leave_nothing_open() {
     let unavailable = Err(ErrorCode::COORDINATOR_NOT_AVAILABLE.into());
     let mut c = Coordinator::with(NEW, Settings { open_max: 1, ids_max: 2, ..Settings::default() });

@@ -56,6 +56,20 @@ fn expiry_checks_ignore_the_wall_clock() {
 }
 
 #[test]
+fn offsets_expire_by_the_earliest_time_that_may_be_right() {
+    let settings = Settings { offsets_retention_check_interval_ms: 60_000, ..Settings::default() };
+    let mut shard = TestShard::with(settings);
+    assert_eq!(shard.commit_offset("alone", "", -1, 1), ErrorCode::NONE);
+    shard.wall_clock_offset_ms = 30 * DAY_MS;
+    for (uncertainty_ms, is_kept) in [(i64::MAX, true), (30 * DAY_MS, true), (0, false)] {
+        shard.inner.set_clock_uncertainty_ms(uncertainty_ms);
+        shard.advance(60_000);
+        let offsets = shard.inner.committed_state().offsets("alone");
+        assert_eq!(offsets.is_some(), is_kept, "with an uncertainty of {uncertainty_ms} ms");
+    }
+}
+
+#[test]
 fn record_timestamps_use_the_wall_clock() {
     let mut shard = TestShard::new();
     shard.wall_clock_offset_ms = DAY_MS;

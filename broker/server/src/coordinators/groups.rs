@@ -232,6 +232,10 @@ impl CoordinatorShard for GroupShard {
         CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
     }
 
+    fn set_clock_uncertainty_ms(&mut self, uncertainty_ms: i64) {
+        self.groups.set_clock_uncertainty_ms(uncertainty_ms);
+    }
+
     fn set_record_bytes_max(&mut self, bytes: usize) {
         self.groups.set_record_bytes_max(bytes);
     }

@@ -58,6 +58,10 @@ pub(super) trait CoordinatorShard: Sized + Send + 'static {
     /// Sets the maximum size of the keys and values in one batch, which can change at any time.
     fn set_record_bytes_max(&mut self, _bytes: usize) {}
 
+    /// Sets how far [`Now::wall_ms`] may be ahead of the right time, before every call that receives it. A shard that deletes
+    /// anything by its age must subtract this. It is `i64::MAX` while the time is unknown.
+    fn set_clock_uncertainty_ms(&mut self, _uncertainty_ms: i64) {}
+
     /// Sets the newest metadata, before every call that can change the shard.
     fn set_image(&mut self, _image: Arc<ClusterImage>) {}
 

@@ -10,7 +10,7 @@ use millrace_log::EndTransaction;
 use millrace_partitions::{OffsetAndEpoch, Partition};
 use millrace_protocol::ErrorCode;
 use millrace_runtime::blocking;
-use millrace_runtime::clock::steady_ms;
+use millrace_runtime::clock::{now_ms, steady_ms};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -48,6 +48,8 @@ struct ActiveShard<S: CoordinatorShard> {
     /// The shard belongs to one leader epoch, because another leader may have changed the state in between.
     leader_epoch: i32,
     shard: S,
+    /// The largest timestamp of the batches that were loaded.
+    loaded_timestamp_ms: i64,
     /// End of the last append.
     appended_to: Option<OffsetAndEpoch>,
     /// Requests that wait for a reply. Each connection has at most one.
@@ -148,20 +150,22 @@ impl<S: CoordinatorShard> Coordinator<S> {
         if !matches!(*state, State::Loading(epoch) if epoch == leader_epoch) {
             return;
         }
-        let Some(Loaded { partition, shard, records }) = loaded else {
+        let Some(Loaded { partition, shard, records, timestamp_ms }) = loaded else {
             return self.fail(&mut state);
         };
         *state = State::Active(Box::new(ActiveShard {
             partition,
             leader_epoch,
             shard,
+            loaded_timestamp_ms: timestamp_ms,
             appended_to: None,
             pending: HashMap::new(),
             next_token: 0,
             commands: None,
         }));
         self.write(state, |active, replies| {
-            let result = active.shard.on_loaded(records, self.now());
+            let now = self.read_clock(active);
+            let result = active.shard.on_loaded(records, now);
             self.apply(active, result, replies)
         });
     }
@@ -187,7 +191,8 @@ impl<S: CoordinatorShard> Coordinator<S> {
             let token = Token(active.next_token);
             active.next_token += 1;
             active.pending.insert(token, sender);
-            let result = handle(&mut active.shard, token, self.now());
+            let now = self.read_clock(active);
+            let result = handle(&mut active.shard, token, now);
             self.apply_in(transaction, active, result, replies)?;
             // The request may have set a timer that is due at once.
             self.run_timers(active, replies)
@@ -256,8 +261,15 @@ impl<S: CoordinatorShard> Coordinator<S> {
         Ok(result)
     }
 
-    fn now(&self) -> Now {
-        Now { wall_ms: self.shared.partitions.clock().now_ms(), steady_ms: steady_ms() }
+    /// Returns the latest time that may be right, for timestamps, and tells the shard how much earlier the right time may be.
+    fn read_clock(&self, active: &mut ActiveShard<S>) -> Now {
+        let (wall_ms, uncertainty_ms) = match self.shared.partitions.clock().range_ms() {
+            Some(range) => (*range.end(), range.end().saturating_sub(*range.start())),
+            // If this clock is behind, its timestamps would expire as soon as the time is known.
+            None => (now_ms().max(active.loaded_timestamp_ms), i64::MAX),
+        };
+        active.shard.set_clock_uncertainty_ms(uncertainty_ms);
+        Now { wall_ms, steady_ms: steady_ms() }
     }
 
     fn commit_deadline(&self) -> Instant {
@@ -326,7 +338,7 @@ impl<S: CoordinatorShard> Coordinator<S> {
         replies: &mut Replies<S::Reply>,
     ) -> Result<(), MustReload> {
         for _ in 0..TIMERS_MAX {
-            let now = self.now();
+            let now = self.read_clock(active);
             if active.shard.next_deadline_ms().is_none_or(|deadline_ms| deadline_ms > now.steady_ms) {
                 break;
             }

@@ -28,6 +28,8 @@ pub(super) struct Loaded<S> {
     pub(super) partition: Arc<Partition>,
     pub(super) shard: S,
     pub(super) records: usize,
+    /// The largest timestamp of the batches, or 0.
+    pub(super) timestamp_ms: i64,
 }
 
 /// Loads coordinators. Those of empty partitions are ready when this returns.
@@ -40,7 +42,8 @@ pub(super) fn load_all<S: CoordinatorShard>(coordinators: Vec<Arc<Coordinator<S>
             Ok(partition) if is_empty(&partition) => {
                 let leader_epoch = partition.leader_epoch();
                 if let Some(shard) = coordinator.begin_loading(leader_epoch) {
-                    coordinator.finish_loading(leader_epoch, Some(Loaded { partition, shard, records: 0 }));
+                    let loaded = Loaded { partition, shard, records: 0, timestamp_ms: 0 };
+                    coordinator.finish_loading(leader_epoch, Some(loaded));
                 }
             }
             _ if coordinator.is_elsewhere() => {}
@@ -74,7 +77,7 @@ fn load<S: CoordinatorShard>(coordinator: &Arc<Coordinator<S>>) {
     let Some(mut shard) = coordinator.begin_loading(leader_epoch) else { return };
     let Ok(partition) = partition else { return coordinator.finish_loading(leader_epoch, None) };
     match replay(coordinator, &partition, leader_epoch, &mut shard) {
-        Ok((records, offset)) => {
+        Ok((records, offset, timestamp_ms)) => {
             let end = OffsetAndEpoch { offset, epoch: leader_epoch };
             let coordinator = Arc::clone(coordinator);
             tokio::spawn(async move {
@@ -82,7 +85,7 @@ fn load<S: CoordinatorShard>(coordinator: &Arc<Coordinator<S>>) {
                 let is_needed = || coordinator.is_loading(leader_epoch);
                 match append::committed(&coordinator, &partition, end, is_needed).await {
                     Ok(()) => {
-                        let loaded = Loaded { partition, shard, records };
+                        let loaded = Loaded { partition, shard, records, timestamp_ms };
                         coordinator.finish_loading(leader_epoch, Some(loaded));
                         coordinator.on_topics_deleted();
                     }
@@ -112,15 +115,15 @@ fn fail<S: CoordinatorShard>(
     coordinator.finish_loading(leader_epoch, None);
 }
 
-/// Replays all records of the partition. Returns their number, and the end of the log.
+/// Replays all records of the partition. Returns their number, the end of the log, and the largest timestamp.
 fn replay<S: CoordinatorShard>(
     coordinator: &Coordinator<S>,
     partition: &Partition,
     leader_epoch: i32,
     shard: &mut S,
-) -> Result<(usize, i64), Failure> {
+) -> Result<(usize, i64, i64), Failure> {
     let mut next = partition.log_start_offset();
-    let mut count = 0;
+    let (mut count, mut timestamp_ms) = (0, 0_i64);
     let buffer_bytes = S::settings(coordinator.context()).load_buffer_bytes;
     // Changes that an earlier coordinator has acknowledged may be above this leader's high watermark.
     while next < partition.upper_bound(FetchIsolation::LogEnd) && coordinator.is_loading(leader_epoch) {
@@ -133,6 +136,7 @@ fn replay<S: CoordinatorShard>(
         for batch in Batches::new(range.read_to_bytes()?).complete() {
             let batch = batch.map_err(|error| Failure::from_records(&error))?;
             next = batch.header.next_offset();
+            timestamp_ms = timestamp_ms.max(batch.header.max_timestamp);
             count += replay_batch(partition, &batch, shard)?;
         }
         if next <= start {
@@ -140,7 +144,7 @@ fn replay<S: CoordinatorShard>(
         }
     }
     debug!(partition = partition.index(), records = count, end = next, "records replayed");
-    Ok((count, next))
+    Ok((count, next, timestamp_ms))
 }
 
 fn replay_batch<S: CoordinatorShard>(

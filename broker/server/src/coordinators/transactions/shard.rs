@@ -132,6 +132,10 @@ impl CoordinatorShard for TransactionShard {
         self.call(|shard| shard.on_loaded(now))
     }
 
+    fn set_clock_uncertainty_ms(&mut self, uncertainty_ms: i64) {
+        self.transactions.set_clock_uncertainty_ms(uncertainty_ms);
+    }
+
     fn set_record_bytes_max(&mut self, bytes: usize) {
         self.transactions.set_record_bytes_max(bytes);
     }
