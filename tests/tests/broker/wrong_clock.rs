@@ -13,6 +13,7 @@ use millrace_protocol::messages::create_topics::{
 use millrace_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
 use millrace_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
+use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_tests::records::{batch, fetch, idempotent_batch, produce, read_all};
 use millrace_tests::{Cluster, Connection, Millrace, local_address, until, wait_for_replicas};
 
@@ -22,7 +23,8 @@ const BROKERS: [i32; 3] = [1, 2, 3];
 const DAY_MS: i64 = 24 * 3_600_000;
 
 /// By default, these checks run every few minutes.
-const SETTINGS: [&str; 6] = [
+const SETTINGS: [&str; 7] = [
+    "log.cleaner.backoff.ms=100",
     "log.retention.check.interval.ms=100",
     "producer.id.expiration.check.interval.ms=100",
     "offsets.retention.check.interval.ms=100",
@@ -95,6 +97,34 @@ fn await_retention(cluster: &Cluster, id: i32) {
     }
 }
 
+/// Waits until a broker has compared its clock while that is ahead.
+fn await_warning(cluster: &Cluster, id: i32) {
+    until("the broker warns about its clock", || {
+        cluster.broker(id).process.output().contains("s ahead of the other brokers").then_some(())
+    });
+}
+
+/// Returns the offset of the record.
+fn produce_keyed(broker: &mut Connection, topic: &str, key: &[u8], value: Option<&[u8]>) -> i64 {
+    until("a record is stored", || {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64;
+        builder.append(now_ms, Some(key), value, &[]);
+        let stored = produce(broker, topic, builder.build().unwrap());
+        stored.error_code.is_ok().then_some(stored.base_offset)
+    })
+}
+
+/// Waits until compaction has removed a new record. Returns the offsets that are left.
+fn await_compaction(broker: &mut Connection, topic: &str) -> Vec<i64> {
+    let replaced = produce_keyed(broker, topic, b"replaced", Some(b"x"));
+    until("the topic is compacted", || {
+        produce_keyed(broker, topic, b"replaced", Some(b"x"));
+        let offsets: Vec<_> = read_all(broker, topic).into_iter().map(|(offset, _)| offset).collect();
+        (!offsets.contains(&replaced)).then_some(offsets)
+    })
+}
+
 /// The producer id of a transactional id, which changes if that has expired.
 fn producer_id(cluster: &Cluster) -> i64 {
     let find =
@@ -132,6 +162,7 @@ fn one_wrong_clock_deletes_nothing() {
         let ahead = scratch.path().join(format!("{id}/ahead"));
         fs::write(&ahead, "").unwrap();
         await_retention(&cluster, id);
+        await_warning(&cluster, id);
         if id == 3 {
             let broker = cluster.broker_mut(id);
             assert_eq!(broker.process.terminate(), Some(0));
@@ -161,4 +192,21 @@ fn one_wrong_clock_deletes_nothing() {
     until("the record has expired", || {
         (fetch(&mut broker, "short", 0, 1).error_code == ErrorCode::OFFSET_OUT_OF_RANGE).then_some(())
     });
+}
+
+#[test]
+fn one_wrong_clock_removes_no_tombstone() {
+    let scratch = tempfile::tempdir().unwrap();
+    let cluster = start_cluster(scratch.path());
+    let configs = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    create_topic(&cluster, "t", &[1], &configs);
+    let mut broker = cluster.broker(1).connect();
+    let tombstone = produce_keyed(&mut broker, "t", b"deleted", None);
+    // The first compaction decides that the tombstone is removed in one day.
+    assert!(await_compaction(&mut broker, "t").contains(&tombstone));
+
+    fs::write(scratch.path().join("1/ahead"), "").unwrap();
+    assert!(await_compaction(&mut broker, "t").contains(&tombstone), "just after the jump");
+    await_warning(&cluster, 1);
+    assert!(await_compaction(&mut broker, "t").contains(&tombstone), "after a comparison");
 }
