@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 
 use millrace_protocol::records::BatchHeader;
 
-/// Further producers are refused until there is room, or the leader is no longer new.
+/// Maximum number of producers whose refused batch is remembered. The retries of other producers are refused too, until an
+/// entry is removed or the leader is no longer new.
 const PRODUCERS_MAX: usize = 1000;
 /// Sequence numbers wrap, so a number is later than another one only within this distance.
 const DISTANCE_MAX: i32 = 1 << 30;
