@@ -16,7 +16,7 @@ use millrace_protocol::messages::write_share_group_state::{
     self as write, WriteShareGroupStateRequest, WriteStateData,
 };
 use millrace_runtime::blocking;
-use millrace_runtime::clock::{now_ms, steady_ms};
+use millrace_runtime::clock::steady_ms;
 use millrace_runtime::rate_limit::RateLimited;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -166,7 +166,7 @@ impl Queue {
             *stored = None;
             self.state.lock().unload(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             // Kafka stores it with the first acknowledgement. Until then, `latest` skips more records after each failover.
-            start_offset = self.first_offset(config.offset_reset).await?;
+            start_offset = self.first_offset(queues, config.offset_reset).await?;
             let changes = Changes { start_offset, delivery_complete_count: 0, state_batches: Vec::new() };
             self.write(queues, state_epoch, changes).await?;
         }
@@ -185,15 +185,18 @@ impl Queue {
     }
 
     /// Where a group starts in a partition that it has not read before.
-    async fn first_offset(&self, reset: ShareOffsetReset) -> Result<i64, ErrorCode> {
+    async fn first_offset(&self, queues: &Queues, reset: ShareOffsetReset) -> Result<i64, ErrorCode> {
         let latest = || self.partition.latest_offset(FetchIsolation::HighWatermark);
         match reset {
             ShareOffsetReset::Earliest => Ok(self.partition.log_start_offset()),
             ShareOffsetReset::Latest => latest(),
             ShareOffsetReset::ByDuration(age_ms) => {
                 let (partition, latest) = (Arc::clone(&self.partition), latest()?);
+                // A clock that is ahead would make the group skip records.
+                let now_ms =
+                    queues.partitions.clock().confirmed_ms().ok_or(ErrorCode::OFFSET_NOT_AVAILABLE)?;
                 let found =
-                    blocking::run(move || partition.offset_at(now_ms().saturating_sub(age_ms).max(0))).await;
+                    blocking::run(move || partition.offset_at(now_ms.saturating_sub(age_ms).max(0))).await;
                 Ok(found.map_err(|failure| failure.code)?.map_or(latest, |found| found.offset))
             }
         }
