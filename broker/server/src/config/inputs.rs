@@ -119,7 +119,13 @@ impl Inputs {
                     let (key, value) = (key.trim().to_owned(), value.to_owned());
                     found.push(Setting { key, value, source: Source::Override });
                 }
-                None => errors.push(format!("--override: {}: expected KEY=VALUE", secrets::only_key(text))),
+                None => {
+                    // Any text other than a known key may be a secret.
+                    let key = secrets::only_key(text);
+                    let is_known = broker_def(key.trim_end_matches('.')).is_some();
+                    let shown = if is_known { &*key } else { "[hidden]" };
+                    errors.push(format!("--override: {shown}: expected KEY=VALUE"));
+                }
             }
         }
         errors.extend(bitnami::translate(&mut found, &bitnami::CERTIFICATES).err());
@@ -432,7 +438,7 @@ mod tests {
         let errors = read(&file, &environment, &["nonsense"]).unwrap_err();
         let path = file.path().display().to_string();
         expect_test::expect![[r#"
-            --override: nonsense: expected KEY=VALUE
+            --override: [hidden]: expected KEY=VALUE
             FILE:1: num.partition: no such key; did you mean num.partitions?
             FILE:2: retention.ms: this is a topic setting; use log.retention.ms to set its default for all topics
             FILE:3: num.partitions: invalid value "x": Not a number of type INT
