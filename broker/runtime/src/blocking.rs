@@ -1,5 +1,6 @@
 //! Runs work that blocks on the disk or keeps a core busy, so that it does not delay the asynchronous tasks.
 
+use std::any::Any;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -44,11 +45,14 @@ pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     if is_single_threaded() {
         return work();
     }
-    run_boxed(Box::new(work)).await
+    match run_boxed(Box::new(|| Box::new(work()))).await.downcast() {
+        Ok(result) => *result,
+        Err(_) => unreachable!("`work` returns this type"),
+    }
 }
 
-/// Keeps the program small: tokio's code is compiled for each type of closure.
-async fn run_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> T {
+/// Not generic, because tokio's code would be compiled again for each of some hundred types.
+async fn run_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
     let span = Span::current();
     match tokio::task::spawn_blocking(move || measure(|| span.in_scope(work))).await {
         Ok((result, took)) => {

@@ -12,9 +12,15 @@ use std::process::ExitCode;
 use clap::{CommandFactory as _, Parser, Subcommand};
 use millrace_cli::{CliCommand, CompleteEnv, Io, Tool, usage_error_text, without_secrets};
 
+const VERSION: &str = if cfg!(quick_build) {
+    concat!(env!("CARGO_PKG_VERSION"), " (quick build)")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// A message log that speaks the Kafka wire protocol
 #[derive(Debug, Parser)]
-#[command(name = "millrace", version, max_term_width = 100)]
+#[command(name = "millrace", version = VERSION, max_term_width = 100)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -79,6 +79,8 @@ impl<T: Send + 'static> Handled<T> {
 
 /// Decodes a request and passes it to `handler` if the client has the `permission`. Small requests are handled in the
 /// connection's task, deferred ones on the CPU pool.
+// Inlined for all APIs, it makes the dispatch one function that takes minutes to optimise.
+#[inline(never)]
 pub(super) fn execute<R, H>(
     services: &Arc<Services>,
     context: RequestContext,

@@ -569,6 +569,9 @@ fn log_ready(settings: &ServerConfig, for_clients: &[BoundListener], http: Optio
     addresses.extend(http.map(|address| format!("http://{address}")));
     let dirs: Vec<_> = settings.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
     let version = env!("CARGO_PKG_VERSION");
+    if cfg!(quick_build) {
+        info!("this is a quick build; for production and benchmarks, use that of `make build`");
+    }
     if settings.cluster.is_broker {
         info!("millrace {version} listens on {}, data in {}", addresses.join(", "), dirs.join(", "));
     } else {
