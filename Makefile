@@ -64,10 +64,10 @@ uninstall: ## remove what `make install` has installed
 # The name has no version, so that releases/latest/download/NAME always works.
 DIST ?= target/dist
 archive: ## pack what `make install` installs as a release archive in target/dist
-	rm -rf "$(DIST)/millrace"
-	$(MAKE) --no-print-directory install DESTDIR= PREFIX="$(DIST)/millrace"
-	cp LICENSE "$(DIST)/millrace"
-	cd "$(DIST)" && tar czf "millrace-$$(uname -s | tr A-Z a-z)-$$(uname -m).tar.gz" millrace && rm -r millrace
+	rm -rf "$(DIST)/packed"
+	$(MAKE) --no-print-directory install DESTDIR= PREFIX="$(DIST)/packed/millrace"
+	cp LICENSE "$(DIST)/packed/millrace"
+	cd "$(DIST)" && tar czf "millrace-$$(uname -s | tr A-Z a-z)-$$(uname -m).tar.gz" -C packed millrace && rm -r packed
 
 wheel: ## build the Python package with the broker and fixtures for pytest in target/wheels
 	.ci/wheel $(PROFILE)
