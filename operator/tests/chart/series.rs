@@ -126,11 +126,11 @@ fn the_page_of_metrics_is_current() {
         "# Metrics of the operator
 
 The operator serves these at `/metrics` on port 8080. The series of topics and groups exist for those with a Topic or \
-ConsumerGroup resource. The brokers have [their own metrics](../../../broker/docs/reference/metrics.md).
+ConsumerGroup resource. The brokers have [their own metrics](metrics.md).
 
 {metrics}"
     );
-    check_page("operator/docs/reference/metrics.md", "-p millrace-operator --test chart page", &page);
+    check_page("broker/docs/reference/operator-metrics.md", "-p millrace-operator --test chart page", &page);
 }
 
 fn series_of_a_broker() -> BTreeSet<String> {

@@ -157,7 +157,7 @@ def test_monitors_and_rules_can_be_switched_off(shell, release, prometheus_opera
 
 
 def test_monitoring_as_in_the_readme(shell, request):
-    release, monitoring = Namespace(shell, "millrace"), readme_commands("monitoring", "operator/docs/monitoring.md")
+    release, monitoring = Namespace(shell, "millrace"), readme_commands("monitoring", "broker/docs/kubernetes/monitoring.md")
     shell.run(f"helm install millrace charts/millrace --namespace millrace --create-namespace {IMAGE_VALUES}")
     try:
         if shell.try_run(f"kubectl get crd {MONITORS[0]}").code != 0:

@@ -162,7 +162,7 @@ def test_a_user_is_changed_gets_a_new_password_and_is_deleted(secured, millrace)
     secured.wait_for("user billing", "is changed", lambda found: found["status"]["observedGeneration"] == 2)
     assert visible(millrace, first) == {"password"} and "producer_byte_rate" not in quotas() and secret(secured, "billing") == first
 
-    secured.shell.run(readme_commands("password", "operator/docs/users.md").replace("kubectl", "kubectl -n users"))
+    secured.shell.run(readme_commands("password", "broker/docs/kubernetes/users.md").replace("kubectl", "kubectl -n users"))
     second = secret(secured, "billing")
     assert visible(millrace, second) == {"password"} and "SASL_AUTHENTICATION_FAILED" in millrace("topics list", first).err
     everything = secured.shell.run("kubectl -n users get users,events -o yaml && kubectl -n millrace logs deployment/millrace-operator")

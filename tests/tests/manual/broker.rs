@@ -133,7 +133,7 @@ fn the_page_of_metrics_is_current() {
 Each broker serves these at `/metrics` on port 9644 (`http.listen`). Names that start with `kafka_` are those that \
 dashboards for kafka_exporter, kafka-lag-exporter and Strimzi query. The leader of a partition reports its series, \
 and the coordinator of a group reports those of the group, so scrape all brokers. The operator has \
-[its own metrics](../../../operator/docs/reference/metrics.md).
+[its own metrics](operator-metrics.md).
 
 {metrics}"
     );

@@ -84,5 +84,5 @@ is present.
             ));
         }
     }
-    check_page("operator/docs/reference/resources.md", TEST, &page);
+    check_page("broker/docs/reference/resources.md", TEST, &page);
 }
