@@ -97,21 +97,15 @@ def busy_disk_note(result: dict, other: str) -> str:
 
 
 def conditions(results: Results, other: str) -> list[str]:
-    """Paragraphs about memory, Kafka's warm-up, and what could have disturbed the windows."""
+    """Paragraphs about memory, and about what could have disturbed the windows."""
     paragraphs = []
     rows = [["highest resident memory under load, MiB", MILLRACE, other]]
-    warm_ups = []
     for name, title in {"baseline": "one broker", "three": "three brokers together"}.items():
         if result := results.get(name):
             alike = [found["resident_mib"] for case, found in results.items() if CASES[case].nodes == CASES[name].nodes]
             rows.append([title, *(f"{max(found[each] for found in alike):,.0f}" if each in result["resident_mib"] else "–" for each in [MILLRACE, other])])
-            if windows := [*result["first_warm_up"], *result.get("warm_up", [])]:
-                costs = ", ".join(f"{window['cpu_us']:.1f}" for window in windows)
-                warm_ups.append(f"- {title.capitalize()}, {sum(window['records'] for window in windows):,} records: {costs}")
     if len(rows) > 1:
         paragraphs.append(table(rows))
-    if warm_ups:
-        paragraphs += ["Kafka's CPU time per record in µs while it was warmed:", "\n".join(warm_ups)]
     idle = max(median(result, each, "others_busy") for result in results.values() for each in result["windows"])
     text = f"The waiting brokers used at most {idle:.0%} of another CPU in the median window of a case."
     if shares := [median(result, KAFKA, "compiler_share") for result in results.values() if KAFKA in result["windows"]]:

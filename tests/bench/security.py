@@ -48,7 +48,7 @@ def compare_load(both: dict[str, Broker], arguments: argparse.Namespace) -> str:
     """Warms the client, and then measures the brokers in turn."""
     records = arguments.records
     jobs = {"produce": load.Job(produce=records), "consume": load.Job(producers=0, consume=records, groups=1)}
-    rows = [["CPU time per 1 KiB record, µs", *both, "ratio"]]
+    rows = [["CPU time per 1 KiB record", " / ".join(both)]]
     with contextlib.closing(load.Client()) as client:
 
         def cost(name: str, job: load.Job) -> float:
@@ -66,7 +66,7 @@ def compare_load(both: dict[str, Broker], arguments: argparse.Namespace) -> str:
                 load.warm(name, functools.partial(cost, name, job), 3, WARM_UP_S)
             pairs = [[cost(name, job) for name in both] for _ in range(arguments.pairs)]
             first, second = zip(*pairs, strict=True)
-            rows.append([action, *map(spread, [first, second, ratios(first, second)])])
+            rows.append([action, spread(ratios(first, second))])
     return table(rows)
 
 
