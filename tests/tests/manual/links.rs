@@ -29,7 +29,7 @@ fn prose(page: &Path) -> String {
 }
 
 /// The targets of all links and images, except for URLs.
-fn links(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn links(text: &str) -> impl Iterator<Item = &str> {
     let targets = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
     targets.filter(|target| !target.contains("://"))
 }
@@ -60,14 +60,13 @@ fn relative_links_and_anchors_resolve() {
     assert!(broken.is_empty(), "broken links: {broken:#?}");
 }
 
-/// `tests/README.md` leads to the pages in `tests`.
+/// The site has only the pages that `SUMMARY.md` lists.
 #[test]
-fn the_readme_lists_every_page() {
-    let root = paths::repository();
-    let readme = prose(&root.join("README.md"));
-    let rows = readme.lines().filter(|line| line.starts_with("| ["));
-    let listed: Vec<_> = rows.flat_map(links).chain(["README.md"]).map(|link| root.join(link)).collect();
+fn the_summary_lists_every_page_of_the_manual() {
+    let manual = paths::repository().join("broker/docs");
+    let summary = prose(&manual.join("SUMMARY.md"));
+    let listed: Vec<_> = links(&summary).chain(["SUMMARY.md"]).map(|link| manual.join(link)).collect();
     let mut missing = pages();
-    missing.retain(|page| !listed.contains(page) && !page.starts_with(root.join("tests")));
-    assert!(missing.is_empty(), "not in the README's tables of pages: {missing:#?}");
+    missing.retain(|page| page.starts_with(&manual) && !listed.contains(page));
+    assert!(missing.is_empty(), "not in SUMMARY.md: {missing:#?}");
 }
