@@ -1,8 +1,10 @@
-//! The manual: its links resolve, and its reference pages agree with the programs. `broker/metadata` generates the page of
-//! settings, and `operator/tests/chart` that of the operator's metrics.
+//! The manual: its links resolve, its guides work, and its reference pages agree with the programs. `broker/metadata` generates
+//! the page of settings, and `operator/tests/chart` that of the operator's metrics.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod broker;
+mod commands;
+mod guides;
 mod links;
 mod resources;
 

@@ -1,0 +1,110 @@
+//! Runs the `console` blocks of the guides against a broker, and limits the length of the guides.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::Command;
+
+use millrace_tests::{Millrace, local_address, paths};
+
+use crate::links::links;
+
+const WORDS_MAX: usize = 25_000;
+
+fn read(page: &str) -> String {
+    fs::read_to_string(paths::repository().join("broker/docs").join(page)).unwrap()
+}
+
+/// The code blocks of one language.
+fn blocks<'a>(text: &'a str, language: &str) -> Vec<&'a str> {
+    let blocks = text.split("```").skip(1).step_by(2);
+    blocks.filter_map(|block| block.strip_prefix(language)?.strip_prefix('\n')).collect()
+}
+
+/// Whether a line of output is the one on the page, apart from ids, passwords, ages and sizes.
+fn is_printed(expected: &str, actual: &str) -> bool {
+    let expected: Vec<&str> = expected.split_whitespace().collect();
+    let actual: Vec<&str> = actual.split_whitespace().collect();
+    if let Some(unit) = expected.iter().position(|word| matches!(*word, "ms" | "B")) {
+        return actual.starts_with(&expected[..unit - 1]);
+    }
+    let is_random = |word: &str| word.len() >= 22 && !word.contains(['.', '=', ':']);
+    let is_same = |(expected, actual): (&&str, &&str)| {
+        expected == actual || (is_random(expected) && expected.len() == actual.len())
+    };
+    expected.len() == actual.len() && expected.iter().zip(&actual).all(is_same)
+}
+
+/// Runs each command of a page, and compares its output with the lines that follow it. The commands can read the
+/// `properties` blocks whose first line is a comment with a file name.
+fn follow(text: &str, address: SocketAddr) {
+    let host = address.to_string();
+    let text = text.replace("localhost:9092", &host).replace("127.0.0.1:9092", &host);
+    let directory = tempfile::tempdir().unwrap();
+    for block in blocks(&text, "properties") {
+        if let Some((name, content)) = block.strip_prefix("# ").and_then(|rest| rest.split_once('\n')) {
+            fs::write(directory.path().join(name), content).unwrap();
+        }
+    }
+    let session = format!("\n{}", blocks(&text, "console").concat());
+    assert!(session.contains("\n$ "), "the page has no commands");
+    for step in session.split("\n$ ").skip(1) {
+        let (command, expected) = step.split_once('\n').unwrap_or((step, ""));
+        let script = format!("exec 2>&1; millrace() {{ \"$PROGRAM\" \"$@\"; }}; {command}");
+        let output = Command::new("timeout")
+            .args(["60", "sh", "-c", script.as_str()])
+            .env("PROGRAM", paths::millrace())
+            .env("MILLRACE_BOOTSTRAP_SERVER", &host)
+            .current_dir(directory.path())
+            .output()
+            .unwrap();
+        let actual = String::from_utf8(output.stdout).unwrap();
+        let is_same = expected.lines().count() == actual.lines().count()
+            && expected.lines().zip(actual.lines()).all(|(expected, actual)| is_printed(expected, actual));
+        assert!(output.status.success() && is_same, "{command} ended with {}:\n{actual}", output.status);
+    }
+}
+
+fn follow_with_a_new_broker(pages: &[&str]) {
+    for page in pages {
+        let broker = Millrace::start(&[]);
+        follow(&read(page), broker.address);
+    }
+}
+
+#[test]
+fn the_first_steps_work_as_written() {
+    follow_with_a_new_broker(&["../../README.md", "start.md", "kafka.md"]);
+}
+
+#[test]
+fn the_guides_for_applications_work_as_written() {
+    follow_with_a_new_broker(&["topics.md", "commands.md", "groups.md", "queues.md", "transactions.md"]);
+}
+
+#[test]
+fn the_guides_for_operators_work_as_written() {
+    follow_with_a_new_broker(&["monitoring.md", "quotas.md"]);
+}
+
+#[test]
+fn the_guides_to_logins_and_acls_work_as_written() {
+    let text = [read("logins.md"), read("acls.md")].concat();
+    // The launcher needs a listener without a login to see that the broker is ready.
+    let (plain, secured) = (local_address(), local_address());
+    let settings = blocks(&text, "properties")[0]
+        .replace("listeners=", &format!("listeners=PLAINTEXT://{plain},"))
+        .replace("localhost:9092", &secured.to_string());
+    let settings: Vec<&str> = settings.lines().filter(|line| !line.starts_with('#')).collect();
+    let _broker = Millrace::start_at(plain, &settings);
+    follow(&text, secured);
+}
+
+/// A guide is a page that `SUMMARY.md` lists before the section Reference.
+#[test]
+fn the_guides_are_short() {
+    let summary = read("SUMMARY.md");
+    let (guides, _) = summary.split_once("\n# Reference\n").unwrap();
+    let count = |text: String| text.split_whitespace().filter(|word| *word != "|").count();
+    let words: usize = links(guides).map(read).map(count).sum();
+    assert!((1..WORDS_MAX).contains(&words), "the guides have {words} words; move details to the reference");
+}
