@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use super::{environment, usage_error};
-use crate::config::{INITIAL_USERS, Inputs, LiveConfig, ServerConfig};
+use crate::config::{INITIAL_USERS, Inputs, LiveConfig, ServerConfig, refuse_separate_clusters};
 use crate::logging::{self, LogFormat, LogLevels};
 use crate::{cgroup, startup};
 
@@ -88,10 +88,13 @@ impl Serve {
             memory_limit_bytes,
             ..Inputs::default()
         };
-        let (config, warnings) = match LiveConfig::load_from(inputs) {
+        let (config, warnings) = match LiveConfig::load_from(inputs.clone()) {
             Ok(loaded) => loaded,
             Err(errors) => return usage_error(&errors),
         };
+        if let Err(error) = refuse_separate_clusters(&inputs, &config.load()) {
+            return usage_error(&error);
+        }
         for warning in warnings {
             warn!("{warning}");
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::mem::discriminant;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use millrace_cli::parse_properties;
 use millrace_client::config::secrets;
@@ -106,12 +106,12 @@ impl Inputs {
     /// All invalid settings, one per line.
     pub(super) fn read(&self) -> Result<Settings, String> {
         let mut errors = Vec::new();
-        let mut found = self.read_file().unwrap_or_else(|error| {
+        let mut settings = Settings { memory_limit_bytes: self.memory_limit_bytes, ..Settings::default() };
+        (settings.topics, settings.warnings) = environment::topics_to_create(&self.environment);
+        let mut found = self.read_files(&mut settings.warnings).unwrap_or_else(|error| {
             errors.push(error);
             Vec::new()
         });
-        let mut settings = Settings { memory_limit_bytes: self.memory_limit_bytes, ..Settings::default() };
-        (settings.topics, settings.warnings) = environment::topics_to_create(&self.environment);
         found.extend(self.read_variables(&mut settings));
         for text in &self.overrides {
             match text.split_once('=') {
@@ -193,12 +193,15 @@ impl Inputs {
         settings.warnings.extend(ignored);
         derive_listeners(&mut settings);
         derive_budgets(&mut settings);
-        if self.file.as_deref() == Some(volumes::IMAGE_PROPERTIES.as_ref())
-            && matches!(settings.sources.get("log.dirs"), Some(Source::File(_)))
-        {
+        if self.is_in_image() && matches!(settings.sources.get("log.dirs"), Some(Source::File(_))) {
             volumes::derive_data_dir(&mut settings);
         }
         if errors.is_empty() { Ok(settings) } else { Err(errors.join("\n")) }
+    }
+
+    /// Whether the broker runs in the container image, with the image's properties file.
+    pub(super) fn is_in_image(&self) -> bool {
+        self.file.as_deref() == Some(Path::new(volumes::IMAGE_PROPERTIES))
     }
 
     fn read_variables(&self, settings: &mut Settings) -> Vec<Setting> {
@@ -221,8 +224,16 @@ impl Inputs {
         found
     }
 
-    fn read_file(&self) -> Result<Vec<Setting>, String> {
+    fn read_files(&self, warnings: &mut Vec<String>) -> Result<Vec<Setting>, String> {
         let Some(path) = &self.file else { return Ok(Vec::new()) };
+        let found = self.read_file(path)?;
+        match self.is_in_image().then(volumes::mounted_properties).flatten() {
+            Some(mounted) => Ok(volumes::merge_properties(found, self.read_file(mounted)?, warnings)),
+            None => Ok(found),
+        }
+    }
+
+    fn read_file(&self, path: &Path) -> Result<Vec<Setting>, String> {
         let text = text::read(path, Fallback::Latin1);
         let path = path.display();
         // The shell splits an unquoted secret at its spaces, and the second part is taken for the file.

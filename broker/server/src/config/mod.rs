@@ -17,9 +17,11 @@ mod server;
 mod stored;
 mod tls;
 mod volumes;
+mod zookeeper;
 
 pub(crate) use inputs::Inputs;
 pub(crate) use live::LiveConfig;
 pub(crate) use quorum::{OWN_CLUSTER, OWN_CLUSTER_HELP};
 pub(crate) use sasl::{INITIAL_USERS, SaslConfig, VariableUsers};
 pub(crate) use server::{GroupsConfig, ServerConfig};
+pub(crate) use zookeeper::refuse_separate_clusters;

@@ -1,9 +1,9 @@
-//! In the container image, finds the volume of a Compose file that was written for another Kafka image. Otherwise the records
-//! would be lost with the container.
+//! In the container image, finds the volume and the properties file of a Compose file that was written for another Kafka image.
+//! Otherwise the records would be lost with the container, and settings would have no effect.
 
 use std::path::{Path, PathBuf};
 
-use super::inputs::Settings;
+use super::inputs::{Setting, Settings};
 
 /// The properties file of the image, and its `log.dirs`. Both are in `.ci/image`.
 pub(super) const IMAGE_PROPERTIES: &str = "/etc/millrace/server.properties";
@@ -17,15 +17,49 @@ const OF_OTHER_IMAGES: [&str; 5] = [
     "/kafka/data",
 ];
 
+/// Where the images of Apache, Bitnami and wurstmeister expect a properties file of the user.
+const MOUNTED_PROPERTIES: [&str; 4] = [
+    "/mnt/shared/config/server.properties",
+    "/bitnami/kafka/config/server.properties",
+    "/opt/bitnami/kafka/config/server.properties",
+    "/opt/kafka/config/server.properties",
+];
+
+/// Whether `dir` is formatted. A directory that this user cannot read may be.
+pub(super) fn has_data(dir: &Path) -> bool {
+    dir.join("meta.properties").try_exists().unwrap_or(true)
+}
+
+/// The user's properties file. It includes one that cannot be read, so that the error is reported.
+pub(super) fn mounted_properties() -> Option<&'static Path> {
+    MOUNTED_PROPERTIES.into_iter().map(Path::new).find(|file| file.try_exists().unwrap_or(true))
+}
+
+/// Puts the settings of the user's file over the image's. Existing data in [`IMAGE_DATA`] wins over that file's directories.
+pub(super) fn merge_properties(
+    mut of_image: Vec<Setting>,
+    mut mounted: Vec<Setting>,
+    warnings: &mut Vec<String>,
+) -> Vec<Setting> {
+    let is_dirs = |it: &Setting| ["log.dir", "log.dirs"].contains(&it.key.as_str());
+    if has_data(Path::new(IMAGE_DATA)) {
+        let others = mounted.extract_if(.., |it| is_dirs(it) && it.value.trim() != IMAGE_DATA);
+        warnings.extend(others.map(|Setting { key, source, .. }| {
+            format!("ignoring {key} ({source}): the data is in {IMAGE_DATA}; to move, set KAFKA_LOG_DIRS")
+        }));
+    }
+    of_image.retain(|old| !mounted.iter().any(|new| new.key == old.key || (is_dirs(new) && is_dirs(old))));
+    of_image.extend(mounted);
+    of_image
+}
+
 /// Replaces the image's `log.dirs` with the directory of such a volume, unless it has data already.
 pub(super) fn derive_data_dir(settings: &mut Settings) {
     if settings.get("log.dirs") != Some(IMAGE_DATA) {
         return;
     }
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    // A directory that this user cannot read may have data.
-    let has_data = |dir: &str| Path::new(dir).join("meta.properties").try_exists().unwrap_or(true);
-    let (dir, warnings) = choose(&mounts, has_data);
+    let (dir, warnings) = choose(&mounts, |dir| has_data(Path::new(dir)));
     settings.warnings.extend(warnings);
     if let Some(dir) = dir {
         settings.derive("log.dirs", dir.to_owned(), "log.dirs");
