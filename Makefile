@@ -13,7 +13,7 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive wheel test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak fuzz verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -76,6 +76,9 @@ image: ## build the container image target/image/millrace.tar with Debian's tool
 	@.ci/image --check
 	@$(MAKE) --no-print-directory build PROFILE=$(PROFILE)
 	.ci/image --release "$${MILLRACE_IMAGE_BINARIES:-target/$(PROFILE)}"
+
+manual: ## build the manual as a site with search in target/manual
+	.ci/manual
 
 setup: ## install the tools for the tests (Debian packages as root)
 	tests/setup
