@@ -1,5 +1,5 @@
 # The image for those who build with Docker or Podman: the very files that `make image` packs without either.
-#   podman build -t millrace . && podman run -p 9092:9092 millrace
+#   podman build --format docker -t millrace . && podman run -p 9092:9092 millrace
 FROM docker.io/library/rust:1.95-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates gcc g++ libc6-dev make python3 \
     && rm -rf /var/lib/apt/lists/*
@@ -13,7 +13,8 @@ RUN cargo build --profile "$PROFILE" --locked --package millrace --package millr
 FROM scratch
 COPY --from=build /root-of-image /
 # Copied files can belong to root.
-RUN chown -R 1000:0 /bitnami /etc/confluent/docker /kafka /tmp/kafka-logs /tmp/kraft-combined-logs /var/lib/kafka /var/lib/millrace
+RUN chown -R 1000:0 /bitnami /etc/confluent/docker /kafka /opt/bitnami/kafka/config \
+    /tmp/kafka-logs /tmp/kraft-combined-logs /var/lib/kafka /var/lib/millrace
 USER 1000:1000
 WORKDIR /var/lib/millrace
 VOLUME /var/lib/millrace

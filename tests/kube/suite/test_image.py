@@ -20,7 +20,10 @@ _numbers = itertools.count(1)
 ARCHIVE = REPOSITORY / "target" / "image" / "millrace.tar"
 BUILDER = REPOSITORY / ".ci" / "image"
 NAME = "docker.io/library/millrace:0.1.0"
-WRITABLE = ["bitnami", "etc/confluent/docker", "kafka", "tmp/kafka-logs", "tmp/kraft-combined-logs", "var/lib/kafka", "var/lib/millrace"]
+WRITABLE = [
+    "bitnami", "etc/confluent/docker", "kafka", "opt/bitnami/kafka/config",
+    "tmp/kafka-logs", "tmp/kraft-combined-logs", "var/lib/kafka", "var/lib/millrace",
+]  # fmt: skip
 
 
 class Image:
