@@ -1,5 +1,5 @@
-# A tag such as v0.2.0 publishes the binaries, the container image and the Helm chart of that version. A tag with a
-# hyphen, such as v0.2.0-rc.1, is a pre-release and does not become `latest`.
+# A tag such as v0.2.0 publishes the archives, the wheels, the container image and the Helm chart of that version. A tag
+# with a hyphen, such as v0.2.0-rc.1, is a pre-release and does not become `latest`.
 name: Release
 
 on:
@@ -28,11 +28,17 @@ jobs:
       - uses: actions/checkout@v4
       - name: Compare the tag with the version in Cargo.toml
         run: grep -qx "version = \"${VERSION#v}\"" Cargo.toml
-      - run: make image
+      - name: Install Python for the image and the wheel
+        run: apt-get update && apt-get install -y --no-install-recommends python3-venv
+      - run: make image PROFILE=dist
       - run: |
-          make archive DIST=dist
+          make archive PROFILE=dist DIST=dist
           gzip < target/image/millrace.tar > "dist/image-${{ matrix.arch }}.tar.gz"
-      - run: tests/bin/installation archive
+      - run: MILLRACE_BIN=target/dist/millrace tests/bin/installation archive
+      - run: |
+          make wheel PROFILE=dist
+          cp target/wheels/millrace-*.whl dist
+          MILLRACE_WHEEL=$(echo dist/*.whl) tests/bin/installation wheel
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}

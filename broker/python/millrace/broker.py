@@ -35,6 +35,7 @@ class Broker:
         self._resources = ExitStack()
         self._directory = Path(self._resources.enter_context(tempfile.TemporaryDirectory(prefix="millrace-")))
         self._process: subprocess.Popen[bytes] | None = None
+        self._is_paused = False
         self._http_port = self.reserve_port()
         self.bootstrap_servers = f"{HOST}:{self.reserve_port()}"
         """The address for Kafka clients. It stays the same after a restart."""
@@ -76,6 +77,7 @@ class Broker:
             self._process = subprocess.Popen(
                 command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
+        self._is_paused = False
         if wait:
             self.wait_until_ready()
 
@@ -108,12 +110,15 @@ class Broker:
     def pause(self) -> None:
         """Freezes the process. Its connections stay open, and it does not respond."""
         pid = self._running().pid
-        os.kill(pid, signal.SIGSTOP)
-        os.waitpid(pid, os.WUNTRACED)
+        if not self._is_paused:
+            os.kill(pid, signal.SIGSTOP)
+            os.waitpid(pid, os.WUNTRACED)
+            self._is_paused = True
 
     def resume(self) -> None:
         """Continues after `pause`."""
         self._running().send_signal(signal.SIGCONT)
+        self._is_paused = False
 
     def log(self) -> str:
         """What the broker has logged in all its runs."""

@@ -4,7 +4,14 @@ from __future__ import annotations
 
 import subprocess
 
-from millrace.broker import HOST, TIMEOUT_SECONDS, Broker, BrokerError, Settings, executable
+from millrace.broker import (
+    HOST,
+    TIMEOUT_SECONDS,
+    Broker,
+    BrokerError,
+    Settings,
+    executable,
+)
 
 
 class Cluster:

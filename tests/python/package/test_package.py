@@ -65,6 +65,7 @@ def test_a_broker_keeps_its_records_until_it_is_closed(millrace):
 def test_a_paused_broker_responds_when_it_is_resumed(millrace):
     with millrace.Broker() as broker:
         broker.pause()
+        broker.pause()
         with pytest.raises(millrace.BrokerError, match="is not ready"):
             broker.wait_until_ready(timeout=0.1)
         broker.resume()
