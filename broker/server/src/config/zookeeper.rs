@@ -1,5 +1,5 @@
 //! In the container image, keeps the brokers of a Compose file for ZooKeeper from becoming separate clusters. Their settings
-//! look like those of a single broker, so each new broker asks its network with a UDP broadcast whether there are others.
+//! look like those of a single broker, so each new broker asks its network with a UDP multicast whether there are others.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
@@ -11,6 +11,8 @@ use super::{Inputs, OWN_CLUSTER_HELP, ServerConfig, volumes};
 
 /// The number of the status port, but for UDP.
 const PORT: u16 = 9644;
+/// The group of all hosts, which routers do not forward. Podman would change the sender of a broadcast.
+const ALL_HOSTS: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 1);
 const ATTEMPTS: usize = 5;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
 const MESSAGE_BYTES_MAX: usize = 1400;
@@ -30,7 +32,7 @@ pub(crate) fn refuse_separate_clusters(inputs: &Inputs, config: &ServerConfig) -
         return Ok(());
     }
     let own = Member { node_id: config.node_id, zookeeper: zookeeper.to_owned() };
-    // Without broadcasts, only the warning that this broker is a cluster of its own remains.
+    // Without multicast, only the warning that this broker is a cluster of its own remains.
     if let Err(error) = own.clone().answer_questions() {
         debug!("cannot answer other brokers for ZooKeeper: {error}");
     }
@@ -86,11 +88,10 @@ impl Member {
 
     fn find_other(&self) -> io::Result<Option<(i32, SocketAddr)>> {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0))?;
-        socket.set_broadcast(true)?;
         socket.set_read_timeout(Some(ATTEMPT_TIMEOUT))?;
         let mut buffer = [0; MESSAGE_BYTES_MAX];
         for _ in 0..ATTEMPTS {
-            socket.send_to(self.message("question").as_bytes(), (Ipv4Addr::BROADCAST, PORT))?;
+            socket.send_to(self.message("question").as_bytes(), (ALL_HOSTS, PORT))?;
             if let Ok((length, sender)) = socket.recv_from(&mut buffer)
                 && let Some(id) = self.other_id("answer", &buffer[..length])
             {
