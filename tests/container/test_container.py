@@ -275,6 +275,8 @@ def started_by(*argv):
     """Runs a program that starts the image with Testcontainers and prints its address."""
     # Testcontainers would pull images from Docker Hub to remove forgotten containers, to check the engine, and to find its host.
     settings = {"RYUK_DISABLED": "true", "CHECKS_DISABLE": "true", "HOST_OVERRIDE": "localhost"}
+    # The default outside a container. The private engine is local even if these tests run in one.
+    settings["CONNECTION_MODE"] = "docker_host"
     environment = os.environ | {f"TESTCONTAINERS_{name}": value for name, value in settings.items()}
     with subprocess.Popen(argv, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:
         address = program.stdout.readline().strip()
