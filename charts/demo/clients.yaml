@@ -18,6 +18,7 @@ spec:
       containers:
         - name: producer
           image: millrace:0.1.0
+          imagePullPolicy: IfNotPresent
           env:
             - name: MILLRACE_BOOTSTRAP_SERVER
               value: main-bootstrap:9092
@@ -51,6 +52,7 @@ spec:
       containers:
         - name: parse-logs
           image: millrace:0.1.0
+          imagePullPolicy: IfNotPresent
           env:
             - name: MILLRACE_BOOTSTRAP_SERVER
               value: main-bootstrap:9092
@@ -78,6 +80,7 @@ spec:
       containers:
         - name: store-logs
           image: millrace:0.1.0
+          imagePullPolicy: IfNotPresent
           env:
             - name: MILLRACE_BOOTSTRAP_SERVER
               value: main-bootstrap:9092

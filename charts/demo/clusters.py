@@ -29,6 +29,7 @@ INSTALL = {
 KIND_MIN = (0, 28)
 PROBE_TIMEOUT_S = 60
 API_TIMEOUT_S = 180
+BUILD_TIME = "the first build takes about ten minutes on two cores"
 
 
 class Failure(Exception):
@@ -65,6 +66,16 @@ def run(*command: str | Path, stdin: str = "", show: bool = False) -> str:
     return done.stdout or ""
 
 
+def read_archive(archive: Path) -> tuple[str, str]:
+    """The name and the ID of the image in an archive."""
+    try:
+        with tarfile.open(archive) as tar, tar.extractfile("manifest.json") or open(os.devnull, "rb") as file:
+            manifest = json.load(file)[0]
+        return manifest["RepoTags"][0], Path(manifest["Config"]).stem[:12]
+    except (OSError, tarfile.TarError, LookupError, TypeError, ValueError) as error:
+        raise Failure(f"{archive} is not the archive of a tagged image: {error}") from None
+
+
 @dataclass
 class Images:
     """The names of the demo's images. An empty name selects the default."""
@@ -75,7 +86,9 @@ class Images:
     prometheus: str
     # "none" leaves Grafana out.
     grafana: str
-    # Identifies the content of the archive.
+    # The image of kind's node.
+    node: str
+    # Identifies the content of Millrace's image, unless it comes from a registry.
     build: str = ""
 
     def __post_init__(self) -> None:
@@ -85,12 +98,8 @@ class Images:
             self.use_archive(self.archive.resolve())
 
     def use_archive(self, archive: Path) -> None:
-        try:
-            with tarfile.open(archive) as tar, tar.extractfile("manifest.json") or open(os.devnull, "rb") as file:
-                manifest = json.load(file)[0]
-            self.archive, self.millrace, self.build = archive, manifest["RepoTags"][0], Path(manifest["Config"]).stem[:12]
-        except (OSError, tarfile.TarError, LookupError, TypeError, ValueError) as error:
-            raise Failure(f"{archive} is not the archive of a tagged image: {error}") from None
+        self.archive = archive
+        self.millrace, self.build = read_archive(archive)
 
 
 class Cluster:
@@ -178,6 +187,31 @@ class Kind(OwnCluster):
     def exists(self) -> bool:
         return NAME in self.kind("get", "clusters").split()
 
+    def save(self, image: str) -> Path:
+        archive = self.state / "image.tar"
+        # Podman does not overwrite an archive.
+        archive.unlink(missing_ok=True)
+        run(self.engine, "save", "--output", archive, image)
+        return archive
+
+    def load(self, archive: Path) -> None:
+        self.kind("load", "image-archive", archive, f"--name={NAME}")
+
+    def load_if_local(self, image: str) -> tuple[str, str]:
+        """Copies an image to the node if the engine has it. Returns its name there, and its ID if it was copied."""
+        # An archive does not keep the digest of a registry.
+        if image in ("", "none") or "@" in image or problem(self.engine, "image", "inspect", image):
+            return image, ""
+        step(f"loading {image} from {self.engine}")
+        try:
+            archive = self.save(image)
+            self.load(archive)
+            return read_archive(archive)
+        except Failure as failure:
+            # kind cannot load an image of which Docker's containerd store has only one of several platforms.
+            step(f"the node will pull {image} instead, because {failure}")
+            return image, ""
+
     def wait_for_api(self) -> None:
         deadline = time.monotonic() + API_TIMEOUT_S
         while reason := problem(*self.kubectl_command(), "get", "--raw=/readyz"):
@@ -195,18 +229,20 @@ class Kind(OwnCluster):
                 f"a kind cluster {NAME} exists, but this clone has not created it; "
                 f"if you do not need it, run: kind delete cluster --name {NAME}"
             )
+        if images.node and self.exists():
+            current = run(self.engine, "inspect", "--format={{.Config.Image}}", f"{NAME}-control-plane").strip()
+            # Podman adds the registry to short names, and kind drops the tag of a name with a digest there.
+            if not current.endswith(images.node.rpartition("@")[2]):
+                raise Failure(f"the demo's node runs {current}; to change it to {images.node}, run `make demo-down` first")
 
     def start(self, images: Images) -> None:
         super().start(images)
         if not images.millrace:
-            step(f"building the image with {self.engine}; the first build takes several minutes")
+            step(f"building the image with {self.engine}; {BUILD_TIME}")
             # Podman adds localhost/ to short names, and Docker does not.
-            image, archive = "localhost/millrace:demo", self.state / "millrace.tar"
-            run(self.engine, "build", "--file", "Containerfile", "--tag", image, ".", show=True)
-            # Podman does not overwrite an archive.
-            archive.unlink(missing_ok=True)
-            run(self.engine, "save", "--output", archive, image)
-            images.use_archive(archive)
+            image = "localhost/millrace:demo"
+            run(self.engine, "build", "--file=Containerfile", "--build-arg=PROFILE=quick", f"--tag={image}", ".", show=True)
+            images.use_archive(self.save(image))
         named = [f"--name={NAME}", f"--kubeconfig={self.kubeconfig}"]
         if self.exists():
             # A reboot stops the node.
@@ -215,9 +251,14 @@ class Kind(OwnCluster):
             self.wait_for_api()
         else:
             step(f"creating the kind cluster {NAME}")
-            self.kind("create", "cluster", *named, "--wait=5m", show=True)
+            node = [f"--image={images.node}"] if images.node else []
+            self.kind("create", "cluster", *named, *node, "--wait=5m", show=True)
         if images.archive:
-            self.kind("load", "image-archive", images.archive, f"--name={NAME}")
+            self.load(images.archive)
+        else:
+            images.millrace, images.build = self.load_if_local(images.millrace)
+        images.prometheus, _ = self.load_if_local(images.prometheus)
+        images.grafana, _ = self.load_if_local(images.grafana)
 
     def remove(self) -> None:
         require("kind")
@@ -252,8 +293,8 @@ class LocalNode(OwnCluster):
         run(ROOT / "tests" / "setup", "--node", show=True)
         super().start(images)
         if not images.archive:
-            step("building the image; the first build takes several minutes")
-            run("make", "--no-print-directory", "image", show=True)
+            step(f"building the image; {BUILD_TIME}")
+            run("make", "--no-print-directory", "image", "PROFILE=quick", show=True)
             images.use_archive(ROOT / "target" / "image" / "millrace.tar")
         prometheus = ROOT / "target" / "image" / "prometheus.tar"
         images.prometheus, images.grafana = run(ROOT / "tests" / "kube" / "prometheus-image", prometheus).strip(), "none"

@@ -56,6 +56,7 @@ spec:
       containers:
         - name: grafana
           image: docker.io/grafana/grafana:12.3.1
+          imagePullPolicy: IfNotPresent
           env:
             - {name: GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH, value: /etc/grafana/dashboards/millrace.json}
             - {name: GF_AUTH_ANONYMOUS_ENABLED, value: "true"}

@@ -78,6 +78,7 @@ spec:
       containers:
         - name: prometheus
           image: docker.io/prom/prometheus:v3.5.0
+          imagePullPolicy: IfNotPresent
           args:
             - --config.file=/etc/prometheus/prometheus.yml
             - --storage.tsdb.path=/prometheus
