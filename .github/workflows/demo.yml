@@ -1,4 +1,4 @@
-# Runs the parts of `make demo` that need Docker and an image registry: the Containerfile, kind and Grafana.
+# Runs `make demo` with the published images of Rust, kind's node, Prometheus and Grafana, which `make test-kind` does without.
 name: Demo
 
 on:
