@@ -3,6 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use millrace_protocol::groups::GroupKind;
 use millrace_protocol::messages::txn_offset_commit_v6::TxnOffsetCommitRequest;
 use millrace_protocol::{ErrorCode, Message, Uuid};
 
@@ -16,29 +17,6 @@ use crate::share::members::ShareGroup;
 const FIRST_WITH_GROUP_ID_NOT_FOUND: i16 = 9;
 /// The TxnOffsetCommit versions that support GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 const TRANSACTIONS_WITH_GROUP_ERRORS: RangeInclusive<i16> = 6..=TxnOffsetCommitRequest::VERSIONS.last;
-
-/// The protocol of a group.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum GroupKind {
-    /// JoinGroup and SyncGroup; a member computes the assignment.
-    Classic,
-    /// ConsumerGroupHeartbeat (KIP-848); the coordinator computes the assignment.
-    Consumer,
-    /// ShareGroupHeartbeat (KIP-932); members share partitions, and acknowledge single records.
-    Share,
-}
-
-impl GroupKind {
-    /// Kafka's name of the group type.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Classic => "classic",
-            Self::Consumer => "consumer",
-            Self::Share => "share",
-        }
-    }
-}
 
 #[derive(Clone, Copy)]
 pub(crate) enum AnyGroup<'a> {

@@ -8,7 +8,8 @@ use millrace_protocol::messages::delete_groups::DeletableGroupResult;
 use millrace_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
 
-use crate::any_group::{AnyGroup, GroupKind};
+use crate::GroupKind;
+use crate::any_group::AnyGroup;
 use crate::committed_state::Offsets;
 use crate::group::GroupState;
 use crate::outcome::Outcome;

@@ -39,7 +39,8 @@ mod sync;
 mod timers;
 pub mod transactions;
 
-pub use self::any_group::GroupKind;
+pub use millrace_protocol::groups::GroupKind;
+
 pub use self::committed_state::{CommittedGroup, CommittedState, Offsets};
 pub use self::consumer::{Assignor, ConsumerHeartbeat, ConsumerRecord, ConsumerSettings, TopicFilter};
 pub use self::describe::GroupSummary;

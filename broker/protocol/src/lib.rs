@@ -3,6 +3,7 @@
 
 pub mod api_key;
 pub mod error_code;
+pub mod groups;
 pub mod header;
 pub mod message;
 pub mod messages;
