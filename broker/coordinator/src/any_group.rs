@@ -7,16 +7,61 @@ use millrace_protocol::groups::GroupKind;
 use millrace_protocol::messages::txn_offset_commit_v6::TxnOffsetCommitRequest;
 use millrace_protocol::{ErrorCode, Message, Uuid};
 
+use crate::classic::{ClassicGroups, Group};
+use crate::committed_state::CommittedState;
 use crate::consumer::ConsumerGroup;
-use crate::group::{CONSUMER_PROTOCOL_TYPE, Group, GroupState};
+use crate::outcome::Rejection;
 use crate::record::GroupRecord;
-use crate::shard::Shard;
 use crate::share::members::ShareGroup;
 
 /// The first OffsetCommit version that supports GROUP_ID_NOT_FOUND (KIP-848).
 const FIRST_WITH_GROUP_ID_NOT_FOUND: i16 = 9;
 /// The TxnOffsetCommit versions that support GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
 const TRANSACTIONS_WITH_GROUP_ERRORS: RangeInclusive<i16> = 6..=TxnOffsetCommitRequest::VERSIONS.last;
+
+/// The protocol type of consumers. Connect and other applications have their own.
+pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
+
+/// State of a group (Kafka's `ClassicGroupState` and `ConsumerGroupState`). Dead groups are not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum GroupState {
+    /// No members, possibly offsets.
+    Empty,
+    /// Waiting for all members to rejoin.
+    PreparingRebalance,
+    /// All members have joined and wait for the leader's assignment.
+    CompletingRebalance,
+    /// All members have their assignments.
+    Stable,
+    /// A consumer group needs a new target assignment.
+    Assigning,
+    /// Members of a consumer group are on their way to the target assignment.
+    Reconciling,
+}
+
+impl GroupState {
+    /// Kafka's name of the state.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::PreparingRebalance => "PreparingRebalance",
+            Self::CompletingRebalance => "CompletingRebalance",
+            Self::Stable => "Stable",
+            Self::Assigning => "Assigning",
+            Self::Reconciling => "Reconciling",
+        }
+    }
+}
+
+/// The client of a member.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Client {
+    /// `client.id`.
+    pub id: String,
+    /// The address in Kafka's format: `/127.0.0.1`.
+    pub host: String,
+}
 
 #[derive(Clone, Copy)]
 pub(crate) enum AnyGroup<'a> {
@@ -126,36 +171,51 @@ impl Committer<'_> {
     }
 }
 
-impl Shard {
-    pub(crate) fn any_group(&self, id: &str) -> Option<AnyGroup<'_>> {
-        let classic = self.groups.get(id).map(AnyGroup::Classic);
+/// The groups of all kinds in a shard. An id belongs to at most one of them.
+#[derive(Clone, Copy)]
+pub(crate) struct AllGroups<'a> {
+    pub(crate) classic: &'a ClassicGroups,
+    pub(crate) committed: &'a CommittedState,
+}
+
+impl<'a> AllGroups<'a> {
+    pub(crate) fn get(self, id: &str) -> Option<AnyGroup<'a>> {
+        let classic = self.classic.get(id).map(AnyGroup::Classic);
         classic
             .or_else(|| self.committed.consumer_groups.get(id).map(AnyGroup::Consumer))
             .or_else(|| self.committed.share_groups.get(id).map(AnyGroup::Share))
     }
 
-    pub(crate) fn all_groups(&self) -> impl Iterator<Item = AnyGroup<'_>> {
+    pub(crate) fn iter(self) -> impl Iterator<Item = AnyGroup<'a>> {
         let consumer = self.committed.consumer_groups.values().map(AnyGroup::Consumer);
         let share = self.committed.share_groups.values().map(AnyGroup::Share);
-        self.groups.values().map(AnyGroup::Classic).chain(consumer).chain(share)
+        self.classic.values().map(AnyGroup::Classic).chain(consumer).chain(share)
     }
 
-    /// Creates a classic group without members, unless a group of any kind has this id.
-    pub(crate) fn ensure_group(&mut self, id: &str) {
-        if self.any_group(id).is_none() {
-            let id: Arc<str> = id.into();
-            self.groups.insert(Arc::clone(&id), Group::new(id, None));
-        }
+    pub(crate) fn consumer_group(self, id: &str) -> Result<&'a ConsumerGroup, Rejection> {
+        self.committed.consumer_groups.get(id).ok_or_else(|| self.not_found(id, GroupKind::Consumer))
+    }
+
+    pub(crate) fn share_group(self, id: &str) -> Result<&'a ShareGroup, Rejection> {
+        self.committed.share_groups.get(id).ok_or_else(|| self.not_found(id, GroupKind::Share))
+    }
+
+    fn not_found(self, id: &str, kind: GroupKind) -> Rejection {
+        let message = match self.get(id) {
+            Some(_) => format!("Group {id} is not a {} group.", kind.name()),
+            None => format!("Group {id} not found."),
+        };
+        Rejection::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
     }
 
     /// Checks that the sender may commit offsets of these topic ids and partitions.
     pub(crate) fn check_committer(
-        &self,
+        self,
         committer: Committer<'_>,
         partitions: impl Iterator<Item = (Uuid, i32)>,
     ) -> Result<(), ErrorCode> {
         let Committer { member_id, instance_id, epoch, is_transactional, .. } = committer;
-        match self.any_group(committer.group_id) {
+        match self.get(committer.group_id) {
             Some(AnyGroup::Consumer(group)) => group.check_commit(&committer, partitions),
             Some(AnyGroup::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             Some(AnyGroup::Classic(_)) if committer.is_anonymous_transaction() => Ok(()),
@@ -173,7 +233,7 @@ impl Shard {
 
     /// Checks the member of an OffsetFetch. Only consumer groups do this.
     pub(crate) fn check_fetcher(
-        &self,
+        self,
         group_id: &str,
         member_id: Option<&str>,
         epoch: i32,
@@ -184,7 +244,7 @@ impl Shard {
             .map_or(Ok(()), |group| group.check_fetch(member_id, epoch))
     }
 
-    pub(crate) fn is_subscribed_to(&self, group_id: &str, topic: &str) -> bool {
-        self.any_group(group_id).is_some_and(|group| group.is_subscribed_to(topic))
+    pub(crate) fn is_subscribed_to(self, group_id: &str, topic: &str) -> bool {
+        self.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
     }
 }

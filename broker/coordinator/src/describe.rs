@@ -3,18 +3,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::delete_groups::DeletableGroupResult;
 use millrace_protocol::messages::describe_groups::{DescribedGroup, DescribedGroupMember};
 use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListedGroup};
+use millrace_protocol::messages::{consumer_group_describe, share_group_describe};
+use millrace_protocol::{ErrorCode, Uuid};
 
 use crate::GroupKind;
-use crate::any_group::AnyGroup;
+use crate::any_group::{AnyGroup, GroupState};
 use crate::committed_state::Offsets;
-use crate::group::GroupState;
+use crate::consumer;
 use crate::outcome::Outcome;
 use crate::record::GroupRecord;
 use crate::shard::Shard;
+use crate::share::members;
 
 /// The state of a group that does not exist.
 const DEAD: &str = "Dead";
@@ -49,7 +51,7 @@ impl Shard {
             names.iter().map(|name| name.trim().to_lowercase()).collect()
         };
         let (states, types) = (normalized(&request.states_filter), normalized(&request.types_filter));
-        let listed = self.all_groups().filter_map(|group| {
+        let listed = self.groups().iter().filter_map(|group| {
             let (state, kind, protocol_type) = match self.committed.streams_groups.member_count(group.id()) {
                 Some(0) => (GroupState::Empty.name(), STREAMS, STREAMS),
                 Some(_) => (NOT_READY, STREAMS, STREAMS),
@@ -70,7 +72,7 @@ impl Shard {
     /// Describes a classic group with its members. As in Kafka, another kind of group counts as not found.
     #[must_use]
     pub fn describe_group(&self, id: &str, api_version: i16) -> DescribedGroup {
-        let group = match self.any_group(id) {
+        let group = match self.groups().get(id) {
             Some(AnyGroup::Classic(group)) => group,
             Some(_) => return dead_group(id, api_version, "is not a classic group"),
             None => return dead_group(id, api_version, "not found"),
@@ -94,9 +96,32 @@ impl Shard {
         }
     }
 
+    /// Describes a group of the consumer protocol. A classic group is GROUP_ID_NOT_FOUND.
+    #[must_use]
+    pub fn describe_consumer_group(&self, id: &str) -> consumer_group_describe::DescribedGroup {
+        consumer::describe(self.groups(), id, &self.metadata.image, &self.settings.consumer)
+    }
+
+    /// Describes a share group. Another kind of group is GROUP_ID_NOT_FOUND.
+    #[must_use]
+    pub fn describe_share_group(&self, id: &str) -> share_group_describe::DescribedGroup {
+        members::describe(self.groups(), id, &self.metadata.image)
+    }
+
+    /// The partitions in which a share group has state, by topic id. `None` if there is no such share group.
+    #[must_use]
+    pub fn share_partitions(&self, id: &str) -> Option<Vec<(Uuid, Vec<i32>)>> {
+        Some(self.committed.share_groups.get(id)?.initialized_partitions())
+    }
+
+    /// The ids of all share groups, each with its number of members.
+    pub fn share_groups(&self) -> impl Iterator<Item = (Arc<str>, usize)> {
+        self.committed.share_groups.values().map(|group| (Arc::clone(&group.id), group.member_count()))
+    }
+
     /// All groups with their offsets.
     pub fn summaries(&self) -> impl Iterator<Item = GroupSummary> {
-        self.all_groups().map(|group| GroupSummary {
+        self.groups().iter().map(|group| GroupSummary {
             group: Arc::clone(group.id()),
             kind: group.kind(),
             state: group.state(),
@@ -108,11 +133,11 @@ impl Shard {
 
     pub(crate) fn delete_groups(&self, ids: Vec<String>, outcome: &mut Outcome) -> Vec<DeletableGroupResult> {
         let results = ids.into_iter().map(|group_id| {
-            let error_code = match self.any_group(&group_id) {
+            let error_code = match self.groups().get(&group_id) {
                 None => ErrorCode::GROUP_ID_NOT_FOUND,
                 Some(group) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
                 // It was used after `ShareInput::DeleteOffsets`. Clients retry after this error.
-                Some(AnyGroup::Share(group)) if self.has_share_state(group) => {
+                Some(AnyGroup::Share(group)) if self.share_activities.has_state(group) => {
                     ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
                 }
                 Some(group) => {

@@ -6,9 +6,8 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `shard.rs` | entry points and configuration |
-//! | `group.rs`, `member.rs` | a classic group with its generation; a member |
-//! | `join.rs`, `rebalance.rs`, `sync.rs` | the classic protocol |
+//! | `shard.rs` | entry points and configuration; passes each request to the manager of its kind of group |
+//! | `classic/` | groups of the classic protocol |
 //! | `consumer/` | groups of the consumer protocol (KIP-848), and the conversion of groups |
 //! | `share/members/` | the members of share groups (KIP-932) |
 //! | `share/state.rs` | the share coordinator, which stores what share groups have finished |
@@ -17,35 +16,31 @@
 //! | `offsets.rs` | commit, fetch, delete, expire |
 //! | `describe.rs` | list, describe, delete groups; metrics |
 //! | `committed_state.rs`, `record.rs` | the replayed state; the records |
-//! | `timers.rs` | deadlines |
+//! | `timers.rs`, `metadata.rs` | deadlines; the metadata of the cluster |
 //! | `outcome.rs` | results of a call |
 
 mod any_group;
+mod classic;
 mod committed_state;
 mod consumer;
 mod describe;
-mod group;
-mod join;
-mod member;
+mod metadata;
 mod offsets;
 mod outcome;
 mod pending_offsets;
-mod rebalance;
 mod record;
 mod shard;
 pub mod share;
 mod streams;
-mod sync;
 mod timers;
 pub mod transactions;
 
 pub use millrace_protocol::groups::GroupKind;
 
+pub use self::any_group::{Client, GroupState};
 pub use self::committed_state::{CommittedGroup, CommittedState, Offsets};
 pub use self::consumer::{Assignor, ConsumerHeartbeat, ConsumerRecord, ConsumerSettings, TopicFilter};
 pub use self::describe::GroupSummary;
-pub use self::group::GroupState;
-pub use self::member::Client;
 pub use self::offsets::Commit;
 pub use self::outcome::{GroupEvent, Outcome, Reply, Token, append_error};
 pub use self::record::{GroupRecord, RecordDecodeError};

@@ -16,9 +16,8 @@ use millrace_protocol::messages::offset_fetch::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 
-use crate::any_group::{AnyGroup, Committer};
+use crate::any_group::{AnyGroup, CONSUMER_PROTOCOL_TYPE, Committer};
 use crate::committed_state::Offsets;
-use crate::group::{CONSUMER_PROTOCOL_TYPE, Context, Group, GroupState};
 use crate::outcome::{Outcome, Reply, Token};
 use crate::record::GroupRecord;
 use crate::shard::{Now, Shard};
@@ -46,14 +45,13 @@ impl Shard {
         if let Err(code) = checked {
             return commit_error(commit.request, code);
         }
-        let request = commit.request;
-        let (group, mut cx) = self.group_and_context(&request.group_id, now, outcome);
-        if let Some(group) = group
-            && matches!(group.state(), GroupState::Stable | GroupState::PreparingRebalance)
-        {
-            group.keep_alive(&mut cx, &request.member_id);
-        }
-        self.write_offsets(Commit { request, ..commit }, now, outcome)
+        self.classic().keep_committer_alive(
+            &commit.request.group_id,
+            &commit.request.member_id,
+            now,
+            outcome,
+        );
+        self.write_offsets(commit, now, outcome)
     }
 
     /// TxnOffsetCommit. Append the records in the transaction, and pass them to [`Shard::replay_transactional`]. Changes nothing,
@@ -119,7 +117,7 @@ impl Shard {
         };
         let ids = commit.topic_ids.iter().copied().chain(std::iter::repeat(Uuid::ZERO));
         let topics = request.topics.iter().zip(ids);
-        self.check_committer(
+        self.groups().check_committer(
             committer,
             topics.flat_map(|(topic, id)| topic.partitions.iter().map(move |it| (id, it.partition_index))),
         )
@@ -146,7 +144,7 @@ impl Shard {
     #[must_use]
     pub fn fetch_offsets(&self, request: &OffsetFetchRequestGroup) -> OffsetFetchResponseGroup {
         if let Err(error_code) =
-            self.check_fetcher(&request.group_id, request.member_id.as_deref(), request.member_epoch)
+            self.groups().check_fetcher(&request.group_id, request.member_id.as_deref(), request.member_epoch)
         {
             return OffsetFetchResponseGroup {
                 group_id: request.group_id.clone(),
@@ -207,7 +205,7 @@ impl Shard {
         }
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in request.topics {
-            let subscribed = self.is_subscribed_to(&request.group_id, &topic.name);
+            let subscribed = self.groups().is_subscribed_to(&request.group_id, &topic.name);
             let error_code = if subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
             let mut partitions = Vec::with_capacity(topic.partitions.len());
             for partition in topic.partitions {
@@ -229,7 +227,7 @@ impl Shard {
         if group_id.is_empty() {
             return Err(ErrorCode::INVALID_GROUP_ID);
         }
-        let group = self.any_group(group_id).filter(|group| !matches!(group, AnyGroup::Share(_)));
+        let group = self.groups().get(group_id).filter(|group| !matches!(group, AnyGroup::Share(_)));
         let group = group.ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;
         // Subscriptions are only known for consumers.
         if group.is_empty() || group.protocol_type() == CONSUMER_PROTOCOL_TYPE {
@@ -263,7 +261,7 @@ impl Shard {
     /// Deletes expired offsets, and empty groups without offsets. As in Kafka, share groups never expire.
     pub(crate) fn expire_offsets(&self, wall_ms: i64, outcome: &mut Outcome) {
         let none = Offsets::new();
-        for group in self.all_groups().filter(|group| !matches!(group, AnyGroup::Share(_))) {
+        for group in self.groups().iter().filter(|group| !matches!(group, AnyGroup::Share(_))) {
             let id = group.id();
             if self.committed.streams_groups.member_count(id).is_some_and(|members| members > 0) {
                 continue;
@@ -303,17 +301,6 @@ impl Shard {
             ..0 => wall_ms.saturating_sub(start_ms) >= self.settings.offsets_retention_ms,
             expire_ms => wall_ms >= expire_ms,
         }
-    }
-
-    /// The group, if it exists, and the context for its methods.
-    pub(crate) fn group_and_context<'a>(
-        &'a mut self,
-        id: &str,
-        now: Now,
-        outcome: &'a mut Outcome,
-    ) -> (Option<&'a mut Group>, Context<'a>) {
-        let cx = Context { settings: &self.settings, timers: &mut self.timers, outcome, now };
-        (self.groups.get_mut(id), cx)
     }
 }
 

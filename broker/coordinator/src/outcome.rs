@@ -259,3 +259,21 @@ impl Outcome {
         self.replies.push((token, reply));
     }
 }
+
+/// Why a request is rejected.
+#[derive(Debug)]
+pub(crate) struct Rejection {
+    pub(crate) code: ErrorCode,
+    pub(crate) message: String,
+}
+
+impl Rejection {
+    pub(crate) fn too_large() -> Self {
+        let message = "The change of the group is larger than max.message.bytes of __consumer_offsets.";
+        Self::new(ErrorCode::UNKNOWN_SERVER_ERROR, message)
+    }
+
+    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+}

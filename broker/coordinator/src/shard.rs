@@ -2,34 +2,38 @@
 //! a request and `tick` a timer; both return records and replies. `replay` applies the records. Only `replay`
 //! changes the [`CommittedState`]. Waiting requests and timeouts are kept in memory only. When a shard is loaded,
 //! the members are restored from the records, and their session timeouts start anew.
+//!
+//! The shard owns all state. It finds the kind of a request's group, and lends the manager of that kind the parts that it needs.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fastrand::Rng;
 use millrace_metadata::config::ShareGroupDefaults;
+use millrace_metadata::image::ClusterImage;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::heartbeat::HeartbeatRequest;
-use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use millrace_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
+use millrace_protocol::messages::join_group::JoinGroupRequest;
+use millrace_protocol::messages::leave_group::LeaveGroupRequest;
 use millrace_protocol::messages::offset_delete::OffsetDeleteRequest;
 use millrace_protocol::messages::sync_group::SyncGroupRequest;
 
+use crate::any_group::{AllGroups, Client};
+use crate::classic::{ClassicGroupManager, ClassicGroups, Group, JoinAttempt, check_join};
 use crate::committed_state::CommittedState;
-use crate::consumer::{ConsumerHeartbeat, ConsumerSettings, Metadata};
-use crate::group::{Context, Group};
-use crate::join::{JoinAttempt, PROTOCOLS_MAX};
-use crate::member::Client;
+use crate::consumer::{ConsumerGroupManager, ConsumerHeartbeat, ConsumerSettings, Refreshes};
+use crate::metadata::Metadata;
 use crate::offsets::Commit;
 use crate::outcome::{Outcome, Reply, Token};
 use crate::record::GroupRecord;
-use crate::share::members::{Activity, DeletedGroups, ShareInput};
+use crate::share::members::{
+    Activities, DeletedGroups, ShareGroupManager, ShareInput, forget_deleted_topics,
+};
 use crate::timers::{TimerKey, Timers};
 
 /// The first SyncGroup version that requires protocol type and protocol name (KIP-559).
 const FIRST_SYNC_WITH_PROTOCOL: i16 = 5;
-/// Limit for the client id at the start of a member id.
-const MEMBER_ID_PREFIX_BYTES_MAX: usize = 1024;
+/// Maximum size of a record in a batch, without key and value.
+const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// The current time on two clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,6 +88,13 @@ impl Default for Settings {
     }
 }
 
+impl Settings {
+    pub(crate) fn fits_into_a_batch(&self, records: &[GroupRecord]) -> bool {
+        let sizes = records.iter().map(|record| Some(record.size_bytes()? + RECORD_OVERHEAD_BYTES));
+        sizes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= self.record_bytes_max)
+    }
+}
+
 /// A request to a shard.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Input {
@@ -124,13 +135,13 @@ pub enum Input {
 pub struct Shard {
     pub(crate) settings: Settings,
     pub(crate) committed: CommittedState,
-    /// The classic groups.
-    pub(crate) groups: BTreeMap<Arc<str>, Group>,
-    pub(crate) share_activities: BTreeMap<Arc<str>, Activity>,
-    pub(crate) deleted_share_groups: DeletedGroups,
-    pub(crate) timers: Timers,
     pub(crate) metadata: Metadata,
-    pub(crate) rng: Rng,
+    classic_groups: ClassicGroups,
+    consumer_refreshes: Refreshes,
+    pub(crate) share_activities: Activities,
+    deleted_share_groups: DeletedGroups,
+    timers: Timers,
+    rng: Rng,
     is_loaded: bool,
     clock_uncertainty_ms: i64,
 }
@@ -143,14 +154,50 @@ impl Shard {
         Self {
             settings,
             committed: CommittedState::default(),
-            groups: BTreeMap::new(),
-            share_activities: BTreeMap::new(),
+            metadata: Metadata::default(),
+            classic_groups: ClassicGroups::new(),
+            consumer_refreshes: Refreshes::default(),
+            share_activities: Activities::default(),
             deleted_share_groups: DeletedGroups::default(),
             timers: Timers::default(),
-            metadata: Metadata::default(),
             rng: Rng::with_seed(seed),
             is_loaded: false,
             clock_uncertainty_ms: 0,
+        }
+    }
+
+    pub(crate) fn groups(&self) -> AllGroups<'_> {
+        AllGroups { classic: &self.classic_groups, committed: &self.committed }
+    }
+
+    pub(crate) fn classic(&mut self) -> ClassicGroupManager<'_> {
+        let Self { settings, committed, classic_groups: groups, timers, rng, .. } = self;
+        ClassicGroupManager { settings, committed, groups, timers, rng }
+    }
+
+    fn consumer(&mut self) -> ConsumerGroupManager<'_> {
+        let Self {
+            settings,
+            committed,
+            metadata,
+            consumer_refreshes: refreshes,
+            classic_groups,
+            timers,
+            rng,
+            ..
+        } = self;
+        ConsumerGroupManager { settings, committed, metadata, refreshes, classic_groups, timers, rng }
+    }
+
+    fn share(&mut self) -> ShareGroupManager<'_> {
+        ShareGroupManager {
+            settings: &self.settings,
+            committed: &self.committed,
+            metadata: &self.metadata,
+            classic_groups: &self.classic_groups,
+            deleted: &self.deleted_share_groups,
+            activities: &mut self.share_activities,
+            timers: &mut self.timers,
         }
     }
 
@@ -170,19 +217,30 @@ impl Shard {
         self.settings.record_bytes_max = bytes;
     }
 
+    /// Sets the newest metadata. A consumer group notices changes of its topics at its next heartbeat.
+    pub fn set_image(&mut self, image: Arc<ClusterImage>) {
+        self.metadata.set_image(image);
+    }
+
+    /// Removes the topics that are not in `image` from all share groups. The records may be in several batches.
+    #[must_use]
+    pub fn forget_deleted_share_topics(&self, image: &ClusterImage) -> Outcome {
+        forget_deleted_topics(&self.committed, image, &self.metadata.image)
+    }
+
     /// Applies a record: all records while loading, later those that `handle` and `tick` returned.
     pub fn replay(&mut self, record: &GroupRecord) {
-        self.remember_deleted_share_group(record);
+        self.deleted_share_groups.remember(record, &self.committed);
         self.committed.replay(record);
         if !self.is_loaded {
             return;
         }
         match record {
-            GroupRecord::GroupMetadata(key, None) => self.remove_group(&key.group),
+            GroupRecord::GroupMetadata(key, None) => self.classic().remove_group(&key.group),
             // The first commit of a group without members creates it.
             GroupRecord::OffsetCommit(key, Some(_)) => self.ensure_group(&key.group),
-            GroupRecord::Consumer(record) => self.forget_deleted(record),
-            GroupRecord::Share(record) => self.after_share_record(record),
+            GroupRecord::Consumer(record) => self.consumer().forget_deleted(record),
+            GroupRecord::Share(record) => self.share().after_record(record),
             _ => {}
         }
     }
@@ -203,40 +261,20 @@ impl Shard {
         self.committed.replay_end_transaction(producer_id, is_commit);
     }
 
-    fn remove_group(&mut self, id: &str) {
-        let Some(group) = self.groups.remove(id) else { return };
-        self.timers.cancel(&group.join_key());
-        self.timers.cancel(&group.sync_key());
-        let members = group.pending_members.iter().chain(group.members.keys());
-        members.for_each(|member| self.timers.cancel(&group.session_key(member)));
+    /// Creates a classic group without members, unless a group of any kind has this id.
+    fn ensure_group(&mut self, id: &str) {
+        if self.groups().get(id).is_none() {
+            let id: Arc<str> = id.into();
+            self.classic_groups.insert(Arc::clone(&id), Group::new(id, None));
+        }
     }
 
     /// Starts to serve after loading. The session timeouts of all members start now.
     pub fn on_loaded(&mut self, now: Now) -> Outcome {
         self.is_loaded = true;
-        let mut outcome = Outcome::default();
-        for (id, committed) in self.committed.iter() {
-            let group = match &committed.metadata {
-                Some(value) => Group::from_record(Arc::clone(id), value),
-                None if self.committed.consumer_groups.contains_key(id) => continue,
-                None if self.committed.share_groups.contains_key(id) => continue,
-                None => Group::new(Arc::clone(id), None),
-            };
-            self.groups.insert(Arc::clone(id), group);
-        }
-        for group in self.committed.consumer_groups.clone().values() {
-            self.start_timeouts(group, now);
-        }
-        self.start_share_groups(now);
-        let mut cx =
-            Context { settings: &self.settings, timers: &mut self.timers, outcome: &mut outcome, now };
-        for group in self.groups.values_mut() {
-            group.members.keys().for_each(|member| group.keep_alive(&mut cx, member));
-            // `group.max.size` may be lower than before: the last members to rejoin will be rejected.
-            if group.members.len() > cx.settings.size_max {
-                group.prepare_rebalance(&mut cx, "it has more members than group.max.size".to_owned());
-            }
-        }
+        let outcome = self.classic().load(now);
+        self.consumer().load(now);
+        self.share().load(now);
         let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);
         self.timers.schedule(TimerKey::Expiry, next_ms);
         outcome
@@ -244,15 +282,7 @@ impl Shard {
 
     /// Stops serving. Waiting requests get NOT_COORDINATOR.
     pub fn unload(&mut self) -> Vec<(Token, Reply)> {
-        let mut outcome = Outcome::default();
-        for member in self.groups.values().flat_map(|group| group.members.values()) {
-            if let Some(token) = member.awaiting_join {
-                outcome.reply(token, Reply::join_error(ErrorCode::NOT_COORDINATOR, &member.id));
-            }
-            if let Some(token) = member.awaiting_sync {
-                outcome.reply(token, Reply::sync_error(ErrorCode::NOT_COORDINATOR));
-            }
-        }
+        let outcome = self.classic().unload();
         *self = Self::new(self.settings.clone(), self.rng.u64(..));
         outcome.replies
     }
@@ -266,44 +296,37 @@ impl Shard {
     /// Handles the earliest due timer, if any. Replay the records and call this again until no timer is due.
     pub fn tick(&mut self, now: Now) -> Outcome {
         let outcome = self.handle_timer(now);
-        self.end_streams_groups(outcome)
+        self.committed.streams_groups.end_replaced(outcome)
     }
 
     fn handle_timer(&mut self, now: Now) -> Outcome {
-        let mut outcome = Outcome::default();
-        let Some(key) = self.timers.pop_due(now.steady_ms) else { return outcome };
-        let id = match &key {
-            TimerKey::Join(group) | TimerKey::Sync(group) | TimerKey::Session(group, _) => group,
-            TimerKey::Consumer(group, member, timeout) => {
-                return self.consumer_timed_out(Arc::clone(group), Arc::clone(member), *timeout, now);
+        let Some(key) = self.timers.pop_due(now.steady_ms) else { return Outcome::default() };
+        match key {
+            TimerKey::Join(group) => self.classic().with_group(&group, now, Group::join_expired),
+            TimerKey::Sync(group) => self.classic().with_group(&group, now, Group::sync_expired),
+            TimerKey::Session(group, member) => {
+                self.classic().with_group(&group, now, |group, cx| group.session_expired(cx, &member))
             }
-            TimerKey::ShareSession(group, member) => return self.share_member_timed_out(group, member, now),
-            TimerKey::ShareCommand(group) => return self.next_share_command(group, now),
+            TimerKey::Consumer(group, member, timeout) => {
+                self.consumer().timed_out(group, member, timeout, now)
+            }
+            TimerKey::ShareSession(group, member) => self.share().timed_out(&group, &member, now),
+            TimerKey::ShareCommand(group) => self.share().next_command(&group, now),
             TimerKey::Expiry => {
+                let mut outcome = Outcome::default();
                 self.expire_offsets(now.wall_ms.saturating_sub(self.clock_uncertainty_ms), &mut outcome);
                 let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);
                 self.timers.schedule(TimerKey::Expiry, next_ms);
-                return outcome;
+                outcome
             }
-        };
-        let (Some(group), mut cx) = self.group_and_context(id, now, &mut outcome) else { return outcome };
-        match &key {
-            TimerKey::Join(_) => group.join_expired(&mut cx),
-            TimerKey::Sync(_) => group.sync_expired(&mut cx),
-            TimerKey::Session(_, member) => group.session_expired(&mut cx, member),
-            TimerKey::Consumer(..)
-            | TimerKey::ShareSession(..)
-            | TimerKey::ShareCommand(_)
-            | TimerKey::Expiry => {}
         }
-        outcome
     }
 
     /// Handles a request. The reply with this `token` is in this outcome or in a later one. Replay the records
     /// before the next call, which depends on them.
     pub fn handle(&mut self, token: Token, input: Input, now: Now) -> Outcome {
         let outcome = self.handle_input(token, input, now);
-        self.end_streams_groups(outcome)
+        self.committed.streams_groups.end_replaced(outcome)
     }
 
     fn handle_input(&mut self, token: Token, input: Input, now: Now) -> Outcome {
@@ -320,12 +343,12 @@ impl Shard {
             Input::Heartbeat(request) => self.heartbeat(&request, now, &mut outcome),
             Input::Leave(request) => self.leave(request, now, &mut outcome),
             Input::ConsumerHeartbeat(heartbeat) => {
-                Reply::ConsumerHeartbeat(self.consumer_heartbeat(*heartbeat, now, &mut outcome))
+                Reply::ConsumerHeartbeat(self.consumer().heartbeat(*heartbeat, now, &mut outcome))
             }
             Input::Commit(commit) => Reply::Commit(self.commit(commit, now, &mut outcome)),
             Input::DeleteOffsets(request) => Reply::DeleteOffsets(self.delete_offsets(request, &mut outcome)),
             Input::DeleteGroups(ids) => Reply::DeleteGroups(self.delete_groups(ids, &mut outcome)),
-            Input::Share(input) => match self.handle_share(token, input, now, &mut outcome) {
+            Input::Share(input) => match self.share().handle(token, input, now, &mut outcome) {
                 Some(reply) => reply,
                 None => return outcome,
             },
@@ -346,64 +369,23 @@ impl Shard {
         if self.committed.share_groups.contains_key(request.group_id.as_str()) {
             return outcome.reply(token, Reply::join_error(ErrorCode::INCONSISTENT_GROUP_PROTOCOL, ""));
         }
-        let known = self.groups.contains_key(request.group_id.as_str());
+        let known = self.classic_groups.contains_key(request.group_id.as_str());
         let consumer_group = self.committed.consumer_groups.get(request.group_id.as_str());
         let has_consumers = consumer_group.is_some_and(|group| group.member_count() > 0);
-        if let Err(code) = self.check_join(&request, known || has_consumers) {
+        if let Err(code) = check_join(&self.settings, &request, known || has_consumers) {
             return outcome.reply(token, Reply::join_error(code, &request.member_id));
         }
         if has_consumers {
             let member_id = request.member_id.clone();
-            let joined = self.join_consumer_group(client, api_version, request, now, outcome);
+            let joined = self.consumer().classic_join(client, api_version, request, now, outcome);
             return outcome
                 .reply(token, joined.map_or_else(|code| Reply::join_error(code, &member_id), Reply::Join));
         }
         // The classic group replaces an empty consumer group.
         let tombstones = consumer_group.map(|group| group.tombstones()).unwrap_or_default();
         let id: Arc<str> = request.group_id.as_str().into();
-        let new_id = self.new_member_id(request.group_instance_id.as_deref().unwrap_or(&client.id));
         let attempt = JoinAttempt::new(token, client, api_version, request);
-        let group = self
-            .groups
-            .entry(Arc::clone(&id))
-            .or_insert_with(|| Group::new(Arc::clone(&id), Some(now.wall_ms)));
-        // If the first member is rejected, the new group is removed again.
-        let record = (!known).then(|| group.record(|member| member.assignment.clone()));
-        let mut cx = Context { settings: &self.settings, timers: &mut self.timers, outcome, now };
-        group.join(&mut cx, attempt, new_id);
-        if !known && group.members.is_empty() && group.pending_members.is_empty() {
-            self.groups.remove(&id);
-        } else {
-            outcome.records.splice(0..0, tombstones.into_iter().chain(record));
-        }
-    }
-
-    fn check_join(&self, request: &JoinGroupRequest, known: bool) -> Result<(), ErrorCode> {
-        let too_large =
-            |protocol: &JoinGroupRequestProtocol| protocol.metadata.len() > self.settings.record_bytes_max;
-        let (min_ms, max_ms) = (self.settings.session_timeout_min_ms, self.settings.session_timeout_max_ms);
-        if request.group_id.is_empty() {
-            Err(ErrorCode::INVALID_GROUP_ID)
-        } else if !(min_ms..=max_ms).contains(&request.session_timeout_ms) {
-            Err(ErrorCode::INVALID_SESSION_TIMEOUT)
-        } else if !known && !request.member_id.is_empty() {
-            Err(ErrorCode::UNKNOWN_MEMBER_ID)
-        } else if request.protocols.len() > PROTOCOLS_MAX {
-            Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL)
-        } else if request.protocols.iter().any(too_large) {
-            // This could never be stored. Kafka returns the error later, when the leader sends the
-            // assignment.
-            Err(ErrorCode::UNKNOWN_SERVER_ERROR)
-        } else {
-            Ok(())
-        }
-    }
-
-    /// A unique member id: the client or instance id and a random UUID.
-    fn new_member_id(&mut self, name: &str) -> Arc<str> {
-        let name = &name[..name.floor_char_boundary(MEMBER_ID_PREFIX_BYTES_MAX)];
-        let id = uuid::Builder::from_random_bytes(self.rng.u128(..).to_be_bytes()).into_uuid();
-        format!("{name}-{id}").into()
+        self.classic().join(id, attempt, tombstones, now, outcome);
     }
 
     fn sync(
@@ -422,47 +404,24 @@ impl Shard {
             return outcome.reply(token, Reply::sync_error(ErrorCode::INVALID_GROUP_ID));
         }
         if self.committed.consumer_groups.contains_key(request.group_id.as_str()) {
-            let synced = self.sync_consumer_group(request, now);
+            let synced = self.consumer().classic_sync(request, now);
             return outcome.reply(token, synced.map_or_else(Reply::sync_error, Reply::Sync));
         }
-        let (group, mut cx) = self.group_and_context(&request.group_id, now, outcome);
-        match group {
-            Some(group) => group.sync(&mut cx, token, request),
-            None => outcome.reply(token, Reply::sync_error(ErrorCode::UNKNOWN_MEMBER_ID)),
-        }
+        self.classic().sync(token, request, now, outcome);
     }
 
     fn heartbeat(&mut self, request: &HeartbeatRequest, now: Now, outcome: &mut Outcome) -> Reply {
         if self.committed.consumer_groups.contains_key(request.group_id.as_str()) {
-            let checked = self.heartbeat_consumer_group(request, now, outcome);
+            let checked = self.consumer().classic_heartbeat(request, now, outcome);
             return Reply::heartbeat(checked.err().unwrap_or(ErrorCode::NONE));
         }
-        let (group, mut cx) = self.group_and_context(&request.group_id, now, outcome);
-        Reply::heartbeat(match group {
-            _ if request.group_id.is_empty() => ErrorCode::INVALID_GROUP_ID,
-            Some(group) => group.heartbeat(&mut cx, request),
-            None => ErrorCode::UNKNOWN_MEMBER_ID,
-        })
+        Reply::heartbeat(self.classic().heartbeat(request, now, outcome))
     }
 
     fn leave(&mut self, request: LeaveGroupRequest, now: Now, outcome: &mut Outcome) -> Reply {
         if self.committed.consumer_groups.contains_key(request.group_id.as_str()) {
-            return Reply::Leave(self.leave_consumer_group(request, now, outcome));
+            return Reply::Leave(self.consumer().classic_leave(request, now, outcome));
         }
-        let (group, mut cx) = self.group_and_context(&request.group_id, now, outcome);
-        Reply::Leave(match group {
-            _ if request.group_id.is_empty() => {
-                LeaveGroupResponse { error_code: ErrorCode::INVALID_GROUP_ID, ..Default::default() }
-            }
-            Some(group) => group.leave(&mut cx, request.members),
-            None => {
-                let members = request.members.into_iter().map(|member| MemberResponse {
-                    member_id: member.member_id,
-                    group_instance_id: member.group_instance_id,
-                    error_code: ErrorCode::UNKNOWN_MEMBER_ID,
-                });
-                LeaveGroupResponse { members: members.collect(), ..Default::default() }
-            }
-        })
+        Reply::Leave(self.classic().leave(request, now, outcome))
     }
 }

@@ -7,7 +7,6 @@ use millrace_protocol::StreamsKey;
 
 use crate::outcome::Outcome;
 use crate::record::GroupRecord;
-use crate::shard::Shard;
 
 /// The ids of the members of each group. No session expires here, so that Kafka finds the group as it left it.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -45,14 +44,11 @@ impl StreamsGroups {
             .chain([tombstone(StreamsKey::GROUP, None), tombstone(StreamsKey::TOPOLOGY, None)])
             .collect()
     }
-}
 
-impl Shard {
     /// Deletes a Streams group before any record that deletes its id, or gives it to another kind of group. Kafka cannot load a
     /// partition in which one id has two kinds.
-    pub(crate) fn end_streams_groups(&self, mut outcome: Outcome) -> Outcome {
-        let groups = &self.committed.streams_groups;
-        if groups.0.is_empty() {
+    pub(crate) fn end_replaced(&self, mut outcome: Outcome) -> Outcome {
+        if self.0.is_empty() {
             return outcome;
         }
         let ids = outcome.records.iter().filter_map(|record| match record {
@@ -62,7 +58,7 @@ impl Shard {
             GroupRecord::OffsetCommit(..) | GroupRecord::Streams(..) => None,
         });
         let ids: BTreeSet<_> = ids.collect();
-        let tombstones: Vec<_> = ids.into_iter().flat_map(|id| groups.tombstones(id)).collect();
+        let tombstones: Vec<_> = ids.into_iter().flat_map(|id| self.tombstones(id)).collect();
         outcome.records.splice(0..0, tombstones);
         outcome
     }

@@ -14,18 +14,18 @@ use millrace_protocol::messages::join_group::{
 use millrace_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberResponse};
 use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
 
+use super::ConsumerGroupManager;
 use super::convert::{ClassicSubscription, encode_assignment};
 use super::group::{ConsumerGroup, Member, MemberState};
 use super::timeouts::{Timeout, timer_key};
-use crate::group::{CONSUMER_PROTOCOL_TYPE, GroupState};
-use crate::join::FIRST_WITH_MEMBER_ID_REQUIRED;
-use crate::member::{Client, JoinParameters};
+use crate::any_group::{CONSUMER_PROTOCOL_TYPE, Client, GroupState};
+use crate::classic::{FIRST_WITH_MEMBER_ID_REQUIRED, JoinParameters};
 use crate::outcome::{Outcome, printable};
-use crate::shard::{Now, Shard};
+use crate::shard::Now;
 
-impl Shard {
+impl ConsumerGroupManager<'_> {
     /// JoinGroup for a consumer group with members.
-    pub(crate) fn join_consumer_group(
+    pub(crate) fn classic_join(
         &mut self,
         client: Client,
         api_version: i16,
@@ -82,7 +82,8 @@ impl Shard {
         let (group_id, generation_id) = (request.group_id, draft.member(&id).assignment.epoch);
         let departed = predecessor.as_deref().filter(|_| draft.group.state() != GroupState::Stable);
         if predecessor.is_some() && self.downgrade(&draft, departed, now, outcome) {
-            protocol_name = self.groups.get(group_id.as_str()).and_then(|it| it.generation.protocol.clone());
+            protocol_name =
+                self.classic_groups.get(group_id.as_str()).and_then(|it| it.generation.protocol.clone());
         } else {
             self.accept(draft, outcome).map_err(|rejection| rejection.code)?;
             self.cancel_timeouts(&group_id, &id);
@@ -99,7 +100,7 @@ impl Shard {
     }
 
     /// SyncGroup for a consumer group.
-    pub(crate) fn sync_consumer_group(
+    pub(crate) fn classic_sync(
         &mut self,
         request: SyncGroupRequest,
         now: Now,
@@ -127,7 +128,7 @@ impl Shard {
     }
 
     /// Heartbeat for a consumer group.
-    pub(crate) fn heartbeat_consumer_group(
+    pub(crate) fn classic_heartbeat(
         &mut self,
         request: &HeartbeatRequest,
         now: Now,
@@ -162,7 +163,7 @@ impl Shard {
     }
 
     /// LeaveGroup for a consumer group. Administrators remove members of both protocols with it.
-    pub(crate) fn leave_consumer_group(
+    pub(crate) fn classic_leave(
         &mut self,
         request: LeaveGroupRequest,
         now: Now,

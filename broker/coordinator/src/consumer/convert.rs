@@ -15,12 +15,12 @@ use millrace_protocol::{ErrorCode, Message};
 
 use super::draft::Draft;
 use super::group::{Assignment, ConsumerGroup, Partitions, Subscription, by_topic, of_topic};
-use super::{ConsumerSettings, Rejection};
-use crate::group::{CONSUMER_PROTOCOL_TYPE, Context, Group, GroupState};
-use crate::member::{Client, JoinParameters, Member as ClassicMember};
-use crate::outcome::{GroupEvent, Outcome, Reply};
+use super::{ConsumerGroupManager, ConsumerSettings};
+use crate::any_group::{CONSUMER_PROTOCOL_TYPE, Client, GroupState};
+use crate::classic::{Context, Group, JoinParameters, Member as ClassicMember};
+use crate::outcome::{GroupEvent, Outcome, Rejection, Reply};
 use crate::record::{GroupRecord, encode_value};
-use crate::shard::{Now, Shard};
+use crate::shard::Now;
 
 /// The last known version of subscriptions and assignments. Later ones only add fields at the end.
 const LAST_VERSION: i16 = 3;
@@ -190,10 +190,10 @@ impl Draft {
     }
 }
 
-impl Shard {
+impl ConsumerGroupManager<'_> {
     /// Ends the classic group that `group` replaces, if there is one. Its waiting members join again.
     pub(super) fn finish_upgrade(&mut self, group: &ConsumerGroup, now: Now, outcome: &mut Outcome) {
-        let Some(classic) = self.groups.get_mut(&group.id) else { return };
+        let Some(classic) = self.classic_groups.get_mut(&group.id) else { return };
         for member in classic.members.values_mut() {
             if let Some(token) = member.awaiting_join.take() {
                 outcome.reply(token, Reply::join_error(ErrorCode::REBALANCE_IN_PROGRESS, &member.id));
@@ -230,20 +230,20 @@ impl Shard {
             value.members.push(member);
         }
         let records = [draft.records.clone(), draft.group.tombstones(), vec![record]].concat();
-        if !self.fits_into_a_batch(&records) {
+        if !self.settings.fits_into_a_batch(&records) {
             outcome.events.push(GroupEvent::TooLarge { group: Arc::clone(&classic.id) });
             return false;
         }
         outcome.records.extend(records);
         outcome.events.extend(draft.events.iter().cloned());
         outcome.events.push(GroupEvent::Converted { group: Arc::clone(&classic.id), protocol: "classic" });
-        let mut cx = Context { settings: &self.settings, timers: &mut self.timers, outcome, now };
+        let mut cx = Context { settings: self.settings, timers: self.timers, outcome, now };
         classic.members.keys().for_each(|id| classic.keep_alive(&mut cx, id));
         if departed.is_some() {
             classic
                 .prepare_rebalance(&mut cx, "its last member of the consumer protocol has left".to_owned());
         }
-        self.groups.insert(Arc::clone(&classic.id), classic);
+        self.classic_groups.insert(Arc::clone(&classic.id), classic);
         true
     }
 }

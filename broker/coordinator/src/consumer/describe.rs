@@ -1,66 +1,62 @@
 //! ConsumerGroupDescribe.
 
-use millrace_protocol::ErrorCode;
+use millrace_metadata::image::ClusterImage;
 use millrace_protocol::messages::consumer_group_describe::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 
-use super::Rejection;
-use super::group::{ConsumerGroup, Partitions, by_topic};
-use crate::shard::Shard;
+use super::ConsumerSettings;
+use super::group::{Partitions, by_topic};
+use crate::any_group::AllGroups;
+use crate::outcome::Rejection;
 
 /// The values of `member_type` (KIP-1099).
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
-impl Shard {
-    pub(super) fn consumer_group(&self, id: &str) -> Result<&ConsumerGroup, Rejection> {
-        self.committed.consumer_groups.get(id).ok_or_else(|| {
-            let problem = if self.any_group(id).is_some() { "is not a consumer group" } else { "not found" };
-            Rejection::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} {problem}."))
-        })
-    }
-
-    /// Describes a group of the consumer protocol. A classic group is GROUP_ID_NOT_FOUND.
-    #[must_use]
-    pub fn describe_consumer_group(&self, id: &str) -> DescribedGroup {
-        let described = DescribedGroup { group_id: id.to_owned(), ..DescribedGroup::default() };
-        let group = match self.consumer_group(id) {
-            Ok(group) => group,
-            Err(Rejection { code, message }) => {
-                return DescribedGroup { error_code: code, error_message: Some(message), ..described };
-            }
-        };
-        let named = |partitions: &Partitions| {
-            let topics = by_topic(partitions).into_iter().filter_map(|(topic_id, partitions)| {
-                let topic_name = self.metadata.image.topics.by_id(topic_id)?.name.to_string();
-                Some(TopicPartitions { topic_id, topic_name, partitions })
-            });
-            Assignment { topic_partitions: topics.collect() }
-        };
-        let members = group.members.iter().map(|(id, member)| {
-            let subscription = (*member.subscription).clone();
-            Member {
-                member_id: id.to_string(),
-                instance_id: subscription.instance_id,
-                rack_id: subscription.rack_id,
-                member_epoch: member.assignment.epoch,
-                client_id: subscription.client_id,
-                client_host: subscription.client_host,
-                subscribed_topic_names: subscription.subscribed_topic_names,
-                subscribed_topic_regex: subscription.subscribed_topic_regex,
-                assignment: named(&member.assignment.owned().copied().collect()),
-                target_assignment: named(group.target(id)),
-                member_type: if member.classic().is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
-            }
-        });
-        DescribedGroup {
-            group_state: group.state().name().to_owned(),
-            group_epoch: group.epoch,
-            assignment_epoch: group.target_epoch,
-            assignor_name: group.assignor(&self.settings.consumer).name().to_owned(),
-            members: members.collect(),
-            ..described
+/// Describes a group of the consumer protocol. A classic group is GROUP_ID_NOT_FOUND.
+pub(crate) fn describe(
+    groups: AllGroups<'_>,
+    id: &str,
+    image: &ClusterImage,
+    settings: &ConsumerSettings,
+) -> DescribedGroup {
+    let described = DescribedGroup { group_id: id.to_owned(), ..DescribedGroup::default() };
+    let group = match groups.consumer_group(id) {
+        Ok(group) => group,
+        Err(Rejection { code, message }) => {
+            return DescribedGroup { error_code: code, error_message: Some(message), ..described };
         }
+    };
+    let named = |partitions: &Partitions| {
+        let topics = by_topic(partitions).into_iter().filter_map(|(topic_id, partitions)| {
+            let topic_name = image.topics.by_id(topic_id)?.name.to_string();
+            Some(TopicPartitions { topic_id, topic_name, partitions })
+        });
+        Assignment { topic_partitions: topics.collect() }
+    };
+    let members = group.members.iter().map(|(id, member)| {
+        let subscription = (*member.subscription).clone();
+        Member {
+            member_id: id.to_string(),
+            instance_id: subscription.instance_id,
+            rack_id: subscription.rack_id,
+            member_epoch: member.assignment.epoch,
+            client_id: subscription.client_id,
+            client_host: subscription.client_host,
+            subscribed_topic_names: subscription.subscribed_topic_names,
+            subscribed_topic_regex: subscription.subscribed_topic_regex,
+            assignment: named(&member.assignment.owned().copied().collect()),
+            target_assignment: named(group.target(id)),
+            member_type: if member.classic().is_some() { CLASSIC_MEMBER } else { CONSUMER_MEMBER },
+        }
+    });
+    DescribedGroup {
+        group_state: group.state().name().to_owned(),
+        group_epoch: group.epoch,
+        assignment_epoch: group.target_epoch,
+        assignor_name: group.assignor(settings).name().to_owned(),
+        members: members.collect(),
+        ..described
     }
 }

@@ -14,13 +14,11 @@ use super::group::{Assignment, ConsumerGroup, Member, Partitions, Subscription, 
 use super::reconcile::next_assignment;
 use super::record::ConsumerRecord;
 use super::regex::{TopicFilter, matching_topics};
-use super::{ConsumerSettings, Rejection, Versions};
-use crate::outcome::{GroupEvent, Outcome, printable};
+use super::{ConsumerGroupManager, ConsumerSettings};
+use crate::metadata::Versions;
+use crate::outcome::{GroupEvent, Outcome, Rejection, printable};
 use crate::record::GroupRecord;
-use crate::shard::{Now, Shard};
-
-/// Maximum size of a record in a batch, without key and value.
-const RECORD_OVERHEAD_BYTES: usize = 32;
+use crate::shard::Now;
 
 /// When a group was last compared with the metadata.
 #[derive(Debug, Clone, Default)]
@@ -53,7 +51,7 @@ pub(super) struct Draft {
     now: Now,
 }
 
-impl Shard {
+impl ConsumerGroupManager<'_> {
     /// A draft for a consumer group, which is empty if it does not exist.
     pub(super) fn draft(&self, group_id: &str, now: Now) -> Draft {
         let group = self.committed.consumer_groups.get(group_id).cloned();
@@ -64,7 +62,7 @@ impl Shard {
             image: Arc::clone(&self.metadata.image),
             config: self.group_config(group_id),
             rebalance_reason: None,
-            refreshed: self.metadata.refreshed.get(group_id).cloned().unwrap_or_default(),
+            refreshed: self.refreshes.0.get(group_id).cloned().unwrap_or_default(),
             versions: self.metadata.versions,
             now,
         }
@@ -73,19 +71,14 @@ impl Shard {
     /// Adds the records of a draft to the outcome, if they fit into one batch. Returns the group as it will be.
     pub(super) fn accept(&mut self, draft: Draft, outcome: &mut Outcome) -> Result<ConsumerGroup, Rejection> {
         let Draft { group, records, events, refreshed, .. } = draft;
-        if !self.fits_into_a_batch(&records) {
+        if !self.settings.fits_into_a_batch(&records) {
             outcome.events.push(GroupEvent::TooLarge { group: group.id });
             return Err(Rejection::too_large());
         }
         outcome.records.extend(records);
         outcome.events.extend(events);
-        self.metadata.refreshed.insert(Arc::clone(&group.id), refreshed);
+        self.refreshes.0.insert(Arc::clone(&group.id), refreshed);
         Ok(group)
-    }
-
-    pub(crate) fn fits_into_a_batch(&self, records: &[GroupRecord]) -> bool {
-        let sizes = records.iter().map(|record| Some(record.size_bytes()? + RECORD_OVERHEAD_BYTES));
-        sizes.sum::<Option<usize>>().is_some_and(|bytes| bytes <= self.settings.record_bytes_max)
     }
 }
 

@@ -10,11 +10,11 @@ use millrace_protocol::messages::group_records::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 
+use super::ConsumerSettings;
 use super::assignor::Assignor;
 use super::record::ConsumerRecord;
-use super::{ConsumerSettings, Rejection};
-use crate::any_group::Committer;
-use crate::group::GroupState;
+use crate::any_group::{Committer, GroupState};
+use crate::outcome::Rejection;
 
 /// The epoch with which a member leaves.
 pub(crate) const LEAVE_EPOCH: i32 = -1;

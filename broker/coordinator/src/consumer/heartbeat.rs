@@ -7,7 +7,7 @@ use millrace_protocol::messages::consumer_group_heartbeat::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 
-use super::Rejection;
+use super::ConsumerGroupManager;
 use super::draft::Draft;
 use super::group::{
     Assignment, LEAVE_EPOCH, Member, MemberState, PartitionEpochs, Partitions, STATIC_LEAVE_EPOCH,
@@ -15,10 +15,10 @@ use super::group::{
 };
 use super::regex::TopicFilter;
 use super::timeouts::Timeout;
-use crate::member::Client;
-use crate::outcome::{Outcome, printable};
+use crate::any_group::Client;
+use crate::outcome::{Outcome, Rejection, printable};
 use crate::record::GroupRecord;
-use crate::shard::{Now, Shard};
+use crate::shard::Now;
 
 /// The first version in which the client chooses its member id (KIP-1082).
 const FIRST_WITH_OWN_MEMBER_ID: i16 = 1;
@@ -38,8 +38,8 @@ pub struct ConsumerHeartbeat {
     pub describable: TopicFilter,
 }
 
-impl Shard {
-    pub(crate) fn consumer_heartbeat(
+impl ConsumerGroupManager<'_> {
+    pub(crate) fn heartbeat(
         &mut self,
         heartbeat: ConsumerHeartbeat,
         now: Now,
@@ -98,7 +98,7 @@ impl Shard {
     /// A draft for the group of a heartbeat. A member that joins creates the group, or converts a classic one.
     fn draft_for_heartbeat(&self, id: &str, epoch: i32, now: Now) -> Result<Draft, Rejection> {
         let mut draft = self.draft(id, now);
-        match self.groups.get(id) {
+        match self.classic_groups.get(id) {
             Some(classic) if epoch == 0 => {
                 draft.records.push(GroupRecord::group_tombstone(id));
                 // The upgrade needs many times the memory of the subscriptions, so their size is checked first.
@@ -113,14 +113,14 @@ impl Shard {
                     draft.upgrade(classic, &self.settings.consumer)?;
                 }
             }
-            None if epoch > 0 && self.any_group(id).is_none() => {
+            None if epoch > 0 && self.groups().get(id).is_none() => {
                 return Err(Rejection::new(
                     ErrorCode::GROUP_ID_NOT_FOUND,
                     format!("Consumer group {id} not found."),
                 ));
             }
             _ if epoch != 0 || self.committed.share_groups.contains_key(id) => {
-                self.consumer_group(id)?;
+                self.groups().consumer_group(id)?;
             }
             _ => {}
         }

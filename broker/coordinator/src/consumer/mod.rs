@@ -27,11 +27,12 @@ mod timeouts;
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use fastrand::Rng;
 use millrace_metadata::config::{ConfigLayers, ConfigMap, GroupConfig, GroupDefaults};
-use millrace_metadata::image::{ClusterImage, ResourceType};
-use millrace_protocol::ErrorCode;
+use millrace_metadata::image::ResourceType;
 
 pub use self::assignor::Assignor;
+pub(crate) use self::describe::describe;
 use self::draft::Refreshed;
 pub(crate) use self::draft::metadata_hash;
 pub(crate) use self::group::{ConsumerGroup, LEAVE_EPOCH, Partition, Partitions, by_topic, of_topic};
@@ -39,7 +40,12 @@ pub use self::heartbeat::ConsumerHeartbeat;
 pub use self::record::ConsumerRecord;
 pub use self::regex::TopicFilter;
 pub(crate) use self::timeouts::Timeout;
-use crate::shard::Shard;
+use crate::any_group::AllGroups;
+use crate::classic::ClassicGroups;
+use crate::committed_state::CommittedState;
+use crate::metadata::Metadata;
+use crate::shard::{Now, Settings};
+use crate::timers::Timers;
 
 /// The broker's `group.consumer.*` settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -74,65 +80,32 @@ impl Default for ConsumerSettings {
     }
 }
 
-/// The metadata of the cluster, and how much of it each group has seen. Kept in memory only.
-#[derive(Debug)]
-pub(crate) struct Metadata {
-    pub(crate) image: Arc<ClusterImage>,
-    versions: Versions,
-    refreshed: HashMap<Arc<str>, Refreshed>,
+/// When each consumer group was last compared with the metadata. Kept in memory only.
+#[derive(Debug, Default)]
+pub(crate) struct Refreshes(HashMap<Arc<str>, Refreshed>);
+
+/// Handles one request or timer of a consumer group, with the parts of the shard that it needs.
+pub(crate) struct ConsumerGroupManager<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) committed: &'a CommittedState,
+    pub(crate) metadata: &'a Metadata,
+    pub(crate) refreshes: &'a mut Refreshes,
+    /// An upgrade ends a classic group, and a downgrade creates one.
+    pub(crate) classic_groups: &'a mut ClassicGroups,
+    pub(crate) timers: &'a mut Timers,
+    pub(crate) rng: &'a mut Rng,
 }
 
-/// Counts the changes of the metadata.
-#[derive(Debug, Clone, Copy, Default)]
-struct Versions {
-    image: u64,
-    topic_names: u64,
-}
-
-impl Metadata {
-    /// Changes with each new image.
-    pub(crate) const fn version(&self) -> u64 {
-        self.versions.image
-    }
-}
-
-impl Default for Metadata {
-    fn default() -> Self {
-        let image = Arc::new(ClusterImage::new(""));
-        Self { image, versions: Versions::default(), refreshed: HashMap::new() }
-    }
-}
-
-/// Why a request is rejected.
-#[derive(Debug)]
-pub(crate) struct Rejection {
-    pub(crate) code: ErrorCode,
-    pub(crate) message: String,
-}
-
-impl Rejection {
-    pub(crate) fn too_large() -> Self {
-        let message = "The change of the group is larger than max.message.bytes of __consumer_offsets.";
-        Self::new(ErrorCode::UNKNOWN_SERVER_ERROR, message)
-    }
-
-    pub(crate) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
-    }
-}
-
-impl Shard {
-    /// Sets the newest metadata. A consumer group notices changes of its topics at its next heartbeat.
-    pub fn set_image(&mut self, image: Arc<ClusterImage>) {
-        let Metadata { image: known, versions, .. } = &mut self.metadata;
-        if Arc::ptr_eq(known, &image) {
-            return;
+impl ConsumerGroupManager<'_> {
+    /// Starts the timeouts of all members.
+    pub(crate) fn load(&mut self, now: Now) {
+        for group in self.committed.consumer_groups.values() {
+            self.start_timeouts(group, now);
         }
-        versions.image += 1;
-        if image.topics.len() != known.topics.len() || image.topics.has_deleted_topics_since(&known.topics) {
-            versions.topic_names += 1;
-        }
-        *known = image;
+    }
+
+    fn groups(&self) -> AllGroups<'_> {
+        AllGroups { classic: self.classic_groups, committed: self.committed }
     }
 
     fn group_config(&self, group_id: &str) -> GroupConfig {
@@ -143,7 +116,7 @@ impl Shard {
     pub(crate) fn forget_deleted(&mut self, record: &ConsumerRecord) {
         match record {
             ConsumerRecord::Member(key, None) => self.cancel_timeouts(&key.group_id, &key.member_id),
-            ConsumerRecord::Group(key, None) => drop(self.metadata.refreshed.remove(key.group_id.as_str())),
+            ConsumerRecord::Group(key, None) => drop(self.refreshes.0.remove(key.group_id.as_str())),
             _ => {}
         }
     }

@@ -4,8 +4,8 @@
 use millrace_metadata::image::TopicsImage;
 use millrace_protocol::ErrorCode;
 
-use super::Rejection;
 use super::group::{Assignment, ConsumerGroup, Member, MemberState, Partition, PartitionEpochs, Partitions};
+use crate::outcome::Rejection;
 
 /// The next assignment of a member, if it changes. `owned` is `None` if the member has not said what it owns.
 pub(super) fn next_assignment(

@@ -8,8 +8,7 @@ use millrace_metadata::image::TopicsImage;
 use millrace_protocol::ErrorCode;
 use regex::bytes::{Regex, RegexBuilder};
 
-use super::Rejection;
-use crate::outcome::printable;
+use crate::outcome::{Rejection, printable};
 
 /// Limits for an expression, because it is compiled and matched while the shard is locked.
 const PATTERN_BYTES_MAX: usize = 10_000;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use super::Rejection;
+use super::ConsumerGroupManager;
 use super::draft::Draft;
 use super::group::{ConsumerGroup, MemberState};
-use crate::outcome::{GroupEvent, Outcome, printable};
-use crate::shard::{Now, Shard};
+use crate::outcome::{GroupEvent, Outcome, Rejection, printable};
+use crate::shard::Now;
 use crate::timers::TimerKey;
 
 /// What a member must do in time to stay in its group.
@@ -26,7 +26,7 @@ pub(super) fn timer_key(group_id: &str, member_id: &str, timeout: Timeout) -> Ti
     TimerKey::Consumer(group_id.into(), member_id.into(), timeout)
 }
 
-impl Shard {
+impl ConsumerGroupManager<'_> {
     /// Starts or restarts a timeout.
     pub(super) fn start_timeout(&mut self, group_id: &str, id: &str, timeout: Timeout, ms: i32, now: Now) {
         self.timers.schedule(timer_key(group_id, id, timeout), now.steady_ms + i64::from(ms.max(0)));
@@ -43,7 +43,7 @@ impl Shard {
     }
 
     /// Starts the timeouts of all members of a group that was loaded or upgraded.
-    pub(crate) fn start_timeouts(&mut self, group: &ConsumerGroup, now: Now) {
+    pub(super) fn start_timeouts(&mut self, group: &ConsumerGroup, now: Now) {
         let default_ms = self.group_config(&group.id).session_timeout_ms;
         for (id, member) in &group.members {
             let session_ms = member.classic().map_or(default_ms, |classic| classic.session_timeout_ms);
@@ -56,13 +56,7 @@ impl Shard {
     }
 
     /// Removes a member whose timeout has ended.
-    pub(crate) fn consumer_timed_out(
-        &mut self,
-        group: Arc<str>,
-        id: Arc<str>,
-        timeout: Timeout,
-        now: Now,
-    ) -> Outcome {
+    pub(crate) fn timed_out(&mut self, group: Arc<str>, id: Arc<str>, timeout: Timeout, now: Now) -> Outcome {
         let (mut draft, mut outcome) = (self.draft(&group, now), Outcome::default());
         let Some(member) = draft.group.members.get(&id) else { return outcome };
         let reason = match (timeout, member.classic().is_some()) {

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use super::ShareGroupRecord;
+use crate::committed_state::CommittedState;
 use crate::record::GroupRecord;
-use crate::shard::Shard;
 
 /// The deleted groups that a shard remembers. Leaders notice a deletion within about a minute.
 const DELETED_MAX: usize = 1000;
@@ -19,15 +19,13 @@ impl DeletedGroups {
     pub(super) fn last_epoch(&self, id: &str) -> Option<i32> {
         self.0.iter().rev().find(|(deleted, _)| **deleted == *id).map(|(_, epoch)| *epoch)
     }
-}
 
-impl Shard {
-    /// Call it before the record is applied.
-    pub(crate) fn remember_deleted_share_group(&mut self, record: &GroupRecord) {
+    /// Remembers the group that a record deletes. Call it before the record is applied to `committed`.
+    pub(crate) fn remember(&mut self, record: &GroupRecord, committed: &CommittedState) {
         if let GroupRecord::Share(ShareGroupRecord::Group(key, None)) = record
-            && let Some(group) = self.committed.share_groups.get(key.group_id.as_str())
+            && let Some(group) = committed.share_groups.get(key.group_id.as_str())
         {
-            let deleted = &mut self.deleted_share_groups.0;
+            let deleted = &mut self.0;
             if deleted.len() == DELETED_MAX {
                 deleted.pop_front();
             }

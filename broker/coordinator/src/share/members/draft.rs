@@ -6,13 +6,13 @@ use std::sync::Arc;
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::messages::share_records as r;
 
-use super::assignor;
 use super::group::{ShareGroup, ShareGroupRecord, StateTopics, Subscription};
 use super::partitions::Running;
-use crate::consumer::{Partitions, Rejection, by_topic, metadata_hash};
-use crate::outcome::{GroupEvent, Outcome, printable};
+use super::{ShareGroupManager, assignor};
+use crate::consumer::{Partitions, by_topic, metadata_hash};
+use crate::outcome::{GroupEvent, Outcome, Rejection, printable};
 use crate::record::GroupRecord;
-use crate::shard::{Now, Shard};
+use crate::shard::Now;
 
 pub(super) struct Draft {
     /// The group with all changes so far.
@@ -25,16 +25,15 @@ pub(super) struct Draft {
     first_epoch: i32,
 }
 
-impl Shard {
+impl ShareGroupManager<'_> {
     /// A draft for a share group, which is empty if it does not exist. A new group continues the epochs of a deleted one.
     pub(super) fn share_draft(&self, id: &str) -> Draft {
         let group = self.committed.share_groups.get(id).cloned();
         let group = group.unwrap_or_else(|| {
             let new = ShareGroup::new(id.into());
-            ShareGroup { epoch: self.deleted_share_groups.last_epoch(id).unwrap_or(new.epoch), ..new }
+            ShareGroup { epoch: self.deleted.last_epoch(id).unwrap_or(new.epoch), ..new }
         });
-        let (image, first_epoch) = (Arc::clone(&self.metadata.image), group.epoch);
-        Draft { group, records: Vec::new(), events: Vec::new(), image, running: None, first_epoch }
+        Draft::new(group, Arc::clone(&self.metadata.image))
     }
 
     /// Adds the records and the command of a draft to the outcome, if the records fit into one batch. Returns the group as it
@@ -45,7 +44,7 @@ impl Shard {
         outcome: &mut Outcome,
     ) -> Result<ShareGroup, Rejection> {
         let Draft { group, records, events, running, .. } = draft;
-        if !self.fits_into_a_batch(&records) {
+        if !self.settings.fits_into_a_batch(&records) {
             outcome.events.push(GroupEvent::TooLarge { group: group.id });
             return Err(Rejection::too_large());
         }
@@ -60,6 +59,11 @@ impl Shard {
 }
 
 impl Draft {
+    pub(super) fn new(group: ShareGroup, image: Arc<ClusterImage>) -> Self {
+        let first_epoch = group.epoch;
+        Self { group, records: Vec::new(), events: Vec::new(), image, running: None, first_epoch }
+    }
+
     fn write(&mut self, record: ShareGroupRecord) {
         self.group.replay(&record);
         self.records.push(GroupRecord::Share(record));

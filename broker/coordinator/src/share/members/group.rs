@@ -8,8 +8,8 @@ use millrace_metadata::image::{TopicImage, TopicsImage};
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::share_records as r;
 
+use crate::any_group::GroupState;
 use crate::consumer::{LEAVE_EPOCH, Partition, Partitions, by_topic, of_topic};
-use crate::group::GroupState;
 use crate::record::{GroupRecord, record_enum};
 
 record_enum! {
@@ -182,6 +182,11 @@ impl ShareGroup {
 
     fn member_mut(&mut self, id: &str) -> &mut Member {
         self.members.entry(id.into()).or_default()
+    }
+
+    /// The partitions in which the group has state, by topic id.
+    pub(crate) fn initialized_partitions(&self) -> Vec<(Uuid, Vec<i32>)> {
+        by_topic(&self.topics.initialized)
     }
 
     pub(crate) fn member_count(&self) -> usize {

@@ -7,11 +7,12 @@ use millrace_protocol::messages::share_group_heartbeat::{
     Assignment, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, TopicPartitions,
 };
 
+use super::ShareGroupManager;
 use super::group::{Member, ShareGroup, Subscription};
-use crate::consumer::{LEAVE_EPOCH, Rejection, by_topic};
-use crate::member::Client;
-use crate::outcome::{GroupEvent, Outcome};
-use crate::shard::{Now, Shard};
+use crate::any_group::Client;
+use crate::consumer::{LEAVE_EPOCH, by_topic};
+use crate::outcome::{GroupEvent, Outcome, Rejection};
+use crate::shard::Now;
 use crate::timers::TimerKey;
 
 /// The length of a UUID as text. Each lock of a record names its member.
@@ -19,7 +20,7 @@ const MEMBER_ID_CHARS_MAX: usize = 36;
 /// The shortest heartbeat interval of a member that waits for partitions.
 const WAIT_MIN_MS: i64 = 100;
 
-impl Shard {
+impl ShareGroupManager<'_> {
     pub(super) fn share_heartbeat(
         &mut self,
         client: Client,
@@ -35,12 +36,12 @@ impl Shard {
             rack_id,
             subscribed_topic_names,
         } = request;
-        if member_epoch > 0 && self.any_group(&group_id).is_none() {
+        if member_epoch > 0 && self.groups().get(&group_id).is_none() {
             let message = format!("Share group {group_id} not found.");
             return Err(Rejection::new(ErrorCode::GROUP_ID_NOT_FOUND, message));
         }
-        if member_epoch != 0 || self.any_group(&group_id).is_some() {
-            self.share_group(&group_id)?;
+        if member_epoch != 0 || self.groups().get(&group_id).is_some() {
+            self.groups().share_group(&group_id)?;
         }
         let (mut draft, config) = (self.share_draft(&group_id), self.share_config(&group_id));
         let before = check_member(&draft.group, &id, member_epoch, self.settings.share.size_max)?;
@@ -65,9 +66,9 @@ impl Shard {
                 .unwrap_or_else(|| old.subscribed_topic_names.clone()),
         };
         let has_subscription_changed = draft.subscribe(&id, subscription);
-        let version = Some(self.metadata.version());
+        let version = Some(self.metadata.versions.image);
         let is_checked = !has_subscription_changed
-            && self.share_activities.get(&draft.group.id).is_some_and(|it| it.checked_version == version);
+            && self.activities.0.get(&draft.group.id).is_some_and(|it| it.checked_version == version);
         if !is_checked {
             draft.check_topics();
             if self.command_wait_ms(&draft.group.id).is_none() {
@@ -107,7 +108,7 @@ impl Shard {
     }
 
     /// Removes a member whose session has ended.
-    pub(crate) fn share_member_timed_out(&mut self, group: &Arc<str>, id: &Arc<str>, now: Now) -> Outcome {
+    pub(crate) fn timed_out(&mut self, group: &Arc<str>, id: &Arc<str>, now: Now) -> Outcome {
         let (mut draft, mut outcome) = (self.share_draft(group), Outcome::default());
         if draft.group.members.contains_key(id) {
             let lost = GroupEvent::MemberLost {

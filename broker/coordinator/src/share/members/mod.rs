@@ -8,7 +8,7 @@
 //! | `heartbeat.rs` | ShareGroupHeartbeat and session timeouts |
 //! | `partitions.rs` | commands that initialize and delete the state of partitions; the requests that change offsets |
 //! | `deleted.rs` | the epochs of deleted groups |
-//! | `describe.rs` | ShareGroupDescribe, and what offsets and metrics need |
+//! | `describe.rs` | ShareGroupDescribe |
 
 mod assignor;
 mod deleted;
@@ -27,15 +27,19 @@ use millrace_protocol::messages::share_group_heartbeat::ShareGroupHeartbeatReque
 use millrace_protocol::{ErrorCode, Uuid};
 
 pub(crate) use self::deleted::DeletedGroups;
+pub(crate) use self::describe::describe;
 pub(crate) use self::group::ShareGroup;
 pub use self::group::ShareGroupRecord;
 use self::partitions::Running;
 pub use self::partitions::ShareCommand;
-use crate::consumer::Rejection;
-use crate::member::Client;
-use crate::outcome::{Outcome, Reply, Token};
-use crate::shard::{Now, Shard};
-use crate::timers::TimerKey;
+pub(crate) use self::partitions::forget_deleted_topics;
+use crate::any_group::{AllGroups, Client};
+use crate::classic::ClassicGroups;
+use crate::committed_state::CommittedState;
+use crate::metadata::Metadata;
+use crate::outcome::{Outcome, Rejection, Reply, Token};
+use crate::shard::{Now, Settings};
+use crate::timers::{TimerKey, Timers};
 
 /// A request for a share group.
 #[derive(Debug, Clone, PartialEq)]
@@ -62,7 +66,7 @@ pub enum ShareInput {
 
 /// What a shard has in memory only about a share group.
 #[derive(Debug, Default)]
-pub(crate) struct Activity {
+struct Activity {
     /// A group has one command at a time, because no epoch protects new state from an earlier deletion.
     running: Option<Running>,
     /// The number of commands that have failed in a row.
@@ -71,9 +75,36 @@ pub(crate) struct Activity {
     checked_version: Option<u64>,
 }
 
-impl Shard {
+/// The activity of each share group of a shard.
+#[derive(Debug, Default)]
+pub(crate) struct Activities(BTreeMap<Arc<str>, Activity>);
+
+impl Activities {
+    fn has_running_command(&self, id: &str) -> bool {
+        self.0.get(id).is_some_and(|activity| activity.running.is_some())
+    }
+
+    /// Whether a share group cannot be deleted yet, because state would be left behind.
+    pub(crate) fn has_state(&self, group: &ShareGroup) -> bool {
+        self.has_running_command(&group.id) || !group.topics.ids().is_empty()
+    }
+}
+
+/// Handles one request or timer of a share group, with the parts of the shard that it needs.
+pub(crate) struct ShareGroupManager<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) committed: &'a CommittedState,
+    pub(crate) metadata: &'a Metadata,
+    /// A share group cannot have the id of one of them.
+    pub(crate) classic_groups: &'a ClassicGroups,
+    pub(crate) deleted: &'a DeletedGroups,
+    pub(crate) activities: &'a mut Activities,
+    pub(crate) timers: &'a mut Timers,
+}
+
+impl ShareGroupManager<'_> {
     /// Returns `None` if the reply waits for a command.
-    pub(crate) fn handle_share(
+    pub(crate) fn handle(
         &mut self,
         token: Token,
         input: ShareInput,
@@ -105,8 +136,8 @@ impl Shard {
     }
 
     /// Starts the session timeouts of all members, and repeats the commands that the previous coordinator has not finished.
-    pub(crate) fn start_share_groups(&mut self, now: Now) {
-        for group in self.committed.share_groups.clone().values() {
+    pub(crate) fn load(&mut self, now: Now) {
+        for group in self.committed.share_groups.values() {
             group.members.keys().for_each(|member| self.keep_share_member(&group.id, member, now));
             if !group.topics.initializing.is_empty() || !group.topics.deleting.is_empty() {
                 self.timers.schedule(TimerKey::ShareCommand(Arc::clone(&group.id)), now.steady_ms);
@@ -115,9 +146,9 @@ impl Shard {
     }
 
     /// Updates what the shard has in memory about a group after one of its records.
-    pub(crate) fn after_share_record(&mut self, record: &ShareGroupRecord) {
+    pub(crate) fn after_record(&mut self, record: &ShareGroupRecord) {
         let id = record.group_id();
-        if let Some(activity) = self.share_activities.get_mut(id) {
+        if let Some(activity) = self.activities.0.get_mut(id) {
             activity.checked_version = None;
         }
         match record {
@@ -125,18 +156,15 @@ impl Shard {
                 self.timers.cancel(&TimerKey::ShareSession(id.into(), key.member_id.as_str().into()));
             }
             ShareGroupRecord::Group(_, None) => {
-                self.share_activities.remove(id);
+                self.activities.0.remove(id);
                 self.timers.cancel(&TimerKey::ShareCommand(id.into()));
             }
             _ => {}
         }
     }
 
-    fn share_group(&self, id: &str) -> Result<&ShareGroup, Rejection> {
-        self.committed.share_groups.get(id).ok_or_else(|| {
-            let problem = if self.any_group(id).is_some() { "is not a share group" } else { "not found" };
-            Rejection::new(ErrorCode::GROUP_ID_NOT_FOUND, format!("Group {id} {problem}."))
-        })
+    fn groups(&self) -> AllGroups<'_> {
+        AllGroups { classic: self.classic_groups, committed: self.committed }
     }
 
     fn share_config(&self, id: &str) -> ShareGroupConfig {
@@ -144,6 +172,6 @@ impl Shard {
     }
 
     fn activity(&mut self, id: &Arc<str>) -> &mut Activity {
-        self.share_activities.entry(Arc::clone(id)).or_default()
+        self.activities.0.entry(Arc::clone(id)).or_default()
     }
 }

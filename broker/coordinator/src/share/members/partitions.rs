@@ -17,11 +17,13 @@ use millrace_protocol::messages::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 
+use super::ShareGroupManager;
 use super::draft::Draft;
 use super::group::{ShareGroup, partitions_of};
-use crate::consumer::{Partition, Partitions, Rejection, by_topic};
-use crate::outcome::{GroupEvent, Outcome, Reply, Token};
-use crate::shard::{Now, Shard};
+use crate::committed_state::CommittedState;
+use crate::consumer::{Partition, Partitions, by_topic};
+use crate::outcome::{GroupEvent, Outcome, Rejection, Reply, Token};
+use crate::shard::Now;
 use crate::timers::TimerKey;
 
 /// The start offset with which the partition's leader follows `share.auto.offset.reset`.
@@ -140,7 +142,7 @@ impl Draft {
     }
 }
 
-impl Shard {
+impl ShareGroupManager<'_> {
     pub(super) fn alter_share_offsets(
         &mut self,
         token: Token,
@@ -217,10 +219,12 @@ impl Shard {
         if id.is_empty() {
             return rejection(ErrorCode::INVALID_GROUP_ID);
         }
-        if (!may_create || self.any_group(id).is_some()) && self.share_group(id)?.member_count() > 0 {
+        if (!may_create || self.groups().get(id).is_some())
+            && self.groups().share_group(id)?.member_count() > 0
+        {
             return rejection(ErrorCode::NON_EMPTY_GROUP);
         }
-        if self.has_running_command(id) {
+        if self.activities.has_running_command(id) {
             // Clients retry after this error.
             let message = "An earlier change of the group's offsets is in progress.";
             return Err(Rejection::new(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, message));
@@ -251,7 +255,7 @@ impl Shard {
         now: Now,
         outcome: &mut Outcome,
     ) {
-        let running = self.share_activities.get_mut(group_id).and_then(|activity| activity.running.take());
+        let running = self.activities.0.get_mut(group_id).and_then(|activity| activity.running.take());
         let Some(Running { change, waiting }) = running else { return };
         let result =
             |it: &Partition| results.get(it).copied().unwrap_or(ErrorCode::COORDINATOR_NOT_AVAILABLE);
@@ -299,9 +303,9 @@ impl Shard {
     }
 
     /// Starts the next command of a group, if it needs one.
-    pub(crate) fn next_share_command(&mut self, group: &Arc<str>, now: Now) -> Outcome {
+    pub(crate) fn next_command(&mut self, group: &Arc<str>, now: Now) -> Outcome {
         let mut outcome = Outcome::default();
-        if !self.has_running_command(group) {
+        if !self.activities.has_running_command(group) {
             let mut draft = self.share_draft(group);
             draft.plan_command();
             if self.accept_share(draft, &mut outcome).is_err() {
@@ -311,33 +315,27 @@ impl Shard {
         outcome
     }
 
-    fn has_running_command(&self, id: &str) -> bool {
-        self.share_activities.get(id).is_some_and(|activity| activity.running.is_some())
-    }
-
     /// If a command runs or is scheduled, an estimate of the time until it has a result.
     pub(super) fn command_wait_ms(&self, id: &Arc<str>) -> Option<i64> {
-        let is_busy =
-            self.has_running_command(id) || self.timers.contains(&TimerKey::ShareCommand(Arc::clone(id)));
-        is_busy.then(|| retry_ms(self.share_activities.get(id).map_or(0, |activity| activity.failures)))
+        let is_busy = self.activities.has_running_command(id)
+            || self.timers.contains(&TimerKey::ShareCommand(Arc::clone(id)));
+        is_busy.then(|| retry_ms(self.activities.0.get(id).map_or(0, |activity| activity.failures)))
     }
+}
 
-    /// Whether a share group cannot be deleted yet, because state would be left behind.
-    pub(crate) fn has_share_state(&self, group: &ShareGroup) -> bool {
-        self.has_running_command(&group.id) || !group.topics.ids().is_empty()
+/// The records that remove the topics that are not in `image` from all share groups. `known` is the shard's image.
+pub(crate) fn forget_deleted_topics(
+    committed: &CommittedState,
+    image: &ClusterImage,
+    known: &Arc<ClusterImage>,
+) -> Outcome {
+    let mut outcome = Outcome::default();
+    for group in committed.share_groups.values() {
+        let mut draft = Draft::new(group.clone(), Arc::clone(known));
+        draft.change_topics(|topics| topics.retain(|id| image.topics.by_id(id).is_some()));
+        outcome.records.extend(draft.records);
     }
-
-    /// Removes the topics that are not in `image` from all share groups. The records may be in several batches.
-    #[must_use]
-    pub fn forget_deleted_share_topics(&self, image: &ClusterImage) -> Outcome {
-        let mut outcome = Outcome::default();
-        for id in self.committed.share_groups.keys() {
-            let mut draft = self.share_draft(id);
-            draft.change_topics(|topics| topics.retain(|id| image.topics.by_id(id).is_some()));
-            outcome.records.extend(draft.records);
-        }
-        outcome
-    }
+    outcome
 }
 
 fn retry_ms(failures: u32) -> i64 {

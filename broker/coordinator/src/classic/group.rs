@@ -12,46 +12,12 @@ use millrace_protocol::messages::join_group::JoinGroupRequestProtocol;
 use millrace_protocol::wire::Reader;
 use millrace_protocol::{ErrorCode, Message};
 
-use crate::member::{Client, JoinParameters, Member};
+use super::member::{JoinParameters, Member};
+use crate::any_group::{CONSUMER_PROTOCOL_TYPE, Client, GroupState};
 use crate::outcome::{GroupEvent, Outcome, Reply, Token};
 use crate::record::GroupRecord;
 use crate::shard::{Now, Settings};
 use crate::timers::{TimerKey, Timers};
-
-/// The protocol type of consumers. Connect and other applications have their own.
-pub(crate) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
-
-/// State of a group (Kafka's `ClassicGroupState` and `ConsumerGroupState`). Dead groups are not stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum GroupState {
-    /// No members, possibly offsets.
-    Empty,
-    /// Waiting for all members to rejoin.
-    PreparingRebalance,
-    /// All members have joined and wait for the leader's assignment.
-    CompletingRebalance,
-    /// All members have their assignments.
-    Stable,
-    /// A consumer group needs a new target assignment.
-    Assigning,
-    /// Members of a consumer group are on their way to the target assignment.
-    Reconciling,
-}
-
-impl GroupState {
-    /// Kafka's name of the state.
-    #[must_use]
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::PreparingRebalance => "PreparingRebalance",
-            Self::CompletingRebalance => "CompletingRebalance",
-            Self::Stable => "Stable",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-        }
-    }
-}
 
 /// The settings, timers and output that a group uses to handle a request or a timer.
 pub(crate) struct Context<'a> {

@@ -10,8 +10,9 @@ use millrace_protocol::messages::join_group::{
 };
 use millrace_protocol::messages::leave_group::{LeaveGroupResponse, MemberIdentity, MemberResponse};
 
-use crate::group::{Context, Group, GroupState};
-use crate::member::{Client, JoinParameters, Member};
+use super::group::{Context, Group};
+use super::member::{JoinParameters, Member};
+use crate::any_group::{Client, GroupState};
 use crate::outcome::{Reply, Token, printable};
 
 /// Session timeout of a new member while its JoinGroup is waiting (`GroupCoordinatorConfig`). It cannot send
@@ -20,7 +21,7 @@ const NEW_MEMBER_JOIN_TIMEOUT_MS: i64 = 5 * 60_000;
 /// Limit for assigned member ids that are not used yet, per group.
 const PENDING_MEMBERS_MAX: usize = 10_000;
 /// Limit for the protocols of one member. Clients send one per assignor.
-pub(crate) const PROTOCOLS_MAX: usize = 100;
+pub(super) const PROTOCOLS_MAX: usize = 100;
 /// Limit for the metadata of all members, as a multiple of the maximum record size. It may exceed one record,
 /// because the record of a generation contains only one protocol per member.
 const METADATA_RECORDS_MAX: usize = 32;
@@ -37,9 +38,9 @@ const LOGGED_MEMBERS_MAX: usize = 10;
 pub(crate) struct JoinAttempt {
     token: Token,
     api_version: i16,
-    client: Client,
+    pub(super) client: Client,
     member_id: String,
-    instance_id: Option<Arc<str>>,
+    pub(super) instance_id: Option<Arc<str>>,
     protocol_type: String,
     parameters: JoinParameters,
     reason: Option<String>,

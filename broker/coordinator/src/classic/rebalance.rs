@@ -7,7 +7,8 @@ use bytes::Bytes;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::sync_group::SyncGroupResponse;
 
-use crate::group::{Context, Group, GroupState, InitialDelay};
+use super::group::{Context, Group, InitialDelay};
+use crate::any_group::GroupState;
 use crate::outcome::{GroupEvent, Reply};
 
 /// Minimum wait before the next check of a rebalance that no member has joined. Prevents a busy loop if the

@@ -5,16 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_protocol::messages::join_group::JoinGroupRequestProtocol;
 
+use crate::any_group::Client;
 use crate::outcome::Token;
-
-/// The client of a member.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Client {
-    /// `client.id`.
-    pub id: String,
-    /// The address in Kafka's format: `/127.0.0.1`.
-    pub host: String,
-}
 
 /// A member of a group.
 #[derive(Debug)]

@@ -10,7 +10,8 @@ use millrace_protocol::messages::sync_group::{
     SyncGroupRequest, SyncGroupRequestAssignment, SyncGroupResponse,
 };
 
-use crate::group::{Context, Group, GroupState};
+use super::group::{Context, Group};
+use crate::any_group::GroupState;
 use crate::outcome::{GroupEvent, Reply, Token};
 
 impl Group {
