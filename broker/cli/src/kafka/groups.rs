@@ -6,13 +6,13 @@ use clap::{Args, Parser};
 use millrace_client::{
     ClientError, GroupDescription, GroupDetails, GroupListing, ListGroupsOptions, TopicPartition,
 };
+use millrace_protocol::groups::GroupKind;
 
 use super::reset_offsets::{Groups, ResetOptions, reset_offsets};
 use super::{ClientArgs, report};
 use crate::commands::failure::Failure;
 use crate::commands::groups::describe::group_descriptions;
 use crate::commands::groups::lag::{PartitionLag, partition_lags};
-use crate::commands::groups::reset::GroupKind;
 use crate::commands::position::{Selection, selected_partitions};
 use crate::commands::session::Session;
 use crate::commands::table::{Cell, Table, left, shown_if};
@@ -116,7 +116,7 @@ async fn run_action(args: &GroupsArgs, io: &mut Io) -> Result<(), Failure> {
     groups.sort();
     groups.dedup();
     if args.action.delete {
-        delete_groups(&session, "consumer", groups, Vec::new(), io).await
+        delete_groups(&session, GroupKind::Consumer, groups, Vec::new(), io).await
     } else if args.action.delete_offsets {
         delete_offsets(&session, &groups[0], &args.reset.topics, io).await
     } else if args.action.reset_offsets {
@@ -150,10 +150,11 @@ async fn list(session: &Session, view: &View, io: &mut Io) -> Result<(), Failure
     groups.retain(|group| is_selected(&view.state, &group.state) && is_selected(&view.r#type, &group.kind));
     let columns = [
         left("GROUP", |group: &GroupListing| Cell::from(&group.group)),
-        // Brokers return the type in lower case.
         shown_if(
             view.r#type.is_some(),
-            left("TYPE", |group| if group.kind == "classic" { "Classic" } else { "Consumer" }.into()),
+            left("TYPE", |group: &GroupListing| {
+                if group.group_kind() == Some(GroupKind::Classic) { "Classic" } else { "Consumer" }.into()
+            }),
         ),
         shown_if(view.state.is_some(), left("STATE", |group| Cell::from(&group.state))),
     ];
@@ -253,7 +254,7 @@ fn member_table(details: &GroupDetails, verbose: bool) -> Table {
 }
 
 pub(super) fn state_table(kind: GroupKind, details: &GroupDetails, verbose: bool) -> Table {
-    let is_consumer = matches!(kind, GroupKind::Consumer);
+    let is_consumer = kind != GroupKind::Share;
     let epoch_title = if is_consumer { "TARGET-ASSIGNMENT-EPOCH" } else { "ASSIGNMENT-EPOCH" };
     Table::new(
         &[(&details.description, details.epochs.as_ref())],
@@ -298,7 +299,7 @@ pub(super) fn assignment(partitions: &[TopicPartition]) -> String {
 /// Deletes groups of a `kind`, and reports the results after the `failures` of groups that the caller has refused.
 pub(super) async fn delete_groups(
     session: &Session,
-    kind: &str,
+    kind: GroupKind,
     groups: Vec<String>,
     mut failures: Vec<Failure>,
     io: &mut Io,
@@ -314,7 +315,8 @@ pub(super) async fn delete_groups(
     }
     failures.iter().for_each(|failure| report(failure, io));
     if !deleted.is_empty() || failures.is_empty() {
-        io.line(format!("Deletion of requested {kind} groups ({}) was successful.", deleted.join(", ")));
+        let (kind, deleted) = (kind.name(), deleted.join(", "));
+        io.line(format!("Deletion of requested {kind} groups ({deleted}) was successful."));
     }
     Ok(())
 }

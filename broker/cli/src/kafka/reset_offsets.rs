@@ -7,10 +7,11 @@ use std::time::Duration;
 use clap::Args;
 use jiff::Timestamp;
 use millrace_client::TopicPartition;
+use millrace_protocol::groups::GroupKind;
 
 use super::offsets_csv;
 use crate::commands::failure::Failure;
-use crate::commands::groups::reset::{self, GroupKind, Offsets};
+use crate::commands::groups::reset::{self, Offsets};
 use crate::commands::position::{Position, Selection};
 use crate::commands::session::Session;
 use crate::commands::table::{Cell, Table, left};

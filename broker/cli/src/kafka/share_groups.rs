@@ -2,13 +2,13 @@
 
 use clap::{Args, Parser};
 use millrace_client::{ClientError, GroupDetails, GroupListing};
+use millrace_protocol::groups::GroupKind;
 
 use super::groups::{assignment, delete_groups, state_table};
 use super::reset_offsets::{Groups, ResetOptions, reset_offsets};
 use super::{ClientArgs, report};
 use crate::commands::failure::Failure;
 use crate::commands::groups::describe::existing;
-use crate::commands::groups::reset::GroupKind;
 use crate::commands::groups::share::{share_groups, start_offsets};
 use crate::commands::session::Session;
 use crate::commands::table::{Cell, Table, left, shown_if};
@@ -215,7 +215,7 @@ async fn delete(session: &Session, groups: Vec<String>, io: &mut Io) -> Result<(
         groups.into_iter().partition(|name| known.iter().any(|group| group.group == *name));
     let not_share = |group| Failure::new(format!("cannot delete group '{group}': it is not a share group"));
     let failures: Vec<Failure> = others.iter().map(not_share).collect();
-    delete_groups(session, "share", groups, failures, io).await
+    delete_groups(session, GroupKind::Share, groups, failures, io).await
 }
 
 /// Like Kafka's tool, this one exits with 0 if the offsets are not deleted.

@@ -44,6 +44,32 @@ fn lag_is_shown_in_records_and_in_time() {
 }
 
 #[test]
+fn deleted_records_count_as_lag_until_no_record_is_left() {
+    each_broker(|broker| {
+        prepare(broker, "trimmed");
+        for (start, lag) in [(8, 6), (10, 0)] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let offsets = json!({ "partitions": [{ "topic": "trimmed", "partition": 0, "offset": start }] });
+            std::fs::write(&file, offsets.to_string()).unwrap();
+            let out = broker
+                .tool("kafka-delete-records", &format!("--offset-json-file {}", file.path().display()))
+                .ok();
+            assert!(out.contains(&format!("low_watermark: {start}")), "{out}");
+            let group = describe(broker, "trimmed-readers");
+            assert_eq!(
+                (&group["partitions"][0]["committed"], &group["lag"]),
+                (&json!(4), &json!(lag)),
+                "{group}"
+            );
+            let table = broker.tool("kafka-consumer-groups", "--describe --group trimmed-readers").ok();
+            let row = table.lines().find(|line| line.starts_with("trimmed-readers")).unwrap();
+            let figures: Vec<_> = row.split_whitespace().skip(3).take(3).collect();
+            assert_eq!(figures, ["4", "10", lag.to_string().as_str()], "{table}");
+        }
+    });
+}
+
+#[test]
 fn offsets_are_reset_only_after_confirmation() {
     each_broker(|broker| {
         prepare(broker, "moving");

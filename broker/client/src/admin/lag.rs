@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use futures_util::StreamExt;
+use millrace_protocol::groups::{Progress, lag};
 use millrace_protocol::{ErrorCode, Uuid};
 
 use super::Admin;
@@ -78,7 +79,10 @@ impl Admin {
         unread: Range<i64>,
         search: &mut Search,
     ) -> Result<Lag, ClientError> {
-        let behind = |timestamp_ms| Lag { records: unread.end - unread.start, timestamp_ms };
+        let found = |offset: i64, timestamp_ms: Option<i64>| {
+            let records = lag(Progress::Committed(unread.start), offset..unread.end);
+            Lag { records, timestamp_ms: timestamp_ms.filter(|_| records > 0) }
+        };
         let failed = |error| ClientError::Records { partition: partition.clone(), error };
         let (mut isolation, mut bytes_max) = (IsolationLevel::ReadCommitted, FIRST_READ_BYTES);
         for _ in 0..READS_MAX {
@@ -116,12 +120,12 @@ impl Admin {
                 if isolation == IsolationLevel::ReadCommitted {
                     search.timestamp_ms = Some(record.timestamp_ms);
                 } else if record.offset < unread.end {
-                    return Ok(behind(Some(record.timestamp_ms)));
+                    return Ok(found(record.offset, Some(record.timestamp_ms)));
                 }
                 break;
             }
             bytes_max = READ_BYTES;
         }
-        Ok(if search.offset >= unread.end { Lag::default() } else { behind(search.timestamp_ms) })
+        Ok(found(search.offset, search.timestamp_ms))
     }
 }

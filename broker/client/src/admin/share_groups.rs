@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_protocol::ApiKey;
+use millrace_protocol::groups::GroupKind;
 use millrace_protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition,
     AlterShareGroupOffsetsRequestTopic, AlterShareGroupOffsetsResponse,
@@ -17,9 +18,7 @@ use millrace_protocol::messages::describe_share_group_offsets::{
 };
 use millrace_protocol::messages::share_group_describe::{DescribedGroup, ShareGroupDescribeRequest};
 
-use super::types::{
-    GroupDescription, GroupDetails, GroupEpochs, GroupMember, MemberEpoch, ResultsByKey, SHARE,
-};
+use super::types::{GroupDescription, GroupDetails, GroupEpochs, GroupMember, MemberEpoch, ResultsByKey};
 use super::{Admin, check_and_sort};
 use crate::client::{CoordinatorType, Target};
 use crate::cluster::BrokerNode;
@@ -170,7 +169,7 @@ fn share_group(group: DescribedGroup, coordinator: BrokerNode) -> Result<GroupDe
     let description = GroupDescription {
         group: group.group_id,
         state: group.group_state,
-        protocol_type: SHARE.to_owned(),
+        protocol_type: GroupKind::Share.name().to_owned(),
         protocol: group.assignor_name,
         coordinator,
         members,

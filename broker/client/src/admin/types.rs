@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use millrace_protocol::groups::GroupKind;
 use millrace_protocol::{ErrorCode, Uuid};
 
 use crate::cluster::BrokerNode;
@@ -10,9 +11,6 @@ use crate::topic_partition::{CommittedOffset, TopicPartition};
 
 /// One result for each item, in the order of the request.
 pub type ResultsByKey<K, T> = Vec<(K, Result<T, ClientError>)>;
-
-/// The type and the protocol type of share groups.
-pub(crate) const SHARE: &str = "share";
 
 /// A topic to create.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -264,10 +262,16 @@ pub struct GroupListing {
 }
 
 impl GroupListing {
+    /// Its kind; `None` for a Streams group, and if the broker does not return the type.
+    #[must_use]
+    pub fn group_kind(&self) -> Option<GroupKind> {
+        GroupKind::from_name(&self.kind)
+    }
+
     /// Whether it is a share group. Those have calls of their own, such as [`crate::Admin::describe_share_groups`].
     #[must_use]
     pub fn is_share(&self) -> bool {
-        self.kind.eq_ignore_ascii_case(SHARE)
+        self.group_kind() == Some(GroupKind::Share)
     }
 }
 
@@ -310,10 +314,16 @@ impl GroupDetails {
     /// The type of the group: `classic`, `consumer` or `share`.
     #[must_use]
     pub fn kind(&self) -> &'static str {
+        self.group_kind().name()
+    }
+
+    /// The kind of the group.
+    #[must_use]
+    pub fn group_kind(&self) -> GroupKind {
         match self.epochs {
-            None => "classic",
-            Some(_) if self.description.protocol_type == SHARE => SHARE,
-            Some(_) => "consumer",
+            None => GroupKind::Classic,
+            Some(_) if self.description.protocol_type == GroupKind::Share.name() => GroupKind::Share,
+            Some(_) => GroupKind::Consumer,
         }
     }
 }

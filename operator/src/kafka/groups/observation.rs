@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_client::{ClientError, TopicPartition};
+use millrace_protocol::groups::{Progress, lag};
 
 use crate::kafka::configs::Configs;
 
@@ -145,12 +146,12 @@ impl Position {
     }
 
     fn records_from(&self, offset: i64) -> i64 {
-        match self.share {
-            _ if self.next == NextRecord::OnlyMarkers => 0,
-            // Kafka also counts deleted records, which no member would get.
-            Some(ShareState::Exists(Some(unfinished))) => unfinished.min(self.end - self.start).max(0),
-            _ => (self.end - offset).max(0),
-        }
+        let progress = match self.share {
+            Some(ShareState::Exists(Some(unfinished))) => Progress::Unfinished(unfinished),
+            _ => Progress::Committed(offset),
+        };
+        let first = if self.next == NextRecord::OnlyMarkers { self.end } else { self.start };
+        lag(progress, first..self.end)
     }
 
     /// The offset of the next record, if there is one.
@@ -301,6 +302,8 @@ mod tests {
         assert_eq!(group(vec![position(None, 0, 10, NextRecord::None)]).lag_records(), None);
         let done = group(vec![position(Some(10), 0, 10, NextRecord::None)]);
         assert_eq!((done.lag_records(), done.lag_ms(99), done.worst()), (Some(0), Some(0), None));
+        let emptied = group(vec![position(Some(3), 10, 10, NextRecord::None)]);
+        assert_eq!((emptied.lag_records(), emptied.unread_records()), (Some(0), 0), "no record is left");
     }
 
     #[test]

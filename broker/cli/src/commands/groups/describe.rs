@@ -223,7 +223,7 @@ fn json(lag: &GroupLag) -> Value {
         json
     };
     let mut json = json!({
-        "type": lag.kind,
+        "type": lag.kind.name(),
         "group": group.group,
         "state": group.state,
         "protocol_type": group.protocol_type,
@@ -250,7 +250,7 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
     let node = &group.coordinator;
     let mut fields = vec![
         ("group", group.group.clone()),
-        ("type", lag.kind.to_owned()),
+        ("type", lag.kind.name().to_owned()),
         ("state", group.state.clone()),
         ("members", group.members.len().to_string()),
         ("coordinator", format!("{} ({}:{})", node.id, node.host, node.port)),
@@ -369,6 +369,7 @@ pub(super) mod tests {
     use crate::io::Io;
     use expect_test::expect;
     use millrace_client::{BrokerNode, GroupDescription, TopicPartition};
+    use millrace_protocol::groups::GroupKind;
 
     pub(in super::super) fn sample() -> GroupLag {
         let partition = |partition, committed, lag, lag_seconds, client_id: Option<&str>| PartitionLag {
@@ -404,7 +405,7 @@ pub(super) mod tests {
             partition(1, Some(20), 100, Some(12.5), Some("app")),
             partition(2, None, 120, None, None),
         ];
-        GroupLag { group, kind: "classic", epochs: None, partitions }
+        GroupLag { group, kind: GroupKind::Classic, epochs: None, partitions }
     }
 
     #[test]

@@ -8,6 +8,7 @@ use millrace_client::{
     TopicPartition,
 };
 use millrace_protocol::ErrorCode;
+use millrace_protocol::groups::{self, GroupKind, Progress, lag_seconds};
 use serde::Serialize;
 
 use super::share::share_lags;
@@ -54,15 +55,14 @@ impl PartitionLag {
 #[derive(Debug, Clone)]
 pub(super) struct GroupLag {
     pub(super) group: GroupDescription,
-    /// The type: `classic`, `consumer` or `share`.
-    pub(super) kind: &'static str,
+    pub(super) kind: GroupKind,
     pub(super) epochs: Option<GroupEpochs>,
     pub(super) partitions: Vec<PartitionLag>,
 }
 
 impl GroupLag {
     pub(super) fn is_share(&self) -> bool {
-        self.kind == "share"
+        self.kind == GroupKind::Share
     }
 
     /// Records in all partitions that are not consumed yet; `None` if that is unknown for any.
@@ -127,7 +127,9 @@ async fn offset_differences(
             committed: committed.map(|committed| committed.offset),
             leader_epoch: committed.and_then(|committed| committed.leader_epoch),
             end,
-            lag: committed.zip(end).map(|(committed, end)| (end - committed.offset).max(0)),
+            lag: committed
+                .zip(end)
+                .map(|(it, end)| groups::lag(Progress::Committed(it.offset), it.offset..end)),
             lag_seconds: None,
             client_id: member.map(|member| member.client_id.clone()),
             member_id: member.map(|member| member.member_id.clone()),
@@ -140,11 +142,11 @@ async fn offset_differences(
 
 /// The lag of a group of any type.
 pub(super) async fn group_lag(session: &Session, group: GroupDetails) -> Result<GroupLag, Failure> {
-    let partitions = match group.kind() {
-        "share" => share_lags(session, &group.description).await?,
-        _ => consumer_lags(session, &group.description).await?,
+    let partitions = match group.group_kind() {
+        GroupKind::Share => share_lags(session, &group.description).await?,
+        GroupKind::Classic | GroupKind::Consumer => consumer_lags(session, &group.description).await?,
     };
-    Ok(GroupLag { kind: group.kind(), group: group.description, epochs: group.epochs, partitions })
+    Ok(GroupLag { kind: group.group_kind(), group: group.description, epochs: group.epochs, partitions })
 }
 
 /// Like [`partition_lags`], with the lag in seconds. Without a committed offset, all records count.
@@ -154,8 +156,8 @@ async fn consumer_lags(session: &Session, group: &GroupDescription) -> Result<Ve
     let first = session.offsets(&behind, OffsetSpec::Earliest).await?;
     for lag in &mut lags {
         if let (Some(first), Some(end)) = (first.get(&lag.name()), lag.end) {
-            // Retention may have deleted records after the committed offset.
-            lag.lag = Some((end - lag.committed.unwrap_or(*first).max(*first)).max(0));
+            let progress = Progress::Committed(lag.committed.unwrap_or(*first));
+            lag.lag = Some(groups::lag(progress, *first..end));
         }
     }
     // The age is unknown if the leader does not answer.
@@ -175,34 +177,10 @@ async fn read_lags(session: &Session, lags: &mut [PartitionLag]) -> Vec<ClientEr
         match result {
             Ok(read) => {
                 lag.lag = lag.lag.and(Some(read.records));
-                lag.lag_seconds = lag_seconds(lag.lag, read.timestamp_ms, now_ms);
+                lag.lag_seconds = lag.lag.and_then(|records| lag_seconds(records, read.timestamp_ms, now_ms));
             }
             Err(error) => errors.push(error),
         }
     }
     errors
-}
-
-/// Zero without a lag; `None` if the record has no timestamp.
-pub(super) fn lag_seconds(lag: Option<i64>, record_ms: Option<i64>, now_ms: i64) -> Option<f64> {
-    match (lag?, record_ms) {
-        (0, _) => Some(0.0),
-        (_, Some(record_ms)) if record_ms >= 0 => Some((now_ms - record_ms).max(0) as f64 / 1000.0),
-        _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lag_seconds_is_the_age_of_the_first_unread_record() {
-        assert_eq!(lag_seconds(Some(0), None, 10_000), Some(0.0));
-        assert_eq!(lag_seconds(Some(3), Some(8_500), 10_000), Some(1.5));
-        assert_eq!(lag_seconds(Some(3), Some(11_000), 10_000), Some(0.0), "clocks differ");
-        assert_eq!(lag_seconds(Some(3), Some(-1), 10_000), None, "the record has no time");
-        assert_eq!(lag_seconds(Some(3), None, 10_000), None);
-        assert_eq!(lag_seconds(None, Some(1), 10_000), None);
-    }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
 use millrace_client::{CommittedOffset, TopicPartition};
+use millrace_protocol::groups::GroupKind;
 use serde::Serialize;
 
 use super::lag::committed_offsets;
@@ -18,13 +19,6 @@ use crate::commands::units;
 
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
-
-/// Consumer groups commit offsets, share groups have start offsets. Each kind has its own requests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GroupKind {
-    Consumer,
-    Share,
-}
 
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["to", "shift"]))]
@@ -115,7 +109,9 @@ pub(crate) async fn committed(session: &Session, kind: GroupKind, group: &str) -
 /// Active members would overwrite the new offsets with their next commit, so the coordinator rejects them.
 pub(crate) async fn check_members(session: &Session, kind: GroupKind, group: &str) -> Result<(), Failure> {
     let described = match kind {
-        GroupKind::Consumer => session.admin().describe_group_details(vec![group.to_owned()]).await,
+        GroupKind::Classic | GroupKind::Consumer => {
+            session.admin().describe_group_details(vec![group.to_owned()]).await
+        }
         GroupKind::Share => session.admin().describe_share_groups(vec![group.to_owned()]).await,
     };
     let members =
@@ -166,7 +162,7 @@ pub(crate) async fn commit(
     offsets: Offsets,
 ) -> Result<(), Failure> {
     let results = match kind {
-        GroupKind::Consumer => {
+        GroupKind::Classic | GroupKind::Consumer => {
             let offsets =
                 offsets.into_iter().map(|(partition, offset)| (partition, CommittedOffset::at(offset)));
             session.admin().alter_group_offsets(group, offsets.collect()).await?

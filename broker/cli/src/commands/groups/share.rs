@@ -8,15 +8,16 @@ use millrace_client::{
 };
 use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::groups::{GroupKind, lag_seconds};
 
-use super::lag::{PartitionLag, lag_seconds};
+use super::lag::PartitionLag;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
 use crate::commands::units;
 
 /// All share groups. Fails if a broker does not list its groups.
 pub(crate) async fn share_groups(session: &Session) -> Result<Vec<GroupListing>, Failure> {
-    let options = ListGroupsOptions { states: Vec::new(), types: vec!["share".to_owned()] };
+    let options = ListGroupsOptions { states: Vec::new(), types: vec![GroupKind::Share.name().to_owned()] };
     let mut listings = session.admin().list_groups(options).await?;
     listings.groups.retain(GroupListing::is_share);
     listings.errors.pop().map_or(Ok(listings.groups), |error| Err(error.into()))
@@ -65,7 +66,7 @@ pub(super) async fn share_lags(
             leader_epoch: offset.leader_epoch,
             end: ends.get(&partition).copied(),
             lag: offset.lag,
-            lag_seconds: lag_seconds(offset.lag, record_ms, now_ms),
+            lag_seconds: offset.lag.and_then(|records| lag_seconds(records, record_ms, now_ms)),
             client_id: None,
             member_id: None,
             host: None,
