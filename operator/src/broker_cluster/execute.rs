@@ -1,133 +1,159 @@
-//! Makes the planned changes to the Kubernetes objects of a cluster.
+//! Executes the planned actions. No other module writes to Kubernetes or to the brokers.
+
+mod acls;
+pub(super) mod brokers;
+mod certificates;
+mod optional_api;
+pub(super) mod volumes;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kube::api::{DeleteParams, Patch, PatchParams, Preconditions};
-use kube::{Api, Resource, ResourceExt};
-use millrace_crds::{BrokerClusterSpec, Condition};
+use kube::api::{DeleteParams, Preconditions};
+use kube::{Api, ResourceExt};
+use millrace_client::ClientError;
+use millrace_crds::{BrokerCluster, SecurityPhase};
 use serde_json::json;
 
-use super::observe::Children;
+use super::plan::action::{Action, Outcome};
 use super::plan::objects::{Change, Kind};
-use super::reconcile::BrokerClusterController;
-use super::status::storage_resized;
-use super::validate::validate;
-use super::{ValidatedCluster, build, names, volumes};
-use crate::api::apply::{Child, apply, delete_own};
-use crate::api::error::{ReconcileError, has_code};
-use crate::conditions::EVICTABLE;
-use crate::controller::Reconciler;
-use crate::resource::{FIELD_MANAGER, ObjectKey};
+use super::security::PHASE_ANNOTATION;
+use super::upgrades::Upgrades;
+use crate::api::apply::{AppliedObjects, Child, apply, delete_own};
+use crate::api::error::{ReconcileError, has_code, ignore_not_found};
+use crate::controller::{Controller, Reconciler};
+use crate::kafka::monitor::ClusterMonitor;
+use crate::resource::ObjectKey;
 
-impl Reconciler<'_, BrokerClusterController> {
-    /// Allows evictions again in a cluster that the operator no longer reconciles. Otherwise they would be refused for good. A
-    /// reconcile that failed may have refused them without a condition, so only the budget shows it.
-    pub(super) async fn allow_evictions(&mut self) -> Result<(), ReconcileError> {
-        let api: Api<PodDisruptionBudget> = Api::namespaced(self.context.client.clone(), &self.key.namespace);
-        let current = api.get_opt(&names::broker(&self.key.name)).await?.and_then(|budget| budget.spec);
-        if let Some(current) = current.filter(|current| current.max_unavailable == Some(IntOrString::Int(0)))
-        {
-            // The spec may be invalid.
-            let owner = self.object.controller_owner_ref(&()).unwrap_or_default();
-            let cluster = validate(self.key.clone(), owner, &BrokerClusterSpec::default(), "")?;
-            let mut budget = build::pod_disruption_budget(&cluster);
-            budget["spec"]["unhealthyPodEvictionPolicy"] = json!(current.unhealthy_pod_eviction_policy);
-            self.execute(vec![Change::Apply(Kind::PodDisruptionBudget, budget)]).await?;
+pub(super) struct Executor<'a, 'r, C: Controller> {
+    pub(super) reconciler: &'a mut Reconciler<'r, C>,
+    pub(super) applied: &'a AppliedObjects,
+    pub(super) upgrades: &'a Upgrades,
+    /// `None` outside the stages of a pass, where no action needs the brokers.
+    pub(super) monitor: Option<&'a ClusterMonitor>,
+}
+
+impl<C: Controller<Resource = BrokerCluster>> Executor<'_, '_, C> {
+    pub(super) async fn execute(mut self, actions: Vec<Action>) -> Result<Outcome, ReconcileError> {
+        let mut outcome = Outcome::default();
+        for action in actions {
+            self.execute_one(action, &mut outcome).await?;
         }
-        let mut status = self.status.clone();
-        status.conditions.retain(|condition| condition.type_ != EVICTABLE);
-        self.update_status(status).await
+        Ok(outcome)
     }
 
-    /// Returns whether any object changed.
-    pub(super) async fn execute(&self, changes: Vec<Change>) -> Result<bool, ReconcileError> {
-        let mut changed = false;
-        for change in &changes {
-            changed |= match change {
-                Change::Apply(kind, _) | Change::Delete(kind, _) => match kind {
-                    Kind::ServiceAccount => self.write::<ServiceAccount>(change).await?,
-                    Kind::Service => self.write::<Service>(change).await?,
-                    Kind::PodDisruptionBudget => self.write::<PodDisruptionBudget>(change).await?,
-                    Kind::NetworkPolicy => self.write::<NetworkPolicy>(change).await?,
-                    Kind::ConfigMap => self.write::<ConfigMap>(change).await?,
-                    Kind::StatefulSet => self.write::<StatefulSet>(change).await?,
-                },
-                Change::Event(reason, note) => {
-                    self.event(reason, note.clone()).await;
-                    false
+    async fn execute_one(&mut self, action: Action, outcome: &mut Outcome) -> Result<(), ReconcileError> {
+        let (context, key) = (self.reconciler.context, &self.reconciler.key);
+        let (client, owner) = (&context.client, self.reconciler.object.uid().unwrap_or_default());
+        let monitor = self.monitor.ok_or(ClientError::Closed);
+        match action {
+            Action::Fail(error) => return Err(error),
+
+            Action::Object(change) => outcome.has_changed |= self.change(&change).await?,
+            Action::ApplySecret(secret) => _ = apply::<Secret>(client, self.applied, &secret.0).await?,
+            Action::StoreRebalance(map) => {
+                _ = apply::<ConfigMap>(client, &AppliedObjects::default(), &map).await?
+            }
+            Action::ApplyOptional { group, kind, wanted } => {
+                outcome.optional_objects =
+                    optional_api::apply_all(client, key, &owner, group, kind, wanted).await?;
+            }
+            Action::Restart { pod, uid, note } => {
+                let (api, monitor) = (Api::<Pod>::namespaced(client.clone(), &key.namespace), monitor?);
+                let preconditions = Preconditions { uid: Some(uid), ..Preconditions::default() };
+                let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
+                match api.delete(&pod, &params).await {
+                    Ok(_) => {
+                        self.reconciler.event("Restarting", note).await;
+                        monitor.poll_now();
+                    }
+                    Err(error) if has_code(&error, 404) || has_code(&error, 409) => {
+                        outcome.was_pod_replaced = true
+                    }
+                    Err(error) => return Err(error.into()),
                 }
-            };
+            }
+            Action::DeleteUnboundClaims(claims) => volumes::delete(client, key, &claims).await?,
+            Action::DeleteClaim(name) => {
+                let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
+                ignore_not_found(claims.delete(&name, &DeleteParams::default()).await)?;
+            }
+            Action::MarkClaim { name, is_secured } => {
+                let phase = is_secured.then_some(SecurityPhase::Secured);
+                let patch = json!({ "metadata": { "annotations": { PHASE_ANNOTATION: phase } } });
+                ignore_not_found(volumes::patch(client, key, &name, patch).await)?;
+            }
+            Action::ResizeClaim { name, size } => {
+                let patch = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
+                match volumes::patch(client, key, &name, patch).await {
+                    Ok(()) => {
+                        self.reconciler
+                            .event("VolumeGrowing", format!("requested {size} for volume {name}"))
+                            .await;
+                        outcome.resized_claims.push(name);
+                    }
+                    // The storage class or a quota does not allow it, or the claim was deleted.
+                    Err(kube::Error::Api(status)) if [403, 404, 422].contains(&status.code) => {
+                        outcome.resize_rejection = Some(status.message);
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+
+            Action::Brokers(request) => {
+                for (reason, note) in brokers::send(monitor?, key, request, outcome).await? {
+                    self.reconciler.event(reason, note).await;
+                }
+            }
+
+            Action::Event(reason, note) => self.reconciler.event(reason, note).await,
+            Action::Warning(reason, note) => self.reconciler.warn(&reason, note).await,
+            Action::Log(message, error) => tracing::warn!(cluster = %key, %error, "{message}"),
+            Action::Report(problem) => self.reconciler.report(problem).await?,
+            Action::SetConditions(conditions) => self.reconciler.update_conditions(conditions).await?,
+            Action::SetStatus(status) => self.reconciler.update_status(*status).await?,
+
+            Action::PublishCertificates(current) => certificates::publish(context, key, &owner, &current.0)?,
+            Action::ForgetCertificates => context.certificates.remove(key),
+            Action::BeginUpgrade { is_ready } => outcome.upgrade = self.upgrades.begin(key, is_ready)?,
+            Action::FollowRoll { mut upgrade, mut step, is_ready } => {
+                let released = self.upgrades.follow_roll(key, &mut upgrade, &mut step, is_ready)?;
+                self.reconciler.controller.queue().add(released);
+                (outcome.upgrade, outcome.step) = (upgrade, Some(step));
+            }
+            Action::FinishUpgrade => self.reconciler.controller.queue().add(self.upgrades.finish(key)),
         }
-        Ok(changed)
+        Ok(())
+    }
+
+    /// Returns whether the object changed.
+    async fn change(&self, change: &Change) -> Result<bool, ReconcileError> {
+        match change {
+            Change::Apply(kind, _) | Change::Delete(kind, _) => match kind {
+                Kind::ServiceAccount => self.write::<ServiceAccount>(change).await,
+                Kind::Service => self.write::<Service>(change).await,
+                Kind::PodDisruptionBudget => self.write::<PodDisruptionBudget>(change).await,
+                Kind::NetworkPolicy => self.write::<NetworkPolicy>(change).await,
+                Kind::ConfigMap => self.write::<ConfigMap>(change).await,
+                Kind::StatefulSet => self.write::<StatefulSet>(change).await,
+            },
+            Change::Event(reason, note) => {
+                self.reconciler.event(reason, note.clone()).await;
+                Ok(false)
+            }
+        }
     }
 
     async fn write<K: Child>(&self, change: &Change) -> Result<bool, ReconcileError> {
-        let client = &self.context.client;
+        let client = &self.reconciler.context.client;
         match change {
-            Change::Apply(_, object) => apply::<K>(client, &self.controller.applied, object).await,
+            Change::Apply(_, object) => apply::<K>(client, self.applied, object).await,
             Change::Delete(_, name) => {
-                let key = ObjectKey::new(&self.key.namespace, name);
-                delete_own::<K>(client, &key, &self.object.uid().unwrap_or_default()).await
+                let key = ObjectKey::new(&self.reconciler.key.namespace, name);
+                delete_own::<K>(client, &key, &self.reconciler.object.uid().unwrap_or_default()).await
             }
             Change::Event(..) => Ok(false),
         }
-    }
-
-    /// Deletes the pod of a broker, so that the StatefulSet replaces it. Returns `false` if it has been
-    /// replaced already. `unavailable` partitions have no other replica.
-    pub(super) async fn restart(
-        &self,
-        children: &Children,
-        broker: i32,
-        unavailable: usize,
-    ) -> Result<bool, ReconcileError> {
-        let Some(pod) = children.pods.iter().find(|pod| pod.state.broker == broker) else { return Ok(false) };
-        let api: Api<Pod> = Api::namespaced(self.context.client.clone(), &self.key.namespace);
-        let preconditions = Preconditions { uid: Some(pod.uid.clone()), ..Preconditions::default() };
-        let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
-        match api.delete(&pod.name, &params).await {
-            Err(error) if has_code(&error, 404) || has_code(&error, 409) => return Ok(false),
-            deleted => drop(deleted?),
-        }
-        let cost = match unavailable {
-            0 => String::new(),
-            _ if children.pods.len() == 1 => String::new(),
-            count => format!("; {count} partitions without another replica are unavailable meanwhile"),
-        };
-        self.event("Restarting", format!("broker {broker} restarts with the current spec{cost}")).await;
-        Ok(true)
-    }
-
-    pub(super) async fn resize_volumes(
-        &self,
-        cluster: &ValidatedCluster,
-        children: &Children,
-    ) -> Result<Option<Condition>, ReconcileError> {
-        let Some(storage) = &cluster.storage else { return Ok(None) };
-        let mut plan = volumes::plan(&storage.size, &children.volumes);
-        let client = self.context.client.clone();
-        let api: Api<PersistentVolumeClaim> = Api::namespaced(client, &self.key.namespace);
-        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-        let patch =
-            Patch::Merge(json!({ "spec": { "resources": { "requests": { "storage": storage.size } } } }));
-        let mut rejection = None;
-        for name in plan.resize {
-            match api.patch(&name, &params, &patch).await {
-                Ok(_) => {
-                    self.event("VolumeGrowing", format!("requested {} for volume {name}", storage.size))
-                        .await;
-                    plan.resizing.push(name);
-                }
-                // The storage class or a quota does not allow it, or the claim was deleted.
-                Err(kube::Error::Api(status)) if [403, 404, 422].contains(&status.code) => {
-                    rejection = Some(status.message);
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-        Ok(Some(storage_resized(&plan.resizing, rejection.as_deref())))
     }
 }

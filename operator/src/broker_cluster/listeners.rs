@@ -6,8 +6,8 @@ use millrace_crds::{Condition, Listener, ListenerKind, ListenerStatus};
 
 use super::ValidatedCluster;
 use super::build::properties::{Address, Advertised};
+use super::children::Children;
 use super::names::{for_bootstrap, for_broker, listener_bootstrap_service, listener_service};
-use super::observe::Children;
 use super::security::protocol;
 use crate::conditions::{INSECURE_LISTENERS, is_true};
 

@@ -1,54 +1,33 @@
-//! Reads the Kubernetes objects of a cluster.
+//! Reads everything that the plan needs: here the Kubernetes objects of a cluster, and in the submodules its brokers and Secrets.
+
+pub(super) mod brokers;
+mod probe;
+pub(super) mod secrets;
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodCondition, Service};
+use k8s_openapi::api::core::v1::{ConfigMap, ContainerStatus, PersistentVolumeClaim, Pod, PodCondition};
 use k8s_openapi::api::events::v1::Event;
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use kube::api::ListParams;
 use kube::{Api, Client, ResourceExt};
 
 use super::ValidatedCluster;
-use super::build::stateful_set::{REVISION_ANNOTATION, has_same_template};
+pub use super::children::{BrokerPod, Children};
+use super::children::{PodState, Volume, is_unbound};
 use super::names::{self, LISTENER_LABEL, label_query};
-use super::plan::roll::PodState;
-use super::security::phase;
-use super::volumes::{Volume, is_unbound};
+use super::plan::observed::{Read, Responses};
+use super::plan::rebalance_state::{self, State};
+use super::security::PHASE_ANNOTATION;
 use crate::api::apply::list;
 use crate::api::error::ReconcileError;
-
-/// The Kubernetes objects of a BrokerCluster.
-#[derive(Debug, Default)]
-pub struct Children {
-    pub stateful_set: Option<StatefulSet>,
-    /// Sorted by broker id.
-    pub pods: Vec<BrokerPod>,
-    pub volumes: Vec<Volume>,
-    /// The number of brokers that have data, including removed brokers whose volumes remain.
-    pub brokers_with_data: i32,
-    /// Claims of removed brokers that were never bound.
-    pub unused_claims: Vec<String>,
-    /// Claims whose cluster was secured.
-    pub secured_volumes: Vec<String>,
-    pub listener_services: Vec<Service>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct BrokerPod {
-    pub state: PodState,
-    pub name: String,
-    pub uid: String,
-    pub node: Option<String>,
-    pub ip: Option<IpAddr>,
-    /// From the pod's labels.
-    pub rack: Option<String>,
-    /// `None` if the pod is not ready.
-    pub ready_since: Option<Timestamp>,
-    /// Why the pod is not ready, if Kubernetes reports a reason.
-    pub problem: Option<String>,
-}
+use crate::kafka::cluster::{configs, quorum};
+use crate::kafka::monitor::ClusterMonitor;
+use crate::kafka::throughput::MetricsClient;
+use crate::resource::ObjectKey;
+use brokers::{REQUEST_TIMEOUT, VOTERS_TIMEOUT};
 
 /// How long a pod can be unscheduled, or run after it should have stopped, before this is reported. Pods often wait some seconds
 /// for their volume.
@@ -56,6 +35,79 @@ const POD_GRACE: SignedDuration = SignedDuration::from_secs(60);
 /// The name of the broker's container.
 const BROKER: &str = "broker";
 const EVENTS_MAX: u32 = 500;
+
+pub(super) struct Observer<'a> {
+    pub(super) client: &'a Client,
+    pub(super) monitor: &'a ClusterMonitor,
+    pub(super) metrics: &'a MetricsClient,
+}
+
+impl Observer<'_> {
+    /// Adds the response to `found`.
+    pub(super) async fn read(
+        &self,
+        read: Read,
+        cluster: &ValidatedCluster,
+        found: &mut Responses,
+    ) -> Result<(), ReconcileError> {
+        let (client, admin) = (self.client, self.monitor.admin());
+        match read {
+            Read::Children => found.children = Some(observe(client, cluster).await?),
+            Read::ProbedPods(mut pods) => {
+                probe::probe(&cluster.key, &mut pods, self.monitor.tls()).await;
+                found.probed_pods = Some(pods);
+            }
+            Read::PodRejection(set) => found.pod_rejection = Some(pod_rejection(client, &set).await?),
+            Read::RebalanceState => {
+                let api: Api<ConfigMap> = Api::namespaced(client.clone(), &cluster.key.namespace);
+                let map = api.get_opt(&rebalance_state::name(cluster)).await?;
+                found.rebalance_state = Some(State::from_config_map(map, cluster));
+            }
+            Read::Secret(name) => {
+                let secret = secrets::secret(client, &cluster.key, &name).await?;
+                found.secrets.insert(name, secret);
+            }
+            Read::Features => {
+                let described = admin.within(REQUEST_TIMEOUT).describe_features().await;
+                found.features = Some(described.map(|(features, _)| features));
+            }
+            Read::RegisteredBrokers => found.registered_brokers = Some(admin.registered_brokers().await?),
+            Read::Replicas => found.replicas = Some(brokers::all_replicas(admin).await?),
+            Read::Sizes(nodes) => found.sizes = Some(admin.within(REQUEST_TIMEOUT).sizes(&nodes).await),
+            Read::BalancingMoves(replicas, nodes) => {
+                found.balancing_moves = Some(match admin.within(REQUEST_TIMEOUT).sizes(&nodes).await {
+                    Err(error) if error.is_retriable() => None,
+                    sizes => Some(brokers::balancing_moves(replicas, nodes, sizes?).await),
+                });
+            }
+            Read::Quorum => found.quorum = Some(quorum(&admin.within(VOTERS_TIMEOUT)).await),
+            Read::ClusterState => found.cluster_state = Some(brokers::cluster_state(cluster, admin).await?),
+            Read::Configs { are_all_running } => {
+                found.configs = Some(configs(&brokers::for_configs(admin, are_all_running)).await)
+            }
+            Read::UnknownConfig(configs) => {
+                found.unknown_config = Some(brokers::unknown_config(admin, &configs).await?)
+            }
+            Read::LateBrokers(cas, pods) => {
+                let mut late = [None, None];
+                for (index, ca) in cas.0.iter().enumerate() {
+                    let Some(ca) = ca else { continue };
+                    late[index] = brokers::late_broker(self.metrics, cluster, &pods, ca).await;
+                }
+                found.late_brokers = Some(late);
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn disruption_budget(
+    client: &Client,
+    cluster: &ObjectKey,
+) -> Result<Option<PodDisruptionBudgetSpec>, ReconcileError> {
+    let api: Api<PodDisruptionBudget> = Api::namespaced(client.clone(), &cluster.namespace);
+    Ok(api.get_opt(&names::broker(&cluster.name)).await?.and_then(|budget| budget.spec))
+}
 
 pub async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Children, ReconcileError> {
     let (namespace, name) = (&cluster.key.namespace, &cluster.key.name);
@@ -84,7 +136,7 @@ pub async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Chil
     let unused = claims.iter().filter(|claim| !is_used(claim) && is_unbound(claim));
     let unused = unused.filter(|claim| claim.metadata.deletion_timestamp.is_none());
     children.unused_claims = unused.map(ResourceExt::name_any).collect();
-    let secured = claims.iter().filter(|claim| claim.annotations().contains_key(phase::ANNOTATION));
+    let secured = claims.iter().filter(|claim| claim.annotations().contains_key(PHASE_ANNOTATION));
     children.secured_volumes = secured.map(ResourceExt::name_any).collect();
     Ok(children)
 }
@@ -129,62 +181,6 @@ fn last_rejection(events: &[Event]) -> Option<String> {
     let (_, failed, note) = creations.max()?;
     // "create Pod main-broker-0 in StatefulSet main-broker failed error: pods ... is forbidden: ..."
     failed.then(|| note.split_once(" failed error: ").map_or(note, |(_, error)| error).to_owned())
-}
-
-impl Children {
-    /// The volume claim in the StatefulSet.
-    pub fn claim(&self) -> Option<&PersistentVolumeClaim> {
-        self.stateful_set.as_ref()?.spec.as_ref()?.volume_claim_templates.as_ref()?.first()
-    }
-
-    /// The number of pods in the StatefulSet.
-    pub fn pod_count(&self) -> Option<i32> {
-        self.stateful_set.as_ref()?.spec.as_ref()?.replicas
-    }
-
-    /// The image in the StatefulSet.
-    pub fn image(&self) -> Option<&String> {
-        let template = &self.stateful_set.as_ref()?.spec.as_ref()?.template;
-        template.spec.as_ref()?.containers.first()?.image.as_ref()
-    }
-
-    pub fn pod_states(&self) -> Vec<PodState> {
-        self.pods.iter().map(|pod| pod.state.clone()).collect()
-    }
-
-    /// Whether the StatefulSet has the pod template of this revision, and Kubernetes has processed it.
-    pub fn has_template(&self, revision: &str) -> bool {
-        self.is_stateful_set_observed()
-            && self.revision().is_some_and(|applied| has_same_template(applied, revision))
-    }
-
-    /// The revision with which the StatefulSet was applied.
-    pub fn revision(&self) -> Option<&str> {
-        self.stateful_set.as_ref()?.annotations().get(REVISION_ANNOTATION).map(String::as_str)
-    }
-
-    /// The first broker of the StatefulSet that has no pod.
-    pub fn missing_pod(&self) -> Option<i32> {
-        (0..self.pod_count()?).find(|broker| !self.pods.iter().any(|pod| pod.state.broker == *broker))
-    }
-
-    /// Whether the broker has a pod that is ready, not being deleted, and without a fault.
-    pub fn is_ready(&self, broker: i32) -> bool {
-        let mut pods = self.pods.iter().map(|pod| &pod.state);
-        pods.any(|pod| pod.broker == broker && pod.is_serving())
-    }
-
-    /// Whether all brokers are ready.
-    pub fn are_ready(&self, cluster: &ValidatedCluster) -> bool {
-        (0..cluster.replicas).all(|broker| self.is_ready(broker))
-    }
-
-    /// Whether Kubernetes has processed the last change of the StatefulSet.
-    pub fn is_stateful_set_observed(&self) -> bool {
-        self.stateful_set.as_ref().is_some_and(|set| {
-            set.status.as_ref().and_then(|status| status.observed_generation) == set.metadata.generation
-        })
-    }
 }
 
 /// `None` for a pod that is not a broker.

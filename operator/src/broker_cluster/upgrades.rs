@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use parking_lot::Mutex;
 
 use super::plan::roll::Step;
+pub use super::plan::roll::Upgrade;
 use crate::api::error::ReconcileError;
 use crate::resource::ObjectKey;
 
@@ -19,14 +20,6 @@ struct State {
     /// Clusters that were restarted and are not ready yet.
     in_progress: BTreeSet<ObjectKey>,
     waiting: BTreeSet<ObjectKey>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Upgrade {
-    InProgress,
-    WaitingFor(ObjectKey),
-    /// The cluster works, but its topics do not allow a restart. Other clusters do not wait for it.
-    Blocked,
 }
 
 impl Upgrades {

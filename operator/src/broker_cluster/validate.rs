@@ -1,6 +1,8 @@
 //! Validates the spec of a BrokerCluster. This repeats the rules of the schema: resources that are older than
 //! a rule do not follow it.
 
+mod security;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::networking::v1::NetworkPolicyPeer;
@@ -8,19 +10,18 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{
     LabelSelector, LabelSelectorRequirement, OwnerReference,
 };
 use millrace_crds::{
-    BrokerClusterSpec, Listener, ListenerKind, ListenerStatus, PodTemplateSpec, ResourcesSpec, SecurityPhase,
-    SecuritySpec, StorageSpec,
+    BrokerClusterSpec, Container, ContainerPort, Listener, ListenerKind, ListenerStatus, PodTemplateSpec,
+    ResourcesSpec, SecurityPhase, SecuritySpec, StorageSpec,
 };
+use millrace_metadata::config::{MIN_INSYNC_REPLICAS, UpdateMode, broker_def};
 
-use super::build::pod_additions;
-use super::config::{MIN_INSYNC_REPLICAS, RESERVED, is_dynamic};
 use super::names::{BROKERS_PORT, HTTP_PORT, KAFKA_PORT};
-use super::security;
-use super::volumes::bytes;
 use crate::problem::Problem;
 use crate::resource::ObjectKey;
 
 const BROKERS_MAX: i32 = 1000;
+/// Only the first brokers can be voters.
+pub const VOTERS_MAX: i32 = 5;
 const NAME_CHARS_MAX: usize = 40;
 /// Clusters with fewer brokers have Kafka's defaults, which is a single replica.
 const REPLICATED_BROKERS_MIN: i32 = 3;
@@ -29,6 +30,30 @@ const REPLICATED_DEFAULTS: [(&str, &str); 2] =
     [("default.replication.factor", "3"), (MIN_INSYNC_REPLICAS, "2")];
 /// The label of the nodes with their zone.
 const ZONE: &str = "topology.kubernetes.io/zone";
+
+/// Configs that only the operator sets. The schema cannot reject them, because the API server does not expose
+/// maps with values of different types to CEL.
+pub const RESERVED: &[&str] = &[
+    "advertised.listeners",
+    "broker.id",
+    "broker.rack",
+    "cluster.id",
+    "controller.listener.names",
+    "controller.quorum.auto.join.enable",
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.voters",
+    "follower.replication.throttled.rate",
+    "http.listen",
+    "inter.broker.listener.name",
+    "leader.replication.throttled.rate",
+    "listener.security.protocol.map",
+    "listeners",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "node.id",
+    "process.roles",
+];
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ValidatedCluster {
@@ -61,6 +86,13 @@ pub struct ValidatedCluster {
     pub pod: PodTemplateSpec,
     /// Whether a pod can be unready while its broker serves clients. Only the pods show sidecars that a webhook adds.
     pub has_sidecars: bool,
+}
+
+impl ValidatedCluster {
+    /// The default for all topics in the spec.
+    pub(super) fn min_insync_replicas(&self) -> usize {
+        self.dynamic_configs.get(MIN_INSYNC_REPLICAS).and_then(|value| value.parse().ok()).unwrap_or(1)
+    }
 }
 
 /// `image` is the default image.
@@ -101,7 +133,7 @@ pub fn validate_existing(
         let message = "several brokers need storage: without it, a broker that restarts has lost its records";
         return Err(Problem::new("InvalidStorage", message));
     }
-    security::validate::validate(spec)?;
+    security::validate(spec)?;
     let mut listeners = spec.listeners.clone().unwrap_or_default();
     for route in listeners.iter_mut().filter(|listener| listener.kind == ListenerKind::TLSRoute) {
         route.bootstrap.get_or_insert_default();
@@ -270,7 +302,7 @@ fn validate_node_ports(listeners: &[Listener], replicas: i32) -> Result<(), Stri
 
 /// All containers of a pod share its ports.
 fn validate_container_ports(pod: &PodTemplateSpec, listeners: &[Listener]) -> Result<(), String> {
-    for (container, port) in pod_additions::ports(pod) {
+    for (container, port) in container_ports(pod) {
         if let Some(listener) = listeners.iter().find(|listener| listener.port == port.container_port) {
             return Err(format!(
                 "podTemplate: port {} of container {} is also the port of listener {}",
@@ -279,6 +311,33 @@ fn validate_container_ports(pod: &PodTemplateSpec, listeners: &[Listener]) -> Re
         }
     }
     Ok(())
+}
+
+/// Whether a config can be changed for all brokers at run time.
+pub fn is_dynamic(name: &str) -> bool {
+    broker_def(name).is_some_and(|def| def.update == UpdateMode::ClusterWide)
+}
+
+/// The value of a Kubernetes quantity such as `10Gi`, `500M` or `1e9`; `None` if it is invalid or negative.
+pub fn bytes(quantity: &str) -> Option<u128> {
+    let suffixes = ["k", "M", "G", "T", "P", "E"].iter().zip(1..);
+    let scaled = suffixes.into_iter().find_map(|(suffix, power)| {
+        let decimal = || Some((quantity.strip_suffix(suffix)?, 1000_u128.pow(power)));
+        let binary = format!("{}i", suffix.to_uppercase());
+        quantity.strip_suffix(&binary).map(|number| (number, 1024_u128.pow(power))).or_else(decimal)
+    });
+    let (number, factor) = scaled.unwrap_or((quantity, 1));
+    if let Ok(whole) = number.parse::<u128>() {
+        return whole.checked_mul(factor);
+    }
+    let number = number.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0)?;
+    Some((number * factor as f64).ceil() as u128)
+}
+
+/// The ports of all additional containers, each with its container.
+pub(super) fn container_ports(pod: &PodTemplateSpec) -> impl Iterator<Item = (&Container, &ContainerPort)> {
+    let containers = pod.sidecars.iter().chain(&pod.init_containers).flatten();
+    containers.flat_map(|container| container.ports.iter().flatten().map(move |port| (container, port)))
 }
 
 #[cfg(test)]

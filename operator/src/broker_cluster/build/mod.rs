@@ -4,7 +4,7 @@
 pub(super) mod addresses;
 mod disruption;
 mod listener_services;
-pub(super) mod pod_additions;
+mod pod_additions;
 pub mod properties;
 pub mod security;
 pub mod stateful_set;
@@ -18,6 +18,7 @@ use super::names::{
     self, BROKERS_PORT, HTTP_PORT, KAFKA_PORT, OPERATOR_PORT, bootstrap_service, headless_service, labels,
     selector,
 };
+use super::validate::container_ports;
 use crate::resource::ObjectKey;
 pub use disruption::*;
 pub use listener_services::{listener_services, tls_routes};
@@ -144,7 +145,7 @@ pub fn network_policy(cluster: &ValidatedCluster, operator_namespace: &str) -> O
     let logins = security::login_ports(cluster).into_iter();
     ingress.extend(logins.map(|(_, number)| json!({ "from": all_pods, "ports": port(number) })));
     ingress.extend(cluster.has_tls().then(|| json!({ "from": [operator], "ports": port(OPERATOR_PORT) })));
-    for (_, own) in pod_additions::ports(&cluster.pod) {
+    for (_, own) in container_ports(&cluster.pod) {
         let ports =
             json!([{ "port": own.container_port, "protocol": own.protocol.as_deref().unwrap_or("TCP") }]);
         ingress.push(json!({ "from": clients, "ports": ports }));

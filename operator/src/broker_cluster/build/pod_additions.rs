@@ -1,6 +1,6 @@
 //! The containers, volumes and mounts that `spec.podTemplate` adds to the pods of brokers.
 
-use millrace_crds::{Container, ContainerPort, PodTemplateSpec};
+use millrace_crds::{Container, PodTemplateSpec};
 use serde_json::{Value, json};
 
 /// Adds them to a pod's `spec`, whose first container is the broker. Without any, `spec` stays as it is, and
@@ -33,10 +33,4 @@ fn container(given: &Container) -> Value {
     }
     container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
     container
-}
-
-/// The ports of all additional containers, each with its container.
-pub(crate) fn ports(pod: &PodTemplateSpec) -> impl Iterator<Item = (&Container, &ContainerPort)> {
-    let containers = pod.sidecars.iter().chain(&pod.init_containers).flatten();
-    containers.flat_map(|container| container.ports.iter().flatten().map(move |port| (container, port)))
 }

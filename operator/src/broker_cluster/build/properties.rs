@@ -10,8 +10,8 @@ use super::super::names::{
     BROKERS_LISTENER, BROKERS_PORT, CERTIFICATES_PORT, HTTP_PORT, KAFKA_PORT, OPERATOR_PORT, PASSWORDS_PORT,
     broker_host,
 };
-use super::super::plan::quorum::VOTERS_MAX;
 use super::super::security::protocol;
+use super::super::validate::VOTERS_MAX;
 use super::security::{self, Peer};
 use crate::certificates::files::of_listener;
 

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use millrace_crds::Condition;
+use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 
-use crate::broker_cluster::config::{MIN_INSYNC_REPLICAS, changes};
 use crate::conditions::{CONFIG_APPLIED, is_false};
-use crate::kafka::configs::Configs;
+use crate::kafka::configs::{ConfigChange, Configs, diff};
+use crate::kafka::throttle;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ConfigPlan {
@@ -14,6 +15,14 @@ pub struct ConfigPlan {
     pub set: Option<BTreeMap<String, String>>,
     /// The condition ConfigApplied, if some changes have to wait.
     pub pending: Option<Condition>,
+}
+
+/// The changes from the `current` dynamic configs to the `wanted` ones. The limits of reassignments remain.
+pub fn changes(wanted: &BTreeMap<String, String>, current: &Configs) -> Vec<ConfigChange> {
+    let wanted = wanted.iter().map(|(name, value)| (name.clone(), Some(value.clone()))).collect();
+    let mut changes = diff(&wanted, current);
+    changes.retain(|change| !throttle::RATES.contains(&change.name.as_str()));
+    changes
 }
 
 /// `are_all_running` is true if all brokers are ready, and none has to restart.

@@ -1,8 +1,29 @@
 //! Decides what to do with the objects and the brokers of a cluster. Has no side effects.
+//!
+//! A pass is the list of stages in `stages.rs`. Each stage turns what was observed (`observed.rs`) into actions (`action.rs`), and
+//! leaves its decisions for later stages in `pass.rs`.
 
+pub(super) mod action;
+pub(super) mod certificates;
 pub mod configs;
 pub mod evictions;
+pub(super) mod features;
 pub mod objects;
+pub(super) mod observed;
+pub(super) mod pass;
+pub(super) mod phase;
 pub mod quorum;
+mod rebalance;
+pub(super) mod rebalance_state;
+mod replace_ca;
 pub mod replicas;
+mod report;
+mod restart;
 pub mod roll;
+mod routes;
+mod scale;
+pub(super) mod secrets;
+mod security_status;
+pub(super) mod stages;
+pub mod status;
+pub(super) mod volumes;

@@ -6,12 +6,11 @@ use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::quorum::voter_count;
-use super::roll::pod_count;
+use super::roll::{Upgrade, pod_count};
 use crate::broker_cluster::build::properties::Advertised;
 use crate::broker_cluster::build::{self, addresses, stateful_set};
-use crate::broker_cluster::observe::Children;
-use crate::broker_cluster::security::phase;
-use crate::broker_cluster::upgrades::Upgrade;
+use crate::broker_cluster::children::Children;
+use crate::broker_cluster::security::PHASE_ANNOTATION;
 use crate::broker_cluster::{ValidatedCluster, names};
 use crate::problem::Problem;
 
@@ -135,7 +134,7 @@ pub fn brokers(
     }
     set["metadata"]["annotations"] = json!({ stateful_set::REVISION_ANNOTATION: revision });
     if cluster.has_tls() {
-        set["metadata"]["annotations"][phase::ANNOTATION] = json!(cluster.phase);
+        set["metadata"]["annotations"][PHASE_ANNOTATION] = json!(cluster.phase);
     }
     let mut changes = vec![
         Change::Apply(Kind::ConfigMap, build::config_map(cluster, advertised)),

@@ -4,10 +4,8 @@ use std::fmt;
 
 use millrace_protocol::Uuid;
 
+pub use crate::broker_cluster::validate::VOTERS_MAX;
 use crate::kafka::cluster::Quorum;
-
-/// Only the first brokers can be voters.
-pub const VOTERS_MAX: i32 = 5;
 
 /// The number of voters in a cluster with this many brokers. One of three may fail, and two of five. With two voters, the
 /// failure of either would stop the quorum.

@@ -3,56 +3,11 @@
 //! stops at the first broker that does not serve clients with the new spec.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
+pub use crate::broker_cluster::children::{Fault, PROBE_BYTES, PodState};
 use crate::kafka::cluster::{Quorum, ReplicaSet};
 use crate::kafka::topics::Reassignments;
-
-/// A broker has to accept requests of this size, which is the default `batch.size` of Kafka's producer.
-pub const PROBE_BYTES: usize = 16 << 10;
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct PodState {
-    pub broker: i32,
-    /// The pod matches the StatefulSet.
-    pub is_current: bool,
-    pub is_ready: bool,
-    /// The broker is ready, but a sidecar is not, and so the pod is not either.
-    pub waits_for_sidecar: bool,
-    pub is_deleted: bool,
-    /// The pod was created within the last minute.
-    pub is_new: bool,
-    /// `None` if the pod is not ready, was not probed, or has responded.
-    pub fault: Option<Fault>,
-}
-
-impl PodState {
-    pub fn is_serving(&self) -> bool {
-        self.is_ready && !self.is_deleted && self.fault.is_none()
-    }
-}
-
-/// Why a ready broker does not serve the operator's request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
-    /// The broker itself is the cause.
-    RejectsRequests,
-    /// The cause may also be the operator's network, or a busy node.
-    NoResponse,
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::RejectsRequests => write!(
-                f,
-                "closes the connection after a request of {} KiB; check its log and socket.request.max.bytes",
-                PROBE_BYTES >> 10
-            ),
-            Self::NoResponse => f.write_str("is ready, but does not respond to the operator; check its log"),
-        }
-    }
-}
+use crate::resource::ObjectKey;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ClusterState {
@@ -88,6 +43,15 @@ pub enum Step {
     Wait(String),
     /// Impossible until a user changes something; with the reason.
     Blocked(String),
+}
+
+/// The state of a restart that a new release of the operator causes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Upgrade {
+    InProgress,
+    WaitingFor(ObjectKey),
+    /// The cluster works, but its topics do not allow a restart. Other clusters do not wait for it.
+    Blocked,
 }
 
 /// The number of pods for a cluster that has `existing` ones and should have `wanted`. New brokers are added when the

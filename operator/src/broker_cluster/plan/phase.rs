@@ -3,26 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{Patch, PatchParams};
-use kube::{Api, ResourceExt};
+use kube::ResourceExt;
 use millrace_crds::SecurityPhase::{self, *};
 use serde_json::json;
 
-use super::acls;
-use crate::api::error::{ReconcileError, ignore_not_found};
+use super::action::{Action, Request};
+use super::observed::Observed;
+use super::pass::{Pass, Planned};
+use super::roll::Upgrade;
+use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::build::security::{NODE_PRINCIPAL, node_principal};
 use crate::broker_cluster::build::stateful_set::revision;
-use crate::broker_cluster::observe::Children;
-use crate::broker_cluster::reconcile::BrokerClusterController;
-use crate::broker_cluster::{ValidatedCluster, config};
-use crate::controller::Reconciler;
-use crate::kafka::monitor::{ClusterMonitor, Health};
+use crate::broker_cluster::children::Children;
+use crate::broker_cluster::security::PHASE_ANNOTATION;
 use crate::problem::Problem;
-use crate::resource::FIELD_MANAGER;
 
-/// The annotation of the StatefulSet with the phase, and of volume claims whose cluster was secured.
-pub(crate) const ANNOTATION: &str = "millrace.dev/security";
 /// The chart sets it on a BrokerCluster with `spec.security`, which an older resource definition drops without an error.
 const REQUIRED_ANNOTATION: &str = "millrace.dev/requires-security";
 
@@ -48,7 +43,7 @@ pub(crate) fn current(
     last: Option<SecurityPhase>,
 ) -> Result<SecurityPhase, Problem> {
     let applied = match &children.stateful_set {
-        Some(set) => Some(match set.annotations().get(ANNOTATION) {
+        Some(set) => Some(match set.annotations().get(PHASE_ANNOTATION) {
             None => Preparing,
             // An unknown value must not open the cluster.
             Some(name) => serde_json::from_value(json!(name)).unwrap_or(Secured),
@@ -64,7 +59,7 @@ pub(crate) fn current(
             "SecurityRemoved",
             format!(
                 "the volumes belong to a secured cluster; add security to the spec, or open all topics by \
-                 removing the annotation {ANNOTATION} from the volume claims"
+                 removing the annotation {PHASE_ANNOTATION} from the volume claims"
             ),
         )),
         (None, _) => Ok(Preparing),
@@ -102,82 +97,62 @@ fn next(cluster: &ValidatedCluster, children: &Children) -> Option<SecurityPhase
     is_complete.then_some(next)
 }
 
-impl Reconciler<'_, BrokerClusterController> {
-    /// Begins the next phase if it can. Anyone could have created the users and ACLs that exist until the last phase, so a phase
-    /// ends only when none is left.
-    pub(crate) async fn advance_phase(
-        &self,
-        cluster: &mut ValidatedCluster,
-        children: &Children,
-        monitor: &ClusterMonitor,
-    ) -> Result<(), ReconcileError> {
-        let Some(next) = next(cluster, children).filter(|_| monitor.health() == Health::Reachable) else {
-            return Ok(());
-        };
-        if cluster.has_tls() {
-            let (users, acls) = acls::remove_users(monitor.admin()).await?;
-            if users + acls > 0 {
-                let note = format!("deleted {users} users and {acls} ACLs from the time without security");
-                self.warn("UsersRemoved", note).await;
-                return Ok(());
-            }
-            acls::set_anonymous(monitor.admin(), cluster.allows_anonymous()).await?;
-        } else {
-            let needed = BTreeMap::from([(NODE_PRINCIPAL.to_owned(), node_principal())]);
-            if config::unknown_config(monitor.admin(), &needed).await?.is_some() {
-                let message =
-                    format!("the image {} does not support security; use a newer one", cluster.image);
-                return Err(Problem::new("ImageTooOld", message).into());
-            }
-        }
-        cluster.phase = next;
-        Ok(())
+/// Ends the current phase if it can. Anyone could have created the users and ACLs that exist until the last phase, so a phase
+/// ends only when none is left.
+pub(super) fn end_phase(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    if matches!(pass.upgrade, Some(Upgrade::WaitingFor(_))) {
+        return Ok(Vec::new());
     }
+    let Some(next) = next(&pass.cluster, &pass.children).filter(|_| seen.is_reachable()) else {
+        return Ok(Vec::new());
+    };
+    if pass.cluster.has_tls() {
+        pass.next_phase = Some(next);
+        return Ok(vec![Action::Brokers(Request::RemoveUsers)]);
+    }
+    let needed = BTreeMap::from([(NODE_PRINCIPAL.to_owned(), node_principal())]);
+    if seen.unknown_config(&needed)?.is_some() {
+        let message = format!("the image {} does not support security; use a newer one", pass.cluster.image);
+        return Ok(vec![Action::fail(Problem::new("ImageTooOld", message))]);
+    }
+    pass.cluster.phase = next;
+    Ok(Vec::new())
+}
 
-    /// Keeps the ACLs of clients without a login. Returns whether the brokers have them.
-    pub(crate) async fn apply_anonymous_acls(
-        &self,
-        cluster: &ValidatedCluster,
-        children: &Children,
-        monitor: &ClusterMonitor,
-    ) -> Result<bool, ReconcileError> {
-        let is_any_ready = children.pods.iter().any(|pod| children.is_ready(pod.state.broker));
-        let has_controller = monitor.cluster().is_some_and(|seen| seen.quorum.leader.is_some());
-        if monitor.tls().is_none()
-            || monitor.health() != Health::Reachable
-            || !is_any_ready
-            || !has_controller
-        {
-            return Ok(false);
-        }
-        match acls::set_anonymous(monitor.admin(), cluster.allows_anonymous()).await {
-            Ok(()) => Ok(true),
-            Err(error) if children.are_ready(cluster) => Err(error.into()),
-            // The status has to name the cause, which is not this error.
-            Err(_) => Ok(false),
-        }
+/// Begins the next phase if there were no users or ACLs to remove.
+pub(super) fn begin_phase(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    let Some(next) = pass.next_phase else { return Ok(Vec::new()) };
+    let (users, acls) = seen.outcome.removed_users;
+    if users + acls > 0 {
+        let note = format!("deleted {users} users and {acls} ACLs from the time without security");
+        return Ok(vec![Action::warning("UsersRemoved", note)]);
     }
+    let is_allowed = pass.cluster.allows_anonymous();
+    pass.cluster.phase = next;
+    Ok(vec![Action::Brokers(Request::SetAnonymousAcls { is_allowed, is_required: true })])
+}
 
-    /// Notes on the volumes whether their users and ACLs can be trusted, for a later cluster with the same name.
-    pub(crate) async fn mark_volumes(
-        &self,
-        children: &Children,
-        is_secured: bool,
-    ) -> Result<(), ReconcileError> {
-        let api: Api<PersistentVolumeClaim> =
-            Api::namespaced(self.context.client.clone(), &self.key.namespace);
-        let params = PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
-        let patch = json!({ "metadata": { "annotations": { ANNOTATION: is_secured.then_some(Secured) } } });
-        let unmarked = children.volumes.iter().map(|volume| &volume.name);
-        let wrong: Vec<&String> = match is_secured {
-            true => unmarked.filter(|name| !children.secured_volumes.contains(name)).collect(),
-            false => children.secured_volumes.iter().collect(),
-        };
-        for name in wrong {
-            ignore_not_found(api.patch(name, &params, &Patch::Merge(&patch)).await)?;
-        }
-        Ok(())
+/// Keeps the ACLs of clients without a login.
+pub(super) fn keep_anonymous_acls(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    let can_write =
+        seen.uses_tls && seen.is_reachable() && pass.children.is_any_ready() && seen.has_controller();
+    if pass.certificates.is_none() || !can_write {
+        return Ok(Vec::new());
     }
+    // While brokers are missing, the status has to name the cause, which is not the error of this request.
+    let (is_allowed, is_required) = (pass.cluster.allows_anonymous(), pass.children.are_ready(&pass.cluster));
+    Ok(vec![Action::Brokers(Request::SetAnonymousAcls { is_allowed, is_required })])
+}
+
+/// Notes on the volumes whether their users and ACLs can be trusted, for a later cluster with the same name.
+pub(super) fn mark_volumes(pass: &mut Pass, _: &Observed<'_>) -> Planned {
+    let (children, is_secured) = (&pass.children, pass.cluster.phase == Secured);
+    let unmarked = children.volumes.iter().map(|volume| &volume.name);
+    let wrong: Vec<&String> = match is_secured {
+        true => unmarked.filter(|name| !children.secured_volumes.contains(name)).collect(),
+        false => children.secured_volumes.iter().collect(),
+    };
+    Ok(wrong.into_iter().map(|name| Action::MarkClaim { name: name.clone(), is_secured }).collect())
 }
 
 #[cfg(test)]

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use kube::{Api, Client, ResourceExt};
+use kube::ResourceExt;
 use millrace_client::{Move, TopicPartition};
-use serde_json::json;
+use serde_json::{Value, json};
 
-use crate::api::apply::{AppliedObjects, apply};
-use crate::api::error::ReconcileError;
 use crate::broker_cluster::{ValidatedCluster, names};
 
 /// A ConfigMap holds 1 MiB.
@@ -16,7 +14,7 @@ const PLAN_BYTES_MAX: usize = 900_000;
 const PLAN_HEADING: &str = "TOPIC PARTITION FROM TO BYTES\n";
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct State {
+pub(crate) struct State {
     /// The last value of the annotation.
     pub(super) request: Option<String>,
     /// Whether the rebalance for that value has not ended.
@@ -43,37 +41,21 @@ impl State {
         Self { request: self.request.clone(), ..Self::default() }
     }
 
-    pub(super) async fn read(client: &Client, cluster: &ValidatedCluster) -> Result<Self, ReconcileError> {
-        let api: Api<ConfigMap> = Api::namespaced(client.clone(), &cluster.key.namespace);
+    /// `map` is the ConfigMap with the [`name`], which may belong to an earlier cluster.
+    pub(crate) fn from_config_map(map: Option<ConfigMap>, cluster: &ValidatedCluster) -> Self {
         let is_own =
             |map: &ConfigMap| map.owner_references().iter().any(|owner| owner.uid == cluster.owner.uid);
-        let data = api.get_opt(&name(cluster)).await?.filter(is_own).and_then(|map| map.data);
-        Ok(Self::from_data(data.unwrap_or_default()))
+        Self::from_data(map.filter(is_own).and_then(|map| map.data).unwrap_or_default())
     }
 
-    pub(super) async fn write(
-        &self,
-        client: &Client,
-        cluster: &ValidatedCluster,
-    ) -> Result<(), ReconcileError> {
+    pub(super) fn to_config_map(&self, cluster: &ValidatedCluster) -> Value {
         let metadata = json!({
             "name": name(cluster),
             "namespace": cluster.key.namespace,
             "labels": names::labels(&cluster.key.name),
             "ownerReferences": [cluster.owner],
         });
-        let map =
-            json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": self.to_data() });
-        apply::<ConfigMap>(client, &AppliedObjects::default(), &map).await.map(drop)
-    }
-
-    pub(super) async fn write_if_changed(
-        &self,
-        stored: &Self,
-        client: &Client,
-        cluster: &ValidatedCluster,
-    ) -> Result<(), ReconcileError> {
-        if self == stored { Ok(()) } else { self.write(client, cluster).await }
+        json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": self.to_data() })
     }
 
     fn to_data(&self) -> BTreeMap<String, String> {
@@ -97,7 +79,7 @@ impl State {
     }
 }
 
-fn name(cluster: &ValidatedCluster) -> String {
+pub(crate) fn name(cluster: &ValidatedCluster) -> String {
     format!("{}-rebalance", cluster.key.name)
 }
 

@@ -4,26 +4,25 @@ use kube::ResourceExt;
 use kube::api::DynamicObject;
 use millrace_crds::Condition;
 
-use crate::api::error::ReconcileError;
-use crate::broker_cluster::reconcile::BrokerClusterController;
-use crate::broker_cluster::{ValidatedCluster, build};
-use crate::conditions::{ROUTES_ACCEPTED, find, is_false, is_true, is_unknown};
-use crate::controller::Reconciler;
+use super::action::Action;
+use super::observed::Observed;
+use super::pass::{Pass, Planned};
+use crate::broker_cluster::build;
+use crate::conditions::{ROUTES_ACCEPTED, is_false, is_true, is_unknown};
 
-impl Reconciler<'_, BrokerClusterController> {
-    /// `None` without routes. A cluster that had none causes no request.
-    pub(crate) async fn apply_routes(
-        &self,
-        cluster: &ValidatedCluster,
-    ) -> Result<Option<Condition>, ReconcileError> {
-        let wanted = build::tls_routes(cluster);
-        let has_routes = !wanted.is_empty();
-        if !has_routes && find(&self.status.conditions, ROUTES_ACCEPTED).is_none() {
-            return Ok(None);
-        }
-        let routes = self.apply_all("gateway.networking.k8s.io", "TLSRoute", wanted).await?;
-        Ok(has_routes.then(|| accepted(routes.as_deref())))
+/// A cluster that had no routes and has none causes no request.
+pub(super) fn apply(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    let wanted = build::tls_routes(&pass.cluster);
+    if wanted.is_empty() && seen.resource.condition(ROUTES_ACCEPTED).is_none() {
+        return Ok(Vec::new());
     }
+    Ok(vec![Action::ApplyOptional { group: "gateway.networking.k8s.io", kind: "TLSRoute", wanted }])
+}
+
+pub(super) fn check(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    let has_routes = !build::tls_routes(&pass.cluster).is_empty();
+    pass.routes = has_routes.then(|| accepted(seen.outcome.optional_objects.as_deref()));
+    Ok(Vec::new())
 }
 
 fn accepted(routes: Option<&[DynamicObject]>) -> Condition {

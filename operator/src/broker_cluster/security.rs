@@ -1,19 +1,12 @@
-//! Clusters with `spec.security`: the phases in which they are secured, their ACLs, Secrets and routes.
-
-mod acls;
-mod optional_api;
-pub(super) mod phase;
-mod replace_ca;
-mod routes;
-pub(super) mod secrets;
-pub(super) mod status;
-pub(super) mod validate;
+//! What `spec.security` means in each phase in which a cluster is secured.
 
 use millrace_crds::{AnonymousAccess, Listener, ListenerLogin, SecurityPhase};
 
 use super::ValidatedCluster;
 
-/// What the spec means in the current phase.
+/// The annotation of the StatefulSet with the phase, and of volume claims whose cluster was secured.
+pub(super) const PHASE_ANNOTATION: &str = "millrace.dev/security";
+
 impl ValidatedCluster {
     /// Whether the brokers have certificates and an authorizer.
     pub fn has_tls(&self) -> bool {
@@ -48,7 +41,7 @@ impl ValidatedCluster {
     }
 
     /// The time for clients while a CA is replaced, in seconds.
-    fn ca_grace(&self) -> u64 {
+    pub(super) fn ca_grace(&self) -> u64 {
         let seconds = self.security.as_ref().and_then(|security| security.ca_grace_period_seconds);
         seconds.map_or(30 * crate::certificates::DAY, u64::from)
     }

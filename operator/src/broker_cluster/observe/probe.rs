@@ -10,9 +10,8 @@ use millrace_client::net::Tls;
 use millrace_client::{Backoff, Client, ClientConfig, ClientError, Target};
 use millrace_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 
-use super::names::{KAFKA_PORT, OPERATOR_PORT, broker_host};
-use super::observe::BrokerPod;
-use super::plan::roll::{Fault, PROBE_BYTES};
+use crate::broker_cluster::children::{BrokerPod, Fault, PROBE_BYTES};
+use crate::broker_cluster::names::{KAFKA_PORT, OPERATOR_PORT, broker_host};
 use crate::resource::ObjectKey;
 
 /// `ConfigResource.Type.BROKER`.

@@ -1,12 +1,21 @@
 //! The status and conditions of a cluster with `spec.security`. Has no side effects.
 
+use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{CertificateStatus, Condition, ConditionStatus, SecurityPhase, SecurityStatus};
 
-use super::replace_ca::{WAITING_FOR_BROKERS, time};
 use super::secrets::Certificates;
 use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::names::{self, CERTIFICATES_PORT, PASSWORDS_PORT};
 use crate::conditions::{SECURED, is_false, is_true};
+
+/// The reason of the condition while the replacement waits for brokers.
+pub(super) const WAITING_FOR_BROKERS: &str = "WaitingForBrokers";
+
+/// Seconds since 1970, as in RFC 3339.
+pub(super) fn time(seconds: u64) -> String {
+    let time = i64::try_from(seconds).ok().and_then(|seconds| Timestamp::from_second(seconds).ok());
+    time.unwrap_or(Timestamp::MAX).to_string()
+}
 
 /// The security's part of the status of a cluster.
 #[derive(Debug, Default)]

@@ -3,16 +3,14 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use millrace_crds::{BrokerClusterStatus, BrokerStatus, Condition, ConditionStatus, ListenerStatus};
 
-use super::build::addresses;
-use super::build::properties::Advertised;
-use super::names::{KAFKA_PORT, PASSWORDS_PORT, address, listener_service, pod, selector};
-use super::observe::{BrokerPod, Children};
-use super::plan::roll::{Fault, Step};
-use super::reconcile::min_insync_replicas;
-use super::security::status::SecurityReport;
-use super::upgrades::Upgrade;
+use super::roll::{Fault, Step, Upgrade};
+use super::security_status::SecurityReport;
 use super::volumes::smallest_size;
-use super::{ValidatedCluster, listeners};
+use crate::broker_cluster::build::addresses;
+use crate::broker_cluster::build::properties::Advertised;
+use crate::broker_cluster::children::{BrokerPod, Children};
+use crate::broker_cluster::names::{KAFKA_PORT, PASSWORDS_PORT, address, listener_service, pod, selector};
+use crate::broker_cluster::{ValidatedCluster, listeners};
 use crate::conditions::{
     PERSISTENT_STORAGE, PROGRESSING, RACK_KNOWN, READY, REBALANCING, REPLICATED, STORAGE_RESIZED,
     STORAGE_WRITABLE, UPGRADING, is_false, is_true, is_unknown, set_conditions,
@@ -338,7 +336,7 @@ fn ready(
     }
     // Otherwise other brokers lead the partitions, and enough replicas are left for writes.
     let writable = input.cluster.replicas - count(input.faults.disks.range(..input.cluster.replicas).count());
-    let are_too_few = writable < count(min_insync_replicas(input.cluster).max(1));
+    let are_too_few = writable < count(input.cluster.min_insync_replicas().max(1));
     if let Some(storage) = storage_writable(input).filter(|_| are_too_few) {
         return is_false(READY, &storage.reason, storage.message);
     }

@@ -1,28 +1,7 @@
-//! The brokers' volumes: which of them to expand, and the deletion of claims that were never bound.
+//! Decides which of the brokers' volumes are expanded, and which claims are deleted.
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
-use kube::api::{DeleteParams, Preconditions};
-use kube::{Api, Client, ResourceExt};
-
-use super::ValidatedCluster;
-use super::names::label_query;
-use super::observe::Children;
-use crate::api::apply::list;
-use crate::api::error::ReconcileError;
-use crate::resource::ObjectKey;
-
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Volume {
-    /// Of the PersistentVolumeClaim.
-    pub name: String,
-    pub requested: String,
-    /// `None` until the claim is bound.
-    pub capacity: Option<String>,
-    /// The message of the claim's condition, for example that the pod has to be restarted.
-    pub message: Option<String>,
-    /// The storage cannot provide the requested size.
-    pub is_infeasible: bool,
-}
+use crate::broker_cluster::children::{Children, Volume};
+use crate::broker_cluster::validate::bytes;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumePlan {
@@ -65,66 +44,19 @@ pub fn smallest_size(volumes: &[Volume]) -> Option<String> {
     sizes?.into_iter().min_by_key(|size| bytes(size)).cloned()
 }
 
-/// The value of a Kubernetes quantity such as `10Gi`, `500M` or `1e9`; `None` if it is invalid or negative.
-pub fn bytes(quantity: &str) -> Option<u128> {
-    let suffixes = ["k", "M", "G", "T", "P", "E"].iter().zip(1..);
-    let scaled = suffixes.into_iter().find_map(|(suffix, power)| {
-        let decimal = || Some((quantity.strip_suffix(suffix)?, 1000_u128.pow(power)));
-        let binary = format!("{}i", suffix.to_uppercase());
-        quantity.strip_suffix(&binary).map(|number| (number, 1024_u128.pow(power))).or_else(decimal)
-    });
-    let (number, factor) = scaled.unwrap_or((quantity, 1));
-    if let Ok(whole) = number.parse::<u128>() {
-        return whole.checked_mul(factor);
-    }
-    let number = number.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0)?;
-    Some((number * factor as f64).ceil() as u128)
+/// Which of the claims that were never bound are deleted.
+#[derive(Debug)]
+pub(crate) enum UnboundClaims {
+    All,
+    Named(Vec<String>),
 }
 
-/// Deletes claims of a cluster that were never bound. They contain no data, and a new cluster with the same
-/// name would use them with their old size and storage class.
-pub async fn delete_unbound(client: &Client, cluster: &ObjectKey) -> Result<(), ReconcileError> {
-    delete_unbound_if(client, cluster, |_| true).await
-}
-
-/// Deletes unbound claims that remain of an earlier cluster, or of brokers that were removed before they were scheduled.
-pub async fn delete_unused(
-    client: &Client,
-    cluster: &ValidatedCluster,
-    children: &Children,
-) -> Result<(), ReconcileError> {
+/// The unbound claims that remain of an earlier cluster, or of brokers that were removed before they were scheduled.
+pub(crate) fn unused_claims(children: &Children) -> Option<UnboundClaims> {
     if children.stateful_set.is_none() && children.volumes.iter().any(|volume| volume.capacity.is_none()) {
-        delete_unbound(client, &cluster.key).await?;
-    } else if !children.unused_claims.is_empty() {
-        delete_unbound_if(client, &cluster.key, |name| children.unused_claims.contains(name)).await?;
+        return Some(UnboundClaims::All);
     }
-    Ok(())
-}
-
-async fn delete_unbound_if(
-    client: &Client,
-    cluster: &ObjectKey,
-    is_unused: impl Fn(&String) -> bool,
-) -> Result<(), ReconcileError> {
-    let api: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &cluster.namespace);
-    let mut claims: Vec<PersistentVolumeClaim> =
-        list(client, &cluster.namespace, &label_query(&cluster.name)).await?;
-    claims.retain(|claim| is_unbound(claim) && is_unused(&claim.name_any()));
-    for claim in claims {
-        let unchanged = Preconditions { uid: claim.uid(), resource_version: claim.resource_version() };
-        let params = DeleteParams { preconditions: Some(unchanged), ..DeleteParams::default() };
-        match api.delete(&claim.name_any(), &params).await {
-            Err(kube::Error::Api(status)) if [404, 409].contains(&status.code) => {}
-            deleted => drop(deleted?),
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
-    let has_volume = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some());
-    let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
-    !has_volume && phase == Some("Pending")
+    (!children.unused_claims.is_empty()).then(|| UnboundClaims::Named(children.unused_claims.clone()))
 }
 
 #[cfg(test)]
@@ -188,7 +120,7 @@ mod tests {
     fn only_a_pending_claim_without_a_volume_is_unbound() {
         let is_unbound = |volume: Option<&str>, phase: Option<&str>| {
             let claim = json!({ "spec": { "volumeName": volume }, "status": { "phase": phase } });
-            super::is_unbound(&serde_json::from_value(claim).unwrap())
+            crate::broker_cluster::children::is_unbound(&serde_json::from_value(claim).unwrap())
         };
         assert!(is_unbound(None, Some("Pending")));
         assert!(!is_unbound(Some("pv-1"), Some("Bound")) && !is_unbound(Some("pv-1"), Some("Pending")));

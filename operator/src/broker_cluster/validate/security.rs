@@ -2,7 +2,7 @@
 
 use millrace_crds::{BrokerClusterSpec, Listener, ListenerKind};
 
-use crate::broker_cluster::build::pod_additions;
+use super::container_ports;
 use crate::broker_cluster::names::{BROKERS_PORT, CERTIFICATES_PORT, OPERATOR_PORT, PASSWORDS_PORT};
 use crate::problem::Problem;
 
@@ -51,7 +51,7 @@ pub(crate) fn validate(spec: &BrokerClusterSpec) -> Result<(), Problem> {
         let message = format!("listener {name}: security needs port {port}; choose another one");
         return Err(Problem::new("InvalidListener", message));
     }
-    let mut ports = spec.pod_template.iter().flat_map(pod_additions::ports);
+    let mut ports = spec.pod_template.iter().flat_map(container_ports);
     if let Some((container, port)) = ports.find(|(_, port)| is_used(&port.container_port)) {
         let (name, port) = (&container.name, port.container_port);
         let message = format!("podTemplate: security needs port {port}; give container {name} another one");

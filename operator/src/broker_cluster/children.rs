@@ -1,0 +1,168 @@
+//! The Kubernetes objects of a cluster, as they were observed.
+
+use std::fmt;
+use std::net::IpAddr;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Service};
+use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
+
+use super::ValidatedCluster;
+use super::build::stateful_set::{REVISION_ANNOTATION, has_same_template};
+
+/// The Kubernetes objects of a BrokerCluster.
+#[derive(Debug, Clone, Default)]
+pub struct Children {
+    pub stateful_set: Option<StatefulSet>,
+    /// Sorted by broker id.
+    pub pods: Vec<BrokerPod>,
+    pub volumes: Vec<Volume>,
+    /// The number of brokers that have data, including removed brokers whose volumes remain.
+    pub brokers_with_data: i32,
+    /// Claims of removed brokers that were never bound.
+    pub unused_claims: Vec<String>,
+    /// Claims whose cluster was secured.
+    pub secured_volumes: Vec<String>,
+    pub listener_services: Vec<Service>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BrokerPod {
+    pub state: PodState,
+    pub name: String,
+    pub uid: String,
+    pub node: Option<String>,
+    pub ip: Option<IpAddr>,
+    /// From the pod's labels.
+    pub rack: Option<String>,
+    /// `None` if the pod is not ready.
+    pub ready_since: Option<Timestamp>,
+    /// Why the pod is not ready, if Kubernetes reports a reason.
+    pub problem: Option<String>,
+}
+
+/// A broker has to accept requests of this size, which is the default `batch.size` of Kafka's producer.
+pub const PROBE_BYTES: usize = 16 << 10;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PodState {
+    pub broker: i32,
+    /// The pod matches the StatefulSet.
+    pub is_current: bool,
+    pub is_ready: bool,
+    /// The broker is ready, but a sidecar is not, and so the pod is not either.
+    pub waits_for_sidecar: bool,
+    pub is_deleted: bool,
+    /// The pod was created within the last minute.
+    pub is_new: bool,
+    /// `None` if the pod is not ready, was not probed, or has responded.
+    pub fault: Option<Fault>,
+}
+
+impl PodState {
+    pub fn is_serving(&self) -> bool {
+        self.is_ready && !self.is_deleted && self.fault.is_none()
+    }
+}
+
+/// Why a ready broker does not serve the operator's request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    /// The broker itself is the cause.
+    RejectsRequests,
+    /// The cause may also be the operator's network, or a busy node.
+    NoResponse,
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RejectsRequests => write!(
+                f,
+                "closes the connection after a request of {} KiB; check its log and socket.request.max.bytes",
+                PROBE_BYTES >> 10
+            ),
+            Self::NoResponse => f.write_str("is ready, but does not respond to the operator; check its log"),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Volume {
+    /// Of the PersistentVolumeClaim.
+    pub name: String,
+    pub requested: String,
+    /// `None` until the claim is bound.
+    pub capacity: Option<String>,
+    /// The message of the claim's condition, for example that the pod has to be restarted.
+    pub message: Option<String>,
+    /// The storage cannot provide the requested size.
+    pub is_infeasible: bool,
+}
+
+impl Children {
+    /// The volume claim in the StatefulSet.
+    pub fn claim(&self) -> Option<&PersistentVolumeClaim> {
+        self.stateful_set.as_ref()?.spec.as_ref()?.volume_claim_templates.as_ref()?.first()
+    }
+
+    /// The number of pods in the StatefulSet.
+    pub fn pod_count(&self) -> Option<i32> {
+        self.stateful_set.as_ref()?.spec.as_ref()?.replicas
+    }
+
+    /// The image in the StatefulSet.
+    pub fn image(&self) -> Option<&String> {
+        let template = &self.stateful_set.as_ref()?.spec.as_ref()?.template;
+        template.spec.as_ref()?.containers.first()?.image.as_ref()
+    }
+
+    pub fn pod_states(&self) -> Vec<PodState> {
+        self.pods.iter().map(|pod| pod.state.clone()).collect()
+    }
+
+    /// Whether the StatefulSet has the pod template of this revision, and Kubernetes has processed it.
+    pub fn has_template(&self, revision: &str) -> bool {
+        self.is_stateful_set_observed()
+            && self.revision().is_some_and(|applied| has_same_template(applied, revision))
+    }
+
+    /// The revision with which the StatefulSet was applied.
+    pub fn revision(&self) -> Option<&str> {
+        self.stateful_set.as_ref()?.annotations().get(REVISION_ANNOTATION).map(String::as_str)
+    }
+
+    /// The first broker of the StatefulSet that has no pod.
+    pub fn missing_pod(&self) -> Option<i32> {
+        (0..self.pod_count()?).find(|broker| !self.pods.iter().any(|pod| pod.state.broker == *broker))
+    }
+
+    /// Whether the broker has a pod that is ready, not being deleted, and without a fault.
+    pub fn is_ready(&self, broker: i32) -> bool {
+        let mut pods = self.pods.iter().map(|pod| &pod.state);
+        pods.any(|pod| pod.broker == broker && pod.is_serving())
+    }
+
+    pub(super) fn is_any_ready(&self) -> bool {
+        self.pods.iter().any(|pod| self.is_ready(pod.state.broker))
+    }
+
+    /// Whether all brokers are ready.
+    pub fn are_ready(&self, cluster: &ValidatedCluster) -> bool {
+        (0..cluster.replicas).all(|broker| self.is_ready(broker))
+    }
+
+    /// Whether Kubernetes has processed the last change of the StatefulSet.
+    pub fn is_stateful_set_observed(&self) -> bool {
+        self.stateful_set.as_ref().is_some_and(|set| {
+            set.status.as_ref().and_then(|status| status.observed_generation) == set.metadata.generation
+        })
+    }
+}
+
+pub(super) fn is_unbound(claim: &PersistentVolumeClaim) -> bool {
+    let has_volume = claim.spec.as_ref().is_some_and(|spec| spec.volume_name.is_some());
+    let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
+    !has_volume && phase == Some("Pending")
+}

@@ -1,0 +1,49 @@
+//! Passes the certificates of a cluster to the monitor, the Users and the metrics. The operator's key is only in its memory.
+
+use std::sync::Arc;
+
+use millrace_client::net::Tls;
+use millrace_crds::SecurityPhase;
+
+use crate::api::error::ReconcileError;
+use crate::broker_cluster::build::security::OPERATOR;
+use crate::broker_cluster::names::{self, CERTIFICATES_PORT, OPERATOR_PORT, PASSWORDS_PORT};
+use crate::broker_cluster::plan::secrets::{Certificates, invalid};
+use crate::certificates::{ClientAccess, files, now, pem};
+use crate::context::Context;
+use crate::kafka::connect::connect_with;
+use crate::resource::ObjectKey;
+
+pub(super) fn publish(
+    context: &Context,
+    key: &ObjectKey,
+    uid: &str,
+    certificates: &Certificates,
+) -> Result<(), ReconcileError> {
+    context.certificates.set_expiries(key, certificates.expiries());
+    if certificates.phase > SecurityPhase::AcceptingTls {
+        let ca = &certificates.cluster_ca;
+        let own = files::issue(&ca.active, OPERATOR, &[], now()).map_err(invalid)?;
+        let config = pem::client_config(&own, &ca.trusted(), now()).map_err(invalid)?;
+        match context.monitors.of(key, uid).as_ref().and_then(|monitor| monitor.tls()) {
+            Some(tls) => tls.replace(config),
+            None => {
+                let admin =
+                    connect_with(&names::address(key, OPERATOR_PORT), Some(Arc::new(Tls::new(config))))?;
+                context.monitors.replace(key, uid, admin)?;
+            }
+        }
+    }
+    let access = ClientAccess {
+        password_bootstrap: names::address(key, PASSWORDS_PORT),
+        certificate_bootstrap: names::address(key, CERTIFICATES_PORT),
+        ca_crt: files::trusted_by_clients(&certificates.files),
+        users_ca: Arc::clone(&certificates.users_ca.active),
+    };
+    if certificates.phase == SecurityPhase::Secured
+        && context.certificates.set_client_access(key, uid, access)
+    {
+        context.index.enqueue_dependents(key);
+    }
+    Ok(())
+}

@@ -1,0 +1,126 @@
+//! Requests to the brokers that change nothing.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use millrace_client::{Admin, AlterConfigOp, AlterOp, BrokerNode, ClientError, Move, Sizes};
+use millrace_metadata::config::MIN_INSYNC_REPLICAS;
+use millrace_protocol::ErrorCode;
+
+use crate::broker_cluster::ValidatedCluster;
+use crate::broker_cluster::children::BrokerPod;
+use crate::broker_cluster::plan::replicas::Replicas;
+use crate::broker_cluster::plan::roll::{ClusterState, MinInsyncReplicas, remove_copies, replicated_topics};
+use crate::certificates::authority::Ca;
+use crate::certificates::reports::Report;
+use crate::kafka::cluster::{self, ReplicaSet, alter_configs, configs, replica_sets};
+use crate::kafka::throughput::MetricsClient;
+use crate::kafka::topics;
+use crate::problem::Problem;
+
+/// For the sizes of all partitions, and for elections.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// For a change of the voters. A new one may have to copy the last metadata.
+pub(crate) const VOTERS_TIMEOUT: Duration = Duration::from_secs(5);
+/// For requests while brokers are missing, which must not delay the status for long.
+const DEGRADED_TIMEOUT: Duration = Duration::from_secs(3);
+/// For the metrics of one broker.
+const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The client with which dynamic configs are read and set.
+pub(crate) fn for_configs(admin: &Admin, are_all_running: bool) -> Admin {
+    if are_all_running { admin.clone() } else { admin.within(DEGRADED_TIMEOUT) }
+}
+
+pub(super) async fn all_replicas(admin: &Admin) -> Result<Replicas, ClientError> {
+    let reassignments = admin.list_partition_reassignments(None).await?;
+    Ok(Replicas::new(replica_sets(admin).await?, &reassignments))
+}
+
+/// In another thread, because a plan for many partitions takes long.
+pub(super) async fn balancing_moves(
+    replicas: Replicas,
+    brokers: Vec<BrokerNode>,
+    sizes: Sizes,
+) -> Result<Vec<Move>, ClientError> {
+    let plan = tokio::task::spawn_blocking(move || replicas.plan(&brokers, &sizes)).await;
+    plan.unwrap_or(Err(ClientError::Closed))
+}
+
+/// What the brokers report now. The monitor's observation can be too old for a restart.
+pub(super) async fn cluster_state(
+    cluster: &ValidatedCluster,
+    admin: &Admin,
+) -> Result<ClusterState, ClientError> {
+    let observation = cluster::observe(admin).await?;
+    let (mut partitions, default) = (replica_sets(admin).await?, cluster.min_insync_replicas());
+    // Only the active controller lists them, and no broker restarts without one.
+    if observation.quorum.leader.is_some() && partitions.iter().any(|one| one.isr.len() < one.replicas.len())
+    {
+        remove_copies(&mut partitions, &admin.list_partition_reassignments(None).await?);
+    }
+    Ok(ClusterState {
+        registered: observation.brokers.iter().map(|broker| broker.id).collect(),
+        quorum: observation.quorum,
+        min_insync_replicas: min_insync_replicas(admin, &partitions, default).await?,
+        partitions,
+    })
+}
+
+/// Returns the problem if the brokers do not know one of these static configs. Brokers would not start with
+/// it.
+pub async fn unknown_config(
+    admin: &Admin,
+    configs: &BTreeMap<String, String>,
+) -> Result<Option<Problem>, ClientError> {
+    let operations = configs.iter().map(|(name, value)| AlterConfigOp {
+        name: name.clone(),
+        op: AlterOp::Set,
+        value: Some(value.clone()),
+    });
+    // All static configs are rejected, but unknown ones with this error.
+    match alter_configs(admin, operations.collect(), true).await {
+        Err(error) if error.code() == Some(ErrorCode::INVALID_CONFIG) => {
+            Problem::from_rejection(error).map(Some)
+        }
+        Err(error) if error.code().is_none() => Err(error),
+        _ => Ok(None),
+    }
+}
+
+/// `min.insync.replicas` of all topics with several replicas. `wanted` is the brokers' default in the spec, which they get after
+/// the restart.
+pub async fn min_insync_replicas(
+    admin: &Admin,
+    partitions: &[ReplicaSet],
+    wanted: usize,
+) -> Result<MinInsyncReplicas, ClientError> {
+    let default =
+        configs(admin).await?.remove(MIN_INSYNC_REPLICAS).and_then(|config| config.value?.parse().ok());
+    let default = wanted.min(default.unwrap_or(1));
+    let names: Vec<String> = replicated_topics(partitions).into_iter().map(str::to_owned).collect();
+    let mut by_topic = BTreeMap::new();
+    for (topic, configs) in topics::configs(admin, names).await {
+        let own = configs?.and_then(|mut configs| configs.remove(MIN_INSYNC_REPLICAS)?.value?.parse().ok());
+        by_topic.extend(own.map(|own| (topic, own)));
+    }
+    Ok(MinInsyncReplicas { default, by_topic })
+}
+
+/// The first broker that does not report what the next step needs.
+pub(super) async fn late_broker(
+    metrics: &MetricsClient,
+    cluster: &ValidatedCluster,
+    pods: &[BrokerPod],
+    ca: &Ca,
+) -> Option<i32> {
+    for broker in 0..cluster.replicas {
+        let pod = pods.iter().find(|pod| pod.state.broker == broker);
+        let Some(host) = pod.and_then(|pod| Some(pod.ip?.to_string())) else { return Some(broker) };
+        let report = tokio::time::timeout(METRICS_TIMEOUT, Report::read(metrics, &host)).await;
+        if !matches!(report, Ok(Ok(report)) if ca.is_followed_by(&report)) {
+            return Some(broker);
+        }
+    }
+    None
+}

@@ -1,0 +1,212 @@
+//! Renews the certificates of a cluster, and decides which Secrets are written.
+
+use std::collections::BTreeSet;
+
+use kube::ResourceExt;
+use millrace_crds::{Listener, SecurityPhase};
+
+use super::action::Action;
+use super::objects::{Change, Kind};
+use super::observed::{ClusterResource, Observed};
+use super::pass::{Pass, Planned};
+use super::secrets::{Certificates, Confidential, files_of, invalid};
+use crate::api::error::ReconcileError;
+use crate::broker_cluster::{ValidatedCluster, build, names};
+use crate::certificates::files::{self, CLUSTER_CA, ISSUED, Source, USERS_CA};
+use crate::conditions::{CERTIFICATES_READY, READY, is_false, is_true};
+use crate::problem::Problem;
+
+/// cert-manager sets it on the Secrets that it writes.
+const CERTIFICATE_ANNOTATION: &str = "cert-manager.io/certificate-name";
+
+pub(crate) fn are_needed(resource: ClusterResource<'_>, phase: SecurityPhase) -> bool {
+    resource.object.spec.security.is_some() || phase > SecurityPhase::AcceptingTls
+}
+
+/// Renews the certificates, and connects the operator with one. Does not need a valid spec, nor brokers that respond.
+pub(crate) fn keep(resource: ClusterResource<'_>, certificates: &mut Certificates, now: u64) -> Vec<Action> {
+    let cluster = &resource.key.name;
+    for (of, file) in [("cluster", CLUSTER_CA), ("users", USERS_CA)] {
+        let name = names::ca_secret(cluster, of);
+        // Brokers get a new CA at different times, and would refuse each other and their clients meanwhile.
+        if certificates.missing.contains(&name) && files::has_valid(&certificates.files, file, now) {
+            let message = format!(
+                "Secret {name} is missing, but the brokers trust its CA; restore it, or delete Secret {} \
+                     too, which interrupts brokers and clients",
+                names::tls_secret(cluster)
+            );
+            // Secrets are not watched.
+            let problem = Problem::new("CaMissing", message.clone());
+            return vec![Action::Report(problem), Action::Fail(ReconcileError::Waiting(message))];
+        }
+    }
+    let mut actions = renew(resource, certificates, now);
+    if resource.status.security.is_some() && certificates.phase > SecurityPhase::Preparing {
+        for name in &certificates.replaced {
+            actions.push(Action::warning(
+                "CaRecreated",
+                format!("Secret {name} had no valid CA, and has a new one"),
+            ));
+        }
+    }
+    actions
+}
+
+/// Changes no Secret. Topics, groups and users of a paused cluster are still managed.
+pub(crate) fn use_while_paused(certificates: Certificates) -> Action {
+    // No broker trusts a CA that is stored nowhere.
+    if certificates.replaced.is_empty() && certificates.files.contains_key(CLUSTER_CA) {
+        return Action::PublishCertificates(Confidential(Box::new(certificates)));
+    }
+    let note = "a Secret is missing or its CA has expired; it is not replaced while the cluster is paused";
+    Action::warning("CaMissing", note.to_owned())
+}
+
+/// Writes what has changed. The CAs come first, so that no broker gets a certificate whose CA is lost.
+pub(super) fn renew(resource: ClusterResource<'_>, certificates: &mut Certificates, now: u64) -> Vec<Action> {
+    let Certificates { cluster_ca, users_ca, files, stored, .. } = certificates;
+    files.extend([(CLUSTER_CA.to_owned(), cluster_ca.trusted()), (USERS_CA.to_owned(), users_ca.trusted())]);
+    let hosts = files::broker_hosts(files);
+    let renewed = files::renew(files, &hosts, &cluster_ca.active, now).map_err(invalid);
+    if let Err(problem) =
+        renewed.and_then(|_| files::replace_expired(files, &cluster_ca.active, now).map_err(invalid))
+    {
+        return vec![Action::fail(problem)];
+    }
+    let (key, cluster, owner) = (resource.key, &resource.key.name, resource.owner());
+    let mut secrets = vec![
+        (names::ca_secret(cluster, "cluster"), cluster_ca.files()),
+        (names::ca_secret(cluster, "users"), users_ca.files()),
+    ];
+    // Pods keep the files of a deleted Secret, but would lose their keys to one that has none.
+    if files::has_broker_key(files) {
+        secrets.push((names::tls_secret(cluster), files.clone()));
+    }
+    let mut actions = Vec::new();
+    for (name, files) in secrets {
+        if stored.get(&name) != Some(&files) {
+            actions
+                .push(Action::ApplySecret(Confidential(build::security::secret(key, &owner, &name, &files))));
+            stored.insert(name, files);
+        }
+    }
+    let public = build::security::ca_config_map(key, &owner, &files::trusted_by_clients(files));
+    actions.push(Action::Object(Change::Apply(Kind::ConfigMap, public)));
+    actions.push(Action::PublishCertificates(Confidential(Box::new(certificates.clone()))));
+    actions
+}
+
+fn tls_listeners(cluster: &ValidatedCluster) -> impl Iterator<Item = &Listener> {
+    cluster.listeners.iter().filter(|listener| cluster.login_of(listener).is_some())
+}
+
+/// The names in the certificate of each broker.
+fn broker_hosts(pass: &Pass) -> Vec<Vec<String>> {
+    let (cluster, children) = (&pass.cluster, pass.newer_children.as_ref().unwrap_or(&pass.children));
+    let hosts_of = |broker: i32| {
+        let own = tls_listeners(cluster).filter(|listener| listener.certificate_secret.is_none());
+        let outside = own.flat_map(|listener| children.hosts(cluster, listener, &pass.advertised, broker));
+        Vec::from_iter(names::hosts(&cluster.key, broker).into_iter().chain(outside).collect::<BTreeSet<_>>())
+    };
+    (0..cluster.replicas).map(hosts_of).collect()
+}
+
+fn all_hosts(hosts: &[Vec<String>]) -> Vec<String> {
+    Vec::from_iter(hosts.iter().flatten().cloned().collect::<BTreeSet<_>>())
+}
+
+/// Issues the brokers' certificates for their current addresses, and applies the Certificate for cert-manager.
+pub(super) fn request(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    if pass.certificates.is_none() {
+        return Ok(Vec::new());
+    }
+    let (hosts, name) = (broker_hosts(pass), names::issued(&pass.cluster.key.name));
+    let wanted = build::security::certificate(&pass.cluster, &all_hosts(&hosts));
+    let secret = if wanted.is_some() { seen.secret(&name)? } else { None };
+    if let Some(Certificates { files, cluster_ca, .. }) = &mut pass.certificates
+        && let Err(error) = files::renew(files, &hosts, &cluster_ca.active, seen.now_seconds())
+    {
+        return Ok(vec![Action::fail(invalid(error))]);
+    }
+    let apply = |wanted| Action::ApplyOptional { group: "cert-manager.io", kind: "Certificate", wanted };
+    let Some(wanted) = wanted else {
+        let status = seen.resource.status;
+        let mut known = status.security.iter().flat_map(|security| &security.certificates);
+        let was_missing = status.conditions.iter().any(|one| one.reason == "CertificateMissing");
+        let may_exist = was_missing || known.any(|one| one.name == "issued");
+        return Ok(Vec::from_iter(may_exist.then(|| apply(Vec::new()))));
+    };
+    if secret.is_some_and(|secret| secret.annotations().get(CERTIFICATE_ANNOTATION) != Some(&name)) {
+        pass.issued = Some(Err(format!("Secret {name} exists already, and cert-manager would overwrite it")));
+        return Ok(Vec::new());
+    }
+    pass.issued = Some(Ok(secret.cloned().map(files_of)));
+    Ok(vec![apply(vec![wanted])])
+}
+
+/// Provides all certificates that the brokers need for this spec, before they get it. Fails while one is missing.
+pub(super) fn provide(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    let all = if pass.issued.is_some() { all_hosts(&broker_hosts(pass)) } else { Vec::new() };
+    let Some(certificates) = &mut pass.certificates else { return Ok(Vec::new()) };
+    let (cluster, advertised) = (&pass.cluster, &pass.advertised);
+    let children = pass.newer_children.as_ref().unwrap_or(&pass.children);
+    let mut own_secrets = Vec::new();
+    for listener in tls_listeners(cluster) {
+        let Some(name) = &listener.certificate_secret else { continue };
+        own_secrets.push((listener, name, seen.secret(name)?));
+    }
+    let (now, files) = (seen.now_seconds(), &mut certificates.files);
+    // Removed brokers need their certificates until they have stopped.
+    let pods = children.pods.iter().map(|pod| pod.state.broker);
+    let mut used: Vec<String> = (0..cluster.replicas).chain(pods).map(files::of_broker).collect();
+    // Each with whether an earlier copy is good enough.
+    let mut problems: Vec<(String, bool)> = Vec::new();
+
+    if let Some(mut issued) = pass.issued.take() {
+        if issued.is_ok() && seen.outcome.optional_objects.is_none() {
+            issued = Err("Kubernetes has no resource Certificate; install cert-manager, or remove issuerRef"
+                .to_owned());
+        }
+        let name = format!("Secret {} of cert-manager", names::issued(&cluster.key.name));
+        let source = Source { name, files: issued.clone().ok().flatten(), hosts: &all };
+        let copied = issued.and_then(|_| source.copy_issued(files, cluster.ca_grace(), now));
+        problems.extend(copied.err().map(|problem| (problem, source.has_copy(files, ISSUED, now))));
+        used.push(ISSUED.to_owned());
+    }
+    for (listener, name, secret) in own_secrets {
+        let hosts =
+            (0..cluster.replicas).flat_map(|broker| children.hosts(cluster, listener, advertised, broker));
+        let (hosts, file) = (Vec::from_iter(hosts), files::of_listener(&listener.name));
+        let source =
+            Source { name: format!("Secret {name}"), files: secret.cloned().map(files_of), hosts: &hosts };
+        let copied = source.copy(files, &file, now);
+        problems.extend(copied.err().map(|problem| (problem, source.has_copy(files, &file, now))));
+        used.push(file);
+    }
+    files::retain(files, &used);
+    let mut actions = renew(seen.resource, certificates, now);
+
+    let condition = match problems.into_iter().min_by_key(|(_, has_copy)| *has_copy) {
+        None => is_true(CERTIFICATES_READY, "Valid", "all certificates are valid"),
+        Some((problem, true)) => is_false(
+            CERTIFICATES_READY,
+            "KeepingPrevious",
+            format!(
+                "{problem}; the brokers keep the previous certificate, or use one of the cluster CA once it has expired"
+            ),
+        ),
+        Some((problem, false)) => {
+            let missing = is_false(CERTIFICATES_READY, "CertificateMissing", &problem);
+            if cluster.has_logins() {
+                actions.extend(Action::warning_if_new(&seen.resource.status.conditions, Some(&missing)));
+                actions
+                    .push(Action::SetConditions(vec![is_false(READY, &missing.reason, &problem), missing]));
+                actions.push(Action::Fail(ReconcileError::Waiting(problem)));
+                return Ok(actions);
+            }
+            missing
+        }
+    };
+    certificates.condition = Some(condition);
+    Ok(actions)
+}

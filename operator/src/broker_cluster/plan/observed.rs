@@ -1,0 +1,225 @@
+//! What a stage knows. Requests are expensive and a settled cluster needs few, so a stage asks for each: it returns a [`Read`], and
+//! runs again with the response.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use k8s_openapi::jiff::Timestamp;
+use kube::{Resource, ResourceExt};
+use millrace_client::{BrokerNode, ClientError, Feature, Move, RegisteredBroker, Sizes};
+use millrace_crds::{
+    BrokerCluster, BrokerClusterStatus, Condition, ConditionStatus, REPLACE_CA_ANNOTATION, SecurityPhase,
+};
+
+use super::action::Outcome;
+use super::rebalance_state::State;
+use super::replicas::Replicas;
+use super::roll::ClusterState;
+use super::secrets::Confidential;
+use crate::broker_cluster::children::{BrokerPod, Children};
+use crate::certificates::authority::Ca;
+use crate::conditions::{READY, find};
+use crate::kafka::cluster::{ClusterObservation, Quorum};
+use crate::kafka::configs::Configs;
+use crate::kafka::monitor::{BrokerFaults, Health};
+use crate::problem::Problem;
+use crate::resource::ObjectKey;
+
+/// The BrokerCluster, whose spec may be invalid.
+#[derive(Clone, Copy)]
+pub(crate) struct ClusterResource<'a> {
+    pub(crate) key: &'a ObjectKey,
+    pub(crate) object: &'a BrokerCluster,
+    /// As last written.
+    pub(crate) status: &'a BrokerClusterStatus,
+}
+
+impl<'a> ClusterResource<'a> {
+    pub(crate) fn owner(self) -> OwnerReference {
+        self.object.controller_owner_ref(&()).unwrap_or_default()
+    }
+
+    pub(crate) fn last_phase(self) -> Option<SecurityPhase> {
+        self.status.security.as_ref().map(|security| security.phase)
+    }
+
+    pub(crate) fn replace_request(self) -> &'a str {
+        self.object.annotations().get(REPLACE_CA_ANNOTATION).map_or("", String::as_str)
+    }
+
+    pub(super) fn generation(self) -> Option<i64> {
+        self.object.metadata.generation
+    }
+
+    pub(super) fn condition(self, type_: &str) -> Option<&'a Condition> {
+        find(&self.status.conditions, type_)
+    }
+
+    /// Whether the cluster was ready with this spec.
+    pub(super) fn is_settled(self) -> bool {
+        let ready = self.condition(READY).filter(|ready| ready.status == ConditionStatus::True);
+        ready.is_some_and(|ready| ready.observed_generation == self.generation())
+    }
+}
+
+/// Observed anew for each stage.
+pub(crate) struct Observed<'a> {
+    pub(crate) resource: ClusterResource<'a>,
+    /// The namespace of the operator, which may always connect to brokers.
+    pub(crate) operator_namespace: &'a str,
+    pub(crate) now: Timestamp,
+    pub(crate) health: Health,
+    /// As of the monitor's last poll.
+    pub(crate) cluster: Option<Arc<ClusterObservation>>,
+    pub(crate) faults: BrokerFaults,
+    /// Whether the operator connects with a certificate.
+    pub(crate) uses_tls: bool,
+    /// Whether other clusters wait for the upgrade of this one.
+    pub(crate) is_upgrading: bool,
+    /// Of the previous stage.
+    pub(crate) outcome: Outcome,
+    pub(crate) responses: Responses,
+}
+
+/// A request that changes nothing. An error ends the pass, unless its field in [`Responses`] has room for it.
+#[derive(Debug)]
+pub(crate) enum Read {
+    Children,
+    /// These pods with their faults.
+    ProbedPods(Vec<BrokerPod>),
+    /// Why Kubernetes does not create the pods.
+    PodRejection(Box<StatefulSet>),
+    RebalanceState,
+    /// By name.
+    Secret(String),
+    Features,
+    RegisteredBrokers,
+    Replicas,
+    Sizes(Vec<BrokerNode>),
+    /// The moves that balance the current sizes; `None` while the brokers do not report sizes.
+    BalancingMoves(Replicas, Vec<BrokerNode>),
+    Quorum,
+    ClusterState,
+    /// The dynamic configs.
+    Configs {
+        are_all_running: bool,
+    },
+    /// Whether the brokers do not know one of these static configs.
+    UnknownConfig(BTreeMap<String, String>),
+    /// For each CA, the first broker that is not ready for the next step of its replacement.
+    LateBrokers(Confidential<Box<[Option<Ca>; 2]>>, Vec<BrokerPod>),
+}
+
+/// The response to each [`Read`] of the stage; `None` until it has asked.
+#[derive(Default)]
+pub(crate) struct Responses {
+    pub(crate) children: Option<Children>,
+    pub(crate) probed_pods: Option<Vec<BrokerPod>>,
+    pub(crate) pod_rejection: Option<Option<String>>,
+    pub(crate) rebalance_state: Option<State>,
+    pub(crate) features: Option<Result<Vec<Feature>, ClientError>>,
+    pub(crate) registered_brokers: Option<Vec<RegisteredBroker>>,
+    pub(crate) replicas: Option<Replicas>,
+    pub(crate) sizes: Option<Result<Sizes, ClientError>>,
+    pub(crate) balancing_moves: Option<Option<Result<Vec<Move>, ClientError>>>,
+    pub(crate) quorum: Option<Result<Quorum, ClientError>>,
+    pub(crate) cluster_state: Option<ClusterState>,
+    pub(crate) configs: Option<Result<Configs, ClientError>>,
+    pub(crate) unknown_config: Option<Option<Problem>>,
+    pub(crate) late_brokers: Option<[Option<i32>; 2]>,
+    pub(crate) secrets: BTreeMap<String, Option<Secret>>,
+}
+
+impl Observed<'_> {
+    pub(super) fn is_reachable(&self) -> bool {
+        self.health == Health::Reachable
+    }
+
+    pub(super) fn has_controller(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|cluster| cluster.quorum.leader.is_some())
+    }
+
+    /// In seconds since 1970.
+    pub(super) fn now_seconds(&self) -> u64 {
+        u64::try_from(self.now.as_second()).unwrap_or(0)
+    }
+
+    pub(super) fn secret(&self, name: &str) -> Result<Option<&Secret>, Read> {
+        self.responses.secrets.get(name).map(Option::as_ref).ok_or_else(|| Read::Secret(name.to_owned()))
+    }
+
+    pub(super) fn children(&self) -> Result<&Children, Read> {
+        self.responses.children.as_ref().ok_or(Read::Children)
+    }
+
+    pub(super) fn probed_pods(&self, pods: &[BrokerPod]) -> Result<&Vec<BrokerPod>, Read> {
+        self.responses.probed_pods.as_ref().ok_or_else(|| Read::ProbedPods(pods.to_vec()))
+    }
+
+    pub(super) fn pod_rejection(&self, set: &StatefulSet) -> Result<&Option<String>, Read> {
+        self.responses.pod_rejection.as_ref().ok_or_else(|| Read::PodRejection(Box::new(set.clone())))
+    }
+
+    pub(super) fn rebalance_state(&self) -> Result<&State, Read> {
+        self.responses.rebalance_state.as_ref().ok_or(Read::RebalanceState)
+    }
+
+    pub(super) fn features(&self) -> Result<&Result<Vec<Feature>, ClientError>, Read> {
+        self.responses.features.as_ref().ok_or(Read::Features)
+    }
+
+    pub(super) fn registered_brokers(&self) -> Result<&Vec<RegisteredBroker>, Read> {
+        self.responses.registered_brokers.as_ref().ok_or(Read::RegisteredBrokers)
+    }
+
+    pub(super) fn replicas(&self) -> Result<&Replicas, Read> {
+        self.responses.replicas.as_ref().ok_or(Read::Replicas)
+    }
+
+    pub(super) fn sizes(&self, brokers: &[BrokerNode]) -> Result<&Result<Sizes, ClientError>, Read> {
+        self.responses.sizes.as_ref().ok_or_else(|| Read::Sizes(brokers.to_vec()))
+    }
+
+    pub(super) fn balancing_moves(
+        &self,
+        replicas: &Replicas,
+        brokers: &[BrokerNode],
+    ) -> Result<&Option<Result<Vec<Move>, ClientError>>, Read> {
+        self.responses
+            .balancing_moves
+            .as_ref()
+            .ok_or_else(|| Read::BalancingMoves(replicas.clone(), brokers.to_vec()))
+    }
+
+    pub(super) fn quorum(&self) -> Result<&Result<Quorum, ClientError>, Read> {
+        self.responses.quorum.as_ref().ok_or(Read::Quorum)
+    }
+
+    pub(super) fn cluster_state(&self) -> Result<&ClusterState, Read> {
+        self.responses.cluster_state.as_ref().ok_or(Read::ClusterState)
+    }
+
+    pub(super) fn configs(&self, are_all_running: bool) -> Result<&Result<Configs, ClientError>, Read> {
+        self.responses.configs.as_ref().ok_or(Read::Configs { are_all_running })
+    }
+
+    pub(super) fn unknown_config(
+        &self,
+        configs: &BTreeMap<String, String>,
+    ) -> Result<&Option<Problem>, Read> {
+        self.responses.unknown_config.as_ref().ok_or_else(|| Read::UnknownConfig(configs.clone()))
+    }
+
+    pub(super) fn late_brokers(
+        &self,
+        cas: [Option<&Ca>; 2],
+        pods: &[BrokerPod],
+    ) -> Result<&[Option<i32>; 2], Read> {
+        self.responses.late_brokers.as_ref().ok_or_else(|| {
+            Read::LateBrokers(Confidential(Box::new(cas.map(|ca| ca.cloned()))), pods.to_vec())
+        })
+    }
+}

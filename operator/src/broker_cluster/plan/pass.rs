@@ -1,0 +1,126 @@
+//! The decisions that the stages of one pass leave for later stages.
+
+use std::time::Duration;
+
+use millrace_crds::{Condition, SecurityPhase};
+
+use super::action::Action;
+use super::evictions::Evictions;
+use super::observed::{Observed, Read};
+use super::rebalance_state::State;
+use super::roll::{Step, Upgrade};
+use super::secrets::Certificates;
+use super::security_status::SecurityReport;
+use crate::broker_cluster::ValidatedCluster;
+use crate::broker_cluster::build::properties::Advertised;
+use crate::broker_cluster::children::Children;
+use crate::certificates::Files;
+use crate::kafka::monitor::Health;
+use crate::problem::Problem;
+
+/// A stage that returns a [`Read`] runs again from its start, so it changes the pass only after its last read.
+pub(crate) type Stage = fn(&mut Pass, &Observed<'_>) -> Planned;
+pub(crate) type Planned = Result<Vec<Action>, Read>;
+
+pub(crate) struct Pass {
+    /// The index of the next stage.
+    pub(super) next_stage: usize,
+    /// Stages hold back its replicas, image and phase until the brokers can follow.
+    pub(crate) cluster: ValidatedCluster,
+    pub(super) children: Children,
+    /// `None` without security.
+    pub(super) certificates: Option<Certificates>,
+    /// Before the objects were changed.
+    pub(super) health: Health,
+    pub(super) evictions: Evictions,
+
+    pub(super) removal: Step,
+    pub(super) voters: Step,
+    /// How often this pass has changed the voters.
+    pub(super) voter_changes: i32,
+    /// `None` unless a new release of the operator changes the pods.
+    pub(super) upgrade: Option<Upgrade>,
+    /// The phase that begins unless users had to be removed.
+    pub(super) next_phase: Option<SecurityPhase>,
+
+    /// The objects after the prerequisites were applied; `None` if none of them changed.
+    pub(super) newer_children: Option<Children>,
+    pub(super) advertised: Advertised,
+    /// The files of cert-manager's Secret if that exists, or why there will be none; `None` without an issuer.
+    pub(super) issued: Option<Result<Option<Files>, String>>,
+
+    pub(super) pod_rejection: Option<String>,
+    pub(super) roll: Step,
+    /// The partitions that have no other replica than the broker that restarts.
+    pub(super) unavailable: usize,
+
+    /// The condition RoutesAccepted.
+    pub(super) routes: Option<Condition>,
+    pub(super) security: SecurityReport,
+    /// The brokers rejected a config.
+    pub(super) problem: Option<Problem>,
+    /// The condition ConfigApplied, unless all configs are set.
+    pub(super) config: Option<Condition>,
+    pub(super) rebalance: Rebalance,
+    pub(super) image_without_features: Option<String>,
+    /// The result of the pass: when the next one is due.
+    pub(crate) requeue: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct Rebalance {
+    /// When the pass began.
+    pub(super) stored: State,
+    pub(super) state: State,
+    /// Brokers were added, or partitions were moving.
+    pub(super) is_due: bool,
+    /// The annotation has stopped it in this pass.
+    pub(super) is_stopped: bool,
+    /// The condition Rebalancing, while partitions move.
+    pub(super) condition: Option<Condition>,
+}
+
+impl Pass {
+    pub(crate) fn new(
+        cluster: ValidatedCluster,
+        children: Children,
+        certificates: Option<Certificates>,
+    ) -> Self {
+        Self {
+            next_stage: 0,
+            cluster,
+            children,
+            certificates,
+            health: Health::Unknown,
+            evictions: Evictions::OneAtATime,
+            removal: Step::Done,
+            voters: Step::Done,
+            voter_changes: 0,
+            upgrade: None,
+            next_phase: None,
+            newer_children: None,
+            advertised: Advertised::new(),
+            issued: None,
+            pod_rejection: None,
+            roll: Step::Done,
+            unavailable: 0,
+            routes: None,
+            security: SecurityReport::default(),
+            problem: None,
+            config: None,
+            rebalance: Rebalance::default(),
+            image_without_features: None,
+            requeue: Duration::ZERO,
+        }
+    }
+
+    /// Runs the current stage again after its actions.
+    pub(super) fn repeat_stage(&mut self) {
+        self.next_stage -= 1;
+    }
+
+    /// Whether all brokers run with the current spec.
+    pub(super) fn is_ready(&self) -> bool {
+        self.health == Health::Reachable && self.roll == Step::Done && self.children.are_ready(&self.cluster)
+    }
+}
