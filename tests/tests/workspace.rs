@@ -285,6 +285,58 @@ fn only_requests_and_startup_name_services() {
     });
 }
 
+/// The modules of the operator's `broker_cluster`. Each may use only those before it.
+const BROKER_CLUSTER_MODULES: &str = "names validate security build children listeners \
+    plan::roll plan::quorum plan::replicas plan::configs plan::objects plan::evictions plan::volumes plan::secrets \
+    plan::rebalance_state plan::security_status plan::status plan::action plan::observed plan::pass plan::features \
+    plan::scale plan::phase plan::certificates plan::replace_ca plan::routes plan::restart plan::rebalance plan::report \
+    plan::stages upgrades observe execute reconcile config features volumes status";
+
+/// The path of a file's module inside `broker_cluster`, unless the file only has tests or lists modules.
+fn broker_cluster_module(path: &Path) -> Option<Vec<&str>> {
+    let file = path.strip_prefix(paths::repository().join("operator/src/broker_cluster")).ok()?.to_str()?;
+    let module = file.trim_end_matches(".rs").trim_end_matches("/mod");
+    (!["mod", "plan"].contains(&module) && !module.ends_with("/tests")).then(|| module.split('/').collect())
+}
+
+#[test]
+fn no_import_in_broker_cluster_runs_upwards() {
+    let position = |path: &str| {
+        let mut modules = BROKER_CLUSTER_MODULES.split_whitespace();
+        modules.position(|module| format!("{path}::").starts_with(&format!("{module}::")))
+    };
+    check_sources(|path, text| {
+        let module = broker_cluster_module(path)?;
+        let Some(own) = position(&module.join("::")) else {
+            return Some("its module is missing in this test".into());
+        };
+        let outside_tests = text.split("#[cfg(test)]").next()?.replace("\npub use ", "\nuse ");
+        let imports = outside_tests.split("\nuse ").skip(1).filter_map(|rest| {
+            let import: String = rest.split(';').next()?.split_whitespace().collect();
+            if let Some(absolute) = import.strip_prefix("crate::broker_cluster::") {
+                return Some(absolute.to_owned());
+            }
+            let parent = module.get(..module.len().checked_sub(import.matches("super::").count())?)?;
+            Some([parent, &[import.trim_start_matches("super::")]].concat().join("::"))
+        });
+        let mut used = imports.flat_map(|import| {
+            let (prefix, list) = import.split_once('{').unwrap_or(("", import.as_str()));
+            Vec::from_iter(list.trim_end_matches('}').split(',').map(|item| format!("{prefix}{item}")))
+        });
+        used.find(|used| position(used) > Some(own)).map(|used| format!("uses {used}"))
+    });
+}
+
+/// Without `await`, a module can send no request.
+#[test]
+fn only_observe_execute_and_reconcile_await_in_broker_cluster() {
+    check_sources(|path, text| {
+        let may_await = ["observe", "execute", "reconcile"].contains(&broker_cluster_module(path)?[0]);
+        let awaits = text.split(|it: char| !it.is_alphanumeric()).any(|word| word == "await");
+        (awaits && !may_await).then(|| "awaits".into())
+    });
+}
+
 #[test]
 fn no_todo_markers() {
     check_sources(|path, text| {
