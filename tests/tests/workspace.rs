@@ -193,6 +193,31 @@ fn kafka_protocol_is_a_dev_dependency_only() {
     }
 }
 
+/// The feature `simulation` is a default one, so every dependency outside tests must turn it off.
+#[test]
+fn programs_are_built_without_simulated_disks_and_streams() {
+    let metadata = metadata();
+    let packages = metadata["packages"].as_array().unwrap();
+    let with_feature: BTreeSet<_> = packages
+        .iter()
+        .filter(|package| package["features"].get("simulation").is_some())
+        .map(|package| package["name"].as_str().unwrap())
+        .collect();
+    assert!(with_feature.contains("millrace-log") && with_feature.contains("millrace-network"));
+    for package in packages {
+        let user = &package["name"];
+        assert!(!package["features"].to_string().contains("/simulation"), "a feature of {user} turns it on");
+        for dependency in package["dependencies"].as_array().unwrap() {
+            let used = dependency["name"].as_str().unwrap();
+            if dependency["kind"] != "dev" && with_feature.contains(used) {
+                let has_features = dependency["uses_default_features"] == true
+                    || !dependency["features"].as_array().unwrap().is_empty();
+                assert!(!has_features, "{user} turns on features of {used} outside its tests");
+            }
+        }
+    }
+}
+
 /// Versions and features belong in the root Cargo.toml.
 #[test]
 fn dependencies_use_workspace_versions() {

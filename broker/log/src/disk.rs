@@ -1,7 +1,8 @@
 //! The file system operations that a log needs. [`OsDisk`] uses positioned reads and writes, without mmap.
-//! [`sim::SimDisk`] simulates crashes and errors in memory.
+//! With the feature `simulation`, `sim::SimDisk` simulates crashes and errors in memory.
 
 mod os;
+#[cfg(any(test, feature = "simulation"))]
 pub mod sim;
 
 pub use os::OsDisk;

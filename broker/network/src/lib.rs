@@ -28,6 +28,8 @@ pub use peers::{PeerSecurity, Peers};
 pub use refusals::Refusals;
 pub use response::{Chunk, Response};
 pub use session::{Identity, Principal, Session};
-pub use stream::{SimulatedStream, Stream};
+#[cfg(feature = "simulation")]
+pub use stream::SimulatedStream;
+pub use stream::Stream;
 pub use tls::{ListenerTls, NodeAccess, NodePrincipal, TlsConfig, TlsMigration, TlsStream};
 pub use tokens::{KeyCounts, KeySource, TokenConfig, TokenVerifier};

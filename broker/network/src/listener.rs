@@ -11,6 +11,7 @@ use millrace_runtime::rate_limit::RateLimited;
 use millrace_security::SecurityProtocol;
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::TcpListener;
+#[cfg(feature = "simulation")]
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -78,6 +79,7 @@ pub struct BoundListener {
 #[derive(Debug)]
 enum ListenerSocket {
     Tcp(TcpListener),
+    #[cfg(feature = "simulation")]
     Simulated(Mutex<mpsc::Receiver<(Stream, SocketAddr)>>),
 }
 
@@ -113,6 +115,7 @@ impl BoundListener {
     }
 
     /// A listener of the simulation.
+    #[cfg(feature = "simulation")]
     pub fn simulated(listener: &Listener, connections: mpsc::Receiver<(Stream, SocketAddr)>) -> Self {
         let &Listener { ref name, bind: address, is_for_controller, protocol, .. } = listener;
         let socket = ListenerSocket::Simulated(Mutex::new(connections));
@@ -130,6 +133,7 @@ impl BoundListener {
                 }
                 Ok((Stream::Tcp(stream), address))
             }
+            #[cfg(feature = "simulation")]
             ListenerSocket::Simulated(connections) => match connections.lock().await.recv().await {
                 Some(accepted) => Ok(accepted),
                 None => std::future::pending().await,

@@ -5,7 +5,9 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 
 use bytes::{Buf, Bytes};
-use tokio::io::{AsyncWriteExt as _, Interest};
+#[cfg(feature = "simulation")]
+use tokio::io::AsyncWriteExt as _;
+use tokio::io::Interest;
 use tokio::net::TcpStream;
 
 use super::budget::BudgetPart;
@@ -56,6 +58,7 @@ impl Outbound {
         match stream {
             Stream::Tcp(stream) => self.send_to_socket::<Native>(stream).await,
             Stream::Tls(stream) => stream.send(self.take_piece()?).await,
+            #[cfg(feature = "simulation")]
             Stream::Simulated(stream) => match self.chunks.pop_front() {
                 Some(Chunk::Memory(bytes)) => stream.write_all(&bytes).await,
                 Some(Chunk::File(range, _)) => stream.send_file(range),

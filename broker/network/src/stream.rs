@@ -6,8 +6,6 @@ use std::pin::pin;
 use std::task::ready;
 
 use bytes::BytesMut;
-use millrace_client::net::ByteStream;
-use millrace_log::FileRange;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 
@@ -23,13 +21,15 @@ pub enum Stream {
     /// A socket with TLS.
     Tls(Box<TlsStream>),
     /// A connection of the simulation.
+    #[cfg(feature = "simulation")]
     Simulated(Box<dyn SimulatedStream>),
 }
 
 /// A socket of the simulation.
-pub trait SimulatedStream: ByteStream {
+#[cfg(feature = "simulation")]
+pub trait SimulatedStream: millrace_client::net::ByteStream {
     /// Sends a reference to a range of a file, as `sendfile` does: the other side receives what the file contains on delivery.
-    fn send_file(&mut self, range: FileRange) -> io::Result<()>;
+    fn send_file(&mut self, range: millrace_log::FileRange) -> io::Result<()>;
 }
 
 impl Stream {
@@ -37,6 +37,7 @@ impl Stream {
         match self {
             Self::Tcp(socket) => Some(socket),
             Self::Tls(stream) => Some(&stream.socket),
+            #[cfg(feature = "simulation")]
             Self::Simulated(_) => None,
         }
     }
@@ -46,6 +47,7 @@ impl Stream {
         match self {
             Self::Tcp(socket) => read_socket(socket, buffer, READ_BYTES).await,
             Self::Tls(stream) => stream.read(buffer).await,
+            #[cfg(feature = "simulation")]
             Self::Simulated(stream) => stream.read_buf(buffer).await,
         }
     }
