@@ -1,4 +1,4 @@
-"""Starts Millrace or Apache Kafka, as one broker or as a cluster, with the same server.properties."""
+"""Starts Millrace or Apache Kafka, as one broker or as a cluster, with the same settings."""
 
 import contextlib
 import shutil
@@ -40,38 +40,36 @@ class Cluster(contextlib.ExitStack):
         self.brokers: dict[int, compare.Broker] = {}
         with contextlib.ExitStack() as stack:
             self.directory = Path(stack.enter_context(temporary_directory(parent)))
-            self.certificate = self.directory / "tls.crt"
-            log = self.log = stack.enter_context((self.directory / "log").open("w"))
+            self.certificate, self.log = self.directory / "tls.crt", self.directory / "log"
+            self.log.touch()
             stack.push(self.stop)
-            self.addresses = {node: self.address(node) for node in range(1, nodes + 1)}
-            common = [*self.common_settings(protocol), *settings]
-            commands = {}
-            for node, (host, port, controller, second) in self.addresses.items():
-                listeners = f"PLAINTEXT://{host}:{port},CONTROLLER://{host}:{controller}"
-                listeners += f",SECOND://{host}:{second}" if protocol else ""
-                properties = self.directory / f"{node}.properties"
-                properties.write_text("\n".join([f"node.id={node}", f"listeners={listeners}", f"log.dirs={self.directory}/{node}", *common]))
-                millrace = [str(program), "serve", str(properties), "--override", "http.listen="]
-                commands[node] = compare.kafka_command(properties, log) if self.is_kafka else millrace
-            for node, (host, port, _, _) in self.addresses.items():
-                self.brokers[node] = compare.Broker([*self.launcher(node), *commands[node]], port, log, host)
+            for node in range(1, nodes + 1):
+                home = self.directory / f"broker-{node}"
+                broker = self.brokers[node] = compare.Kafka(home) if self.is_kafka else compare.Millrace(home, program=program)
+                broker.data, broker.log = self.directory / str(node), self.log
+                self.place(node, broker)
+            common = dict(line.split("=", 1) for line in [*self.common_settings(protocol), *settings])
+            second = {node: (broker.host, compare.free_port()) for node, broker in self.brokers.items()}
+            for node, broker in self.brokers.items():
+                listeners = f"PLAINTEXT://{broker.bootstrap},CONTROLLER://{broker.host}:{broker.controller_port}"
+                listeners += ",SECOND://{}:{}".format(*second[node]) if protocol else ""
+                broker.overrides |= {"node.id": node, "listeners": listeners, **common}
+                if self.is_kafka:
+                    broker.format()
+            for broker in self.brokers.values():
+                broker.launch()
             self.bootstrap = ",".join(broker.bootstrap for broker in self.brokers.values())
-            self.second_address = self.addresses[1][0], self.addresses[1][3]
+            self.second_address = second[1]
             for broker in self.brokers.values():
                 broker.wait_until(wire.answers, 180)
             self.push(stack.pop_all())
 
-    def address(self, _node: int) -> tuple[str, int, int, int]:
-        """The host, and the ports of the plaintext, the controller and the second listener."""
-        return "127.0.0.1", compare.free_port(), compare.free_port(), compare.free_port()
-
-    def launcher(self, _node: int) -> list[str]:
-        """The words before a broker's command."""
-        return []
+    def place(self, _node: int, _broker: compare.Broker) -> None:
+        """A subclass can move a broker to another host."""
 
     def common_settings(self, protocol: str | None) -> list[str]:
-        nodes = len(self.addresses)
-        voters = ",".join(f"{node}@{host}:{controller}" for node, (host, _, controller, _) in self.addresses.items())
+        nodes = len(self.brokers)
+        voters = ",".join(f"{node}@{broker.host}:{broker.controller_port}" for node, broker in self.brokers.items())
         lines = [
             "process.roles=broker,controller",
             f"controller.quorum.voters={voters}",
@@ -138,12 +136,11 @@ class Cluster(contextlib.ExitStack):
         return sum(broker.highest_resident_mib() for broker in self.brokers.values())
 
     def keep_log(self) -> None:
-        shutil.copy(self.directory / "log", OUTPUT / f"failed-{'kafka' if self.is_kafka else 'millrace'}.log")
+        shutil.copy(self.log, OUTPUT / f"failed-{'kafka' if self.is_kafka else 'millrace'}.log")
 
     def stop(self, error: type[BaseException] | None, *_: object) -> None:
         """Kills the brokers, because their data is deleted anyway."""
         for broker in self.brokers.values():
-            broker.process.kill()
-            broker.process.wait()
+            broker.close()
         if error:
             self.keep_log()

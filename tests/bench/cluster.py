@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Compares how three Millrace brokers and three Apache Kafka brokers with the same server.properties handle failures."""
+"""Compares how three Millrace brokers and three Apache Kafka brokers with the same settings handle failures."""
 
 import argparse
 import bisect
@@ -101,11 +101,9 @@ class Client:
 class Cluster(brokers.Cluster):
     """Brokers in their own network namespaces."""
 
-    def address(self, node):
-        return f"10.0.0.{node}", 9092, 9093, 9094
-
-    def launcher(self, node):
-        return ["ip", "netns", "exec", f"broker-{node}"]
+    def place(self, node, broker):
+        broker.host, broker.bootstrap = f"10.0.0.{node}", f"10.0.0.{node}:{broker.port}"
+        broker.launcher += ("ip", "netns", "exec", f"broker-{node}")
 
     def leader(self, topic, excluded=None):
         """The leader of partition 0."""
@@ -119,12 +117,11 @@ def measure_killed_leaders(cluster, clients, rounds):
         time.sleep(FAILURE_INTERVAL_S)
         broker = cluster.brokers[cluster.leader("failover")]
         killed = time.monotonic()
-        broker.process.kill()
-        broker.process.wait()
+        broker.kill()
         found = {client.name: client.continued_after(killed) for client in clients}
         print("leader killed:", ", ".join(f"{name} {wait:.2f} s" for name, wait in found.items()), file=sys.stderr)
         waits += found.values()
-        broker.start()
+        broker.launch()
         cluster.wait_in_sync("failover")
     return {
         "leader killed: producers continue after, median, s": statistics.median(waits),
@@ -138,7 +135,7 @@ def measure_rolling_restart(cluster, clients):
     started = time.monotonic()
     for broker in cluster.brokers.values():
         broker.stop()
-        broker.start()
+        broker.launch()
         cluster.wait_in_sync("failover")
     # Records that are still waiting count, too.
     now = time.monotonic()
@@ -180,7 +177,7 @@ def measure_many_partitions(cluster):
     for topic in topics:
         cluster.wait_in_sync(topic)
     killed = time.monotonic()
-    cluster.brokers[1].process.kill()
+    os.kill(cluster.brokers[1].process.pid, signal.SIGKILL)
     for topic in topics:
         while not {1, -1}.isdisjoint(cluster.leaders(topic, excluded=1)):
             time.sleep(0.01)
@@ -189,11 +186,11 @@ def measure_many_partitions(cluster):
 
 
 def measure(program, rounds):
-    with Cluster(program, BROKERS) as cluster:
+    with Cluster(program, BROKERS) as cluster, cluster.log.open("a") as log:
         clients = []
         try:
             cluster.create("failover", 1)
-            clients = [Client(name, "failover", cluster.bootstrap, cluster.log) for name in CLIENTS]
+            clients = [Client(name, "failover", cluster.bootstrap, log) for name in CLIENTS]
             for client in clients:
                 while len(client.acknowledgements) < WARM_UP_ACKNOWLEDGEMENTS and not client.has_failed():
                     time.sleep(0.1)
@@ -201,7 +198,7 @@ def measure(program, rounds):
             figures |= measure_rolling_restart(cluster, clients)
             for client in clients:
                 client.process.kill()
-            send = lambda number: lambda leader: cluster.brokers[leader].process.send_signal(number)
+            send = lambda number: lambda leader: os.kill(cluster.brokers[leader].process.pid, number)
             set_link = lambda state: lambda leader: ip(f"link set port-{leader} {state}")
             figures |= measure_silent_leaders(cluster, "paused", send(signal.SIGSTOP), send(signal.SIGCONT))
             figures |= measure_silent_leaders(cluster, "cut off", set_link("down"), set_link("up"))

@@ -2,13 +2,13 @@
 """Compares the start time and the memory of Millrace and Apache Kafka. The other benchmarks start their brokers with it."""
 
 import argparse
+import contextlib
 import datetime
 import functools
 import os
 import platform
 import re
 import shutil
-import signal
 import socket
 import statistics
 import subprocess
@@ -21,29 +21,23 @@ import processes
 import wire
 
 ROOT = Path(__file__).resolve().parents[2]
-MILLRACE = ROOT / (os.environ.get("MILLRACE_BIN") or "target/release/millrace")
-LIBS = Path(os.environ.get("MILLRACE_KAFKA_LIBS") or ROOT / "target/tests-cache/kafka-libs")
+sys.path.append(str(ROOT / "tests/python"))
+
+from harness import broker as harness  # noqa: E402
+from harness import paths  # noqa: E402
+from harness.ports import free_port  # noqa: E402
+from harness.process import Process  # noqa: E402
+
+MILLRACE, CACHE, LIBS = paths.MILLRACE, paths.CACHE, paths.kafka_libs()
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 BROKER_CPU, LOAD_CPU = ("0", "1") if (os.cpu_count() or 1) > 1 else ("0", "0")
 # For a broker that waits while another one is measured.
 IDLE_CPU = "2" if (os.cpu_count() or 1) > 2 else LOAD_CPU
-CACHE = Path(os.environ.get("MILLRACE_TESTS_CACHE") or ROOT / "target/tests-cache")
 # The flags of Kafka's start script.
 KAFKA_JVM = "-Xmx1G -Xms1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35"
 KAFKA_JVM += " -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 -Djava.awt.headless=true"
 STEP = 2000
 STARTS = 3
-USED_PORTS = set()
-
-
-def free_port():
-    while True:
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            port = probe.getsockname()[1]
-        if port not in USED_PORTS:
-            USED_PORTS.add(port)
-            return port
 
 
 def wait_for(condition, what, seconds=120):
@@ -67,36 +61,31 @@ def kafka_name():
     return f"Apache Kafka {version} on JDK {jdk()[0]}"
 
 
-def kafka_command(properties, log):
-    """Formats the directory of a Kafka broker, and returns the command that starts it."""
-    java = [jdk()[1], *KAFKA_JVM.split(), "-cp", f"{LIBS}/*"]
-    format_ = [*java, "kafka.tools.StorageTool", "format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", str(properties)]
-    subprocess.run(format_, check=True, stdout=log, stderr=log)
-    return [*java, "kafka.Kafka", str(properties)]
+class Broker(harness.Broker):
+    """A broker of the tests that is pinned to a CPU and measured. `launcher` has the words before its command."""
 
+    host = "127.0.0.1"
+    launcher = ("taskset", "-c", BROKER_CPU)
+    stop_deadline_s = 120
 
-class Broker:
-    """A broker with its own directory and address."""
-
-    def __init__(self, command, port, log, host="127.0.0.1"):
-        self.command, self.address, self.log = command, (host, port), log
-        self.bootstrap = f"{host}:{port}"
-        self.start()
+    @property
+    def address(self):
+        return self.host, self.port
 
     def connect(self):
         return socket.create_connection(self.address, timeout=10)
 
-    def start(self):
+    def spawn(self, argv):
         self.started = time.monotonic()
-        pinned = ["taskset", "-c", BROKER_CPU, *self.command]
-        self.process = subprocess.Popen(pinned, stdout=self.log, stderr=self.log)
+        # Linux divides a CPU among sessions first, so a session for each broker would change its share.
+        return Process([*self.launcher, *argv], self.log, own_session=False)
 
     def wait_until(self, condition, seconds=600):
         """Waits until `condition(connection)` is true; returns the milliseconds since the start."""
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline:
-            if self.process.poll() is not None:
-                raise SystemExit(f"the broker ended with status {self.process.returncode}, see {self.log.name}")
+            if self.process.exit_code() is not None:
+                raise SystemExit(f"the broker ended with status {self.process.exit_code()}:\n{self.process.log_tail(10)}")
             try:
                 with self.connect() as connection:
                     if condition(connection):
@@ -116,32 +105,38 @@ class Broker:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition("VmHWM:")[2].split()[0]) / 1024
 
-    def stop(self):
-        self.process.send_signal(signal.SIGTERM)
-        try:
-            self.process.wait(120)
-        except subprocess.TimeoutExpired:
-            self.process.kill()
-            self.process.wait()
+
+class Millrace(Broker, harness.MillraceBroker):
+    def __init__(self, directory, overrides=None, program=MILLRACE):
+        super().__init__(directory, {"http.listen": "", **(overrides or {})})
+        self.program, self.controller_port = program, free_port()
 
 
-def start_millrace(directory, log, settings=(), program=MILLRACE):
-    port = free_port()
-    overrides = [f"listeners=PLAINTEXT://127.0.0.1:{port}", f"log.dirs={directory}/data", "http.listen=", *settings]
-    command = [str(program), "serve"] + [word for override in overrides for word in ("--override", override)]
-    return Broker(command, port, log)
+class Kafka(Broker, harness.KafkaBroker):
+    """Without the settings and the JVM flags that make tests faster."""
+
+    def properties(self):
+        return self.required_properties() | self.overrides
+
+    def java(self, main_class, *arguments):
+        return [jdk()[1], *KAFKA_JVM.split(), "-cp", f"{LIBS}/*", main_class, *arguments]
 
 
-def start_kafka(directory, log):
-    port, controller = free_port(), free_port()
-    properties = Path(directory) / "server.properties"
-    properties.write_text(
-        f"process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@127.0.0.1:{controller}\n"
-        f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n"
-        "controller.listener.names=CONTROLLER\n"
-        f"log.dirs={directory}/data\noffsets.topic.replication.factor=1\ngroup.initial.rebalance.delay.ms=0\n"
-    )
-    return Broker(kafka_command(properties, log), port, log)
+def start_millrace(directory, overrides=None, program=MILLRACE):
+    return Millrace(directory, overrides, program).launch()
+
+
+def start_kafka(directory):
+    broker = Kafka(directory, {"offsets.topic.replication.factor": 1, "group.initial.rebalance.delay.ms": 0})
+    broker.format()
+    return broker.launch()
+
+
+@contextlib.contextmanager
+def running(start):
+    """The broker that `start` launches in a temporary directory. It is killed at the end."""
+    with tempfile.TemporaryDirectory(prefix="millrace-bench-") as directory, contextlib.closing(start(Path(directory))) as broker:
+        yield broker
 
 
 def tool(name, *arguments):
@@ -177,7 +172,7 @@ def measure_partitions(broker, count):
     broker.wait_until(lambda connection: wire.led_partitions(connection, "wide") == count)
     figures = {f"resident with {count:,} partitions, MiB": broker.resident_mib()}
     broker.stop()
-    broker.start()
+    broker.launch()
     took = broker.wait_until(lambda connection: wire.led_partitions(connection, "wide") == count)
     figures[f"start with {count:,} partitions, ms"] = took
     return figures
@@ -187,13 +182,10 @@ def measure_starts(start):
     """Start times with an empty directory. The first start only warms the page cache."""
     took, resident = [], []
     for _ in range(1 + STARTS):
-        with tempfile.TemporaryDirectory(prefix="millrace-bench-") as directory, open(f"{directory}/log", "w") as log:
-            broker = start(directory, log)
-            try:
-                took.append(broker.wait_until(wire.produces))
-                resident.append(broker.resident_mib())
-            finally:
-                broker.stop()
+        with running(start) as broker:
+            took.append(broker.wait_until(wire.produces))
+            resident.append(broker.resident_mib())
+            broker.stop()
     return {
         "start to first acknowledged record, ms": statistics.median(took[1:]),
         "resident after start, MiB": statistics.median(resident[1:]),
@@ -202,13 +194,8 @@ def measure_starts(start):
 
 def measure(start, arguments):
     figures = measure_starts(start)
-    with tempfile.TemporaryDirectory(prefix="millrace-bench-") as directory, open(f"{directory}/log", "w") as log:
-        broker = start(directory, log)
-        try:
-            return figures | measure_partitions(broker, arguments.partitions)
-        finally:
-            broker.process.kill()
-            broker.process.wait()
+    with running(start) as broker:
+        return figures | measure_partitions(broker, arguments.partitions)
 
 
 def machine():

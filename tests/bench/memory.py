@@ -5,13 +5,10 @@ import argparse
 import contextlib
 import socket
 import struct
-import subprocess
-import sys
 import tempfile
 import time
 import urllib.request
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 import compare
@@ -65,15 +62,20 @@ def chunks(names: list[bytes], size: int) -> Iterator[list[bytes]]:
     return (names[first : first + size] for first in range(0, len(names), size))
 
 
-@dataclass
-class Broker:
-    node: int
-    port: int
-    http_port: int
-    process: subprocess.Popen[bytes]
+class Broker(compare.Millrace):
+    """Not pinned to a CPU, because more threads need more memory."""
+
+    launcher = ()
+
+    def __init__(self, directory: Path, node: int) -> None:
+        super().__init__(directory / str(node))
+        self.node = node
+
+    def argv(self) -> list[object]:
+        return [*super().argv(), "--log-level", "warn"]
 
     def ask(self, api: int, version: int, body: bytes) -> Reader:
-        with socket.create_connection(("127.0.0.1", self.port), timeout=DEADLINE_S) as connection:
+        with socket.create_connection(self.address, timeout=DEADLINE_S) as connection:
             return Reader(wire.ask(connection, api, version, body))
 
     def get(self, path: str) -> bytes:
@@ -84,42 +86,35 @@ class Broker:
         status = Path(f"/proc/{self.process.pid}/status").read_text()
         return int(status.partition(f"{field}:")[2].split()[0]) / 1024
 
-    def wait_until(self, what: str, condition: Callable[["Broker"], bool]) -> None:
+    def wait_for(self, what: str, condition: Callable[["Broker"], bool]) -> None:
         deadline = time.monotonic() + DEADLINE_S
-        while self.process.poll() is None and time.monotonic() < deadline:
+        while self.process.exit_code() is None and time.monotonic() < deadline:
             with contextlib.suppress(OSError):
                 if condition(self):
                     return
             time.sleep(0.5)
-        raise SystemExit(f"broker {self.node} has ended or timed out before {what}")
+        raise SystemExit(f"broker {self.node} has ended or timed out before {what}:\n{self.process.log_tail(10)}")
 
 
 @contextlib.contextmanager
 def cluster(directory: str) -> Iterator[list[Broker]]:
-    """Three brokers that are also controllers. They are not pinned to a CPU, because more threads need more memory."""
-    ports = [compare.free_port() for _ in range(3 * BROKERS)]
-    voters = ",".join(f"{node}@127.0.0.1:{ports[3 * node]}" for node in range(BROKERS))
-    brokers: list[Broker] = []
-    try:
-        for node in range(BROKERS):
-            controller_port, port, http_port = ports[3 * node : 3 * node + 3]
-            properties = Path(directory) / f"{node}.properties"
-            properties.write_text(
-                f"process.roles=broker,controller\nnode.id={node}\ncontroller.quorum.voters={voters}\n"
-                f"listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller_port}\n"
-                f"controller.listener.names=CONTROLLER\nlog.dirs={directory}/{node}\nmin.insync.replicas=2\n"
-                f"http.listen=127.0.0.1:{http_port}\n"
-            )
-            command = [str(compare.MILLRACE), "serve", str(properties), "--log-level", "warn"]
-            brokers.append(Broker(node, port, http_port, subprocess.Popen(command, stdout=sys.stderr)))
+    """Three brokers that are also controllers."""
+    brokers = [Broker(Path(directory), node) for node in range(BROKERS)]
+    with contextlib.ExitStack() as stack:
         for broker in brokers:
-            broker.wait_until("it was ready", lambda it: it.get("/readyz") == b"ok\n")
+            broker.overrides = {
+                "process.roles": "broker,controller",
+                "node.id": broker.node,
+                "controller.quorum.voters": ",".join(f"{voter.node}@127.0.0.1:{voter.controller_port}" for voter in brokers),
+                "listeners": f"PLAINTEXT://{broker.bootstrap},CONTROLLER://127.0.0.1:{broker.controller_port}",
+                "controller.listener.names": "CONTROLLER",
+                "min.insync.replicas": 2,
+                "http.listen": f"127.0.0.1:{broker.http_port}",
+            }
+            stack.callback(broker.launch().close)
+        for broker in brokers:
+            broker.wait_for("it was ready", lambda it: it.get("/readyz") == b"ok\n")
         yield brokers
-    finally:
-        for broker in brokers:
-            broker.process.kill()
-        for broker in brokers:
-            broker.process.wait()
 
 
 def create_topics(broker: Broker, names: list[bytes]) -> None:
@@ -154,7 +149,7 @@ def wait_in_sync(brokers: list[Broker], replicas: int) -> None:
         return sum(len(indexes) for led in in_sync_leaderships(broker) for indexes in led.values()) == replicas
 
     for broker in brokers:
-        broker.wait_until(f"{replicas:,} replicas were in sync", is_in_sync)
+        broker.wait_for(f"{replicas:,} replicas were in sync", is_in_sync)
 
 
 def partitions_of(led: Leaderships, names: Iterable[bytes], fields: bytes) -> bytes:

@@ -15,11 +15,12 @@ import subprocess
 import tempfile
 import threading
 import time
+from pathlib import Path
 
 import pymysql
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-from compare import LOAD_CPU, Broker, free_port, machine, start_millrace
+from compare import LOAD_CPU, Broker, machine, start_millrace
 from wire import produces
 
 WRITERS = 4
@@ -32,18 +33,23 @@ def log_lines(count):
     return [json.dumps({**entry, "message": f"order {number} placed", "order": number}) for number in range(count)]
 
 
+class MariaDb(Broker):
+    """With its default settings, unlike the tests' MariaDB. `overrides` are further options."""
+
+    def argv(self):
+        common = ["--no-defaults", f"--datadir={self.data}", f"--user={getpass.getuser()}"]
+        with self.log.open("a") as log:
+            subprocess.run(["mariadb-install-db", *common, "--auth-root-authentication-method=normal"], check=True, stdout=log, stderr=log)
+        options = {"socket": self.directory / "socket", "port": self.port, "bind-address": self.host, **self.overrides}
+        return ["mariadbd", *common, *(f"--{key}={value}" for key, value in options.items())]
+
+
 class Table:
     """A table in MariaDB. Readers ask for the rows after the last id that they have seen."""
 
-    def __init__(self, directory, log, lines_per_insert, is_synced):
+    def __init__(self, directory, lines_per_insert, is_synced):
         self.lines_per_insert = lines_per_insert
-        data, user = f"--datadir={directory}/data", f"--user={getpass.getuser()}"
-        install = ["mariadb-install-db", "--no-defaults", data, user, "--auth-root-authentication-method=normal"]
-        subprocess.run(install, check=True, stdout=log, stderr=log)
-        port = free_port()
-        command = ["mariadbd", "--no-defaults", data, user, f"--socket={directory}/socket", f"--port={port}"]
-        command.append(f"--innodb-flush-log-at-trx-commit={1 if is_synced else 2}")
-        self.server = Broker([*command, "--bind-address=127.0.0.1"], port, log)
+        self.server = MariaDb(directory, {"innodb-flush-log-at-trx-commit": 1 if is_synced else 2}).launch()
         self.server.wait_until(lambda connection: connection.recv(1))
         self.connect().execute("CREATE TABLE log (id BIGINT AUTO_INCREMENT PRIMARY KEY, line TEXT NOT NULL)")
 
@@ -67,9 +73,9 @@ class Table:
 class Topic:
     """A topic in Millrace with one partition."""
 
-    def __init__(self, directory, log, lines_per_request, is_synced):
+    def __init__(self, directory, lines_per_request, is_synced):
         self.lines_per_request = lines_per_request
-        self.server = start_millrace(directory, log, ["log.flush.interval.messages=1"] if is_synced else [])
+        self.server = start_millrace(directory, {"log.flush.interval.messages": 1} if is_synced else {})
         self.server.wait_until(produces)
 
     def write(self, lines):
@@ -136,8 +142,8 @@ def main():
     for is_synced, lines_at_once, store_type in itertools.product([True, False], [1, 500], [Table, Topic]):
         name = f"{'synced' if is_synced else 'not synced'}, {lines_at_once} at a time: {'MariaDB' if store_type is Table else 'Millrace'}"
         count = arguments.lines // (50 if lines_at_once == 1 else 1)
-        with tempfile.TemporaryDirectory(prefix="millrace-bench-") as directory, open(f"{directory}/log", "w") as log:
-            store = store_type(directory, log, lines_at_once, is_synced)
+        with tempfile.TemporaryDirectory(prefix="millrace-bench-") as directory:
+            store = store_type(Path(directory), lines_at_once, is_synced)
             try:
                 written, write_cpu_us, read_s, read_cpu_us, missed = measure(store, count)
             finally:

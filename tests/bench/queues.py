@@ -163,12 +163,11 @@ def deliver_after_kill(client: Client, cluster: Cluster, is_last: bool) -> float
     client.call("work", cluster, FAILOVER, 100)
     victim = cluster.brokers[cluster.leaders(FAILOVER.topic)[0]]
     killed = time.monotonic()
-    victim.process.kill()
-    victim.process.wait()
+    victim.kill()
     client.call("work", cluster, FAILOVER, 10)
     seconds = time.monotonic() - killed
     if not is_last:
-        victim.start()
+        victim.launch()
         for topic in [FAILOVER.topic, STATE_TOPIC]:
             cluster.wait_in_sync(topic)
     return seconds
@@ -186,7 +185,7 @@ def measure_failover(clusters: Clusters) -> str:
             progress(f"{name}: delivery continues after {waits[name][-1]:.2f} s")
         clusters.client.call("stop", cluster, FAILOVER)
         # A dead process cannot be moved to another CPU.
-        cluster.brokers = {node: broker for node, broker in cluster.brokers.items() if broker.process.poll() is None}
+        cluster.brokers = {node: broker for node, broker in cluster.brokers.items() if broker.process}
     return comparison("leader killed, three brokers", [row("ten more records delivered after, s", waits, 2)])
 
 

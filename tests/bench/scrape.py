@@ -5,7 +5,6 @@ import argparse
 import contextlib
 import socket
 import struct
-import tempfile
 import threading
 import time
 import urllib.request
@@ -128,15 +127,10 @@ def throughput(broker, records, interval_s=None, port=None):
 
 @contextlib.contextmanager
 def running_broker():
-    with tempfile.TemporaryDirectory(prefix="millrace-bench-") as directory, open(f"{directory}/log", "w") as log:
-        port = compare.free_port()
-        broker = compare.start_millrace(directory, log, [f"http.listen=127.0.0.1:{port}"])
-        try:
-            broker.wait_until(wire.answers)
-            yield broker, port
-        finally:
-            broker.process.kill()
-            broker.process.wait()
+    port = compare.free_port()
+    with compare.running(lambda directory: compare.start_millrace(directory, {"http.listen": f"127.0.0.1:{port}"})) as broker:
+        broker.wait_until(wire.answers)
+        yield broker, port
 
 
 def time_rows(arguments):

@@ -155,11 +155,10 @@ def commit_after_kill(producer: Load, brokers: Cluster) -> float:
     with brokers.brokers[1].connect() as connection:
         victim = brokers.brokers[coordinator(connection, TRANSACTION, producer.client)]
     killed = time.monotonic()
-    victim.process.kill()
-    victim.process.wait()
+    victim.kill()
     producer.commit(brokers, 1)
     seconds = time.monotonic() - killed
-    victim.start()
+    victim.launch()
     for topic in ["load", "__transaction_state"]:
         brokers.wait_in_sync(topic)
     return seconds

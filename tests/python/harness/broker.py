@@ -14,17 +14,19 @@ from .process import Process
 from .waiting import until
 
 READY_DEADLINE_S = 60.0
-STOP_DEADLINE_S = 30.0
 
 
 class Broker:
     """Common behaviour of both brokers. `data` is the log directory."""
 
     brokers = 1
+    clean_exit_codes = (0,)
+    stop_deadline_s = 30.0
 
     def __init__(self, directory: Path, overrides=None):
         self.directory = directory
         self.data = directory / "data"
+        self.log = directory / "broker.log"
         self.overrides = dict(overrides or {})
         self.port = free_port()
         self.bootstrap = f"127.0.0.1:{self.port}"
@@ -34,11 +36,18 @@ class Broker:
     def argv(self):
         raise NotImplementedError
 
+    def spawn(self, argv) -> Process:
+        return Process(argv, self.log, cwd=self.directory)
+
+    def launch(self):
+        """Starts the process without waiting for it."""
+        assert self.process is None, "already started"
+        self.process = self.spawn(self.argv())
+        return self
+
     def start(self):
         """Starts the process and waits until a Metadata response lists the broker."""
-        assert self.process is None, "already started"
-        process = Process(self.argv(), self.directory / "broker.log", cwd=self.directory)
-        self.process = process
+        process = self.launch().process
 
         def answers():
             assert process.exit_code() is None, f"exited with {process.exit_code()}:\n{process.log_tail()}"
@@ -49,8 +58,8 @@ class Broker:
 
     def stop(self):
         """Sends SIGTERM and checks the exit code."""
+        code = self.process.terminate(self.stop_deadline_s)
         process, self.process = self.process, None
-        code = process.terminate(STOP_DEADLINE_S)
         assert code in self.clean_exit_codes, f"stopped with {code}:\n{process.log_tail()}"
 
     def restart(self):
@@ -69,7 +78,7 @@ class Broker:
 
 
 class MillraceBroker(Broker):
-    clean_exit_codes = (0,)
+    program = MILLRACE
 
     def __init__(self, directory, overrides=None):
         super().__init__(directory, overrides)
@@ -82,7 +91,7 @@ class MillraceBroker(Broker):
             "http.listen": f"127.0.0.1:{self.http_port}",
             **self.overrides,
         }
-        argv = [MILLRACE, "serve"]
+        argv = [self.program, "serve"]
         for key, value in settings.items():
             argv += ["--override", f"{key}={value}"]
         return argv
@@ -92,7 +101,6 @@ class MillraceCluster(Broker):
     """The three brokers of `millrace dev`. Topics have three replicas."""
 
     brokers = 3
-    clean_exit_codes = (0,)
 
     def __init__(self, directory, overrides=None):
         super().__init__(directory, overrides)
@@ -116,16 +124,21 @@ class KafkaBroker(Broker):
         super().__init__(directory, overrides)
         self.controller_port = free_port()
 
-    def properties(self):
+    def required_properties(self):
         return {
             "process.roles": "broker,controller",
             "node.id": 1,
             "controller.quorum.voters": f"1@127.0.0.1:{self.controller_port}",
             "controller.listener.names": "CONTROLLER",
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "listeners": f"PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://127.0.0.1:{self.controller_port}",
-            "advertised.listeners": f"PLAINTEXT://127.0.0.1:{self.port}",
             "log.dirs": self.data,
+        }
+
+    def properties(self):
+        return {
+            **self.required_properties(),
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "advertised.listeners": f"PLAINTEXT://127.0.0.1:{self.port}",
             "offsets.topic.num.partitions": 5,
             "offsets.topic.replication.factor": 1,
             "transaction.state.log.num.partitions": 5,
@@ -139,12 +152,24 @@ class KafkaBroker(Broker):
             **self.overrides,
         }
 
-    def argv(self):
+    def write_properties(self) -> Path:
         file = self.directory / "server.properties"
         file.write_text("".join(f"{key}={value}\n" for key, value in self.properties().items()))
+        return file
+
+    def java(self, main_class, *arguments):
+        return java.command(main_class, *arguments, heap="512m")
+
+    def format(self):
+        """Formats the data directory for this node. Otherwise it is copied from node 1 of the tests' Kafka version."""
+        argv = self.java("kafka.tools.StorageTool", "format", "-t", "MillraceTestsOracle00w", "-c", self.write_properties())
+        done = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=False)
+        assert done.returncode == 0, done.stdout + done.stderr
+
+    def argv(self):
         if not self.data.exists():
             shutil.copytree(_formatted_storage(), self.data)
-        return java.command("kafka.Kafka", file, heap="512m")
+        return self.java("kafka.Kafka", self.write_properties())
 
 
 def _formatted_storage() -> Path:
@@ -153,13 +178,8 @@ def _formatted_storage() -> Path:
     if not ready.exists():
         CACHE.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=CACHE) as scratch:
-            template = KafkaBroker.__new__(KafkaBroker)
-            template.port, template.controller_port, template.overrides = 1, 2, {}
-            template.data = Path(scratch) / "data"
-            file = Path(scratch) / "server.properties"
-            file.write_text("".join(f"{key}={value}\n" for key, value in template.properties().items()))
-            argv = java.command("kafka.tools.StorageTool", "format", "-t", "MillraceTestsOracle00w", "-c", file)
-            subprocess.run(argv, check=True, timeout=60, stdout=subprocess.DEVNULL)
+            template = KafkaBroker(Path(scratch))
+            template.format()
             try:
                 template.data.rename(ready)
             except OSError:

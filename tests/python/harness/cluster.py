@@ -11,7 +11,6 @@ from pathlib import Path
 
 from .broker import READY_DEADLINE_S, MillraceBroker, brokers_in_metadata
 from .ports import free_port
-from .process import Process
 from .waiting import until
 
 BROKERS = 3
@@ -44,7 +43,8 @@ class Cluster:
     def start(self) -> None:
         """Starts the brokers that do not run, and waits until each one lists all."""
         for broker in self.brokers:
-            broker.process = broker.process or Process(broker.argv(), broker.directory / "broker.log")
+            if broker.process is None:
+                broker.launch()
         until(
             lambda: "all brokers are ready\n" + "\n".join(broker.process.log_tail(10) for broker in self.brokers),
             lambda: all(brokers_in_metadata(broker.port) == BROKERS for broker in self.brokers),
@@ -69,7 +69,7 @@ class Cluster:
         happens once; otherwise the links between the other brokers would time out, too."""
         sockets = sockets_at(client_port)
         processes = enumerate(broker.process for broker in self.brokers)
-        client = next((other for other, process in processes if process and has_one_of(process._child.pid, sockets)), None)
+        client = next((other for other, process in processes if process and has_one_of(process.pid, sockets)), None)
         return lambda: self.cut_off is not None and (node == self.cut_off) != (client == self.cut_off)
 
 

@@ -3,8 +3,6 @@
 import os
 from pathlib import Path
 
-import pytest
-
 TESTS = Path(__file__).resolve().parents[2]
 REPOSITORY = TESTS.parent
 CACHE = Path(os.environ.get("MILLRACE_TESTS_CACHE") or REPOSITORY / "target" / "tests-cache")
@@ -24,6 +22,9 @@ def python_of(environment: str) -> str:
 
 def require(*parts: str) -> None:
     """Skips the test if `tests/setup` could not install one of `parts`. With CI set, the test fails instead."""
+    # The benchmarks use this module in environments without pytest.
+    import pytest
+
     for part in parts:
         reason_file = CACHE / "left-out" / part
         if not reason_file.exists():

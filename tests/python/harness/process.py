@@ -10,12 +10,12 @@ from .waiting import until
 
 
 class Process:
-    """A child process. Its output is appended to `log`."""
+    """A child process. Its output is appended to `log`. With `own_session`, `kill` also ends its children."""
 
-    def __init__(self, argv, log: Path, env=None, cwd=None, stdin=subprocess.DEVNULL, stdout=None):
+    def __init__(self, argv, log: Path, env=None, cwd=None, stdin=subprocess.DEVNULL, stdout=None, own_session=True):
         log.parent.mkdir(parents=True, exist_ok=True)
         self.argv = [str(part) for part in argv]
-        self.log = log
+        self.log, self.own_session = log, own_session
         with open(log, "ab") as sink:
             self._child = subprocess.Popen(
                 self.argv,
@@ -24,8 +24,12 @@ class Process:
                 stderr=sink,
                 env={**os.environ, **(env or {})},
                 cwd=cwd,
-                start_new_session=True,
+                start_new_session=own_session,
             )
+
+    @property
+    def pid(self) -> int:
+        return self._child.pid
 
     @property
     def stdin(self):
@@ -54,10 +58,15 @@ class Process:
         return self.wait(deadline_s)
 
     def kill(self) -> None:
-        """Sends SIGKILL to the process group."""
-        if self.exit_code() is None:
-            os.killpg(self._child.pid, signal.SIGKILL)
-        self._child.wait(timeout=30)
+        """Sends SIGKILL and waits for the process to exit."""
+        if self.own_session:
+            if self.exit_code() is None:
+                os.killpg(self.pid, signal.SIGKILL)
+            self._child.wait(timeout=30)
+        else:
+            self._child.kill()
+            # With a timeout, Python polls, and the benchmarks would measure the delay.
+            self._child.wait()
 
 
 def run_python(environment, *arguments, bootstrap, timeout_s=120):
