@@ -56,6 +56,41 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     (
+        "millrace-service",
+        &[
+            "millrace-cli",
+            "millrace-client",
+            "millrace-coordinator",
+            "millrace-http",
+            "millrace-log",
+            "millrace-metadata",
+            "millrace-network",
+            "millrace-partitions",
+            "millrace-protocol",
+            "millrace-quorum",
+            "millrace-replication",
+            "millrace-runtime",
+            "millrace-security",
+        ],
+    ),
+    (
+        "millrace-web",
+        &[
+            "millrace-client",
+            "millrace-coordinator",
+            "millrace-http",
+            "millrace-log",
+            "millrace-metadata",
+            "millrace-network",
+            "millrace-partitions",
+            "millrace-protocol",
+            "millrace-quorum",
+            "millrace-runtime",
+            "millrace-security",
+            "millrace-service",
+        ],
+    ),
+    (
         "millrace",
         &[
             "millrace-cli",
@@ -71,6 +106,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "millrace-replication",
             "millrace-runtime",
             "millrace-security",
+            "millrace-service",
+            "millrace-web",
         ],
     ),
     ("millrace-http", &[]),
@@ -88,11 +125,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// The modules of the server. Each may use only those before it.
-const SERVER_MODULES: &[&str] = &[
-    "allocator",
-    "cgroup",
-    "descriptors",
+/// The modules of the service. Each may use only those before it.
+const SERVICE_MODULES: &[&str] = &[
     "logging",
     "metrics",
     "config",
@@ -100,12 +134,20 @@ const SERVER_MODULES: &[&str] = &[
     "authorization",
     "quotas",
     "controller",
-    "lifecycle",
     "coordinators",
     "share",
+    "service",
+    "lib",
+];
+
+/// The modules of the server. Each may use only those before it.
+const SERVER_MODULES: &[&str] = &[
+    "allocator",
+    "cgroup",
+    "descriptors",
+    "lifecycle",
     "replication",
     "watchdog",
-    "http",
     "requests",
     "startup",
     "commands",
@@ -271,22 +313,31 @@ fn files_begin_with_a_module_comment() {
     check_sources(|_, text| (!text.starts_with("//!")).then(|| "does not begin with a `//!` comment".into()));
 }
 
-/// The module of the server that a file belongs to.
-fn server_module(path: &Path) -> Option<&str> {
-    let first = path.strip_prefix(paths::repository().join("broker/server/src")).ok()?.iter().next()?;
+/// The module of the crate in `directory` that a file belongs to.
+fn module_in<'a>(directory: &str, path: &'a Path) -> Option<&'a str> {
+    let first = path.strip_prefix(paths::repository().join(directory)).ok()?.iter().next()?;
     Some(first.to_str()?.trim_end_matches(".rs"))
 }
 
 #[test]
 fn no_import_in_the_server_runs_upwards() {
-    let position = |module: &str| SERVER_MODULES.iter().position(|known| *known == module);
+    check_order("broker/server/src", SERVER_MODULES);
+}
+
+#[test]
+fn no_import_in_the_service_runs_upwards() {
+    check_order("broker/service/src", SERVICE_MODULES);
+}
+
+fn check_order(directory: &str, modules: &[&str]) {
+    let position = |module: &str| modules.iter().position(|known| *known == module);
     check_sources(|path, text| {
-        let Some(own) = position(server_module(path)?) else {
+        let Some(own) = position(module_in(directory, path)?) else {
             return Some("its module is missing in ARCHITECTURE.md and in this test".into());
         };
         // In a file directly below src/, `super` is the crate, except in its tests.
         let outside_tests = text.split("#[cfg(test)]\nmod tests {").next()?;
-        let depth = path.strip_prefix(paths::repository().join("broker/server/src")).ok()?.iter().count();
+        let depth = path.strip_prefix(paths::repository().join(directory)).ok()?.iter().count();
         let root = "super::".repeat(depth - usize::from(path.ends_with("mod.rs")));
         let paths = text.split("crate::").skip(1).chain(outside_tests.split(&root).skip(1));
         let mut used = paths.flat_map(|rest| match rest.strip_prefix('{') {
@@ -305,7 +356,7 @@ fn no_import_in_the_server_runs_upwards() {
 fn only_requests_and_startup_name_services() {
     check_sources(|path, text| {
         let is_named = text.split(|it: char| !it.is_alphanumeric()).any(|word| word == "Services");
-        (is_named && !["requests", "startup"].contains(&server_module(path)?))
+        (is_named && !["requests", "startup"].contains(&module_in("broker/server/src", path)?))
             .then(|| "names Services".into())
     });
 }

@@ -10,9 +10,9 @@ use jiff::Timestamp;
 use millrace_client::escape;
 use millrace_network::{ListenerTls, TlsConfig};
 use millrace_security::tls::Certificate;
+use millrace_service::config::{Inputs, LiveConfig};
 
 use super::{environment, usage_error};
-use crate::config::{Inputs, LiveConfig};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Certs {

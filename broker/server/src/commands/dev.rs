@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clap::{Args, value_parser};
+use millrace_service::config::{Inputs, LiveConfig};
+use millrace_web::program;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -18,8 +20,6 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use self::security::Security;
 use super::{environment, usage_error};
-use crate::config::{Inputs, LiveConfig};
-use crate::http::program;
 
 /// How long a broker may take to stop.
 const STOP_MAX: Duration = Duration::from_secs(20);

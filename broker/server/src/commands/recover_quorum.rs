@@ -14,9 +14,9 @@ use millrace_log::disk::{Disk, OsDisk};
 use millrace_metadata::image::CLUSTER_METADATA_TOPIC;
 use millrace_quorum::{RecoveryReport, recover_quorum};
 use millrace_replication::raft::ReplicaKey;
+use millrace_service::config::{Inputs, LiveConfig, ServerConfig};
 
 use super::{environment, usage_error};
-use crate::config::{Inputs, LiveConfig, ServerConfig};
 use crate::startup::check_dirs;
 
 /// Enough for the metadata log. The command opens no partitions.

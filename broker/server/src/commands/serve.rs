@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use millrace_service::config::{INITIAL_USERS, Inputs, LiveConfig, ServerConfig, refuse_separate_clusters};
+use millrace_service::logging::{self, LogFormat, LogLevels};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use rustix::process::{Signal, getgid, getpid, getppid, getuid, kill_process};
@@ -14,8 +16,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use super::{environment, usage_error};
-use crate::config::{INITIAL_USERS, Inputs, LiveConfig, ServerConfig, refuse_separate_clusters};
-use crate::logging::{self, LogFormat, LogLevels};
 use crate::{cgroup, startup};
 
 /// A second SIGINT within this time is the same Ctrl-C, which a parent process has forwarded.

@@ -10,8 +10,8 @@ use millrace_runtime::rate_limit::RateLimited;
 use tokio::time::Instant;
 use tracing::warn;
 
-use crate::config::ServerConfig;
-use crate::controller::CONTROLLER_ENDPOINTS;
+use millrace_service::config::ServerConfig;
+use millrace_service::controller::CONTROLLER_ENDPOINTS;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

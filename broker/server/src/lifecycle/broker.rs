@@ -24,14 +24,14 @@ use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::{ControllerError, Quorum, QuorumStatus};
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_runtime::{Tasks, blocking};
+use millrace_service::config::LiveConfig;
+use millrace_service::controller::{ControllerChannel, RETRY_PAUSE};
+use millrace_service::metadata::{MetadataLoader, MetadataView, PartitionPublisher};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::wait_for_majority;
-use crate::config::LiveConfig;
-use crate::controller::{ControllerChannel, RETRY_PAUSE};
-use crate::metadata::{MetadataLoader, MetadataView, PartitionPublisher};
 
 /// Timeout for heartbeats, which the controller answers at once. A stopping broker waits equally long for an active controller.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -4,7 +4,7 @@
 use millrace_metadata::image::{ClusterImage, GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION};
 use tracing::warn;
 
-use crate::metadata::MetadataView;
+use millrace_service::metadata::MetadataView;
 
 /// The levels of a new cluster, and the consequences of lower ones.
 const LEVELS: [(&str, i16, &str); 3] = [

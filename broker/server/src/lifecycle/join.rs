@@ -16,7 +16,7 @@ use millrace_security::SecurityProtocol;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use crate::controller::{ControllerChannel, Fetching, Origin};
+use millrace_service::controller::{ControllerChannel, Fetching, Origin};
 
 /// How long a node waits until it tries again to become a voter.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);

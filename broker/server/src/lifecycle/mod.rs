@@ -5,21 +5,19 @@ mod bootstrap;
 mod broker;
 mod features;
 mod join;
-mod producer_ids;
 mod unsupported;
 
 use std::time::Duration;
 
 use millrace_quorum::{ControllerError, Quorum, QuorumStatus};
+use millrace_service::metadata::MetadataView;
 use tracing::warn;
 
 pub(crate) use self::bootstrap::find_cluster_id;
 pub(crate) use self::broker::{BrokerLifecycle, previous_epoch};
 pub(crate) use self::features::report_disabled_features;
 pub(crate) use self::join::join_voters;
-pub(crate) use self::producer_ids::ProducerIds;
 pub(crate) use self::unsupported::{check_cluster, report_unsupported};
-use crate::metadata::MetadataView;
 
 /// How often a node logs that it waits for the other controllers.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use millrace_metadata::image::{ClusterImage, Unsupported};
 use millrace_quorum::{ControllerError, Quorum, QuorumStatus};
 use millrace_runtime::blocking;
+use millrace_service::config::ServerConfig;
+use millrace_service::metadata::MetadataView;
 use tracing::{error, info};
 
 use super::wait_until_caught_up;
-use crate::config::ServerConfig;
-use crate::metadata::MetadataView;
 
 /// How long a starting node waits for the metadata before it checks that it can decode it.
 const DECODE_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,7 +12,7 @@ use millrace_runtime::rate_limit::RateLimited;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
-use crate::metadata::MetadataView;
+use millrace_service::metadata::MetadataView;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The interval until the first answer.

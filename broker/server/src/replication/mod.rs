@@ -17,11 +17,11 @@ use millrace_network::Peers;
 use millrace_partitions::Partitions;
 use millrace_quorum::Quorum;
 use millrace_runtime::Tasks;
+use millrace_service::config::LiveConfig;
+use millrace_service::controller::ControllerChannel;
+use millrace_service::metadata::MetadataView;
 
-use crate::config::LiveConfig;
-use crate::controller::ControllerChannel;
 use crate::lifecycle::BrokerLifecycle;
-use crate::metadata::MetadataView;
 
 /// What these tasks use.
 pub(crate) struct Replication {

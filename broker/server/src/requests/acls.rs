@@ -7,10 +7,10 @@ use millrace_protocol::messages::delete_acls::{
     DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
 };
 use millrace_protocol::messages::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
+use millrace_service::controller::ControllerChannel;
+use millrace_service::metadata::MetadataView;
 
 use super::context::RequestContext;
-use crate::controller::ControllerChannel;
-use crate::metadata::MetadataView;
 
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 

@@ -15,10 +15,10 @@ use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::Quorum;
 use millrace_replication::raft::{Progress, ReplicaKey};
 use millrace_runtime::clock::now_ms;
+use millrace_service::controller::{CONTROLLER_ENDPOINTS, ControllerChannel};
 
 use super::context::RequestContext;
 use super::listener_view::ListenerView;
-use crate::controller::{CONTROLLER_ENDPOINTS, ControllerChannel};
 
 /// The endpoint type of brokers in DescribeCluster.
 const BROKERS: i8 = 1;

@@ -19,15 +19,15 @@ use millrace_protocol::messages::list_config_resources::{
     ConfigResource, ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 use millrace_protocol::messages::{alter_configs as alter, incremental_alter_configs as incremental};
+use millrace_service::authorization::Access;
+use millrace_service::config::{LiveConfig, ServerConfig};
+use millrace_service::controller::ControllerChannel;
+use millrace_service::logging::LogLevels;
+use millrace_service::metadata::MetadataView;
 
 use super::context::RequestContext;
 use super::listener_view::ListenerView;
 use super::loggers;
-use crate::authorization::Access;
-use crate::config::{LiveConfig, ServerConfig};
-use crate::controller::ControllerChannel;
-use crate::logging::LogLevels;
-use crate::metadata::MetadataView;
 
 /// The first version of ListConfigResources that lists more than client metrics.
 const FIRST_WITH_TYPES: i16 = 1;
@@ -456,7 +456,7 @@ pub(super) fn list_config_resources(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Inputs;
+    use millrace_service::config::Inputs;
 
     /// Millrace's controller refuses these, but Kafka's stores them.
     #[test]

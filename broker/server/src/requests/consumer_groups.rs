@@ -12,11 +12,11 @@ use millrace_protocol::messages::consumer_group_describe::{
 use millrace_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
+use millrace_service::authorization::Access;
+use millrace_service::coordinators::Groups;
 
 use super::context::RequestContext;
 use super::groups::{coordinate, distinct};
-use crate::authorization::Access;
-use crate::coordinators::Groups;
 
 /// ConsumerGroupHeartbeat needs READ on the group, and DESCRIBE on the topics that it names. A regular expression matches only
 /// topics with that permission.

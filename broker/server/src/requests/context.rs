@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use millrace_network::Identity;
 use millrace_protocol::ApiKey;
+use millrace_service::authorization::Access;
+use millrace_service::controller::Origin;
+use millrace_service::quotas::{ConnectionQuotas, Meter};
 
 use super::refused_batches::RefusedBatches;
-use crate::authorization::Access;
-use crate::controller::Origin;
-use crate::quotas::{ConnectionQuotas, Meter};
 
 pub(crate) type Session = millrace_network::Session<SessionState>;
 

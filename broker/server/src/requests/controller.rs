@@ -15,7 +15,7 @@ use millrace_protocol::messages::controller_registration::{
 use millrace_quorum::Quorum;
 use tracing::warn;
 
-use crate::controller::ControllerChannel;
+use millrace_service::controller::ControllerChannel;
 
 pub(super) async fn allocate_producer_ids(
     quorum: &Quorum,

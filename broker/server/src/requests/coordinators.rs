@@ -13,13 +13,13 @@ use millrace_protocol::messages::find_coordinator::{
     Coordinator, FindCoordinatorRequest, FindCoordinatorResponse,
 };
 use millrace_runtime::rate_limit::RateLimited;
+use millrace_service::coordinators::{Groups, ShareStates, Transactions};
+use millrace_service::metadata::MetadataView;
 use tracing::warn;
 
 use super::context::RequestContext;
 use super::current_leader::wait_for_elections;
 use super::listener_view::ListenerView;
-use crate::coordinators::{Groups, ShareStates, Transactions};
-use crate::metadata::MetadataView;
 
 /// Key types.
 const GROUP: i8 = 0;

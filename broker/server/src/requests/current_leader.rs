@@ -11,10 +11,10 @@ use millrace_protocol::messages::share_acknowledge::{self, ShareAcknowledgeRespo
 use millrace_protocol::messages::share_fetch::{self, ShareFetchResponse};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::Quorum;
+use millrace_service::metadata::MetadataView;
 
 use super::context::RequestContext;
 use super::listener_view::ListenerView;
-use crate::metadata::MetadataView;
 
 /// The first versions with `current_leader` and `node_endpoints`.
 const FIRST_PRODUCE: i16 = 10;

@@ -10,13 +10,13 @@ use millrace_protocol::messages::api_versions::ApiVersionsResponse;
 use millrace_protocol::wire::{DecodeError, Reader};
 use millrace_protocol::{ApiKey, ErrorCode, Message, Request};
 use millrace_runtime::blocking;
+use millrace_service::quotas::Meter;
 use tracing::{Instrument as _, Span, debug_span, error};
 
 use super::admission::{Admission, Reservation, admit};
 use super::context::{RequestContext, Session};
 use super::permissions::Permission;
 use super::services::Services;
-use crate::quotas::Meter;
 
 /// What a handler returns.
 pub(super) enum Handled<T> {

@@ -10,10 +10,10 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::fetch::{FetchRequest, FetchResponse, ReplicaState};
 use millrace_quorum::Quorum;
 use millrace_runtime::blocking::CpuPool;
+use millrace_service::config::LiveConfig;
 
 use super::context::RequestContext;
 use super::execute::{Handled, HandlerResult};
-use crate::config::LiveConfig;
 
 /// The first version with `replica_state` instead of `replica_id` (KIP-903).
 const FIRST_WITH_REPLICA_STATE: i16 = 15;

@@ -22,12 +22,12 @@ use millrace_protocol::messages::offset_fetch_v10::{
 };
 use millrace_protocol::messages::{offset_commit, offset_fetch};
 use millrace_protocol::{ErrorCode, Uuid};
+use millrace_service::authorization::Access;
+use millrace_service::coordinators::Groups;
+use millrace_service::metadata::MetadataView;
 
 use super::context::RequestContext;
 use super::groups::coordinate;
-use crate::authorization::Access;
-use crate::coordinators::Groups;
-use crate::metadata::MetadataView;
 
 /// The first version of OffsetFetch with an error code for the whole response.
 const FIRST_WITH_ERROR: i16 = 2;

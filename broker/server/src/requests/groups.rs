@@ -17,10 +17,10 @@ use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRespons
 use millrace_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use millrace_service::authorization::Access;
+use millrace_service::coordinators::Groups;
 
 use super::context::RequestContext;
-use crate::authorization::Access;
-use crate::coordinators::Groups;
 
 /// The first version of JoinGroup in which a missing protocol is null instead of empty.
 pub(super) const FIRST_WITH_NULL_PROTOCOL: i16 = 7;

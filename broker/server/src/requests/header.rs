@@ -6,10 +6,10 @@ use bytes::Bytes;
 use millrace_protocol::header::{RequestHeader, request_header_version};
 use millrace_protocol::wire::Reader;
 use millrace_protocol::{ApiKey, Message};
+use millrace_service::authorization::Access;
 
 use super::apis::api;
 use super::context::{RequestContext, Session};
-use crate::authorization::Access;
 
 /// Every header starts with the API key and version, two bytes each.
 const KEY_AND_VERSION_BYTES: usize = 4;

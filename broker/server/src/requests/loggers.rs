@@ -6,7 +6,7 @@ use millrace_protocol::messages::describe_configs::DescribeConfigsResourceResult
 use millrace_protocol::messages::incremental_alter_configs::AlterConfigsResource;
 use tracing::level_filters::LevelFilter;
 
-use crate::logging::{LogLevels, ROOT, parse_level};
+use millrace_service::logging::{LogLevels, ROOT, parse_level};
 
 /// Kafka's `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const SOURCE: i8 = 6;

@@ -8,10 +8,10 @@ use millrace_protocol::messages::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use millrace_service::coordinators::{Groups, MarkerWriter};
 
 use super::execute::Handled;
 use super::permissions::Refusable;
-use crate::coordinators::{Groups, MarkerWriter};
 
 pub(super) fn write_txn_markers(
     partitions: &Arc<Partitions>,

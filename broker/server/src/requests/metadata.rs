@@ -19,6 +19,10 @@ use millrace_protocol::messages::metadata::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::rate_limit::RateLimited;
+use millrace_service::authorization::Access;
+use millrace_service::config::LiveConfig;
+use millrace_service::controller::ControllerChannel;
+use millrace_service::metadata::MetadataView;
 use tracing::{info, warn};
 
 use super::context::RequestContext;
@@ -26,10 +30,6 @@ use super::current_leader::wait_for_elections;
 use super::execute::Handled;
 use super::listener_view::ListenerView;
 use super::services::Services;
-use crate::authorization::Access;
-use crate::config::LiveConfig;
-use crate::controller::ControllerChannel;
-use crate::metadata::MetadataView;
 
 /// The first version in which an empty list asks for no topics instead of all.
 const FIRST_WITH_NULL_FOR_ALL: i16 = 1;

@@ -15,6 +15,7 @@ use millrace_protocol::messages::produce::{
 use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, ProducerState, legacy};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::blocking::CpuPool;
+use millrace_service::coordinators::Transactions;
 use tokio::time::Instant;
 
 use super::context::{RequestContext, Session};
@@ -22,7 +23,6 @@ use super::execute::{Handled, HandlerResult};
 use super::refused_batches::Sequence;
 use super::turned_away::{self, TurnedAway};
 use super::verification::{Protocol, Verification};
-use crate::coordinators::Transactions;
 
 /// The first version with record batches (magic 2).
 const FIRST_WITH_BATCHES: i16 = 3;

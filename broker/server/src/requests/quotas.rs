@@ -6,10 +6,10 @@ use millrace_metadata::image::QuotaEntity;
 use millrace_protocol::messages::alter_client_quotas::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, AlterClientQuotasResponseEntry, EntityData,
 };
+use millrace_service::controller::ControllerChannel;
 use tracing::info;
 
 use super::context::RequestContext;
-use crate::controller::ControllerChannel;
 
 pub(super) async fn alter_client_quotas(
     controller: &ControllerChannel,

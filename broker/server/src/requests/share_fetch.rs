@@ -18,14 +18,14 @@ use millrace_protocol::messages::share_fetch::{
 };
 use millrace_protocol::wire::RecordSet;
 use millrace_protocol::{ErrorCode, Uuid};
+use millrace_service::authorization::Access;
+use millrace_service::share::{
+    CLOSING_EPOCH, Commit, Fetch, Fetched, OPENING_EPOCH, PartitionKey, Queues, ShareSession,
+};
 use tokio::time::Instant;
 
 use super::context::RequestContext;
 use super::execute::{Handled, HandlerResult};
-use crate::authorization::Access;
-use crate::share::{
-    CLOSING_EPOCH, Commit, Fetch, Fetched, OPENING_EPOCH, PartitionKey, Queues, ShareSession,
-};
 
 /// The length of a UUID as text, as in Kafka.
 const MEMBER_ID_CHARS_MAX: usize = 36;

@@ -12,11 +12,11 @@ use millrace_protocol::messages::share_group_describe::{
 use millrace_protocol::messages::share_group_heartbeat::{
     ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
 };
+use millrace_service::authorization::Access;
+use millrace_service::coordinators::Groups;
 
 use super::context::RequestContext;
 use super::groups::{coordinate, distinct};
-use crate::authorization::Access;
-use crate::coordinators::Groups;
 
 /// An error code and its message.
 pub(super) type Refusal = (ErrorCode, Option<String>);

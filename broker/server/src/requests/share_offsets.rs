@@ -20,12 +20,12 @@ use millrace_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
     DescribeShareGroupOffsetsResponseTopic,
 };
+use millrace_service::authorization::Access;
+use millrace_service::coordinators::Groups;
 use tokio::time::Instant;
 
 use super::groups::{coordinate, distinct};
 use super::share_groups::{Refusal, check_group};
-use crate::authorization::Access;
-use crate::coordinators::Groups;
 
 /// How long the share coordinators and leaders have for one DescribeShareGroupOffsets.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(15);

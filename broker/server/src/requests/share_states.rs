@@ -7,10 +7,10 @@ pub(super) use millrace_protocol::messages::initialize_share_group_state::Initia
 pub(super) use millrace_protocol::messages::read_share_group_state::ReadShareGroupStateRequest;
 pub(super) use millrace_protocol::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
 pub(super) use millrace_protocol::messages::write_share_group_state::WriteShareGroupStateRequest;
+use millrace_service::coordinators::{ShareStates, StateRequest};
 
 use super::execute::{Handled, HandlerResult};
 use super::permissions::Refusable;
-use crate::coordinators::{ShareStates, StateRequest};
 
 /// One connection has the requests of all partitions that another broker leads, so they wait for their commits together.
 pub(super) fn handle<R: StateRequest>(states: &ShareStates, request: R) -> Handled<R::Response> {

@@ -16,7 +16,7 @@ use millrace_protocol::messages::streams_group_topology_description_update::{
 use millrace_runtime::rate_limit::RateLimited;
 use tracing::warn;
 
-use crate::authorization::Access;
+use millrace_service::authorization::Access;
 
 const REASON: &str = "Millrace does not support Streams groups (KIP-1071). Set group.protocol=classic in the Kafka \
                       Streams application; it keeps its committed offsets.";

@@ -12,12 +12,12 @@ use millrace_protocol::messages::share_fetch::{ShareFetchRequest, ShareFetchResp
 use millrace_protocol::wire::{Reader, RecordSet};
 use millrace_protocol::{ApiKey, ErrorCode};
 use millrace_runtime::blocking::measure;
+use millrace_service::quotas::{Caller, FirstWait, Meter};
 
 use super::apis::{Throttle, api};
 use super::context::RequestContext;
 use super::execute::{Handled, HandlerResult};
 use super::{Services, fetch, run};
-use crate::quotas::{Caller, FirstWait, Meter};
 
 /// The first version of Fetch that returns a batch although it exceeds the limit (KIP-74).
 const FIRST_WITH_SOFT_LIMIT: i16 = 3;

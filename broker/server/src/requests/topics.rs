@@ -27,15 +27,15 @@ use millrace_protocol::messages::update_features::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::ControllerError;
+use millrace_service::authorization::Access;
+use millrace_service::config::LiveConfig;
+use millrace_service::controller::{ControllerChannel, Origin};
+use millrace_service::metadata::MetadataView;
 use tracing::{error, info};
 
 use super::context::RequestContext;
 use super::mutations;
 use super::permissions::Refusable as _;
-use crate::authorization::Access;
-use crate::config::LiveConfig;
-use crate::controller::{ControllerChannel, Origin};
-use crate::metadata::MetadataView;
 
 /// The first version of DeleteTopics with TOPIC_DELETION_DISABLED.
 const FIRST_WITH_DELETION_DISABLED: i16 = 3;

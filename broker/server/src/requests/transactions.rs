@@ -27,14 +27,14 @@ use millrace_protocol::messages::list_transactions::{
     self, ListTransactionsRequest, ListTransactionsResponse,
 };
 use millrace_runtime::clock::now_ms;
+use millrace_service::authorization::Access;
+use millrace_service::coordinators::{Groups, Transactions};
 use regex::{Regex, RegexBuilder};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::context::RequestContext;
 use super::coordinators::check_transactions_supported;
 use super::execute::{Handled, HandlerResult};
-use crate::authorization::Access;
-use crate::coordinators::{Groups, Transactions};
 
 /// The first version of InitProducerId, and of the other requests, with PRODUCER_FENCED (KIP-588).
 const FIRST_INIT_WITH_FENCED: i16 = 4;

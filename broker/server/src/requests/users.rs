@@ -6,9 +6,9 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
 };
+use millrace_service::controller::ControllerChannel;
 
 use super::context::RequestContext;
-use crate::controller::ControllerChannel;
 
 pub(super) async fn alter_user_scram_credentials(
     controller: &ControllerChannel,

@@ -11,9 +11,9 @@ use millrace_protocol::messages::update_raft_voter::{
 };
 use millrace_quorum::Quorum;
 use millrace_replication::raft::{ReplicaKey, VoterChange};
+use millrace_service::controller::{ControllerChannel, Wait};
 
 use super::context::RequestContext;
-use crate::controller::{ControllerChannel, Wait};
 
 /// How long a request can wait until the change is possible.
 const TIMEOUT_MAX: Duration = Duration::from_secs(15);

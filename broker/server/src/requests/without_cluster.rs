@@ -13,6 +13,7 @@ use millrace_network::{
 use millrace_protocol::messages::api_versions_v5::ApiVersionsRequest;
 use millrace_protocol::{ApiKey, Message as _};
 use millrace_security::sasl::Mechanism;
+use millrace_service::config::SaslConfig;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -20,7 +21,6 @@ use super::api_versions::api_versions;
 use super::cluster::without_cluster;
 use super::context::{RequestContext, Session};
 use super::header;
-use crate::config::SaslConfig;
 
 const CONNECTIONS_MAX: usize = 100;
 const REQUEST_BYTES_MAX: usize = 64 * 1024;

@@ -10,13 +10,13 @@ use millrace_log::disk::Disk as _;
 use millrace_log::disk::sim::SimDisk;
 use millrace_network::BoundListener;
 use millrace_runtime::clock::now_ms;
+use millrace_service::config::{Inputs, LiveConfig};
+use millrace_service::logging::{self, LogFormat};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::network::{HostId, Network, Ports, address_of};
-use crate::config::{Inputs, LiveConfig};
-use crate::logging::{self, LogFormat};
 use crate::startup::maintenance::METADATA_INTERVAL;
 use crate::startup::{Environment, Sockets, run_in};
 

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use millrace_runtime::clock::now_ms;
 use millrace_runtime::{Tasks, blocking};
+use millrace_service::controller::run_elections;
+use millrace_service::coordinators;
 use tokio::task::JoinSet;
 use tracing::warn;
 
-use crate::controller::run_elections;
 use crate::replication::{Replication, compare_clocks};
 use crate::requests::Services;
-use crate::{coordinators, watchdog};
+use crate::watchdog;
 
 /// How often the logs are checked. Less frequent work has its own interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);

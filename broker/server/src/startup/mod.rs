@@ -21,25 +21,26 @@ use millrace_quorum::{ControllerError, Quorum};
 use millrace_runtime::Tasks;
 use millrace_runtime::blocking::{self, CpuPool};
 use millrace_runtime::clock::now_ms;
+use millrace_service::Service;
+use millrace_service::authorization::Authorization;
+use millrace_service::config::{LiveConfig, ServerConfig};
+use millrace_service::controller::{ActiveController, ControllerChannel};
+use millrace_service::coordinators::{Groups, ShareStates, Transactions};
+use millrace_service::logging::LogLevels;
+use millrace_service::metadata::{MetadataLoader, PartitionPublisher};
+use millrace_service::metrics::Metrics;
+use millrace_service::quotas::Quotas;
+use millrace_service::share::{DeadLetters, Queues};
+use millrace_web::HttpState;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::{error, info, warn};
 
 use self::tls::Certificates;
-use crate::authorization::Authorization;
-use crate::config::{LiveConfig, ServerConfig};
-use crate::controller::{ActiveController, ControllerChannel};
-use crate::coordinators::{Groups, ShareStates, Transactions};
 use crate::descriptors;
-use crate::http::{self, HttpState};
 use crate::lifecycle::{self, BrokerLifecycle};
-use crate::logging::LogLevels;
-use crate::metadata::{MetadataLoader, PartitionPublisher};
-use crate::metrics::Metrics;
-use crate::quotas::Quotas;
 use crate::requests::{Services, TurnedAway, answer_without_cluster, create_configured_topics};
-use crate::share::{DeadLetters, Queues};
 use crate::watchdog::WatchedDisk;
 
 pub(crate) mod maintenance;
@@ -103,20 +104,16 @@ pub(crate) async fn run_in(
     let _follows_keys = tokens::follow_keys(&config.sasl)?;
     let open_files_max = descriptors::raise();
     let metrics = Arc::new(Metrics::new()?);
-    let sources = Arc::new(OnceLock::new());
+    let ready_service = Arc::new(OnceLock::new());
     let http_address = http.as_ref().and_then(|listener| listener.local_addr().ok());
-    let http_state = HttpState {
-        metrics: Arc::clone(&metrics),
-        levels: levels.clone(),
-        sources: Arc::clone(&sources),
-        record_times: Arc::default(),
-        page: Arc::default(),
-        has_caught_up: Arc::default(),
-        needs_login: http::needs_login(&settings),
-        attempts: Arc::default(),
-        hosts: Arc::new(http::Hosts::new(&settings)?),
-    };
-    let http_task = http.map(|listener| tokio::spawn(http::serve(listener, http_state)));
+    let http_state = HttpState::new(
+        &settings,
+        Arc::clone(&metrics),
+        levels.clone(),
+        &certificates.0,
+        Arc::clone(&ready_service),
+    )?;
+    let http_task = http.map(|listener| tokio::spawn(millrace_web::serve(listener, http_state)));
 
     let secured =
         |listener: &str, sasl| Security { tls: certificates.of(listener).and_then(|tls| tls.client()), sasl };
@@ -192,7 +189,7 @@ pub(crate) async fn run_in(
         }
         log_ready(&settings, &for_clients, http_address);
         services.metrics.set_ready(true);
-        sources.get_or_init(|| http_sources(&services, certificates));
+        ready_service.get_or_init(|| Arc::clone(&services.service));
         for_clients.into_iter().for_each(accept);
         tokio::select! {
             () = shutdown.cancelled() => services.lifecycle.leave().await,
@@ -214,7 +211,7 @@ pub(crate) async fn run_in(
 /// Registers the broker, opens its partitions, and starts the background tasks. Waits for the controllers. A node that is only
 /// a controller has nothing to register or open.
 async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::Result<()> {
-    let Services { quorum, metadata, controller, .. } = &**services;
+    let Service { quorum, metadata, .. } = &*services.service;
     let settings = Arc::clone(&services.config.load());
     lifecycle::check_cluster(&settings, quorum, metadata).await?;
     if let Some(authorization) = &services.authorization {
@@ -241,7 +238,7 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
     maintenance.spawn(lifecycle::join_voters(
         settings.cluster.quorum.clone(),
         Arc::clone(quorum),
-        Arc::clone(controller),
+        Arc::clone(&services.controller),
         services.lifecycle.registration.incarnation_id,
         settings.cluster.controller_protocol,
     ));
@@ -250,26 +247,6 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
         services.lifecycle.wait_until_unfenced().await;
     }
     Ok(())
-}
-
-fn http_sources(services: &Services, certificates: Certificates) -> Arc<http::Sources> {
-    Arc::new(http::Sources {
-        certificates: certificates.0,
-        authorization: services.authorization.clone(),
-        config: Arc::clone(&services.config),
-        quorum: Arc::clone(&services.quorum),
-        peers: Arc::clone(&services.peers),
-        partitions: Arc::clone(&services.partitions),
-        fetch_sessions: Arc::clone(&services.fetch_sessions),
-        groups: Arc::clone(&services.groups),
-        share_states: Arc::clone(&services.share_states),
-        queues: Arc::clone(&services.queues),
-        transactions: Arc::clone(&services.transactions),
-        metrics: Arc::clone(&services.metrics),
-        connections: Arc::clone(&services.connections),
-        metadata: services.metadata.clone(),
-        cpu_pool: services.cpu_pool.clone(),
-    })
 }
 
 async fn interrupt_recovery(logs: Arc<LogManager>, shutdown: CancellationToken) {
@@ -433,33 +410,33 @@ fn open_services(
         metadata.clone(),
         Arc::clone(config),
     );
-    Ok(Arc::new(Services {
-        fetch_sessions: Arc::new(FetchSessions::new(
-            limits.fetch_sessions_max,
-            limits.fetch_session_eviction_min,
-        )),
+    let service = Arc::new(Service {
+        fetch_sessions: FetchSessions::new(limits.fetch_sessions_max, limits.fetch_session_eviction_min),
         connections: Arc::new(Connections::new(connections_max, limits.queued_request_bytes_max)),
         authorization: (settings.authorizer.clone())
             .map(|authorizer| Arc::new(Authorization::new(authorizer, metadata.clone()))),
         quotas: Arc::new(Quotas::new(&settings, metadata.clone(), Arc::clone(&metrics))),
-        turned_away: TurnedAway::default(),
+        config: Arc::clone(config),
         cpu_pool,
         queues,
-        lifecycle: Arc::new(lifecycle),
-        fetchers: Arc::new(fetchers),
-        config: Arc::clone(config),
         quorum,
-        loader,
         metadata,
-        metadata_tasks,
-        controller,
         peers,
         partitions,
         groups,
         share_states,
         transactions,
-        levels,
         metrics,
+    });
+    Ok(Arc::new(Services {
+        turned_away: TurnedAway::default(),
+        lifecycle: Arc::new(lifecycle),
+        fetchers: Arc::new(fetchers),
+        service,
+        loader,
+        metadata_tasks,
+        controller,
+        levels,
     }))
 }
 
@@ -582,7 +559,7 @@ fn log_ready(settings: &ServerConfig, for_clients: &[BoundListener], http: Optio
     {
         println!(
             "\nReady. To write your first records, type in another terminal:\n\n  {}\n",
-            http::creating_topic(first_command(&http::program(), listener.address), settings)
+            millrace_web::creating_topic(first_command(&millrace_web::program(), listener.address), settings)
         );
         if let Some(address) = http {
             println!("Status page: http://{}/\n", browser_address(address));

@@ -39,12 +39,12 @@ use millrace_protocol::messages::produce::{PartitionProduceData, ProduceRequest}
 use millrace_protocol::messages::sync_group::SyncGroupRequest;
 use millrace_protocol::wire::{Reader, Writer};
 use millrace_protocol::{ErrorCode, Message, Request};
+use millrace_service::config::Inputs;
+use millrace_service::logging::{self, LogFormat};
 use millrace_tests::records::{FETCH_VERSION, PRODUCE_VERSION, batch, produce_request};
 use parking_lot::{Condvar, Mutex};
 
 use super::*;
-use crate::config::Inputs;
-use crate::logging::{self, LogFormat};
 
 /// How long a test waits for a condition.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use millrace_network::ListenerTls;
 use millrace_runtime::blocking;
 
-use crate::config::ServerConfig;
+use millrace_service::config::ServerConfig;
 
 /// The files are compared by content. Kubernetes replaces a link to their directory, which inotify reports as a removal.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@ use millrace_runtime::blocking;
 use millrace_security::sasl::oauth::TOKEN_URL;
 use tokio::task::JoinSet;
 
-use crate::config::SaslConfig;
+use millrace_service::config::SaslConfig;
 
 /// The tasks end when the result is dropped. An issuer that cannot be reached does not prevent the start.
 pub(super) fn follow_keys(sasl: &SaslConfig) -> anyhow::Result<JoinSet<()>> {

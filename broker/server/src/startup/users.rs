@@ -20,10 +20,11 @@ use millrace_runtime::blocking;
 use millrace_security::sasl::{
     ITERATIONS_DEFAULT, SaltedPassword, ScramCredential, ScramHash, ScramUsers as _,
 };
+use millrace_service::Service;
+use millrace_service::config::{SaslConfig, VariableUsers};
+use millrace_service::controller::Origin;
 use tracing::{info, warn};
 
-use crate::config::{SaslConfig, VariableUsers};
-use crate::controller::Origin;
 use crate::lifecycle;
 use crate::requests::Services;
 
@@ -51,7 +52,7 @@ type Change = (Action, String, ScramHash);
 /// # Errors
 /// A password that was changed or removed would keep working, or a new one would not work.
 pub(super) async fn follow_variables(services: &Services) -> anyhow::Result<()> {
-    let Services { config, quorum, metadata, .. } = services;
+    let Service { config, quorum, metadata, .. } = &*services.service;
     let (sasl, cluster) = (&*config.sasl, config.load().cluster.clone());
     if sasl.listeners.is_empty() {
         return Ok(());

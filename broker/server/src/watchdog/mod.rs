@@ -12,13 +12,13 @@ use millrace_network::Connections;
 use millrace_partitions::Partitions;
 use millrace_quorum::Quorum;
 use millrace_runtime::blocking;
+use millrace_service::config::LiveConfig;
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{error, info};
 
 pub(crate) use self::disk::WatchedDisk;
-use crate::config::LiveConfig;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A directory hangs if a write waits for this long. The limit doubles each time, so that leaders do not move from one slow

@@ -16,10 +16,10 @@ use millrace_protocol::messages::txn_offset_commit_v6::{
     TxnOffsetCommitResponseTopic,
 };
 use millrace_protocol::records::{NO_SEQUENCE, ProducerState};
+use millrace_service::coordinators::{Groups, Transactions};
+use millrace_service::metadata::MetadataView;
 
 use super::{commit_known, commit_response};
-use crate::coordinators::{Groups, Transactions};
-use crate::metadata::MetadataView;
 use crate::requests::context::RequestContext;
 use crate::requests::verification::{Protocol, Verification};
 

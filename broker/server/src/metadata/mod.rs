@@ -1,9 +1,0 @@
-//! This node's copy of the cluster's metadata. The [`MetadataLoader`] replays the committed records to an image, and hands each
-//! change to the [`MetadataPublisher`]s, which apply it to the parts of this broker. Everything else reads a [`MetadataView`].
-
-mod config;
-mod loader;
-mod partitions;
-
-pub(crate) use loader::{MetadataLoader, MetadataPublisher, MetadataView};
-pub(crate) use partitions::PartitionPublisher;

@@ -1,0 +1,228 @@
+//! What share groups need from other coordinators and leaders: commands that change their state, and their offsets and lags.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use millrace_client::net::ConnectionKind;
+use millrace_coordinator::{Input, ShareCommand, ShareInput};
+use millrace_metadata::image::ClusterImage;
+use millrace_protocol::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequestTopic as RequestTopic,
+    DescribeShareGroupOffsetsResponsePartition as ResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic as ResponseTopic,
+};
+use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use millrace_protocol::messages::read_share_group_state_summary::{
+    PartitionData, PartitionResult, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
+};
+use millrace_protocol::{ErrorCode, Uuid};
+use tokio::time::{Instant, timeout_at};
+
+use super::Groups;
+
+/// The wait before the result of a command is passed to its shard again.
+const RETRY: Duration = Duration::from_millis(100);
+const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
+/// The timestamps of ListOffsets that ask for the end and the start of a partition.
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// A start offset or lag that is not known.
+const UNKNOWN: i64 = -1;
+
+/// A topic id and a partition.
+type Key = (Uuid, i32);
+
+impl Groups {
+    /// Whether the cluster allows share groups. The error says how to enable them.
+    pub fn check_share_groups(&self) -> Result<(), &'static str> {
+        if self.metadata.load().share_version() >= 1 {
+            return Ok(());
+        }
+        Err(
+            "Share groups are not enabled. Enable them with: millrace kafka-features --bootstrap-server HOST:PORT upgrade \
+             --feature share.version=2",
+        )
+    }
+
+    /// The loaded share groups of this broker, each with its number of members.
+    pub fn share_groups(&self) -> Vec<(Arc<str>, usize)> {
+        let mut groups = Vec::new();
+        self.runtime.read_all(|shard| groups.extend(shard.groups.share_groups())).for_each(drop);
+        groups
+    }
+
+    /// It is cancelled when its shard is unloaded.
+    pub(super) async fn execute(&self, command: ShareCommand) {
+        let mut results = BTreeMap::new();
+        let group_id = match command {
+            ShareCommand::Initialize(request) => {
+                let group_id = request.group_id.clone();
+                for topic in self.share_states.initialize(request).await.results {
+                    results.extend(
+                        topic.partitions.iter().map(|it| ((topic.topic_id, it.partition), it.error_code)),
+                    );
+                }
+                group_id
+            }
+            ShareCommand::Delete(request) => {
+                let group_id = request.group_id.clone();
+                for topic in self.share_states.delete(request).await.results {
+                    results.extend(
+                        topic.partitions.iter().map(|it| ((topic.topic_id, it.partition), it.error_code)),
+                    );
+                }
+                group_id
+            }
+        };
+        let input = Input::Share(ShareInput::Executed { group_id: group_id.clone(), results });
+        while self.handle(&group_id, input.clone()).await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// The start offsets and lags of a share group in some partitions, or in all that have state. What is not known at the
+    /// `deadline` is an error of its partition.
+    ///
+    /// # Errors
+    /// As [`Groups::read`], only for all partitions.
+    pub async fn share_offsets(
+        &self,
+        group: &str,
+        topics: Option<Vec<RequestTopic>>,
+        deadline: Instant,
+    ) -> Result<Vec<ResponseTopic>, ErrorCode> {
+        let image = self.metadata.load();
+        let topics = match topics {
+            Some(topics) => topics,
+            None => {
+                let topics = self.read(group, |shard| shard.share_partitions(group))?.into_iter().flatten();
+                let named = topics.filter_map(|(id, partitions)| {
+                    Some(RequestTopic { topic_name: image.topics.by_id(id)?.name.to_string(), partitions })
+                });
+                named.collect()
+            }
+        };
+        let mut existing: BTreeMap<Uuid, BTreeSet<i32>> = BTreeMap::new();
+        for topic in &topics {
+            let Some(known) = image.topics.by_name(&topic.topic_name) else { continue };
+            for index in topic.partitions.iter().filter(|index| known.partition(**index).is_some()) {
+                existing.entry(known.id).or_default().insert(*index);
+            }
+        }
+        let summaries = timeout_at(deadline, self.summaries(group, &existing)).await.unwrap_or_default();
+        let started: Vec<Key> =
+            summaries.iter().filter(|(_, summary)| has_lag(summary)).map(|(key, _)| *key).collect();
+        let list = |timestamp| self.list_offsets(&image, &started, timestamp, deadline);
+        let (starts, ends) = tokio::join!(list(EARLIEST), list(LATEST));
+        let topics = topics.into_iter().map(|RequestTopic { topic_name, partitions }| {
+            let topic_id = image.topics.by_name(&topic_name).map_or(Uuid::ZERO, |topic| topic.id);
+            let partitions = partitions.into_iter().map(|index| {
+                let exists = existing.get(&topic_id).is_some_and(|existing| existing.contains(&index));
+                let key = (topic_id, index);
+                let log = starts.get(&key).zip(ends.get(&key)).map(|(start, end)| *start..*end);
+                describe(index, exists, summaries.get(&key), log)
+            });
+            ResponseTopic { partitions: partitions.collect(), topic_name, topic_id }
+        });
+        Ok(topics.collect())
+    }
+
+    async fn summaries(
+        &self,
+        group: &str,
+        topics: &BTreeMap<Uuid, BTreeSet<i32>>,
+    ) -> BTreeMap<Key, PartitionResult> {
+        let mut summaries = BTreeMap::new();
+        if topics.is_empty() {
+            return summaries;
+        }
+        let topics = topics.iter().map(|(id, indexes)| {
+            let partitions = indexes.iter().map(|index| PartitionData { partition: *index, leader_epoch: 0 });
+            ReadStateSummaryData { topic_id: *id, partitions: partitions.collect() }
+        });
+        let request =
+            ReadShareGroupStateSummaryRequest { group_id: group.to_owned(), topics: topics.collect() };
+        for topic in self.share_states.summary(request).await.results {
+            summaries.extend(topic.partitions.into_iter().map(|it| ((topic.topic_id, it.partition), it)));
+        }
+        summaries
+    }
+
+    /// The starts or high watermarks of the partitions whose leaders answer in time.
+    async fn list_offsets(
+        &self,
+        image: &ClusterImage,
+        keys: &[Key],
+        timestamp: i64,
+        deadline: Instant,
+    ) -> BTreeMap<Key, i64> {
+        let mut offsets = BTreeMap::new();
+        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
+        for &(id, partition_index) in keys {
+            let Some(topic) = image.topics.by_id(id) else { continue };
+            if let Ok(partition) = self.partitions.leader(id, partition_index) {
+                let offset = if timestamp == LATEST {
+                    partition.high_watermark()
+                } else {
+                    partition.log_start_offset()
+                };
+                offsets.insert((id, partition_index), offset);
+            } else if let Some(partition) = topic.partition(partition_index) {
+                let asked = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
+                by_leader.entry(partition.leader).or_default().entry(&topic.name).or_default().push(asked);
+            }
+        }
+        let mut requests = Vec::new();
+        for (leader, topics) in by_leader {
+            let Some(address) = self.peers.address(image, leader) else { continue };
+            let topics = topics
+                .into_iter()
+                .map(|(name, partitions)| ListOffsetsTopic { name: name.to_owned(), partitions });
+            let request =
+                ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+            requests.push(async move {
+                let response =
+                    self.peers.call(&address, ConnectionKind::Shared, request, LIST_OFFSETS_TIMEOUT);
+                timeout_at(deadline, response).await.ok()?.ok()
+            });
+        }
+        for topic in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
+            let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
+            let found = topic.partitions.iter().filter(|partition| partition.error_code.is_ok());
+            offsets.extend(found.map(|partition| ((id, partition.partition_index), partition.offset)));
+        }
+        offsets
+    }
+}
+
+fn has_lag(summary: &PartitionResult) -> bool {
+    summary.error_code.is_ok() && summary.start_offset >= 0 && summary.delivery_complete_count >= 0
+}
+
+/// Kafka reports state that it cannot read like state that does not exist. Here it is an error, so that no tool resets it.
+fn describe(
+    partition_index: i32,
+    exists: bool,
+    summary: Option<&PartitionResult>,
+    log: Option<Range<i64>>,
+) -> ResponsePartition {
+    let absent =
+        ResponsePartition { partition_index, start_offset: UNKNOWN, lag: UNKNOWN, ..Default::default() };
+    let error_code = match summary {
+        None if !exists => return absent,
+        None => ErrorCode::COORDINATOR_NOT_AVAILABLE,
+        Some(summary) if summary.error_code.is_err() => summary.error_code,
+        Some(summary) if has_lag(summary) && log.is_none() => ErrorCode::LEADER_NOT_AVAILABLE,
+        Some(&PartitionResult { start_offset, leader_epoch, delivery_complete_count: finished, .. }) => {
+            // Unlike in Kafka, records that retention has deleted do not count. A reset can move the start beyond the end.
+            let lag = log.map_or(UNKNOWN, |log| {
+                (log.end - start_offset).saturating_sub(finished.into()).min(log.end - log.start).max(0)
+            });
+            return ResponsePartition { start_offset, leader_epoch, lag, ..absent };
+        }
+    };
+    ResponsePartition { error_code, error_message: Some(error_code.message().to_owned()), ..absent }
+}

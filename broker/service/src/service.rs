@@ -1,0 +1,50 @@
+//! The parts of a node that all transports share.
+
+use std::sync::Arc;
+
+use millrace_network::{Connections, Peers};
+use millrace_partitions::{FetchSessions, Partitions};
+use millrace_quorum::Quorum;
+use millrace_runtime::blocking::CpuPool;
+
+use crate::authorization::Authorization;
+use crate::config::LiveConfig;
+use crate::coordinators::{Groups, ShareStates, Transactions};
+use crate::metadata::MetadataView;
+use crate::metrics::Metrics;
+use crate::quotas::Quotas;
+use crate::share::Queues;
+
+/// The parts of a node that all transports share. The server creates them when it starts.
+pub struct Service {
+    /// The settings of this node.
+    pub config: Arc<LiveConfig>,
+    /// This node's part in the metadata quorum.
+    pub quorum: Arc<Quorum>,
+    /// The newest metadata that this node has applied.
+    pub metadata: MetadataView,
+    /// `None` without `authorizer.class.name`.
+    pub authorization: Option<Arc<Authorization>>,
+    /// What clients have used of their quotas.
+    pub quotas: Arc<Quotas>,
+    /// Connections to other brokers.
+    pub peers: Arc<Peers>,
+    /// The replicas on this broker.
+    pub partitions: Arc<Partitions>,
+    /// The incremental fetch sessions of consumers and followers.
+    pub fetch_sessions: FetchSessions,
+    /// The group coordinator.
+    pub groups: Arc<Groups>,
+    /// The share coordinator.
+    pub share_states: Arc<ShareStates>,
+    /// The transaction coordinator.
+    pub transactions: Arc<Transactions>,
+    /// Delivers records to share groups.
+    pub queues: Arc<Queues>,
+    /// The counters of this process.
+    pub metrics: Arc<Metrics>,
+    /// The open connections of clients, and the memory of their requests.
+    pub connections: Arc<Connections>,
+    /// Runs work that would hold up other connections.
+    pub cpu_pool: CpuPool,
+}

@@ -1,0 +1,193 @@
+//! Delivery to share groups in the partitions that this broker leads (Kafka's `SharePartitionManager`). A member has a session,
+//! whose fetches acquire records from queues. A queue runs the state machine of one group in one partition.
+
+mod dead_letters;
+mod fetch;
+mod queue;
+mod resume;
+mod sessions;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use millrace_coordinator::share::delivery::{AcknowledgeError, Acknowledgements, MemberNumber};
+use millrace_metadata::config::ShareGroupConfig;
+use millrace_partitions::{Failure, Partitions};
+use millrace_protocol::{ErrorCode, Uuid};
+use millrace_runtime::Tasks;
+use parking_lot::Mutex;
+
+pub use self::dead_letters::DeadLetters;
+pub use self::fetch::{Fetch, Fetched};
+pub use self::queue::Commit;
+use self::queue::{Queue, Subscription};
+use self::sessions::Sessions;
+pub use self::sessions::{CLOSING_EPOCH, OPENING_EPOCH, ShareSession};
+use crate::config::LiveConfig;
+use crate::coordinators::ShareStates;
+use crate::metadata::MetadataView;
+
+/// A topic id and a partition.
+pub type PartitionKey = (Uuid, i32);
+
+type GroupQueues = BTreeMap<PartitionKey, Arc<Queue>>;
+
+/// The sessions and queues of this broker.
+pub struct Queues {
+    partitions: Arc<Partitions>,
+    states: Arc<ShareStates>,
+    dead_letters: DeadLetters,
+    metadata: MetadataView,
+    config: Arc<LiveConfig>,
+    sessions: Mutex<Sessions>,
+    /// By group. Lock it before a queue.
+    queues: Mutex<BTreeMap<Arc<str>, GroupQueues>>,
+    /// Records by `AcknowledgeType`.
+    acknowledged: [AtomicU64; 5],
+    expired_locks: AtomicU64,
+    tasks: Tasks,
+}
+
+/// What the metrics show of the queues that this broker leads.
+#[derive(Debug, Clone, Default)]
+pub struct QueuesStatistics {
+    /// One entry for each running queue.
+    pub partitions: Vec<QueueStatistics>,
+    /// Records since the start of this broker, by the type of their acknowledgement.
+    pub acknowledgements: [(&'static str, u64); 4],
+    /// Records whose lock has expired since the start of this broker.
+    pub expired_locks: u64,
+    /// Dead letters that this broker has stored since its start.
+    pub dead_letters: u64,
+}
+
+/// One share group in one partition.
+#[derive(Debug, Clone)]
+pub struct QueueStatistics {
+    /// The id of the group.
+    pub group: String,
+    /// The name of the topic.
+    pub topic: String,
+    /// The index of the partition.
+    pub partition: i32,
+    /// Records that members hold.
+    pub acquired: usize,
+    /// Records that wait until their dead letter is stored.
+    pub archiving: usize,
+    /// Whether the last attempt to store dead letters has failed.
+    pub dead_letters_fail: bool,
+}
+
+impl Queues {
+    /// A queue starts when a member first fetches from its partition.
+    pub fn new(
+        partitions: Arc<Partitions>,
+        states: Arc<ShareStates>,
+        dead_letters: DeadLetters,
+        metadata: MetadataView,
+        config: Arc<LiveConfig>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            partitions,
+            states,
+            dead_letters,
+            metadata,
+            config,
+            sessions: Mutex::default(),
+            queues: Mutex::default(),
+            acknowledged: Default::default(),
+            expired_locks: AtomicU64::new(0),
+            tasks: Tasks::default(),
+        })
+    }
+
+    /// Whether the cluster has share groups.
+    pub fn is_enabled(&self) -> bool {
+        self.metadata.load().share_version() > 0
+    }
+
+    /// The settings of a group.
+    pub fn config(&self, group: &str) -> ShareGroupConfig {
+        self.config.load().groups.share.defaults.of(&self.metadata.load(), group)
+    }
+
+    /// Applies a member's acknowledgements. They are confirmed when the result resolves.
+    pub fn acknowledge(
+        &self,
+        session: &ShareSession,
+        key: PartitionKey,
+        acknowledgements: &Acknowledgements,
+        config: &ShareGroupConfig,
+    ) -> Result<Commit, Failure> {
+        self.partitions.leader(key.0, key.1)?;
+        let queue = self.queues.lock().get(&session.group).and_then(|queues| queues.get(&key)).cloned();
+        let queue = queue.ok_or_else(|| refusal(AcknowledgeError::NOT_ACQUIRED))?;
+        queue.acknowledge(self, session.member, acknowledgements, config)
+    }
+
+    /// Releases all records of a member, also in partitions that have left its session.
+    fn release(&self, group: &str, member: MemberNumber) {
+        let config = self.config(group);
+        let queues = self.queues.lock().get(group).cloned().unwrap_or_default();
+        queues.values().for_each(|queue| queue.release(member, &config));
+    }
+
+    /// Starts the queue of a partition if necessary. It runs at least until the subscription is dropped.
+    fn subscribe(self: &Arc<Self>, group: &Arc<str>, key: PartitionKey) -> Result<Subscription, ErrorCode> {
+        let partition = self.partitions.leader(key.0, key.1)?;
+        let mut all = self.queues.lock();
+        let queues = all.entry(Arc::clone(group)).or_default();
+        let running = queues.get(&key).filter(|queue| queue.is_led(&self.partitions));
+        if let Some(subscription) = running.and_then(Queue::subscribe) {
+            return Ok(subscription);
+        }
+        let (queue, subscription) = Queue::new(Arc::clone(group), partition);
+        queues.insert(key, Arc::clone(&queue));
+        self.tasks.spawn(queue.run(Arc::clone(self)));
+        Ok(subscription)
+    }
+
+    /// Forgets a queue that has ended, unless a new one has replaced it.
+    fn remove(&self, group: &str, key: PartitionKey, ended: &Arc<Queue>) {
+        let mut all = self.queues.lock();
+        let Some(queues) = all.get_mut(group) else { return };
+        if queues.get(&key).is_some_and(|queue| Arc::ptr_eq(queue, ended)) {
+            queues.remove(&key);
+        }
+        if queues.is_empty() {
+            all.remove(group);
+        }
+    }
+
+    fn all(&self) -> Vec<Arc<Queue>> {
+        self.queues.lock().values().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    /// The current values for the metrics and the page.
+    pub fn statistics(&self) -> QueuesStatistics {
+        let [_gaps, accepted, released, rejected, renewed] =
+            self.acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed));
+        QueuesStatistics {
+            partitions: self.all().iter().filter_map(|queue| queue.statistics()).collect(),
+            acknowledgements: [
+                ("accept", accepted),
+                ("release", released),
+                ("reject", rejected),
+                ("renew", renewed),
+            ],
+            expired_locks: self.expired_locks.load(Ordering::Relaxed),
+            dead_letters: self.dead_letters.count(),
+        }
+    }
+
+    /// Ends all queues and their waiting requests, because the broker is stopping.
+    pub fn close(&self) {
+        self.tasks.cancel();
+        self.all().iter().for_each(|queue| queue.end(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    }
+}
+
+fn refusal(error: AcknowledgeError) -> Failure {
+    Failure::new(error.code, error.message)
+}

@@ -1,0 +1,226 @@
+//! Prometheus metrics: the counters of the process, and gauges that are computed from the broker's state.
+
+mod exposition;
+mod groups;
+mod lag;
+mod partitions;
+mod queues;
+mod quorum;
+mod tls;
+mod tokens;
+mod transactions;
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use axum::body::Body;
+use millrace_network::ListenerTls;
+use millrace_partitions::Partitions;
+use millrace_partitions::TopicMetrics;
+use millrace_runtime::clock::now_ms;
+use millrace_service::Service;
+use millrace_service::metrics::Metrics;
+use prometheus::TextEncoder;
+
+use self::exposition::{Exposition, Labels};
+use self::groups::GroupMetrics;
+pub(crate) use self::lag::RecordTimes;
+pub(super) use self::lag::{Lag, Lookup, RemoteSearches, Search, has_transactions};
+pub(super) use self::partitions::min_insync;
+use self::queues::QueueMetrics;
+use crate::queues::Queue;
+
+/// With more partitions, groups and committed offsets, the response is sent in chunks. Smaller ones keep their `Content-Length`.
+const STREAMED_ABOVE: usize = 2000;
+
+/// Returns all metrics. `service` is `None` while the broker starts. Blocks on the disk.
+pub(super) fn scrape(
+    metrics: &Metrics,
+    certificates: &[Arc<ListenerTls>],
+    record_times: &mut RecordTimes,
+    queues: Vec<Queue>,
+    service: Option<&Service>,
+) -> prometheus::Result<Body> {
+    let text = TextEncoder::new().encode_to_string(&metrics.registry().gather())?;
+    let mut exposition = Exposition::default();
+    build_info(&mut exposition);
+    exposition.write_gauge(
+        "millrace_ready",
+        "1 while the broker serves clients.",
+        i32::from(metrics.is_ready()),
+    );
+    topics(&mut exposition, metrics);
+    let Some(service) = service else { return Ok((text + &exposition.into_text()).into()) };
+    broker(&mut exposition, service);
+    tls::write_metrics(&mut exposition, &service.connections, certificates);
+    tokens::write_metrics(&mut exposition, &service.config.sasl);
+    disks(&mut exposition, &service.partitions);
+    repairs(&mut exposition, &service.partitions);
+    disk_io(&mut exposition);
+    let (image, config) = (service.metadata.load(), service.config.load());
+    quorum::write_metrics(&mut exposition, &service.quorum, &image, config.authorizer.is_some());
+    let is_controller = service.quorum.is_active();
+    let partitions =
+        partitions::write_metrics(&mut exposition, &image, &service.partitions, &config, is_controller);
+    let mut transactions = Exposition::default();
+    transactions::write_metrics(&mut transactions, service, now_ms());
+    let mut lookup = record_times.start_scrape(&image);
+    let groups = GroupMetrics::read(service, &mut lookup, now_ms());
+    let queues = QueueMetrics::read(service, queues, &mut lookup, now_ms());
+    let searches = lookup.searches;
+    record_times.finish_scrape(searches);
+    let size = partitions.size() + groups.size() + queues.size();
+    let pieces = [text, exposition.into_text()]
+        .into_iter()
+        .chain(partitions.into_pieces())
+        .chain([transactions.into_text()])
+        .chain(groups.into_pieces())
+        .chain(queues.into_pieces());
+    if size <= STREAMED_ABOVE {
+        return Ok(pieces.collect::<String>().into());
+    }
+    Ok(Body::from_stream(futures_util::stream::iter(pieces.map(Ok::<_, Infallible>))))
+}
+
+fn build_info(exposition: &mut Exposition) {
+    exposition.start_gauge("millrace_build_info", "Version of the broker.");
+    let version = Labels::new(&[("version", &env!("CARGO_PKG_VERSION"))]);
+    exposition.write_sample(&version, 1);
+    // kafka_exporter's dashboards use this metric to find clusters.
+    exposition.start_gauge("kafka_exporter_build_info", "Version of the broker.");
+    exposition.write_sample(&version, 1);
+}
+
+/// Name, description and value of a counter with one series per topic.
+type TopicFamily = (&'static str, &'static str, fn(&TopicMetrics) -> &AtomicU64);
+
+const TOPIC_FAMILIES: [TopicFamily; 7] = [
+    ("kafka_server_brokertopicmetrics_messagesin_total", "Records appended by producers.", |topic| {
+        &topic.messages_in
+    }),
+    (
+        "kafka_server_brokertopicmetrics_bytesin_total",
+        "Bytes of record batches appended by producers.",
+        |topic| &topic.bytes_in,
+    ),
+    (
+        "kafka_server_brokertopicmetrics_bytesout_total",
+        "Bytes of record batches sent to consumers.",
+        |topic| &topic.bytes_out,
+    ),
+    (
+        "kafka_server_brokertopicmetrics_totalproducerequests_total",
+        "Requests of producers, counted for each partition.",
+        |topic| &topic.produce_requests,
+    ),
+    (
+        "kafka_server_brokertopicmetrics_failedproducerequests_total",
+        "Requests of producers that failed, counted for each partition.",
+        |topic| &topic.failed_produce_requests,
+    ),
+    (
+        "kafka_server_brokertopicmetrics_totalfetchrequests_total",
+        "Requests of consumers, counted for each partition.",
+        |topic| &topic.fetch_requests,
+    ),
+    (
+        "kafka_server_brokertopicmetrics_failedfetchrequests_total",
+        "Requests of consumers that failed, counted for each partition.",
+        |topic| &topic.failed_fetch_requests,
+    ),
+];
+
+fn topics(exposition: &mut Exposition, metrics: &Metrics) {
+    let topics = metrics.partitions.topics();
+    let rows: Vec<_> =
+        topics.iter().map(|(name, counters)| (Labels::new(&[("topic", name)]), counters)).collect();
+    for (name, help, counter) in TOPIC_FAMILIES {
+        exposition.start_counter(name, help);
+        for (labels, counters) in &rows {
+            exposition.write_sample(labels, counter(counters).load(Ordering::Relaxed));
+        }
+    }
+}
+
+fn broker(exposition: &mut Exposition, service: &Service) {
+    for name in ["kafka_server_socket_server_metrics_connection_count", "millrace_connections"] {
+        exposition.write_gauge(name, "Number of open connections.", service.connections.open());
+    }
+    exposition.write_gauge(
+        "millrace_request_bytes",
+        "Memory of requests and large responses, in bytes.",
+        service.connections.budget.in_use_bytes(),
+    );
+    exposition.write_gauge(
+        "millrace_parked_fetches",
+        "Number of fetches that wait for records.",
+        service.partitions.waiting_fetches(),
+    );
+    exposition.write_gauge(
+        "millrace_fetch_sessions",
+        "Number of incremental fetch sessions.",
+        service.fetch_sessions.count(),
+    );
+    exposition.write_gauge(
+        "kafka_server_brokermetadatametrics_last_applied_record_offset",
+        "Offset of the last record of the metadata log that this broker has applied.",
+        service.metadata.end_offset() - 1,
+    );
+    exposition.write_gauge(
+        "millrace_open_files",
+        "Number of open log files.",
+        service.partitions.logs().pool().open_count(),
+    );
+}
+
+fn repairs(exposition: &mut Exposition, partitions: &Partitions) {
+    let all = partitions.all();
+    exposition.write_gauge(
+        "millrace_damaged_partitions",
+        "Number of this broker's replicas with damaged, missing or outdated records that are not repaired yet.",
+        all.iter().filter(|it| it.log().needs_repair()).count(),
+    );
+    exposition.write_gauge(
+        "millrace_compaction_delayed_partitions",
+        "Number of this broker's replicas whose tombstones stay because another replica does not answer.",
+        all.iter().filter(|it| it.health().is_compaction_delayed.load(Ordering::Relaxed)).count(),
+    );
+}
+
+/// Bytes that the process has read from and written to disks (`org.apache.kafka.server.metrics.LinuxIoMetricsCollector`).
+fn disk_io(exposition: &mut Exposition) {
+    let Ok(text) = std::fs::read_to_string("/proc/self/io") else { return };
+    for (field, name, help) in [
+        ("read_bytes: ", "kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes read from disks."),
+        ("write_bytes: ", "kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes written to disks."),
+    ] {
+        if let Some(value) = text.lines().find_map(|line| line.strip_prefix(field)) {
+            exposition.write_gauge(name, help, value);
+        }
+    }
+}
+
+fn disks(exposition: &mut Exposition, partitions: &Partitions) {
+    let all = || {
+        let labels = |path: &Path| Labels::new(&[("directory", &path.display())]);
+        partitions.data_dirs().iter().map(move |data_dir| (labels(data_dir.path()), data_dir))
+    };
+    let with_space = || all().filter_map(|(labels, data_dir)| Some((labels, data_dir.space()?)));
+    exposition
+        .start_gauge("millrace_disk_size_bytes", "Size of the file system of a data directory, in bytes.");
+    with_space().for_each(|(labels, space)| exposition.write_sample(&labels, space.size_bytes));
+    exposition.start_gauge(
+        "millrace_disk_free_bytes",
+        "Free space of the file system of a data directory, in bytes.",
+    );
+    with_space().for_each(|(labels, space)| exposition.write_sample(&labels, space.free_bytes));
+    exposition.start_gauge(
+        "millrace_disk_writable",
+        "1 while clients can write to a data directory, 0 while the disk is full or fails.",
+    );
+    all().for_each(|(labels, data_dir)| {
+        exposition.write_sample(&labels, i32::from(partitions.disk_error(data_dir).is_none()));
+    });
+}

@@ -1,0 +1,321 @@
+//! Metrics of brokers, topics and partitions, under the names of kafka_exporter and of Strimzi's dashboards. Each
+//! partition is reported by its leader only, so that sums over all brokers are correct.
+
+use std::sync::Arc;
+
+use millrace_metadata::config::{effective, topic_def};
+use millrace_metadata::image::{ClusterImage, PartitionImage, is_internal_topic};
+use millrace_partitions::{FetchIsolation, Partition, Partitions};
+use millrace_service::config::ServerConfig;
+
+use super::exposition::{Exposition, Labels, gauge_pieces};
+
+/// A partition that this broker leads.
+struct Row<'a> {
+    topic: &'a str,
+    index: i32,
+    image: &'a PartitionImage,
+    partition: Arc<Partition>,
+    /// `min.insync.replicas`, capped at the number of replicas (`kafka.cluster.Partition.effectiveMinIsr`).
+    min_insync: usize,
+}
+
+impl Row<'_> {
+    fn is_under_replicated(&self) -> bool {
+        self.image.isr.len() < self.image.replication_factor()
+    }
+
+    fn is_under_min_isr(&self) -> bool {
+        self.image.isr.len() < self.min_insync
+    }
+
+    fn is_at_min_isr(&self) -> bool {
+        self.image.isr.len() == self.min_insync
+    }
+
+    fn is_reassigning(&self) -> bool {
+        self.image.is_reassigning()
+    }
+
+    fn size_bytes(&self) -> u64 {
+        self.partition.size_bytes()
+    }
+}
+
+/// Name, description and value of a gauge with one series per partition.
+type Family = (&'static str, &'static str, fn(&Row<'_>) -> i64);
+
+const FAMILIES: [Family; 12] = [
+    ("kafka_topic_partition_current_offset", "Offset of the next record.", |row| {
+        row.partition.high_watermark()
+    }),
+    ("kafka_topic_partition_oldest_offset", "Offset of the first record.", |row| {
+        row.partition.log_start_offset()
+    }),
+    ("kafka_topic_partition_leader", "Node id of the leader.", |row| row.image.leader.into()),
+    ("kafka_topic_partition_leader_is_preferred", "1 if the leader is the preferred one.", |row| {
+        (row.image.replicas.first() == Some(&row.image.leader)).into()
+    }),
+    ("kafka_topic_partition_replicas", "Number of replicas.", |row| count(&row.image.replicas)),
+    // Strimzi's dashboard lists the topics of this metric.
+    ("kafka_cluster_partition_replicascount", "Number of replicas.", |row| count(&row.image.replicas)),
+    ("kafka_topic_partition_in_sync_replica", "Number of in-sync replicas.", |row| count(&row.image.isr)),
+    ("kafka_topic_partition_under_replicated_partition", "1 if a replica is not in sync.", |row| {
+        row.is_under_replicated().into()
+    }),
+    (
+        "kafka_cluster_partition_atminisr",
+        "1 if the number of in-sync replicas is min.insync.replicas.",
+        |row| row.is_at_min_isr().into(),
+    ),
+    (
+        "kafka_cluster_partition_underminisr",
+        "1 if there are fewer in-sync replicas than min.insync.replicas, so that writes with acks=all fail.",
+        |row| row.is_under_min_isr().into(),
+    ),
+    (
+        "kafka_cluster_partition_laststableoffsetlag",
+        "Offsets that consumers with read_committed cannot read yet, because a transaction is open.",
+        |row| (row.partition.high_watermark() - row.partition.upper_bound(FetchIsolation::LastStable)).max(0),
+    ),
+    // The last one, because the series of internal topics continue it.
+    (LOG_SIZE, "Size of the log in bytes. Internal topics have one series for all partitions.", |row| {
+        row.size_bytes().cast_signed()
+    }),
+];
+
+const LOG_SIZE: &str = "kafka_log_log_size";
+
+/// The values of one scrape for the families with a series per partition.
+pub(super) struct PartitionSeries {
+    rows: Vec<(Labels, [i64; FAMILIES.len()])>,
+    internal_sizes: Exposition,
+}
+
+impl PartitionSeries {
+    /// The number of partitions.
+    pub(super) fn size(&self) -> usize {
+        self.rows.len()
+    }
+
+    pub(super) fn into_pieces(self) -> impl Iterator<Item = String> {
+        let rows = Arc::new(self.rows);
+        let pieces = FAMILIES.into_iter().enumerate().flat_map(move |(at, (name, help, _))| {
+            gauge_pieces((name, help), Arc::clone(&rows), move |out, (labels, values)| {
+                out.write_sample(labels, values[at]);
+            })
+        });
+        pieces.chain([self.internal_sizes.into_text()])
+    }
+}
+
+fn count(replicas: &[i32]) -> i64 {
+    i64::try_from(replicas.len()).unwrap_or(i64::MAX)
+}
+
+/// Writes the metrics of brokers and topics, and returns those of partitions.
+pub(super) fn write_metrics(
+    exposition: &mut Exposition,
+    image: &ClusterImage,
+    partitions: &Partitions,
+    settings: &ServerConfig,
+    is_controller: bool,
+) -> PartitionSeries {
+    let node_id = settings.node_id;
+    brokers(exposition, image);
+    exposition.start_gauge("kafka_topic_partitions", "Number of partitions of a topic.");
+    for topic in image.topics.iter() {
+        if topic.partition(0).is_some_and(|first| first.leader == node_id) {
+            exposition.write_sample(&Labels::new(&[("topic", &topic.name)]), topic.partition_count());
+        }
+    }
+    let rows = rows(image, partitions, settings);
+    replicas(exposition, image, &rows, partitions, node_id);
+    controller(exposition, image, partitions, node_id, is_controller);
+    // Internal topics have many partitions, which would make up a large part of the series of a small cluster.
+    let (internal, rows): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| is_internal_topic(row.topic));
+    let mut internal_sizes = Exposition::continuing(LOG_SIZE);
+    for rows in internal.chunk_by(|row, next| row.topic == next.topic) {
+        internal_sizes.write_sample(
+            &Labels::new(&[("topic", &rows[0].topic)]),
+            rows.iter().map(Row::size_bytes).sum::<u64>(),
+        );
+    }
+    let rows = rows.iter().map(|row| {
+        let labels = Labels::new(&[("topic", &row.topic), ("partition", &row.index)]);
+        (labels, FAMILIES.map(|(_, _, value)| value(row)))
+    });
+    PartitionSeries { rows: rows.collect(), internal_sizes }
+}
+
+fn brokers(exposition: &mut Exposition, image: &ClusterImage) {
+    let alive = || image.brokers.values().filter(|broker| !broker.fenced);
+    exposition.write_gauge("kafka_brokers", "Number of brokers in the cluster.", alive().count());
+    exposition.write_gauge(
+        "millrace_registered_brokers",
+        "Number of registered brokers, active or not. Every node reports it, also without an active controller.",
+        image.brokers.len(),
+    );
+    exposition.start_gauge("kafka_broker_info", "1 for each broker and address.");
+    for broker in alive() {
+        for endpoint in &broker.endpoints {
+            let address = format!("{}:{}", endpoint.host, endpoint.port);
+            exposition.write_sample(
+                &Labels::new(&[("id", &broker.id), ("address", &address), ("listener", &endpoint.name)]),
+                1,
+            );
+        }
+    }
+}
+
+/// This broker's partitions, including those of internal topics (`kafka.server.ReplicaManager`).
+fn replicas<'a>(
+    exposition: &mut Exposition,
+    image: &ClusterImage,
+    led: &[Row<'a>],
+    partitions: &Partitions,
+    node_id: i32,
+) {
+    let count = |is_counted: fn(&Row<'a>) -> bool| led.iter().filter(|row| is_counted(row)).count();
+    let all = image.topics.iter().flat_map(|topic| topic.partitions.values());
+    let here = all.filter(|partition| partition.replicas.contains(&node_id));
+    for (name, help, value) in [
+        (
+            "kafka_server_replicamanager_partitioncount",
+            "Partitions with a replica on this broker.",
+            here.count(),
+        ),
+        ("kafka_server_replicamanager_leadercount", "Partitions that this broker leads.", led.len()),
+        (
+            "kafka_server_replicamanager_underreplicatedpartitions",
+            "Partitions that this broker leads, with replicas that are not in sync.",
+            count(Row::is_under_replicated),
+        ),
+        (
+            "kafka_server_replicamanager_underminisrpartitioncount",
+            "Partitions that this broker leads, with fewer in-sync replicas than min.insync.replicas.",
+            count(Row::is_under_min_isr),
+        ),
+        (
+            "kafka_server_replicamanager_atminisrpartitioncount",
+            "Partitions that this broker leads, with exactly min.insync.replicas in-sync replicas.",
+            count(Row::is_at_min_isr),
+        ),
+        (
+            "kafka_server_replicamanager_reassigningpartitions",
+            "Partitions that this broker leads, whose replicas are moving to other brokers.",
+            count(Row::is_reassigning),
+        ),
+        (
+            "kafka_server_replicamanager_offlinereplicacount",
+            "Replicas on this broker that are offline because of a disk error.",
+            partitions.offline().len(),
+        ),
+        (
+            "kafka_log_logmanager_offlinelogdirectorycount",
+            "Data directories of this broker with a disk error.",
+            partitions
+                .data_dirs()
+                .iter()
+                .filter(|data_dir| partitions.disk_error(data_dir).is_some())
+                .count(),
+        ),
+    ] {
+        exposition.write_gauge(name, help, value);
+    }
+    let held = partitions.all();
+    exposition.write_gauge(
+        "millrace_replicas_size_bytes",
+        "Size of the logs of all replicas on this broker, in bytes.",
+        held.iter().map(|partition| partition.size_bytes()).sum::<u64>(),
+    );
+    exposition.write_gauge(
+        "millrace_replicas_waiting_for_streams_groups",
+        "Replicas of __consumer_offsets on this broker that stay out of sync, because a Streams group has members.",
+        held.iter().filter(|partition| partition.waits_for_streams_group()).count(),
+    );
+    exposition.start_gauge(
+        "kafka_server_replicafetchermanager_maxlag",
+        "The largest number of committed records that this broker has not copied from a leader yet.",
+    );
+    let lag = held.iter().map(|partition| partition.replica_lag()).max().unwrap_or(0);
+    exposition.write_sample(&Labels::new(&[("clientId", &"Replica")]), lag);
+}
+
+/// The state of the cluster (`org.apache.kafka.controller.metrics.ControllerMetadataMetrics`). Only the active controller
+/// reports numbers other than 0, except for partitions that are offline because of a broker's own disk.
+fn controller(
+    exposition: &mut Exposition,
+    image: &ClusterImage,
+    partitions: &Partitions,
+    node_id: i32,
+    is_controller: bool,
+) {
+    let active = || image.brokers.values().filter(|broker| !broker.fenced);
+    let if_controller = |value: usize| if is_controller { value } else { 0 };
+    let all =
+        || image.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |found| (topic, found)));
+    let without_leader = all().filter(|(_, (_, partition))| partition.leader < 0).count();
+    let is_not_preferred = |partition: &PartitionImage| partition.replicas.first() != Some(&partition.leader);
+    let not_preferred = all().filter(|(_, (_, partition))| is_not_preferred(partition)).count();
+    let on_failed_disk = all().filter(|(topic, (index, partition))| {
+        let is_offline =
+            || partitions.replica(&*topic.name, **index).map_or(true, |found| found.is_offline());
+        partition.leader == node_id && is_offline()
+    });
+    for (name, help, value) in [
+        (
+            "kafka_controller_kafkacontroller_activecontrollercount",
+            "1 if this broker is the active controller.",
+            if_controller(1),
+        ),
+        (
+            "kafka_controller_kafkacontroller_activebrokercount",
+            "Number of active brokers.",
+            if_controller(active().count()),
+        ),
+        (
+            "kafka_controller_kafkacontroller_fencedbrokercount",
+            "Number of registered brokers that are not active.",
+            if_controller(image.brokers.len() - active().count()),
+        ),
+        (
+            "kafka_controller_kafkacontroller_offlinepartitionscount",
+            "Number of partitions without an active leader.",
+            if_controller(without_leader) + on_failed_disk.count(),
+        ),
+        (
+            "kafka_controller_kafkacontroller_preferredreplicaimbalancecount",
+            "Number of partitions whose leader is not the preferred one.",
+            if_controller(not_preferred),
+        ),
+    ] {
+        exposition.write_gauge(name, help, value);
+    }
+}
+
+fn rows<'a>(image: &'a ClusterImage, partitions: &Partitions, settings: &ServerConfig) -> Vec<Row<'a>> {
+    let leaders = image.topics.iter().flat_map(|topic| {
+        let min_insync = min_insync(image, &topic.name, settings);
+        let leaders = topic.partitions.iter().filter(|(_, partition)| partition.leader == settings.node_id);
+        leaders.filter_map(move |(index, image)| {
+            let partition = partitions.replica(&*topic.name, *index).ok()?;
+            Some(Row {
+                topic: &topic.name,
+                index: *index,
+                image,
+                partition,
+                min_insync: min_insync.min(image.replication_factor()),
+            })
+        })
+    });
+    leaders.collect()
+}
+
+/// A topic's `min.insync.replicas`.
+pub(crate) fn min_insync(image: &ClusterImage, topic: &str, settings: &ServerConfig) -> usize {
+    let node = settings.node_id.to_string();
+    let layers = image.configs.topic_layers(topic, &node, &settings.properties);
+    let value = topic_def("min.insync.replicas").and_then(|def| effective(def, &layers));
+    value.and_then(|value| value.to_string().parse().ok()).unwrap_or(1)
+}

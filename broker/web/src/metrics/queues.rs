@@ -1,0 +1,120 @@
+//! Metrics of share groups. Members and lags are reported by a group's coordinator only, and acquired records and dead letters
+//! by a partition's leader only, so that sums over all brokers are correct.
+
+use std::sync::Arc;
+
+use millrace_service::Service;
+use millrace_service::share::QueueStatistics;
+
+use super::exposition::{Exposition, Labels, gauge_pieces};
+use super::lag::Lookup;
+use crate::queues::{Position, Queue};
+
+/// A partition whose lag is known.
+struct Row {
+    group: Arc<str>,
+    position: Position,
+    /// The age of the oldest unfinished record.
+    seconds: Option<f64>,
+}
+
+/// The values of one scrape.
+pub(super) struct QueueMetrics {
+    counters: String,
+    members: Vec<(Arc<str>, usize)>,
+    rows: Vec<Row>,
+    led: Vec<QueueStatistics>,
+}
+
+impl QueueMetrics {
+    /// May read from the disk.
+    pub(super) fn read(service: &Service, queues: Vec<Queue>, lookup: &mut Lookup<'_>, now_ms: i64) -> Self {
+        let (mut members, mut rows) = (Vec::new(), Vec::new());
+        for queue in queues {
+            for position in queue.positions.into_iter().filter(|position| position.lag >= 0) {
+                let Position { topic, index, start_offset, lag } = &position;
+                let seconds = match lag {
+                    0 => Some(0.0),
+                    _ => lookup
+                        .lag(service, (topic, *index), *start_offset, now_ms)
+                        .and_then(|lag| lag.seconds),
+                };
+                rows.push(Row { group: Arc::clone(&queue.name), position, seconds });
+            }
+            members.push((queue.name, queue.members));
+        }
+        let (statistics, mut out) = (service.queues.statistics(), Exposition::default());
+        out.start_counter(
+            "millrace_share_acknowledgements_total",
+            "Records that members of share groups have acknowledged, by type: accept, release, reject or renew.",
+        );
+        for (kind, count) in statistics.acknowledgements {
+            out.write_sample(&Labels::new(&[("type", &kind)]), count);
+        }
+        out.write_counter(
+            "millrace_share_expired_locks_total",
+            "Records that members of share groups have not acknowledged within share.record.lock.duration.ms.",
+            statistics.expired_locks,
+        );
+        out.write_counter(
+            "millrace_dead_letters_total",
+            "Dead letters that this broker has stored for share groups.",
+            statistics.dead_letters,
+        );
+        Self { counters: out.into_text(), members, rows, led: statistics.partitions }
+    }
+
+    /// The number of groups and partitions.
+    pub(super) fn size(&self) -> usize {
+        self.members.len() + self.rows.len() + self.led.len()
+    }
+
+    pub(super) fn into_pieces(self) -> impl Iterator<Item = String> {
+        let (rows, led) = (Arc::new(self.rows), Arc::new(self.led));
+        let members = gauge_pieces(
+            ("millrace_share_group_members", "Members of a share group."),
+            Arc::new(self.members),
+            |out, (group, members)| out.write_sample(&Labels::new(&[("group", group)]), members),
+        );
+        let lags = gauge_pieces(
+            (
+                "millrace_share_group_lag",
+                "Records that a share group has not finished, including acquired ones.",
+            ),
+            Arc::clone(&rows),
+            |out, row| out.write_sample(&row.labels(), row.position.lag),
+        );
+        let ages = gauge_pieces(
+            (
+                "millrace_share_group_oldest_record_age_seconds",
+                "Age of the oldest record that a share group has not finished; 0 when there is none.",
+            ),
+            rows,
+            |out, row| row.seconds.into_iter().for_each(|seconds| out.write_sample(&row.labels(), seconds)),
+        );
+        let acquired = gauge_pieces(
+            ("millrace_share_group_acquired_records", "Records that the members of a share group hold."),
+            Arc::clone(&led),
+            |out, it| out.write_sample(&labels(&it.group, &it.topic, it.partition), it.acquired),
+        );
+        let waiting = gauge_pieces(
+            (
+                "millrace_share_group_dead_letters_waiting",
+                "Records of a share group whose dead letters are not stored yet.",
+            ),
+            led,
+            |out, it| out.write_sample(&labels(&it.group, &it.topic, it.partition), it.archiving),
+        );
+        std::iter::once(self.counters).chain(members).chain(lags).chain(ages).chain(acquired).chain(waiting)
+    }
+}
+
+impl Row {
+    fn labels(&self) -> Labels {
+        labels(&self.group, &self.position.topic, self.position.index)
+    }
+}
+
+fn labels(group: &str, topic: &str, partition: i32) -> Labels {
+    Labels::new(&[("group", &group), ("topic", &topic), ("partition", &partition)])
+}

@@ -1,0 +1,193 @@
+//! One topic with its partitions, and one group with its members and what each of them reads.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+
+use millrace_metadata::acls::{Operation, Resource};
+use millrace_metadata::image::{GROUP_METADATA_TOPIC, ResourceType};
+use millrace_protocol::ErrorCode;
+use millrace_runtime::clock::now_ms;
+use millrace_service::Service;
+use millrace_service::authorization::Access;
+use millrace_service::coordinators::partition_for;
+use serde_json::{Value, json};
+
+use super::may_describe_topic;
+use super::members::Description;
+use super::status::is_offline;
+use super::view::{Commit, View, commits};
+use crate::metrics::Lookup;
+
+/// Maximum number of partitions and of members in a response.
+const ROWS_MAX: usize = 1000;
+/// The first version of DescribeGroups that reports a missing group as an error.
+const DESCRIBE_GROUPS_VERSION: i16 = 6;
+
+/// The partitions and settings of a topic; `None` if it does not exist.
+pub(super) fn topic(service: &Service, view: &View, name: &str, access: &Access) -> Option<Value> {
+    let image = service.metadata.load();
+    let topic = image.topics.by_name(name)?;
+    let partitions = topic.partitions.iter().take(ROWS_MAX).map(|(index, partition)| {
+        let (log, in_sync) = (view.log(name, *index), view.reachable_isr(partition));
+        json!({
+            "partition": index,
+            "leader": partition.leader,
+            "replicas": partition.replicas,
+            "isr": partition.isr,
+            "reachable_isr": in_sync,
+            "adding_replicas": partition.adding_replicas,
+            "under_replicated": in_sync.len() < partition.replication_factor(),
+            "offline": is_offline(service, (name, *index), partition),
+            "unreachable": view.is_unreachable(partition.leader),
+            "start": log.map(|log| log.start),
+            "end": log.map(|log| log.end),
+            "bytes": log.and_then(|log| log.bytes),
+        })
+    });
+    let may_see_settings = access.allows(Operation::DESCRIBE_CONFIGS, Resource::topic(name));
+    let settings = image.configs.of(ResourceType::Topic, name).iter().filter(|_| may_see_settings);
+    let transactions = view.transactions.iter().filter(|transaction| &*transaction.topic == name);
+    let transactions = transactions.filter_map(|it| it.to_json(service, access, now_ms())).take(ROWS_MAX);
+    Some(json!({
+        "name": name,
+        "transactions": transactions.collect::<Vec<_>>(),
+        "may_read": access.allows(Operation::READ, Resource::topic(name)),
+        "partition_count": topic.partition_count(),
+        "partitions": partitions.collect::<Vec<_>>(),
+        "settings": settings.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>(),
+    }))
+}
+
+/// A partition that a group reads.
+#[derive(Default)]
+struct Position {
+    /// Index of the member that the partition is assigned to.
+    member: Option<usize>,
+    /// The number of members that it is assigned to. Only share groups have several.
+    readers: usize,
+    /// Index of the member that has it when the group is stable.
+    target: Option<usize>,
+    committed: Option<Commit>,
+}
+
+/// A group and its offsets, from this broker if it is the coordinator, otherwise from the view.
+fn find_group(service: &Service, view: &View, name: &str) -> Result<(Description, Vec<Commit>), ErrorCode> {
+    let local = service.groups.read(name, |shard| {
+        let offsets = shard.committed_state().offsets(name).map(commits);
+        if let Some(queue) = view.groups.get(name).filter(|group| group.is_queue()) {
+            return (Description::Share(shard.describe_share_group(name)), queue.commits.clone());
+        }
+        let group = match shard.describe_consumer_group(name) {
+            group if group.error_code.is_ok() => Description::Consumer(group),
+            _ => Description::Classic(shard.describe_group(name, DESCRIBE_GROUPS_VERSION)),
+        };
+        (group, offsets.unwrap_or_default())
+    });
+    if let Ok((group, commits)) = local {
+        return if group.error_code().is_ok() { Ok((group, commits)) } else { Err(group.error_code()) };
+    }
+    if let Some(group) = view.groups.get(name)
+        && let Some(described) = &group.described
+    {
+        return Ok((described.clone(), group.commits.clone()));
+    }
+    let coordinator = view.image.topics.by_name(GROUP_METADATA_TOPIC).and_then(|topic| {
+        Some(topic.partition(i32::try_from(partition_for(name, topic.partitions.len())).ok()?)?.leader)
+    });
+    let is_unknown = coordinator.is_some_and(|id| view.missing_coordinators.contains(&id));
+    Err(if is_unknown { ErrorCode::COORDINATOR_NOT_AVAILABLE } else { ErrorCode::GROUP_ID_NOT_FOUND })
+}
+
+/// The members and partitions of a group.
+///
+/// # Errors
+/// `GROUP_ID_NOT_FOUND`; `COORDINATOR_NOT_AVAILABLE` if it is not known whether the group exists.
+pub(super) fn group(
+    service: &Service,
+    view: &View,
+    lookup: &mut Lookup<'_>,
+    name: &str,
+    access: &Access,
+) -> Result<Value, ErrorCode> {
+    let (group, commits) = find_group(service, view, name)?;
+    let mut members = group.members();
+    // As ConsumerGroupDescribe and ShareGroupDescribe, which refuse such a group.
+    let mut assigned = members.iter().flat_map(|member| member.partitions.iter().chain(&member.target));
+    let is_hidden = !matches!(group, Description::Classic(_))
+        && assigned.any(|(topic, _)| !may_describe_topic(access, topic));
+    if is_hidden {
+        members.clear();
+    }
+    let mut positions: BTreeMap<(String, i32), Position> = BTreeMap::new();
+    for (at, member) in members.iter().enumerate() {
+        for partition in &member.partitions {
+            let position = positions.entry(partition.clone()).or_default();
+            (position.member, position.readers) = (Some(at), position.readers + 1);
+        }
+        for partition in &member.target {
+            positions.entry(partition.clone()).or_default().target = Some(at);
+        }
+    }
+    for commit in commits {
+        let position = positions.entry((commit.topic.to_string(), commit.index)).or_default();
+        position.committed = Some(commit);
+    }
+    positions.retain(|(topic, _), _| may_describe_topic(access, topic));
+    let (now_ms, is_queue) = (now_ms(), matches!(group, Description::Share(_)));
+    let viewed = view.groups.get(name);
+    let dead_letters: HashMap<_, _> = viewed
+        .iter()
+        .flat_map(|it| &it.dead_letters)
+        .map(|it| ((&*it.topic, it.index), it.records))
+        .collect();
+    let mut lag_by_member: HashMap<usize, Option<i64>> = HashMap::new();
+    let mut partitions: Vec<(i64, Value)> = Vec::with_capacity(positions.len());
+    for ((topic, index), Position { member, readers, target, committed }) in positions {
+        let member = member.filter(|_| !is_queue);
+        let lag = committed.as_ref().and_then(|commit| Some(view.lag(service, lookup, commit, now_ms)?.0));
+        let records = lag.map_or(0, |lag| lag.records);
+        if let Some(member) = member {
+            let sum = lag_by_member.entry(member).or_insert(Some(0));
+            *sum = sum.filter(|_| lag.is_some() || committed.is_none()).map(|sum| sum + records);
+        }
+        let row = json!({
+            "topic": topic,
+            "partition": index,
+            "member": member,
+            "readers": readers,
+            "dead_letters": dead_letters.get(&(topic.as_str(), index)).copied().unwrap_or(0),
+            "moves_to": target.filter(|_| target != member),
+            "committed": committed.as_ref().map(|committed| committed.offset).filter(|offset| *offset >= 0),
+            "last_commit_ms": committed.as_ref().and_then(|committed| committed.time_ms),
+            "end": view.log(&topic, index).map(|log| log.end),
+            "lag": lag.map(|lag| lag.records),
+            "seconds": lag.and_then(|lag| lag.seconds),
+        });
+        partitions.push((records, row));
+    }
+    partitions.sort_by_key(|(lag, _)| Reverse(*lag));
+    let members = members.iter().enumerate().take(ROWS_MAX).map(|(at, member)| {
+        json!({
+            "id": member.id,
+            "client": member.client,
+            "host": member.host.trim_start_matches('/'),
+            "instance": member.instance,
+            "partitions": member.partitions.len(),
+            "lag": lag_by_member.get(&at).copied().unwrap_or((!is_queue).then_some(0)),
+        })
+    });
+    let [_, state, assignor] = group.names();
+    let may_see_settings = access.allows(Operation::DESCRIBE_CONFIGS, Resource::group(name));
+    Ok(json!({
+        "name": name,
+        "type": group.kind(),
+        "state": state,
+        "protocol": assignor,
+        "dead_letter_topic": viewed.and_then(|it| it.dead_letter_topic.as_ref()).filter(|_| may_see_settings),
+        "members_hidden": is_hidden,
+        "member_count": group.member_count(),
+        "members": members.collect::<Vec<_>>(),
+        "partition_count": partitions.len(),
+        "partitions": partitions.into_iter().take(ROWS_MAX).map(|(_, row)| row).collect::<Vec<_>>(),
+    }))
+}

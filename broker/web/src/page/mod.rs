@@ -1,0 +1,347 @@
+//! The status page: three static files, and the JSON that they show. It is read-only, and shows the whole cluster:
+//! while a browser is open, this broker asks the others, once for all browsers. Each response has only what its user may see.
+
+mod brokers;
+mod commands;
+mod dead_letters;
+mod details;
+mod groups;
+mod members;
+mod problems;
+mod records;
+mod remote;
+mod sample;
+mod status;
+mod transactions;
+mod view;
+mod writes;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{ConnectInfo, Query, State};
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use axum::middleware::map_response;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Json, Router};
+use millrace_metadata::acls::{Operation, Resource};
+use millrace_protocol::ErrorCode;
+use millrace_runtime::blocking;
+use millrace_service::Service;
+use millrace_service::authorization::Access;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, MissedTickBehavior};
+
+pub use self::commands::{creating_topic, program};
+use self::sample::{History, Sample};
+use self::status::{Status, TopicOrder};
+use self::view::View;
+use self::writes::ClusterRates;
+use super::login::{self, is_local};
+use super::metrics::RecordTimes;
+use super::{Client, HttpState, queues};
+
+/// How long a status is used for all browsers. It is used longer if it takes long to compute, so that open pages use
+/// at most a twentieth of a core.
+const STATUS_AGE_MAX: Duration = Duration::from_secs(1);
+const STATUS_COST_FACTOR: u32 = 20;
+/// Slow answers of other brokers extend the use of a status up to this age.
+const SLOW_STATUS_AGE_MAX: Duration = Duration::from_secs(5);
+/// The last status is dropped if no browser has asked for this long.
+const UNUSED_AFTER: Duration = Duration::from_secs(300);
+/// Maximum number of topics, and of groups, in a response.
+const ROWS_MAX: usize = 1000;
+
+/// The page loads nothing from other servers, runs no inline scripts, and cannot be embedded.
+const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+    img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+#[derive(Default)]
+pub(crate) struct Page {
+    history: Mutex<History>,
+    cache: Arc<tokio::sync::Mutex<Cache>>,
+    /// Locked while records are read, so that only one request does it at a time.
+    records: tokio::sync::Mutex<Option<CachedRecords>>,
+}
+
+#[derive(Default)]
+struct Cache {
+    record_times: RecordTimes,
+    rates: ClusterRates,
+    status: Option<CachedStatus>,
+}
+
+struct CachedStatus {
+    status: Arc<Status>,
+    expires: Instant,
+}
+
+struct CachedRecords {
+    query: RecordsQuery,
+    records: Value,
+    /// When they were complete. They answer the same query of the browsers that have waited meanwhile.
+    read_at: Instant,
+}
+
+pub(super) fn router() -> Router<HttpState> {
+    let file = |content_type: &'static str, text: &'static str| {
+        get(async move || ([(CONTENT_TYPE, content_type)], text))
+    };
+    Router::new()
+        .route("/", file("text/html; charset=utf-8", include_str!("index.html")))
+        .route("/page.css", file("text/css; charset=utf-8", include_str!("page.css")))
+        .route("/page.js", file("text/javascript; charset=utf-8", include_str!("page.js")))
+        .route("/api/status", get(get_status))
+        .layer(map_response(secure))
+}
+
+/// The routes that show topics, groups and records.
+pub(super) fn data_router() -> Router<HttpState> {
+    Router::new()
+        .route("/api/topic", get(get_topic))
+        .route("/api/group", get(get_group))
+        .route("/api/records", get(get_records))
+        .layer(map_response(secure))
+}
+
+/// Adds the headers that protect the page and its data from other websites.
+async fn secure(mut response: Response) -> Response {
+    let headers = [
+        (CACHE_CONTROL, "no-store"),
+        (CONTENT_SECURITY_POLICY, SECURITY_POLICY),
+        (REFERRER_POLICY, "no-referrer"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+    ];
+    let headers = headers.map(|(name, value)| (name, HeaderValue::from_static(value)));
+    response.headers_mut().extend(headers);
+    response
+}
+
+/// Takes samples of this broker's counters until it is cancelled. Sends no requests.
+pub(super) async fn take_samples(state: HttpState) {
+    let mut interval = tokio::time::interval(sample::INTERVAL);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        interval.tick().await;
+        let Some(service) = state.service.get().cloned() else { continue };
+        let sample = blocking::run(move || Sample::take(&service)).await;
+        state.page.history.lock().push(sample);
+        if let Ok(mut cache) = state.page.cache.try_lock()
+            && cache.status.as_ref().is_some_and(|cached| cached.expires.elapsed() > UNUSED_AFTER)
+        {
+            *cache = Cache::default();
+        }
+        if let Ok(mut records) = state.page.records.try_lock() {
+            *records = None;
+        }
+    }
+}
+
+/// Selects topics and groups.
+#[derive(Debug, Deserialize)]
+#[serde(default)]
+struct StatusQuery {
+    /// Text in the name of a topic or group.
+    find: String,
+    order: TopicOrder,
+    /// Maximum number of topics.
+    topics: usize,
+    /// Maximum number of groups.
+    groups: usize,
+}
+
+impl Default for StatusQuery {
+    fn default() -> Self {
+        Self { find: String::new(), order: TopicOrder::default(), topics: ROWS_MAX, groups: ROWS_MAX }
+    }
+}
+
+async fn get_status(
+    ConnectInfo(client): ConnectInfo<Client>,
+    State(state): State<HttpState>,
+    headers: HeaderMap,
+    Query(query): Query<StatusQuery>,
+) -> Response {
+    let Some(service) = state.service.get().cloned() else {
+        return Json(json!({ "starting": true })).into_response();
+    };
+    let access = match login::access(&state, client, &headers).await {
+        Ok(Some(access)) => access,
+        Ok(None) => {
+            let mut health = status::health(&service);
+            let has_passwords = !service.config.sasl.http_users.is_empty();
+            health["has_passwords"] = has_passwords.into();
+            health["can_log_in"] = (has_passwords && is_local(client, &headers)).into();
+            return Json(health).into_response();
+        }
+        Err(refusal) => return refusal.into_response(),
+    };
+    let status = read_status(&state, Arc::clone(&service)).await;
+    Json(blocking::in_place(|| status.to_json(&service, &query, &access))).into_response()
+}
+
+async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
+    let mut cache = Arc::clone(&state.page.cache).lock_owned().await;
+    if let Some(cached) = cache.status.as_ref().filter(|cached| cached.expires > Instant::now()) {
+        return Arc::clone(&cached.status);
+    }
+    let page = Arc::clone(&state.page);
+    // In a task of its own, so that the work is not lost if this browser leaves while others wait.
+    let refresh = tokio::spawn(async move {
+        let previous = cache.status.take().map(|cached| cached.status);
+        let image = service.metadata.load();
+        let (reports, queues, fetching) = tokio::join!(
+            remote::reports(&service, &image),
+            queues::read(&service),
+            remote::fetching(&service)
+        );
+        let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
+        let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
+        view.fetching = fetching.unwrap_or_default();
+        let previous_view = previous.as_ref().map(|status| &status.view);
+        view.search_remote(&service, previous_view).await;
+        dead_letters::find(&service, &mut view, previous_view).await;
+        view.transactions = transactions::find(&service, &view, previous_view).await;
+        let history = page.history.lock().clone();
+        blocking::run(move || {
+            let started = Instant::now();
+            let Cache { record_times, rates, status: cached } = &mut *cache;
+            let local = (Sample::take(&service), history);
+            let previous = previous.as_ref().map(|status| &status.view);
+            let needs_views = view.is_cluster() || view.groups.values().any(view::Group::is_queue);
+            let measured = if needs_views { rates.update(&view, previous, &local.0) } else { None };
+            let mut lookup = record_times.start_scrape(&view.image);
+            let status = Arc::new(Status::read(&service, view, &local, measured.as_ref(), &mut lookup));
+            let searches = lookup.searches;
+            record_times.finish_scrape(searches);
+            let age_max = STATUS_AGE_MAX
+                .max(started.elapsed() * STATUS_COST_FACTOR)
+                .max(SLOW_STATUS_AGE_MAX.min(slowest * STATUS_COST_FACTOR));
+            *cached = Some(CachedStatus { status: Arc::clone(&status), expires: Instant::now() + age_max });
+            status
+        })
+        .await
+    });
+    match refresh.await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(status) => status,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+#[derive(Debug, Deserialize)]
+struct NameQuery {
+    name: String,
+}
+
+async fn get_topic(
+    State(state): State<HttpState>,
+    Extension(access): Extension<Access>,
+    Query(query): Query<NameQuery>,
+) -> Response {
+    if let Err(refusal) = login::check(&access, Operation::DESCRIBE, Resource::topic(&query.name)) {
+        return refusal.into_response();
+    }
+    let Some(service) = state.service.get().cloned() else { return starting() };
+    let status = read_status(&state, Arc::clone(&service)).await;
+    let groups = status.groups_of(&query.name, &access);
+    let missing_coordinators = json!(status.view.missing_coordinators);
+    match blocking::run(move || details::topic(&service, &status.view, &query.name, &access)).await {
+        Some(mut topic) => {
+            topic["groups"] = groups.into();
+            topic["missing_coordinators"] = missing_coordinators;
+            Json(topic).into_response()
+        }
+        None => (StatusCode::NOT_FOUND, "This topic does not exist.").into_response(),
+    }
+}
+
+async fn get_group(
+    State(state): State<HttpState>,
+    Extension(access): Extension<Access>,
+    Query(query): Query<NameQuery>,
+) -> Response {
+    if let Err(refusal) = login::check(&access, Operation::DESCRIBE, Resource::group(&query.name)) {
+        return refusal.into_response();
+    }
+    let Some(service) = state.service.get().cloned() else { return starting() };
+    let status = read_status(&state, Arc::clone(&service)).await;
+    let summary = status.group(&query.name, &access);
+    let cache = Arc::clone(&state.page.cache).lock_owned().await;
+    let group = blocking::run(move || {
+        let mut lookup = cache.record_times.start_scrape(&status.view.image);
+        details::group(&service, &status.view, &mut lookup, &query.name, &access)
+    });
+    match group.await {
+        Ok(mut group) => {
+            group["summary"] = summary.into();
+            Json(group).into_response()
+        }
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) => {
+            let reason = "The state of this group is not known: its coordinator is down or does not answer.";
+            (StatusCode::SERVICE_UNAVAILABLE, reason).into_response()
+        }
+        Err(code) => (StatusCode::NOT_FOUND, code.message()).into_response(),
+    }
+}
+
+#[derive(Debug, PartialEq, Deserialize)]
+struct RecordsQuery {
+    topic: String,
+    /// By default, all partitions.
+    partition: Option<i32>,
+    /// Only records before this offset.
+    before: Option<i64>,
+}
+
+async fn get_records(
+    ConnectInfo(client): ConnectInfo<Client>,
+    State(state): State<HttpState>,
+    Extension(access): Extension<Access>,
+    headers: HeaderMap,
+    Query(query): Query<RecordsQuery>,
+) -> Response {
+    if let Err(refusal) = login::check(&access, Operation::READ, Resource::topic(&query.topic)) {
+        return refusal.into_response();
+    }
+    let Some(service) = state.service.get().cloned() else { return starting() };
+    if !service.config.load().http_records && !is_local(client, &headers) {
+        let reason = "Records are shown only to browsers on the broker's machine. Open the page at localhost, use \
+                      kubectl port-forward, or set http.records.enable=true.";
+        return (StatusCode::FORBIDDEN, reason).into_response();
+    }
+    let asked_at = Instant::now();
+    let mut cached = state.page.records.lock().await;
+    if let Some(cached) = cached.as_ref().filter(|cached| cached.query == query && cached.read_at > asked_at)
+    {
+        return Json(&cached.records).into_response();
+    }
+    // After the wait, so that a leader that has stopped answering delays one request only.
+    let status = read_status(&state, Arc::clone(&service)).await;
+    match records::last_records(&service, &status.view, &query).await {
+        Ok(records) => {
+            Json(&cached.insert(CachedRecords { query, records, read_at: Instant::now() }).records)
+                .into_response()
+        }
+        Err(error) => {
+            let reason = error.message.unwrap_or_else(|| error.code.message().to_owned());
+            (StatusCode::INTERNAL_SERVER_ERROR, reason).into_response()
+        }
+    }
+}
+
+fn may_describe_topic(access: &Access, name: &str) -> bool {
+    access.allows(Operation::DESCRIBE, Resource::topic(name))
+}
+
+fn starting() -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, "The broker is starting.").into_response()
+}

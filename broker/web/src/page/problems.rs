@@ -1,0 +1,248 @@
+//! What is wrong with the cluster, and what the page does not know about it. Causes come before their consequences.
+
+use millrace_partitions::DiskError;
+use millrace_service::Service;
+use millrace_service::authorization::Access;
+use millrace_service::config::{OWN_CLUSTER, OWN_CLUSTER_HELP};
+use serde_json::{Value, json};
+
+use super::brokers::is_almost_full;
+use super::may_describe_topic;
+use super::status::TopicRow;
+use super::view::View;
+
+/// Requests of clients fail.
+const ERROR: &str = "error";
+const WARNING: &str = "warning";
+
+const ALMOST_FULL_HELP: &str =
+    "Producers fail when it is full. Shorten the retention of topics, or enlarge the disk.";
+
+#[derive(Default)]
+struct Problems(Vec<Problem>);
+
+pub(super) struct Problem {
+    level: &'static str,
+    what: String,
+    help: String,
+    /// A topic, and the end of `what` that names it.
+    example: Option<(String, String)>,
+}
+
+impl Problem {
+    pub(super) fn to_json(&self, access: &Access) -> Value {
+        let example = self.example.as_ref().filter(|(topic, _)| may_describe_topic(access, topic));
+        let what = format!("{}{}", self.what, example.map_or("", |(_, text)| text));
+        json!({ "level": self.level, "what": what, "help": self.help })
+    }
+}
+
+/// The problems, errors first.
+pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<Problem> {
+    let mut problems = Problems::default();
+    problems.of_this_broker(service);
+    problems.of_other_brokers(view);
+    problems.of_controller(service, view);
+    problems.of_votes(service, view);
+    problems.of_partitions(view, topics);
+    problems.of_dead_letters(view);
+    problems.0.sort_by_key(|problem| problem.level != ERROR);
+    problems.0
+}
+
+/// The active controller. Without a majority of the controllers, this node may remember one that has ended.
+pub(super) fn active_controller(service: &Service, view: &View) -> Option<i32> {
+    let quorum = &service.quorum;
+    let voters = quorum.voters();
+    let unreachable = voters.voters.iter().filter(|voter| view.is_unreachable(voter.voter_id)).count();
+    let has_majority = unreachable == 0 || 2 * unreachable < voters.voters.len();
+    quorum.status().leader.filter(|id| has_majority && !view.is_unreachable(*id))
+}
+
+impl Problems {
+    fn add(&mut self, level: &'static str, what: &str, help: &str) {
+        self.0.push(Problem { level, what: what.to_owned(), help: help.to_owned(), example: None });
+    }
+
+    fn of_this_broker(&mut self, service: &Service) {
+        let partitions = &service.partitions;
+        if !service.metrics.is_ready() {
+            self.add(ERROR, "The broker is stopping", "Clients connect again when it has started.");
+        }
+        for data_dir in partitions.data_dirs() {
+            match partitions.disk_error(data_dir) {
+                Some(error @ DiskError::Full { .. }) => self.add(
+                    ERROR,
+                    &error.to_string(),
+                    "Producers fail with KAFKA_STORAGE_ERROR; consumers can still read. Delete topics, shorten \
+                     their retention, or enlarge the disk.",
+                ),
+                Some(error @ DiskError::Failing { .. }) => self.add(
+                    ERROR,
+                    &error.to_string(),
+                    "Clients fail with KAFKA_STORAGE_ERROR. Repair or replace the disk, then restart the broker.",
+                ),
+                None if data_dir.space().is_some_and(|it| is_almost_full(it.size_bytes, it.usable_bytes())) => {
+                    self.add(WARNING, &format!("disk almost full: {}", data_dir.path().display()), ALMOST_FULL_HELP);
+                }
+                None => {}
+            }
+        }
+        let damaged: Vec<_> = partitions.all().into_iter().filter(|it| it.log().needs_repair()).collect();
+        if let Some(first) = damaged.iter().map(|it| it.log().partition()).min() {
+            let help = "The broker copies them from other replicas, which must be running. Until then, consumers may wait there.";
+            self.0.push(Problem {
+                level: ERROR,
+                what: format!("replicas with damaged or missing records: {}", damaged.len()),
+                help: help.to_owned(),
+                example: Some((first.topic.to_string(), format!(", such as {first}"))),
+            });
+        }
+    }
+
+    fn of_other_brokers(&mut self, view: &View) {
+        for broker in view.image.brokers.values() {
+            let id = broker.id;
+            if broker.fenced {
+                let help = "Other brokers lead its partitions if they have replicas.";
+                self.add(WARNING, &format!("broker {id} is offline"), help);
+            }
+            let Some(report) = view.reports.get(&id) else { continue };
+            match &report.error {
+                Some(error) if report.has_answered => self.add(
+                    WARNING,
+                    &format!("broker {id} has answered only in part"),
+                    &format!("Some of its groups and partitions are missing here. Cause: {error}."),
+                ),
+                Some(error) => self.add(
+                    ERROR,
+                    &format!("broker {id} does not answer"),
+                    &format!("It has stopped, hangs, or cannot be reached from this broker: {error}."),
+                ),
+                None => {}
+            }
+            match report.disks {
+                Some(disks) if disks.has_error => self.add(
+                    ERROR,
+                    &format!("a disk of broker {id} is full or has failed"),
+                    "Clients of its partitions fail with KAFKA_STORAGE_ERROR. That broker's page names the disk.",
+                ),
+                Some(disks) if disks.is_almost_full => {
+                    self.add(WARNING, &format!("disk almost full on broker {id}"), ALMOST_FULL_HELP);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn of_controller(&mut self, service: &Service, view: &View) {
+        if service.config.load().cluster.ignores_zookeeper && view.image.brokers.len() <= 1 {
+            self.add(WARNING, OWN_CLUSTER, OWN_CLUSTER_HELP);
+        }
+        if active_controller(service, view).is_none() {
+            let help = format!(
+                "Topics, settings and leaders cannot change until a majority of the controllers ({}) runs. Leaders and \
+                 in-sync replicas on this page are the last known ones.",
+                service.quorum.voters().ids()
+            );
+            self.add(ERROR, "no controller is active", &help);
+        }
+    }
+
+    /// Running controllers that are not voters.
+    fn of_votes(&mut self, service: &Service, view: &View) {
+        let voters = service.quorum.voters();
+        // If an operator chooses the voters, it keeps their number odd, and other brokers have the role in reserve.
+        let must_vote = service.config.load().cluster.quorum.auto_join || voters.keys.len().is_multiple_of(2);
+        for &id in &view.fetching.observers {
+            // The registration of a controller remains when its node continues as a broker.
+            let is_controller = view.image.controller(id).is_some_and(|controller| {
+                let broker = view.image.broker(id);
+                broker.is_none_or(|broker| must_vote && broker.incarnation_id == controller.incarnation_id)
+            });
+            if view.fetching.voters.contains(&id) {
+                let help = "One of them has no vote. Stop it, or give it another node.id.";
+                self.add(WARNING, &format!("two processes have the node id of controller {id}"), help);
+            } else if is_controller || voters.voter(id).is_some() {
+                let help = "The cluster survives fewer failures of controllers. Restart the node, add it with \
+                            kafka-metadata-quorum add-controller, or remove the role controller from its process.roles.";
+                self.add(WARNING, &format!("controller {id} has no vote"), help);
+            }
+        }
+    }
+
+    fn of_partitions(&mut self, view: &View, topics: &[TopicRow]) {
+        self.of_topics(
+            topics,
+            |topic| topic.offline,
+            (ERROR, "offline partitions"),
+            "Clients cannot use them. The broker that leads them is down, or its disk has failed.",
+        );
+        self.of_topics(
+            topics,
+            |topic| topic.unreachable,
+            (ERROR, "partitions whose leader does not answer"),
+            "Their offsets, write rates and lags are not known. If the leader is down, clients cannot use them until a \
+             controller elects another one.",
+        );
+        self.of_topics(
+            topics,
+            |topic| topic.under_min_isr,
+            (ERROR, "partitions below min.insync.replicas"),
+            "Producers with acks=all fail until enough replicas are in sync.",
+        );
+        self.of_topics(
+            topics,
+            |topic| topic.unreported,
+            (WARNING, "partitions in an unknown state"),
+            "Their leader has not reported their offsets. That is normal for a moment after an election.",
+        );
+        let is_certain = view.reports.values().all(|report| report.error.is_none())
+            && topics.iter().all(|topic| topic.unreported == 0);
+        let help = if is_certain && self.0.iter().all(|problem| problem.level != ERROR) {
+            "Clients are not affected, but they may be if another broker fails."
+        } else {
+            "Some of their replicas are behind or do not answer."
+        };
+        self.of_topics(
+            topics,
+            |topic| topic.under_replicated,
+            (WARNING, "under-replicated partitions"),
+            help,
+        );
+    }
+
+    fn of_dead_letters(&mut self, view: &View) {
+        let stuck = || view.groups.values().filter(|group| group.dead_letters.iter().any(|it| it.is_stuck));
+        let Some(topic) = stuck().find_map(|group| group.dead_letter_topic.clone()) else { return };
+        let help = "The records are kept, and delivery stops when too many wait. The dead-letter topic must exist, have \
+                    errors.deadletterqueue.group.enable=true and the broker's prefix (dlq. by default), and accept writes.";
+        let text = format!(", such as those for {topic}");
+        self.0.push(Problem {
+            level: WARNING,
+            what: format!("queues whose dead letters cannot be stored: {}", stuck().count()),
+            help: help.to_owned(),
+            example: Some((topic, text)),
+        });
+    }
+
+    /// Adds a problem if `count` finds affected partitions in any topic. Names a user's topic if there is one.
+    fn of_topics(
+        &mut self,
+        topics: &[TopicRow],
+        count: fn(&TopicRow) -> usize,
+        (level, what): (&'static str, &str),
+        help: &str,
+    ) {
+        let affected = || topics.iter().filter(|topic| count(topic) > 0);
+        let Some(first) = affected().min_by_key(|topic| topic.is_internal()) else { return };
+        let others = match affected().count() - 1 {
+            0 => String::new(),
+            1 => " and 1 other topic".to_owned(),
+            others => format!(" and {others} other topics"),
+        };
+        let total: usize = affected().map(count).sum();
+        let example = Some((first.name.to_string(), format!(" of {}{others}", first.name)));
+        self.0.push(Problem { level, what: format!("{what}: {total}"), help: help.to_owned(), example });
+    }
+}

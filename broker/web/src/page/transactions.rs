@@ -1,0 +1,255 @@
+//! The open transactions at which `read_committed` consumers wait: whose they are, since when, and how to end them.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use millrace_metadata::acls::{Operation, Resource};
+use millrace_protocol::messages::describe_producers::{DescribeProducersRequest, TopicRequest};
+use millrace_protocol::messages::describe_transactions::{
+    DescribeTransactionsRequest, TopicData, TransactionState,
+};
+use millrace_protocol::messages::list_transactions::ListTransactionsRequest;
+use millrace_service::Service;
+use millrace_service::authorization::Access;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use super::commands::{bootstrap_server, program};
+use super::view::View;
+
+/// Java's default of `transaction.timeout.ms`. An older transaction is a problem, and so is one beyond its own timeout.
+const AGE_NORMAL_MS: i64 = 60_000;
+/// Maximum number of partitions whose transaction is looked up for one view.
+const PARTITIONS_MAX: usize = 1000;
+/// Maximum number of transactions that the overview names.
+const PROBLEMS_MAX: usize = 3;
+/// How long leaders, and then coordinators, have to answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The oldest open transaction of a partition.
+#[derive(Debug, Clone)]
+pub(super) struct Transaction {
+    pub(super) topic: Arc<str>,
+    pub(super) index: i32,
+    pub(super) first_offset: i64,
+    producer_id: i64,
+    /// By its coordinator if that has it, else by the leader. Other brokers only report the timestamp of its last record.
+    since_ms: i64,
+    transactional_id: Option<String>,
+    /// `None` if no coordinator has reported that it will end the transaction.
+    timeout_ms: Option<i32>,
+}
+
+/// The transactions that have held a last stable offset since the `previous` view, the oldest first. Most transactions are
+/// shorter, and cost no request.
+pub(super) async fn find(service: &Service, view: &View, previous: Option<&View>) -> Vec<Transaction> {
+    let held = view.stable_ends.iter();
+    let held = held.filter(|(key, end)| previous.is_none_or(|it| it.stable_ends.get(key) == Some(end)));
+    let (mut found, mut by_leader) = (Vec::new(), BTreeMap::<i32, BTreeMap<&str, Vec<i32>>>::new());
+    for ((id, index), _) in held.take(PARTITIONS_MAX) {
+        let (Some(topic), Some(log)) = (view.image.topics.by_id(*id), view.logs.get(&(*id, *index))) else {
+            continue;
+        };
+        if log.leader != view.node_id {
+            by_leader.entry(log.leader).or_default().entry(&topic.name).or_default().push(*index);
+        } else if let Ok(partition) = service.partitions.replica(&*topic.name, *index)
+            && let Some(open) = partition.oldest_open_transaction()
+        {
+            found.push(Transaction::new(
+                (&topic.name, *index),
+                open.first_offset,
+                open.producer_id,
+                open.started_ms,
+            ));
+        }
+    }
+    let leaders =
+        by_leader.into_iter().map(|(id, topics)| timeout(TIMEOUT, ask_leader(service, view, id, topics)));
+    found.extend(join_all(leaders).await.into_iter().flatten().flatten().flatten());
+    if !found.is_empty() {
+        let states = coordinator_states(service, view, found.iter().map(|it| it.producer_id).collect()).await;
+        found.iter_mut().for_each(|transaction| transaction.add_state(states.get(&transaction.producer_id)));
+    }
+    found.sort_by(|a, b| (a.since_ms, &a.topic, a.index).cmp(&(b.since_ms, &b.topic, b.index)));
+    found
+}
+
+async fn ask_leader(
+    service: &Service,
+    view: &View,
+    leader: i32,
+    topics: BTreeMap<&str, Vec<i32>>,
+) -> Option<Vec<Transaction>> {
+    let topics = topics
+        .into_iter()
+        .map(|(name, partition_indexes)| TopicRequest { name: name.to_owned(), partition_indexes });
+    let request = DescribeProducersRequest { topics: topics.collect() };
+    let connection = service.peers.connect(&view.image, leader).await.ok()?;
+    let mut found = Vec::new();
+    for topic in connection.send(request).await.ok()?.topics {
+        for partition in topic.partitions {
+            let open = partition.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
+            found.extend(open.min_by_key(|it| it.current_txn_start_offset).map(|oldest| {
+                let partition = (topic.name.as_str(), partition.partition_index);
+                Transaction::new(
+                    partition,
+                    oldest.current_txn_start_offset,
+                    oldest.producer_id,
+                    oldest.last_timestamp,
+                )
+            }));
+        }
+    }
+    Some(found)
+}
+
+/// What the coordinators know about these producers, by producer id.
+async fn coordinator_states(
+    service: &Service,
+    view: &View,
+    producers: HashSet<i64>,
+) -> HashMap<i64, TransactionState> {
+    let mut states = HashMap::new();
+    // The transactions of a shard that is loading stay without a name.
+    let _ = service.transactions.read_all(|shard| {
+        for (id, metadata) in shard.iter().filter(|(_, it)| producers.contains(&it.producer.id)) {
+            let topics = metadata.partitions.clone().into_iter();
+            let state = TransactionState {
+                transactional_id: id.to_string(),
+                transaction_timeout_ms: metadata.timeout_ms,
+                transaction_start_time_ms: metadata.start_timestamp_ms,
+                topics: topics
+                    .map(|(topic, it)| TopicData { topic, partitions: it.into_iter().collect() })
+                    .collect(),
+                ..Default::default()
+            };
+            states.insert(metadata.producer.id, state);
+        }
+    });
+    let others: Vec<_> = producers.into_iter().filter(|id| !states.contains_key(id)).collect();
+    let brokers = view.reports.iter().filter(|(_, report)| report.has_answered && !others.is_empty());
+    let asked = brokers.map(|(id, _)| timeout(TIMEOUT, ask_coordinator(service, view, *id, others.clone())));
+    let remote = join_all(asked).await.into_iter().flatten().flatten().flatten();
+    states.extend(remote.filter(|state| state.error_code.is_ok()).map(|state| (state.producer_id, state)));
+    states
+}
+
+async fn ask_coordinator(
+    service: &Service,
+    view: &View,
+    broker: i32,
+    producer_id_filters: Vec<i64>,
+) -> Option<Vec<TransactionState>> {
+    let connection = service.peers.connect(&view.image, broker).await.ok()?;
+    let listed =
+        connection.send(ListTransactionsRequest { producer_id_filters, ..Default::default() }).await.ok()?;
+    let transactional_ids =
+        listed.transaction_states.into_iter().map(|state| state.transactional_id).collect();
+    Some(connection.send(DescribeTransactionsRequest { transactional_ids }).await.ok()?.transaction_states)
+}
+
+/// The lines of the overview. Transactions that the user may not see are only counted.
+pub(super) fn problems(
+    transactions: &[Transaction],
+    service: &Service,
+    access: &Access,
+    now_ms: i64,
+) -> Vec<Value> {
+    let all = || transactions.iter().filter(|transaction| transaction.is_problem(now_ms));
+    let visible = all().filter(|transaction| transaction.is_visible(access)).take(PROBLEMS_MAX);
+    let mut lines: Vec<_> = visible.map(|transaction| transaction.problem(service, access)).collect();
+    let count = all().count();
+    if count > lines.len() {
+        lines.push(json!({
+            "level": "warning",
+            "what": format!("partitions that are blocked by open transactions: {count}"),
+            "help": "Consumers with read_committed wait there. The page of a topic names its transactions.",
+        }));
+    }
+    lines
+}
+
+impl Transaction {
+    fn new((topic, index): (&str, i32), first_offset: i64, producer_id: i64, since_ms: i64) -> Self {
+        Self {
+            topic: topic.into(),
+            index,
+            first_offset,
+            producer_id,
+            since_ms,
+            transactional_id: None,
+            timeout_ms: None,
+        }
+    }
+
+    /// A state without this partition is that of a later transaction of the same producer.
+    fn add_state(&mut self, state: Option<&TransactionState>) {
+        let Some(state) = state else { return };
+        self.transactional_id = Some(state.transactional_id.clone());
+        if state.topics.iter().any(|it| it.topic == *self.topic && it.partitions.contains(&self.index)) {
+            (self.since_ms, self.timeout_ms) =
+                (state.transaction_start_time_ms, Some(state.transaction_timeout_ms));
+        }
+    }
+
+    fn age_ms(&self, now_ms: i64) -> i64 {
+        now_ms.saturating_sub(self.since_ms).max(0)
+    }
+
+    pub(super) fn is_problem(&self, now_ms: i64) -> bool {
+        self.age_ms(now_ms) > self.timeout_ms.map_or(AGE_NORMAL_MS, |it| AGE_NORMAL_MS.min(it.into()))
+    }
+
+    /// The permission of DescribeProducers.
+    fn is_visible(&self, access: &Access) -> bool {
+        access.allows(Operation::READ, Resource::topic(&self.topic))
+    }
+
+    /// With the permission of DescribeTransactions.
+    fn visible_id(&self, access: &Access) -> Option<&str> {
+        let id = self.transactional_id.as_deref();
+        id.filter(|id| access.allows(Operation::DESCRIBE, Resource::transactional_id(id)))
+    }
+
+    /// `None` if the user may not see it.
+    pub(super) fn to_json(&self, service: &Service, access: &Access, now_ms: i64) -> Option<Value> {
+        self.is_visible(access).then(|| {
+            json!({
+                "partition": self.index,
+                "first_offset": self.first_offset,
+                "producer_id": self.producer_id,
+                "transactional_id": self.visible_id(access),
+                "seconds": self.age_ms(now_ms) / 1000,
+                "problem": self.is_problem(now_ms).then(|| self.problem(service, access)),
+            })
+        })
+    }
+
+    fn problem(&self, service: &Service, access: &Access) -> Value {
+        let Self { topic, index, first_offset, producer_id, .. } = self;
+        let id = self.visible_id(access);
+        let name = id.map_or_else(|| "a transaction".to_owned(), |id| format!("the transaction {id:?}"));
+        let since = jiff::Timestamp::from_second(self.since_ms / 1000).ok().filter(|_| self.since_ms >= 0);
+        let since = since.map(|time| time.strftime(" since %F %T UTC").to_string()).unwrap_or_default();
+        let outlook = match self.timeout_ms.map(|timeout_ms| timeout_ms / 1000) {
+            Some(seconds) if id.is_some() => {
+                format!("Its coordinator aborts it {seconds} seconds after its start.")
+            }
+            Some(_) => "Its coordinator aborts it when it times out.".to_owned(),
+            None => "No coordinator has reported it, so it may never end.".to_owned(),
+        };
+        // The name of a topic needs no quotes, but may look like an option.
+        let separator = if topic.starts_with('-') { "-- " } else { "" };
+        let command =
+            |server| format!("{} transactions abort -b {server} {separator}{topic}:{index}", program());
+        let server = bootstrap_server(&service.metadata.load(), &service.config.load());
+        json!({
+            "level": "warning",
+            "what": format!("{name} of producer {producer_id} blocks {topic}-{index}{since}"),
+            "help": format!("Consumers with read_committed wait at offset {first_offset}. {outlook} To abort it now:"),
+            "command": server.map(command),
+        })
+    }
+}

@@ -1,0 +1,256 @@
+//! The whole cluster at one point in time: this broker's state, and what the others have reported.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use millrace_coordinator::{GroupKind, GroupState, Offsets};
+use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC, PartitionImage};
+use millrace_partitions::FetchIsolation;
+use millrace_protocol::Uuid;
+use millrace_service::Service;
+use millrace_service::controller::Fetching;
+
+use super::dead_letters::Waiting;
+use super::members::Description;
+use super::remote::Report;
+use super::transactions::Transaction;
+use crate::metrics::{Lag, Lookup, RemoteSearches, Search, has_transactions};
+use crate::queues::{Position, Queue};
+
+/// How many fetches from other brokers one view may use to find the first unread records of groups.
+const FETCHES_MAX: usize = 64;
+
+/// The log of a partition on its leader.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Log {
+    pub(super) leader: i32,
+    pub(super) start: i64,
+    /// The high watermark.
+    pub(super) end: i64,
+    pub(super) bytes: Option<u64>,
+}
+
+/// Logs by topic id and partition.
+pub(super) type Logs = HashMap<(Uuid, i32), Log>;
+
+/// A group on its coordinator.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    pub(super) name: Arc<str>,
+    /// `classic`, `consumer` or `share`.
+    pub(super) kind: &'static str,
+    pub(super) state: String,
+    pub(super) members: usize,
+    /// Those of a topic are adjacent.
+    pub(super) commits: Vec<Commit>,
+    /// The members, if another broker is the coordinator.
+    pub(super) described: Option<Description>,
+    pub(super) dead_letter_topic: Option<String>,
+    pub(super) dead_letters: Vec<Waiting>,
+}
+
+impl Group {
+    pub(super) fn is_queue(&self) -> bool {
+        self.kind == GroupKind::Share.name()
+    }
+}
+
+/// A committed offset, or the start offset of a share group.
+#[derive(Debug, Clone)]
+pub(super) struct Commit {
+    pub(super) topic: Arc<str>,
+    pub(super) index: i32,
+    /// Negative if it is not known.
+    pub(super) offset: i64,
+    /// Only the coordinator knows it.
+    pub(super) time_ms: Option<i64>,
+    /// The lag of a share group, which may have finished records after `offset`.
+    pub(super) unfinished: Option<i64>,
+}
+
+impl From<Position> for Commit {
+    fn from(Position { topic, index, start_offset, lag }: Position) -> Self {
+        Self { topic, index, offset: start_offset, time_ms: None, unfinished: (lag >= 0).then_some(lag) }
+    }
+}
+
+/// The offsets of a group that this broker coordinates.
+pub(super) fn commits(offsets: &Offsets) -> Vec<Commit> {
+    let commits = offsets.iter().flat_map(|(topic, partitions)| {
+        partitions.iter().map(move |(index, committed)| Commit {
+            topic: Arc::clone(topic),
+            index: *index,
+            offset: committed.offset,
+            time_ms: Some(committed.commit_timestamp),
+            unfinished: None,
+        })
+    });
+    commits.collect()
+}
+
+pub(super) struct View {
+    pub(super) image: Arc<ClusterImage>,
+    pub(super) node_id: i32,
+    /// The other brokers that are not fenced. Their logs and groups have moved to the fields below.
+    pub(super) reports: BTreeMap<i32, Report>,
+    /// A partition is missing if it has no leader, or if the leader has not reported it.
+    pub(super) logs: Logs,
+    pub(super) groups: BTreeMap<Arc<str>, Group>,
+    /// The coordinators that have not reported all their groups; -1 if some groups have no coordinator.
+    pub(super) missing_coordinators: BTreeSet<i32>,
+    /// The last stable offsets of the partitions that have an open transaction.
+    pub(super) stable_ends: HashMap<(Uuid, i32), i64>,
+    /// The transactions at these offsets, the oldest first.
+    pub(super) transactions: Vec<Transaction>,
+    /// The nodes that copy the metadata log.
+    pub(super) fetching: Fetching,
+    remote: RemoteSearches,
+}
+
+impl View {
+    /// May wait for the locks of logs.
+    pub(super) fn new(
+        service: &Service,
+        image: Arc<ClusterImage>,
+        mut reports: BTreeMap<i32, Report>,
+        queues: Vec<Queue>,
+    ) -> Self {
+        let node_id = service.config.load().node_id;
+        let (mut logs, mut groups, mut stable_ends) = (Logs::new(), BTreeMap::new(), HashMap::new());
+        for report in reports.values_mut() {
+            stable_ends.extend(std::mem::take(&mut report.stable_ends));
+            logs.extend(std::mem::take(&mut report.logs));
+            groups.extend(report.groups.drain(..).map(|group| (Arc::clone(&group.name), group)));
+        }
+        for partition in service.partitions.all().iter().filter(|it| it.leadership().is_leader) {
+            let (start, end) = (partition.log_start_offset(), partition.high_watermark());
+            let log = Log { leader: node_id, start, end, bytes: Some(partition.size_bytes()) };
+            let key = (partition.topic_id(), partition.index());
+            logs.insert(key, log);
+            let stable_end = partition.upper_bound(FetchIsolation::LastStable);
+            stable_ends.extend((stable_end < end).then_some((key, stable_end)));
+        }
+        let is_loaded = service.groups.read_all(|_| ()).is_ok();
+        service.groups.for_each_summary(|summary| {
+            let group = Group {
+                name: Arc::clone(&summary.group),
+                kind: summary.kind.name(),
+                state: summary.state.name().to_owned(),
+                members: summary.members,
+                commits: commits(&summary.offsets),
+                ..Group::default()
+            };
+            groups.insert(summary.group, group);
+        });
+        for Queue { name, members, positions } in queues {
+            let state = if members == 0 { GroupState::Empty } else { GroupState::Stable };
+            let group = Group {
+                name: Arc::clone(&name),
+                kind: GroupKind::Share.name(),
+                state: state.name().to_owned(),
+                members,
+                commits: positions.into_iter().map(Commit::from).collect(),
+                ..Group::default()
+            };
+            groups.insert(name, group);
+        }
+        let mut missing_coordinators = BTreeSet::new();
+        if let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) {
+            for (index, partition) in &topic.partitions {
+                let has_listed = match reports.get(&partition.leader) {
+                    Some(report) => report.error.is_none(),
+                    None => partition.leader == node_id && is_loaded,
+                };
+                if !has_listed || !logs.contains_key(&(topic.id, *index)) {
+                    missing_coordinators.insert(partition.leader);
+                }
+            }
+        }
+        let (transactions, fetching, remote) = Default::default();
+        Self {
+            image,
+            node_id,
+            reports,
+            logs,
+            groups,
+            missing_coordinators,
+            stable_ends,
+            transactions,
+            fetching,
+            remote,
+        }
+    }
+
+    /// Whether there are other brokers than this one.
+    pub(super) fn is_cluster(&self) -> bool {
+        self.image.brokers.keys().any(|id| *id != self.node_id)
+    }
+
+    /// Whether a broker does not answer although the metadata says that it runs.
+    pub(super) fn is_unreachable(&self, broker: i32) -> bool {
+        self.reports.get(&broker).is_some_and(|report| !report.has_answered)
+    }
+
+    /// The in-sync replicas without those that do not answer. Only an active controller removes them from the metadata.
+    pub(super) fn reachable_isr(&self, partition: &PartitionImage) -> Vec<i32> {
+        partition.isr.iter().copied().filter(|id| !self.is_unreachable(*id)).collect()
+    }
+
+    pub(super) fn partition(&self, topic: &str, index: i32) -> Option<&PartitionImage> {
+        self.image.topics.by_name(topic)?.partitions.get(&index).map(|partition| &**partition)
+    }
+
+    /// Whether this broker has the records of a partition.
+    pub(super) fn is_in_sync(&self, topic: &str, index: i32) -> bool {
+        self.partition(topic, index).is_some_and(|partition| partition.isr.contains(&self.node_id))
+    }
+
+    pub(super) fn log(&self, topic: &str, index: i32) -> Option<Log> {
+        self.logs.get(&(self.image.topics.by_name(topic)?.id, index)).copied()
+    }
+
+    /// The lag, and the offset of the first unread record. `None` if the end of the partition is not known. May read from the disk.
+    pub(super) fn lag(
+        &self,
+        service: &Service,
+        lookup: &mut Lookup<'_>,
+        commit: &Commit,
+        now_ms: i64,
+    ) -> Option<(Lag, i64)> {
+        let Commit { topic, index, offset, unfinished, .. } = commit;
+        let log = self.log(topic, *index).filter(|_| *offset >= 0)?;
+        let from = log.start.max(*offset);
+        let search = if self.is_in_sync(topic, *index) {
+            let partition = service.partitions.replica(&**topic, *index);
+            partition.map_or(Search::at(from), |partition| lookup.search(&partition, from))
+        } else {
+            self.remote.get(self.image.topics.by_name(topic)?.id, *index, from)
+        };
+        let lag = search.lag(*offset, log.end, now_ms);
+        Some((Lag { records: lag.records.min(unfinished.unwrap_or(i64::MAX)), ..lag }, search.offset))
+    }
+
+    /// Finds the first unread records in the partitions that this broker does not have, starting with the largest lag. Only
+    /// offsets that have changed since the `previous` view need a request.
+    pub(super) async fn search_remote(&mut self, service: &Service, previous: Option<&Self>) {
+        let mut unread = Vec::new();
+        for group in self.groups.values() {
+            let remote = group.commits.iter().filter(|commit| !self.is_in_sync(&commit.topic, commit.index));
+            let behind = remote.filter_map(|Commit { topic, index, offset, .. }| {
+                let (id, log) = (self.image.topics.by_name(topic)?.id, self.log(topic, *index)?);
+                Some((id, *index, log.start.max(*offset)..log.end))
+                    .filter(|(.., offsets)| !offsets.is_empty())
+            });
+            // Without markers, the search only finds the age, for which each group's largest lag is enough.
+            if has_transactions(&self.image) {
+                unread.extend(behind);
+            } else {
+                unread.extend(behind.max_by_key(|(.., offsets)| offsets.end - offsets.start));
+            }
+        }
+        unread.sort_by_key(|(.., offsets)| Reverse(offsets.end - offsets.start));
+        let known = previous.map_or(&self.remote, |previous| &previous.remote);
+        self.remote = known.resume(service, &self.image, unread, FETCHES_MAX).await;
+    }
+}
