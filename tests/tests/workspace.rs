@@ -135,8 +135,17 @@ const SERVICE_MODULES: &[&str] = &[
     "quotas",
     "controller",
     "coordinators",
+    "handled",
+    "principal",
+    "throttling",
+    "append",
     "share",
     "service",
+    "read",
+    "reader",
+    "receive",
+    "groups",
+    "lag",
     "lib",
 ];
 

@@ -1,15 +1,29 @@
 //! What a principal can do on any transport, and the parts of a node that this needs. `ARCHITECTURE.md` has the map, and the order
 //! in which the modules may use each other.
 
+mod append;
 pub mod authorization;
 pub mod config;
 pub mod controller;
 pub mod coordinators;
+pub mod groups;
+mod handled;
+pub mod lag;
 pub mod logging;
 pub mod metadata;
 pub mod metrics;
+mod principal;
 pub mod quotas;
+mod read;
+mod reader;
+mod receive;
 mod service;
 pub mod share;
+mod throttling;
 
+pub use self::append::{Append, Appender, Protocol, STRANDED, Verification};
+pub use self::handled::{Handled, HandlerResult};
+pub use self::principal::{ConnectionState, Principal, hash};
+pub use self::read::{Read, ReadSource};
+pub use self::reader::{Found, Reader, Visibility};
 pub use self::service::Service;

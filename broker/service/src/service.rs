@@ -4,14 +4,18 @@ use std::sync::Arc;
 
 use millrace_network::{Connections, Peers};
 use millrace_partitions::{FetchSessions, Partitions};
+use millrace_protocol::messages::produce::ProduceResponse;
 use millrace_quorum::Quorum;
 use millrace_runtime::blocking::CpuPool;
 
+use crate::append::{Append, Appender};
 use crate::authorization::Authorization;
 use crate::config::LiveConfig;
 use crate::coordinators::{Groups, ShareStates, Transactions};
+use crate::handled::Handled;
 use crate::metadata::MetadataView;
 use crate::metrics::Metrics;
+use crate::principal::Principal;
 use crate::quotas::Quotas;
 use crate::share::Queues;
 
@@ -31,6 +35,8 @@ pub struct Service {
     pub peers: Arc<Peers>,
     /// The replicas on this broker.
     pub partitions: Arc<Partitions>,
+    /// Appends to the replicas that this broker leads, or on their leaders.
+    pub appender: Arc<Appender>,
     /// The incremental fetch sessions of consumers and followers.
     pub fetch_sessions: FetchSessions,
     /// The group coordinator.
@@ -47,4 +53,12 @@ pub struct Service {
     pub connections: Arc<Connections>,
     /// Runs work that would hold up other connections.
     pub cpu_pool: CpuPool,
+}
+
+impl Service {
+    /// Appends batches within `producer_byte_rate`. It needs WRITE on each topic, and on the transactional id if there is one.
+    /// Unless a batch has to wait for a quota, a coordinator or its decompression, it is appended before this returns.
+    pub fn append(&self, principal: Principal, append: Append) -> Handled<ProduceResponse> {
+        self.appender.append(principal, append)
+    }
 }

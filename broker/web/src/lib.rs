@@ -1,10 +1,8 @@
 //! The HTTP listener for the status page, health checks, metrics and log levels. It also serves while the broker starts.
 
-mod fetcher;
 mod login;
 mod metrics;
 mod page;
-mod queues;
 mod sites;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -28,13 +26,14 @@ use millrace_runtime::blocking;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::config::ServerConfig;
+use millrace_service::lag::{RecordTimes, queues};
 use millrace_service::logging::LogLevels;
 use millrace_service::metrics::Metrics;
 use tokio::sync::Mutex;
 use tracing::error;
 
 use self::login::Attempts;
-use self::metrics::{RecordTimes, scrape};
+use self::metrics::scrape;
 use self::page::Page;
 pub use self::page::{creating_topic, program};
 use self::sites::Hosts;

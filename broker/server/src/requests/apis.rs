@@ -7,17 +7,17 @@ use millrace_metadata::controller::{
     describe_client_quotas, describe_user_scram_credentials, list_partition_reassignments,
 };
 use millrace_network::Dispatched;
-use millrace_protocol::messages::fetch::{FetchRequest, FetchResponse};
+use millrace_protocol::ApiKey;
 use millrace_protocol::wire::{DecodeError, Reader};
-use millrace_protocol::{ApiKey, ErrorCode};
+use millrace_service::Handled as H;
 
 use super::context::{RequestContext, Session};
-use super::execute::{Handled as H, execute};
+use super::execute::execute;
 use super::{
     Services, acls, api_versions, cluster, configs, consumer_groups, controller, coordinators,
     current_leader, disabled, envelope, fetch, group_offsets, groups, log_dirs, markers, metadata,
-    partitions, permissions, produce, quotas, replicas, share_fetch, share_groups, share_offsets,
-    share_states, streams_groups, throttling, topics, transactions, users, voters,
+    partitions, permissions, produce, quotas, replicas, share_groups, share_offsets, share_states,
+    streams_groups, topics, transactions, users, voters,
 };
 
 /// A row of the table.
@@ -90,8 +90,8 @@ macro_rules! apis {
 // The columns: listeners, forwarding, throttle, permission (see `permissions.rs`), handler.
 // A handler receives the services, the context and the request, and passes on the few services that it uses.
 apis! {
-    Produce:                      Broker,     Never,    Debt,    PerResource,               |s, c, r| throttling::produce(c, r, move |c, r| produce::produce(&s.partitions, &s.transactions, &s.cpu_pool, &s.turned_away, s.config.load().limits.decompressed_bytes_max, &c, r).map(move |r| current_leader::add_to_produce(&s.quorum, &s.metadata, &c, r)));
-    Fetch:                        All,        Never,    Debt,    PerResource,               |s, c, r| throttling::fetch(s, c, r, route_fetch);
+    Produce:                      Broker,     Never,    Debt,    PerResource,               produce::produce;
+    Fetch:                        All,        Never,    Debt,    PerResource,               fetch::fetch;
 
     ListOffsets:                  Broker,     Never,    Debt,    PerResource,               |s, c, r| partitions::list_offsets(&s.partitions, &s.cpu_pool, c, r);
     OffsetForLeaderEpoch:         Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(partitions::offset_for_leader_epoch(&s.partitions, &c.access, r));
@@ -133,15 +133,15 @@ apis! {
     Heartbeat:                    Broker,     Never,    Session, Group(READ),               |s, _, r| H::pending(async move { groups::heartbeat(&s.groups, r).await });
     LeaveGroup:                   Broker,     Never,    Window,  Group(READ),               |s, c, r| H::pending(async move { groups::leave_group(&s.groups, &c, r).await });
     ListGroups:                   Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(groups::list_groups(&s.groups, &c.access, &r));
-    DescribeGroups:               Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(groups::describe_groups(&s.groups, &c, r));
+    DescribeGroups:               Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(groups::describe_groups(&s.service, &c, r));
     DeleteGroups:                 Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { groups::delete_groups(&s.groups, &c.access, r).await });
     ConsumerGroupHeartbeat:       Broker,     Never,    Session, PerResource,               |s, c, r| H::pending(async move { consumer_groups::heartbeat(&s.groups, &c, r).await });
-    ConsumerGroupDescribe:        Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(consumer_groups::describe(&s.groups, &c.access, r));
+    ConsumerGroupDescribe:        Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(consumer_groups::describe(&s.service, &c.principal(), r));
     ShareGroupHeartbeat:          Broker,     Never,    Session, PerResource,               |s, c, r| H::pending(async move { share_groups::heartbeat(&s.groups, &c, r).await });
-    ShareGroupDescribe:           Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(share_groups::describe(&s.groups, &c.access, r));
-    ShareFetch:                   Broker,     Never,    Debt,    PerResource,               |s, c, r| throttling::share_fetch(c, r, move |c, r| share_fetch::share_fetch(&s.queues, s.config.load().limits.fetch_bytes_max, &c, r).map(move |r| current_leader::add_to_share_fetch(&s.quorum, &s.metadata, &c, r)));
-    ShareAcknowledge:             Broker,     Never,    Window,  PerResource,               |s, c, r| share_fetch::share_acknowledge(&s.queues, &c.access, &r).map(move |r| current_leader::add_to_share_acknowledge(&s.quorum, &s.metadata, &c, r));
-    DescribeShareGroupOffsets:    Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::describe(&s.groups, &c.access, r).await });
+    ShareGroupDescribe:           Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(share_groups::describe(&s.service, &c.principal(), r));
+    ShareFetch:                   Broker,     Never,    Debt,    PerResource,               fetch::share_fetch;
+    ShareAcknowledge:             Broker,     Never,    Window,  PerResource,               |s, c, r| s.acknowledge(&c.principal(), &r).map(move |r| current_leader::add_to_share_acknowledge(&s.quorum, &s.metadata, &c, r));
+    DescribeShareGroupOffsets:    Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::describe(&s.service, &c.principal(), r).await });
     AlterShareGroupOffsets:       Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::alter(&s.groups, &c.access, r).await });
     DeleteShareGroupOffsets:      Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::delete(&s.groups, &c.access, r).await });
     OffsetCommit:                 Broker,     Never,    Window,  Group(READ),               |s, c, r| H::pending(async move { group_offsets::offset_commit(&s.groups, &s.metadata, &c, r).await });
@@ -194,21 +194,4 @@ apis! {
     FetchSnapshot:                Controller, Never,    Debt,    Node,                      |s, _, r| H::pending(async move { s.quorum.fetch_snapshot(r).await });
     ResignReplicas:               Controller, Never,    Debt,    Node,                      |s, _, r| H::pending(async move { s.controller.local.handle_resignation(&r).await });
     Vote:                         Controller, Never,    Debt,    Node,                      |s, _, r| H::pending(async move { s.quorum.vote(r).await });
-}
-
-fn route_fetch(s: Arc<Services>, context: RequestContext, request: FetchRequest) -> H<FetchResponse> {
-    let is_for_controller = context.session.is_for_controller;
-    let reads_metadata = is_for_controller && millrace_quorum::reads_metadata(&request);
-    if reads_metadata || !context.is_for_broker {
-        let allowed = context.access.check_node(request.replica_state.replica_id.max(request.replica_id));
-        return match allowed.and(reads_metadata.then_some(()).ok_or(ErrorCode::INVALID_REQUEST)) {
-            Ok(()) => fetch::fetch_metadata(Arc::clone(&s.quorum), context.api_version, request),
-            Err(error_code) => H::done(FetchResponse { error_code, ..FetchResponse::default() }),
-        };
-    }
-    let handled = fetch::fetch(&s.partitions, &s.fetch_sessions, &s.config, &s.cpu_pool, &context, request);
-    if is_for_controller {
-        return handled;
-    }
-    handled.map(move |response| current_leader::add_to_fetch(&s.quorum, &s.metadata, &context, response))
 }

@@ -1,8 +1,6 @@
 //! The requests of the consumer protocol (KIP-848). This file checks the permissions; the state machine in
 //! `millrace-coordinator` does the rest.
 
-use std::collections::BTreeSet;
-
 use millrace_coordinator::{Client, ConsumerHeartbeat, Input, Reply, TopicFilter};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
@@ -12,8 +10,8 @@ use millrace_protocol::messages::consumer_group_describe::{
 use millrace_protocol::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
 };
-use millrace_service::authorization::Access;
 use millrace_service::coordinators::Groups;
+use millrace_service::{Principal, Service};
 
 use super::context::RequestContext;
 use super::groups::{coordinate, distinct};
@@ -54,34 +52,20 @@ pub(super) async fn heartbeat(
 
 /// ConsumerGroupDescribe needs DESCRIBE on the group, and on all topics in its assignments.
 pub(super) fn describe(
-    groups: &Groups,
-    access: &Access,
+    service: &Service,
+    principal: &Principal,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let describe = |id: &str| {
-        // Clients then use DescribeGroups.
-        groups.check_consumer_protocol().map_err(|_| ErrorCode::UNSUPPORTED_VERSION)?;
-        access.check(Operation::DESCRIBE, Resource::group(id))?;
-        if id.is_empty() {
-            return Err(ErrorCode::INVALID_GROUP_ID);
-        }
-        let mut group = groups.read(id, |shard| shard.describe_consumer_group(id))?;
-        let assignments = group.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
-        let topics: BTreeSet<_> =
-            assignments.flat_map(|it| &it.topic_partitions).map(|it| &it.topic_name).collect();
-        topics.into_iter().try_for_each(|topic| access.check_topic(Operation::DESCRIBE, topic))?;
-        if request.include_authorized_operations && group.error_code.is_ok() {
-            group.authorized_operations = access.operations(Resource::group(id));
-        }
-        Ok(group)
-    };
     let described = distinct(request.group_ids).map(|group_id| {
-        describe(&group_id).unwrap_or_else(|error_code| {
-            let error_message = (error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED).then(|| {
-                "The group has described topic(s) that the client is not authorized to describe.".to_owned()
-            });
-            DescribedGroup { error_code, error_message, group_id, ..DescribedGroup::default() }
-        })
+        service
+            .describe_consumer_group(principal, &group_id, request.include_authorized_operations)
+            .unwrap_or_else(|error_code| {
+                let error_message = (error_code == ErrorCode::TOPIC_AUTHORIZATION_FAILED).then(|| {
+                    "The group has described topic(s) that the client is not authorized to describe."
+                        .to_owned()
+                });
+                DescribedGroup { error_code, error_message, group_id, ..DescribedGroup::default() }
+            })
     });
     ConsumerGroupDescribeResponse { groups: described.collect(), ..ConsumerGroupDescribeResponse::default() }
 }

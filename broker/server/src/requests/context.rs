@@ -1,6 +1,5 @@
 //! The client and header of a request.
 
-use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -8,17 +7,15 @@ use millrace_network::Identity;
 use millrace_protocol::ApiKey;
 use millrace_service::authorization::Access;
 use millrace_service::controller::Origin;
-use millrace_service::quotas::{ConnectionQuotas, Meter};
-
-use super::refused_batches::RefusedBatches;
+use millrace_service::quotas::Meter;
+use millrace_service::{ConnectionState, Principal};
 
 pub(crate) type Session = millrace_network::Session<SessionState>;
 
 /// What the handlers remember about a connection.
 #[derive(Debug, Default)]
 pub(crate) struct SessionState {
-    pub(super) refused_batches: RefusedBatches,
-    pub(super) quotas: ConnectionQuotas,
+    pub(super) connection: Arc<ConnectionState>,
     pub(super) number: ConnectionNumber,
     /// Whether the client has named itself as that of Apache Kafka in ApiVersions.
     pub(super) is_java_client: AtomicBool,
@@ -75,6 +72,12 @@ impl RequestContext {
         self.session.client()
     }
 
+    /// For the operations of the service.
+    pub(super) fn principal(&self) -> Principal {
+        let connection = Arc::clone(&self.session.state.connection);
+        Principal { access: self.access.clone(), meter: self.meter.clone(), connection }
+    }
+
     /// Whether the client may act as a node of the cluster.
     pub(super) fn is_from_node(&self) -> bool {
         self.access.is_node()
@@ -84,11 +87,4 @@ impl RequestContext {
     pub(super) fn origin(&self) -> Origin<'_> {
         Origin::Client(self.client(), self.client_id.as_deref())
     }
-}
-
-/// A key of a fixed size for values that a client chooses.
-pub(super) fn hash(value: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    hasher.finish()
 }

@@ -1,81 +1,21 @@
 //! Runs a request: decode it, call its handler, encode the response. Every API takes this path.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_log::FileRange;
 use millrace_network::{Dispatched, PendingResponse, Response, ResponseResult};
 use millrace_protocol::messages::api_versions::ApiVersionsResponse;
 use millrace_protocol::wire::{DecodeError, Reader};
-use millrace_protocol::{ApiKey, ErrorCode, Message, Request};
+use millrace_protocol::{ApiKey, Message, Request};
 use millrace_runtime::blocking;
 use millrace_service::quotas::Meter;
+use millrace_service::{Handled, HandlerResult};
 use tracing::{Instrument as _, Span, debug_span, error};
 
 use super::admission::{Admission, Reservation, admit};
 use super::context::{RequestContext, Session};
 use super::permissions::Permission;
 use super::services::Services;
-
-/// What a handler returns.
-pub(super) enum Handled<T> {
-    Done(HandlerResult<T>),
-    Pending {
-        result: Pin<Box<dyn Future<Output = HandlerResult<T>> + Send>>,
-        /// Whether the next request of the connection can start now. Set for a Fetch that waits for records, and for a
-        /// Produce that waits until its append is committed.
-        pipelined: bool,
-    },
-}
-
-/// How a request ends: with a response, without one, or by closing the connection.
-pub(super) enum HandlerResult<T> {
-    Response(T),
-    /// A response with records that are sent from files.
-    WithFiles {
-        response: T,
-        /// One range for each `RecordSet::External`.
-        files: Vec<FileRange>,
-        /// How long the request has waited for records.
-        waited: Duration,
-    },
-    /// No response, as for produce requests with `acks=0`.
-    None,
-    /// Closes the connection because of this error, with a message for the log.
-    Close(ErrorCode, String),
-}
-
-impl<T> Handled<T> {
-    pub(super) fn done(response: T) -> Self {
-        Self::Done(HandlerResult::Response(response))
-    }
-
-    /// A response that is not ready yet. The next request of the connection starts after it.
-    pub(super) fn pending(response: impl Future<Output = T> + Send + 'static) -> Self {
-        let result = Box::pin(async { HandlerResult::Response(response.await) });
-        Self::Pending { result, pipelined: false }
-    }
-}
-
-impl<T: Send + 'static> Handled<T> {
-    /// Changes the response, if there is one.
-    pub(super) fn map(self, change: impl FnOnce(&mut T) + Send + 'static) -> Self {
-        let change = |mut result: HandlerResult<T>| {
-            if let HandlerResult::Response(response) | HandlerResult::WithFiles { response, .. } = &mut result
-            {
-                change(response);
-            }
-            result
-        };
-        match self {
-            Self::Done(result) => Self::Done(change(result)),
-            Self::Pending { result, pipelined } => {
-                Self::Pending { result: Box::pin(async move { change(result.await) }), pipelined }
-            }
-        }
-    }
-}
 
 /// Decodes a request and passes it to `handler` if the client has the `permission`. Small requests are handled in the
 /// connection's task, deferred ones on the CPU pool.
@@ -176,7 +116,7 @@ impl Encoder {
                 HandlerResult::None | HandlerResult::Close(..) => None,
             };
             let throttle_time_ms = field.unwrap_or(&mut absent);
-            *throttle_time_ms = meter.finish(&session.state.quotas, *throttle_time_ms);
+            *throttle_time_ms = meter.finish(&session.state.connection.quotas, *throttle_time_ms);
         }
         let metrics = &services.metrics;
         let waited =

@@ -17,6 +17,7 @@ use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRespons
 use millrace_protocol::messages::leave_group::{LeaveGroupRequest, LeaveGroupResponse, MemberIdentity};
 use millrace_protocol::messages::list_groups::{ListGroupsRequest, ListGroupsResponse};
 use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::coordinators::Groups;
 
@@ -117,24 +118,19 @@ pub(super) fn list_groups(
 }
 
 pub(super) fn describe_groups(
-    groups: &Groups,
+    service: &Service,
     context: &RequestContext,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
+    let (principal, with_operations) = (context.principal(), request.include_authorized_operations);
     let described = distinct(request.groups).map(|group_id| {
-        let allowed = context.access.check(Operation::DESCRIBE, Resource::group(&group_id));
-        let described = allowed.and_then(|()| {
-            groups.read(&group_id, |shard| shard.describe_group(&group_id, context.api_version))
-        });
-        let mut group = described.unwrap_or_else(|error_code| DescribedGroup {
+        let described =
+            service.describe_classic_group(&principal, &group_id, context.api_version, with_operations);
+        described.unwrap_or_else(|error_code| DescribedGroup {
             error_code,
             group_id,
             ..DescribedGroup::default()
-        });
-        if request.include_authorized_operations && group.error_code.is_ok() {
-            group.authorized_operations = context.access.operations(Resource::group(&group.group_id));
-        }
-        group
+        })
     });
     DescribeGroupsResponse { groups: described.collect(), ..DescribeGroupsResponse::default() }
 }

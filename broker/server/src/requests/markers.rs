@@ -8,9 +8,9 @@ use millrace_protocol::messages::write_txn_markers::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use millrace_service::Handled;
 use millrace_service::coordinators::{Groups, MarkerWriter};
 
-use super::execute::Handled;
 use super::permissions::Refusable;
 
 pub(super) fn write_txn_markers(

@@ -19,6 +19,7 @@ use millrace_protocol::messages::metadata::{
 };
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::rate_limit::RateLimited;
+use millrace_service::Handled;
 use millrace_service::authorization::Access;
 use millrace_service::config::LiveConfig;
 use millrace_service::controller::ControllerChannel;
@@ -27,7 +28,6 @@ use tracing::{info, warn};
 
 use super::context::RequestContext;
 use super::current_leader::wait_for_elections;
-use super::execute::Handled;
 use super::listener_view::ListenerView;
 use super::services::Services;
 

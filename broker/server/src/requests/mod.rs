@@ -30,10 +30,8 @@ mod partitions;
 mod permissions;
 mod produce;
 mod quotas;
-mod refused_batches;
 mod replicas;
 mod services;
-mod share_fetch;
 mod share_groups;
 mod share_offsets;
 mod share_states;
@@ -43,7 +41,6 @@ mod topics;
 mod transactions;
 mod turned_away;
 mod users;
-mod verification;
 mod voters;
 mod without_cluster;
 
@@ -111,7 +108,7 @@ impl Handler for Services {
     }
 
     fn take_mute(&self, session: &Session) -> Option<Mute> {
-        session.state.quotas.take_mute()
+        session.state.connection.quotas.take_mute()
     }
 }
 
@@ -129,7 +126,7 @@ fn start(services: &Arc<Services>, mut context: RequestContext, body: Reader) ->
         && services.partitions.is_impaired()
         && services.turned_away.contains(&context)
     {
-        return close(turned_away::REASON.to_owned());
+        return close(millrace_service::STRANDED.to_owned());
     }
     if let Some(authorization) = &services.authorization {
         let listener = Arc::clone(&context.session.listener);

@@ -26,11 +26,11 @@ use millrace_protocol::messages::offset_for_leader_epoch::{
     OffsetForLeaderTopicResult,
 };
 use millrace_runtime::blocking::CpuPool;
+use millrace_service::Handled;
 use millrace_service::authorization::Access;
 use tokio::time::Instant;
 
 use super::context::RequestContext;
-use super::execute::Handled;
 
 /// Special timestamps of ListOffsets (`org.apache.kafka.common.requests.ListOffsetsRequest`).
 const LATEST: i64 = -1;

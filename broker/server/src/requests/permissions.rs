@@ -9,9 +9,9 @@ use millrace_protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
 };
 use millrace_protocol::{ErrorCode, Request};
+use millrace_service::HandlerResult;
 
 use super::context::RequestContext;
-use super::execute::HandlerResult;
 
 /// A check before the handler of a request.
 pub(super) trait Permission<R: Request>: Send + 'static {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use millrace_coordinator::{Input, Reply, ShareInput};
-use millrace_metadata::acls::{Operation, Resource};
+use millrace_metadata::acls::Operation;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::alter_share_group_offsets::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
@@ -15,17 +15,15 @@ use millrace_protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponseTopic,
 };
 use millrace_protocol::messages::describe_share_group_offsets::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
-    DescribeShareGroupOffsetsRequestTopic, DescribeShareGroupOffsetsResponse,
-    DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
-    DescribeShareGroupOffsetsResponseTopic,
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
 };
 use millrace_service::authorization::Access;
 use millrace_service::coordinators::Groups;
+use millrace_service::groups::{Refusal, check_group};
+use millrace_service::{Principal, Service};
 use tokio::time::Instant;
 
 use super::groups::{coordinate, distinct};
-use super::share_groups::{Refusal, check_group};
 
 /// How long the share coordinators and leaders have for one DescribeShareGroupOffsets.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -39,58 +37,17 @@ fn denied_message() -> Option<String> {
 
 /// DescribeShareGroupOffsets needs DESCRIBE on the group and the topics.
 pub(super) async fn describe(
-    groups: &Groups,
-    access: &Access,
+    service: &Service,
+    principal: &Principal,
     mut request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
     // Duplicates could make the response much larger than the request.
     let mut seen = HashSet::new();
     request.groups.retain(|group| seen.insert(group.group_id.clone()));
     let deadline = Instant::now() + DESCRIBE_TIMEOUT;
-    let described = stream::iter(request.groups).map(|group| describe_group(groups, access, group, deadline));
+    let described = stream::iter(request.groups).map(|group| service.queue_lag(principal, group, deadline));
     let groups = described.buffered(CONCURRENT_GROUPS_MAX).collect().await;
     DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
-}
-
-async fn describe_group(
-    groups: &Groups,
-    access: &Access,
-    DescribeShareGroupOffsetsRequestGroup { group_id, mut topics }: DescribeShareGroupOffsetsRequestGroup,
-    deadline: Instant,
-) -> DescribeShareGroupOffsetsResponseGroup {
-    let mut response = DescribeShareGroupOffsetsResponseGroup { group_id, ..Default::default() };
-    if let Err(refusal) = check_group(groups, access, Operation::DESCRIBE, &response.group_id) {
-        (response.error_code, response.error_message) = refusal;
-        return response;
-    }
-    let mut denied = Vec::new();
-    if let Some(topics) = &mut topics {
-        denied.extend(
-            topics.extract_if(.., |it| access.check_topic(Operation::DESCRIBE, &it.topic_name).is_err()),
-        );
-    }
-    match groups.share_offsets(&response.group_id, topics, deadline).await {
-        Ok(mut topics) => {
-            topics.retain(|topic| access.allows(Operation::DESCRIBE, Resource::topic(&topic.topic_name)));
-            topics.extend(denied.into_iter().map(denied_offsets));
-            response.topics = topics;
-        }
-        Err(code) => (response.error_code, response.error_message) = (code, Some(code.message().to_owned())),
-    }
-    response
-}
-
-fn denied_offsets(topic: DescribeShareGroupOffsetsRequestTopic) -> DescribeShareGroupOffsetsResponseTopic {
-    let partitions =
-        topic.partitions.into_iter().map(|partition_index| DescribeShareGroupOffsetsResponsePartition {
-            partition_index,
-            start_offset: -1,
-            error_code: DENIED,
-            error_message: denied_message(),
-            ..Default::default()
-        });
-    let (topic_name, partitions) = (topic.topic_name, partitions.collect());
-    DescribeShareGroupOffsetsResponseTopic { topic_name, partitions, ..Default::default() }
 }
 
 /// AlterShareGroupOffsets needs READ on the group and the topics. It creates a group that does not exist.

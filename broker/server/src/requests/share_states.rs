@@ -8,8 +8,8 @@ pub(super) use millrace_protocol::messages::read_share_group_state::ReadShareGro
 pub(super) use millrace_protocol::messages::read_share_group_state_summary::ReadShareGroupStateSummaryRequest;
 pub(super) use millrace_protocol::messages::write_share_group_state::WriteShareGroupStateRequest;
 use millrace_service::coordinators::{ShareStates, StateRequest};
+use millrace_service::{Handled, HandlerResult};
 
-use super::execute::{Handled, HandlerResult};
 use super::permissions::Refusable;
 
 /// One connection has the requests of all partitions that another broker leads, so they wait for their commits together.

@@ -29,12 +29,12 @@ use millrace_protocol::messages::list_transactions::{
 use millrace_runtime::clock::now_ms;
 use millrace_service::authorization::Access;
 use millrace_service::coordinators::{Groups, Transactions};
+use millrace_service::{Handled, HandlerResult};
 use regex::{Regex, RegexBuilder};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::context::RequestContext;
 use super::coordinators::check_transactions_supported;
-use super::execute::{Handled, HandlerResult};
 
 /// The first version of InitProducerId, and of the other requests, with PRODUCER_FENCED (KIP-588).
 const FIRST_INIT_WITH_FENCED: i16 = 4;

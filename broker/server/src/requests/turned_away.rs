@@ -14,9 +14,6 @@ const DURATION: Duration = Duration::from_secs(5);
 /// With more producers, the earlier ones are forgotten.
 const CLIENTS_MAX: usize = 20_000;
 
-/// The reason for the log.
-pub(super) const REASON: &str = "this broker is cut off from the others, or its disk hangs";
-
 /// The producers whose connections were closed, by a hash of their address and client id.
 #[derive(Debug, Default)]
 pub(crate) struct TurnedAway {
@@ -38,5 +35,5 @@ impl TurnedAway {
 }
 
 fn client(context: &RequestContext) -> u64 {
-    super::context::hash((context.client().address, &context.client_id))
+    millrace_service::hash((context.client().address, &context.client_id))
 }

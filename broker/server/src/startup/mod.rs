@@ -21,7 +21,6 @@ use millrace_quorum::{ControllerError, Quorum};
 use millrace_runtime::Tasks;
 use millrace_runtime::blocking::{self, CpuPool};
 use millrace_runtime::clock::now_ms;
-use millrace_service::Service;
 use millrace_service::authorization::Authorization;
 use millrace_service::config::{LiveConfig, ServerConfig};
 use millrace_service::controller::{ActiveController, ControllerChannel};
@@ -31,6 +30,7 @@ use millrace_service::metadata::{MetadataLoader, PartitionPublisher};
 use millrace_service::metrics::Metrics;
 use millrace_service::quotas::Quotas;
 use millrace_service::share::{DeadLetters, Queues};
+use millrace_service::{Appender, Service};
 use millrace_web::HttpState;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
@@ -395,9 +395,17 @@ fn open_services(
     // Leave one thread for small requests.
     let cpu_threads = Handle::current().metrics().num_workers().saturating_sub(1).max(1);
     let cpu_pool = CpuPool::new(cpu_threads);
+    let appender = Appender::new(
+        Arc::clone(&partitions),
+        Arc::clone(&transactions),
+        Arc::clone(&peers),
+        metadata.clone(),
+        Arc::clone(config),
+        cpu_pool.clone(),
+    );
     let dead_letters = DeadLetters::new(
         Arc::clone(&partitions),
-        Arc::clone(&peers),
+        Arc::clone(&appender),
         metadata.clone(),
         Arc::clone(&controller),
         Arc::clone(config),
@@ -417,6 +425,7 @@ fn open_services(
             .map(|authorizer| Arc::new(Authorization::new(authorizer, metadata.clone()))),
         quotas: Arc::new(Quotas::new(&settings, metadata.clone(), Arc::clone(&metrics))),
         config: Arc::clone(config),
+        appender,
         cpu_pool,
         queues,
         quorum,

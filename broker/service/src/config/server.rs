@@ -108,7 +108,7 @@ config_struct! {
         /// Of all connections together.
         pub queued_request_bytes_max: usize = values.limit("queued.max.request.bytes")?,
         /// Of the records of one request, if the broker has to read them.
-        pub decompressed_bytes_max: usize =
+        pub(crate) decompressed_bytes_max: usize =
             decompressed_bytes_max(values.settings.memory_limit_bytes, values.number("socket.request.max.bytes")?),
         /// Of one connection.
         pub(crate) queued_requests_max: usize = values.number("queued.max.requests")?,

@@ -147,6 +147,10 @@ impl Meter {
         self.client.limits.get(kind as usize)?.as_ref().filter(|_| applies)
     }
 
+    pub(crate) fn user(&self) -> &str {
+        &self.client.user
+    }
+
     fn take(&self, limit: &Limit, amount: f64) -> Duration {
         self.client.quotas.buckets.lock().take(limit, amount, Instant::now())
     }
@@ -188,7 +192,7 @@ impl Meter {
     }
 
     /// Whether a quota is used up for longer than a request waits.
-    pub fn is_overdrawn(&self, kind: QuotaKind) -> bool {
+    pub(crate) fn is_overdrawn(&self, kind: QuotaKind) -> bool {
         self.limit(kind).is_some_and(|limit| self.take(limit, 0.0) > WAIT_MAX)
     }
 
@@ -198,7 +202,7 @@ impl Meter {
     }
 
     /// Counts `amount`, and mutes the connection if that exceeds the quota.
-    pub fn count(&self, connection: &ConnectionQuotas, kind: QuotaKind, amount: usize) {
+    pub(crate) fn count(&self, connection: &ConnectionQuotas, kind: QuotaKind, amount: usize) {
         if let Some(limit) = self.limit(kind) {
             self.throttle(connection, kind, self.take(limit, amount as f64));
         }
@@ -220,7 +224,7 @@ impl Meter {
 
     /// The size of a Fetch response: what is left of the quota, but at least one window. So consumers that share a quota
     /// take short turns.
-    pub fn fetch_bytes_max(&self) -> i32 {
+    pub(crate) fn fetch_bytes_max(&self) -> i32 {
         let Some(limit) = self.limit(QuotaKind::Fetch) else { return i32::MAX };
         let quotas = &self.client.quotas;
         let tokens = quotas.buckets.lock().update(limit, Instant::now(), |tokens| *tokens);
@@ -257,7 +261,7 @@ impl Meter {
     }
 
     /// The request uses no `request_percentage`.
-    pub fn exempt(&self) {
+    pub(crate) fn exempt(&self) {
         self.usage.lock().is_exempt = true;
     }
 

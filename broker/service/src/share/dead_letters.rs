@@ -7,28 +7,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use millrace_client::net::ConnectionKind;
 use millrace_metadata::config::{DEAD_LETTER_ENABLE, TopicConfig, accepts_dead_letters};
 use millrace_metadata::image::{ResourceType, TopicImage};
-use millrace_network::Peers;
-use millrace_partitions::{Failure, Partition, Partitions, TopicRef};
+use millrace_partitions::{Failure, Partition, Partitions};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
-use millrace_protocol::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use millrace_protocol::records::Batch;
 use millrace_runtime::blocking::CpuPool;
 use millrace_runtime::rate_limit::RateLimited;
 use tokio::sync::Semaphore;
-use tokio::time::Instant;
 use tracing::{info, warn};
 
+use crate::append::Appender;
 use crate::config::LiveConfig;
 use crate::controller::{ControllerChannel, Origin};
 use crate::metadata::MetadataView;
+use crate::principal::Principal;
 
-/// How long a batch waits for the in-sync replicas, and how much longer another broker has to answer.
+/// How long a batch waits for the in-sync replicas.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
-const NETWORK_TIME: Duration = Duration::from_secs(2);
 /// The number of batches in memory at the same time.
 const BATCHES_MAX: usize = 16;
 
@@ -56,15 +53,15 @@ enum Copied {
 
 /// Some dead letters may not be stored. The reason has been logged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Incomplete {
+pub(crate) struct Incomplete {
     /// How many are stored, from the first on. Sending them again would duplicate them.
-    pub stored: usize,
+    pub(crate) stored: usize,
 }
 
 /// Writes the dead letters of all share groups on this broker.
 pub struct DeadLetters {
     partitions: Arc<Partitions>,
-    peers: Arc<Peers>,
+    appender: Arc<Appender>,
     controller: Arc<ControllerChannel>,
     metadata: MetadataView,
     config: Arc<LiveConfig>,
@@ -77,7 +74,6 @@ pub struct DeadLetters {
 struct Target {
     topic: Arc<TopicImage>,
     index: i32,
-    leader: i32,
     batch_bytes_max: usize,
 }
 
@@ -85,18 +81,18 @@ impl DeadLetters {
     /// `controller` creates the dead-letter topics that are missing.
     pub fn new(
         partitions: Arc<Partitions>,
-        peers: Arc<Peers>,
+        appender: Arc<Appender>,
         metadata: MetadataView,
         controller: Arc<ControllerChannel>,
         config: Arc<LiveConfig>,
         cpu_pool: CpuPool,
     ) -> Self {
         let (batches, count) = (Semaphore::new(BATCHES_MAX), AtomicU64::new(0));
-        Self { partitions, peers, controller, metadata, config, cpu_pool, batches, count }
+        Self { partitions, appender, controller, metadata, config, cpu_pool, batches, count }
     }
 
     /// The number of dead letters that this broker has stored since its start.
-    pub fn count(&self) -> u64 {
+    pub(crate) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
 
@@ -195,7 +191,7 @@ impl DeadLetters {
         let batch_bytes_max = TopicConfig::resolve(&layers).message.max_bytes as usize;
         // The leader closes the connection after a request that is too large.
         let batch_bytes_max = batch_bytes_max.min(config.limits.request_bytes_max.saturating_sub(1024));
-        Ok(Target { topic: Arc::clone(topic), index, leader, batch_bytes_max })
+        Ok(Target { topic: Arc::clone(topic), index, batch_bytes_max })
     }
 
     async fn create(&self, name: &str) -> Result<(), Failure> {
@@ -226,44 +222,11 @@ impl DeadLetters {
     }
 
     async fn produce(&self, target: &Target, batch: Batch) -> Result<(), Failure> {
-        let Target { topic, index, leader, batch_bytes_max } = target;
+        let Target { topic, index, batch_bytes_max } = target;
         if batch.bytes.len() > *batch_bytes_max {
             return Err(ErrorCode::MESSAGE_TOO_LARGE.into());
         }
-        if *leader == self.config.load().node_id {
-            let partition = self.partitions.leader(TopicRef::Id(topic.id), *index)?;
-            partition.check_insync_replicas()?;
-            let (replica, mut budget) =
-                (Arc::clone(&partition), self.config.load().limits.decompressed_bytes_max);
-            let appended = self.cpu_pool.run(move || replica.append(batch, &mut budget)).await?;
-            return partition.committed_before(appended.end, Instant::now() + COMMIT_TIMEOUT).await;
-        }
-        let partition_data = vec![PartitionProduceData { index: *index, records: Some(batch.bytes) }];
-        let request = ProduceRequest {
-            transactional_id: None,
-            acks: -1,
-            timeout_ms: COMMIT_TIMEOUT.as_millis() as i32,
-            topic_data: vec![TopicProduceData {
-                name: topic.name.to_string(),
-                topic_id: topic.id,
-                partition_data,
-            }],
-        };
-        let call = async {
-            let address = self.peers.known_address(&self.metadata.load(), *leader)?;
-            self.peers.call(&address, ConnectionKind::Produce, request, COMMIT_TIMEOUT + NETWORK_TIME).await
-        };
-        let response =
-            call.await.map_err(|error| Failure::new(ErrorCode::NETWORK_EXCEPTION, error.to_string()))?;
-        let result = response.responses.into_iter().flat_map(|topic| topic.partition_responses).next();
-        match result.map(|result| (result.error_code, result.error_message)) {
-            Some((ErrorCode::NONE, _)) => Ok(()),
-            Some((code @ ErrorCode::TOPIC_AUTHORIZATION_FAILED, _)) => {
-                Err(Failure::new(code, format!("broker {leader} denies this broker WRITE on it")))
-            }
-            Some((code, message)) => Err(Failure { message, ..code.into() }),
-            None => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
-        }
+        self.appender.append_on_leader(&Principal::broker(), (topic, *index), batch, COMMIT_TIMEOUT).await
     }
 }
 

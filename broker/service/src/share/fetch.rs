@@ -24,31 +24,31 @@ const BYTES_MIN_CHECK: Duration = Duration::from_millis(50);
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// The parameters of a request.
-pub struct Fetch {
+pub(crate) struct Fetch {
     /// The session, which has the partitions to read.
-    pub session: Arc<ShareSession>,
+    pub(crate) session: Arc<ShareSession>,
     /// The settings of the group.
-    pub config: ShareGroupConfig,
+    pub(crate) config: ShareGroupConfig,
     /// When the wait for records ends.
-    pub deadline: Instant,
+    pub(crate) deadline: Instant,
     /// The size that is worth waiting for.
-    pub bytes_min: usize,
+    pub(crate) bytes_min: usize,
     /// The limit for the size of all records.
-    pub bytes_max: usize,
+    pub(crate) bytes_max: usize,
     /// The limit for the number of records.
-    pub records_max: usize,
+    pub(crate) records_max: usize,
     /// See [`FetchLimits::is_strict`].
-    pub is_strict: bool,
+    pub(crate) is_strict: bool,
 }
 
 /// A partition in the response.
-pub struct Fetched {
+pub(crate) struct Fetched {
     /// The partition.
-    pub key: PartitionKey,
+    pub(crate) key: PartitionKey,
     /// Why the partition cannot be read.
-    pub error_code: ErrorCode,
+    pub(crate) error_code: ErrorCode,
     /// The batches, and which of their records the member has acquired.
-    pub records: Option<(FileRange, Vec<AcquiredRecords>)>,
+    pub(crate) records: Option<(FileRange, Vec<AcquiredRecords>)>,
 }
 
 /// The queues that a fetch reads.
@@ -68,7 +68,7 @@ type TopicCheck<'a> = &'a (dyn Fn(Uuid) -> Result<(), ErrorCode> + Send + Sync);
 
 impl Fetch {
     /// Returns the partitions of the response, and how long it has waited. `check` runs before each read, also after a wait.
-    pub async fn run(&self, queues: &Arc<Queues>, check: TopicCheck<'_>) -> (Vec<Fetched>, Duration) {
+    pub(crate) async fn run(&self, queues: &Arc<Queues>, check: TopicCheck<'_>) -> (Vec<Fetched>, Duration) {
         let (sources, mut fetched) = self.subscribe(queues, check);
         let started = Instant::now();
         // Unknown topics are not urgent, because a client repeats them in every fetch.

@@ -19,17 +19,18 @@ use millrace_runtime::Tasks;
 use parking_lot::Mutex;
 
 pub use self::dead_letters::DeadLetters;
-pub use self::fetch::{Fetch, Fetched};
-pub use self::queue::Commit;
+pub(crate) use self::fetch::{Fetch, Fetched};
+pub(crate) use self::queue::Commit;
 use self::queue::{Queue, Subscription};
 use self::sessions::Sessions;
-pub use self::sessions::{CLOSING_EPOCH, OPENING_EPOCH, ShareSession};
+pub(crate) use self::sessions::ShareSession;
+pub(crate) use self::sessions::{CLOSING_EPOCH, OPENING_EPOCH};
 use crate::config::LiveConfig;
 use crate::coordinators::ShareStates;
 use crate::metadata::MetadataView;
 
 /// A topic id and a partition.
-pub type PartitionKey = (Uuid, i32);
+pub(crate) type PartitionKey = (Uuid, i32);
 
 type GroupQueues = BTreeMap<PartitionKey, Arc<Queue>>;
 
@@ -103,17 +104,17 @@ impl Queues {
     }
 
     /// Whether the cluster has share groups.
-    pub fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.metadata.load().share_version() > 0
     }
 
     /// The settings of a group.
-    pub fn config(&self, group: &str) -> ShareGroupConfig {
+    pub(crate) fn config(&self, group: &str) -> ShareGroupConfig {
         self.config.load().groups.share.defaults.of(&self.metadata.load(), group)
     }
 
     /// Applies a member's acknowledgements. They are confirmed when the result resolves.
-    pub fn acknowledge(
+    pub(crate) fn acknowledge(
         &self,
         session: &ShareSession,
         key: PartitionKey,

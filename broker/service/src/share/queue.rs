@@ -77,11 +77,11 @@ fn confirm(commits: Vec<oneshot::Sender<ErrorCode>>, code: ErrorCode) {
 }
 
 /// Acknowledgements that are applied, but not yet stored.
-pub struct Commit(oneshot::Receiver<ErrorCode>);
+pub(crate) struct Commit(oneshot::Receiver<ErrorCode>);
 
 impl Commit {
     /// After an error, the acknowledgements may or may not be stored.
-    pub async fn wait(self) -> ErrorCode {
+    pub(crate) async fn wait(self) -> ErrorCode {
         self.0.await.unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 }

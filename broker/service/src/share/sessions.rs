@@ -14,9 +14,9 @@ use super::queue::Subscription;
 use super::{PartitionKey, Queues};
 
 /// The epoch of the request that opens a session.
-pub const OPENING_EPOCH: i32 = 0;
+pub(crate) const OPENING_EPOCH: i32 = 0;
 /// The epoch of the request that closes a session.
-pub const CLOSING_EPOCH: i32 = -1;
+pub(crate) const CLOSING_EPOCH: i32 = -1;
 
 /// A session keeps partitions that do not exist, because this broker's metadata may be behind.
 const UNKNOWN_PARTITIONS_MAX: usize = 1000;
@@ -29,9 +29,9 @@ pub(super) struct Sessions {
 }
 
 /// The partitions that a member reads from this broker.
-pub struct ShareSession {
+pub(crate) struct ShareSession {
     /// The id of the member's group.
-    pub group: Arc<str>,
+    pub(crate) group: Arc<str>,
     member_id: String,
     pub(super) member: MemberNumber,
     /// Cancelled before the member's records are released, so that a waiting fetch acquires no more.
@@ -56,7 +56,7 @@ pub(super) struct SessionPartition {
 
 impl Queues {
     /// Opens a session, which replaces an earlier one of the member. As in Kafka, the member keeps its locks.
-    pub fn open_session(
+    pub(crate) fn open_session(
         self: &Arc<Self>,
         group: &str,
         member_id: &str,
@@ -95,7 +95,7 @@ impl Queues {
     }
 
     /// The session of a request that does not open one.
-    pub fn continue_session(
+    pub(crate) fn continue_session(
         &self,
         group: &str,
         member_id: &str,
@@ -114,7 +114,7 @@ impl Queues {
     }
 
     /// Adds and then removes partitions.
-    pub fn update_session(
+    pub(crate) fn update_session(
         &self,
         session: &Arc<ShareSession>,
         added: impl Iterator<Item = PartitionKey>,
@@ -146,7 +146,7 @@ impl Queues {
     }
 
     /// Forgets a session, and releases the records of its member.
-    pub fn close_session(&self, session: &Arc<ShareSession>) {
+    pub(crate) fn close_session(&self, session: &Arc<ShareSession>) {
         let key = (session.group.to_string(), session.member_id.clone());
         let mut sessions = self.sessions.lock();
         if sessions.open.get(&key).is_some_and(|open| Arc::ptr_eq(open, session)) {

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use millrace_coordinator::GroupKind;
-use millrace_service::Service;
+use millrace_service::lag::{Lag, Lookup};
+use millrace_service::{Principal, Service};
 
 use super::exposition::{Exposition, Labels, gauge_pieces};
-use super::lag::{Lag, Lookup};
 
 struct Group {
     name: Arc<str>,
@@ -93,7 +93,7 @@ pub(super) struct GroupMetrics {
 impl GroupMetrics {
     /// May read from the disk.
     pub(super) fn read(service: &Service, lookup: &mut Lookup<'_>, now_ms: i64) -> Self {
-        let mut groups = Vec::new();
+        let (mut groups, broker) = (Vec::new(), Principal::broker());
         service.groups.for_each_summary(|group| {
             if group.kind == GroupKind::Share {
                 return;
@@ -108,7 +108,7 @@ impl GroupMetrics {
         });
         for (topic, rows) in groups.iter_mut().flat_map(|group| group.topics.iter_mut()) {
             for row in rows {
-                if let Some(lag) = lookup.lag(service, (topic, row.index), row.committed, now_ms) {
+                if let Some(lag) = service.lag(&broker, lookup, (topic, row.index), row.committed, now_ms) {
                     row.set_lag(lag);
                 }
             }

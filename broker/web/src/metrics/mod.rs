@@ -2,7 +2,6 @@
 
 mod exposition;
 mod groups;
-mod lag;
 mod partitions;
 mod queues;
 mod quorum;
@@ -21,16 +20,15 @@ use millrace_partitions::Partitions;
 use millrace_partitions::TopicMetrics;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
+use millrace_service::lag::RecordTimes;
+use millrace_service::lag::queues::Queue;
 use millrace_service::metrics::Metrics;
 use prometheus::TextEncoder;
 
 use self::exposition::{Exposition, Labels};
 use self::groups::GroupMetrics;
-pub(crate) use self::lag::RecordTimes;
-pub(super) use self::lag::{Lag, Lookup, RemoteSearches, Search, has_transactions};
 pub(super) use self::partitions::min_insync;
 use self::queues::QueueMetrics;
-use crate::queues::Queue;
 
 /// With more partitions, groups and committed offsets, the response is sent in chunks. Smaller ones keep their `Content-Length`.
 const STREAMED_ABOVE: usize = 2000;
@@ -69,7 +67,7 @@ pub(super) fn scrape(
     let mut lookup = record_times.start_scrape(&image);
     let groups = GroupMetrics::read(service, &mut lookup, now_ms());
     let queues = QueueMetrics::read(service, queues, &mut lookup, now_ms());
-    let searches = lookup.searches;
+    let searches = lookup.finish();
     record_times.finish_scrape(searches);
     let size = partitions.size() + groups.size() + queues.size();
     let pieces = [text, exposition.into_text()]

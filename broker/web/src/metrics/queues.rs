@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use millrace_service::Service;
+use millrace_service::lag::Lookup;
+use millrace_service::lag::queues::{Position, Queue};
 use millrace_service::share::QueueStatistics;
+use millrace_service::{Principal, Service};
 
 use super::exposition::{Exposition, Labels, gauge_pieces};
-use super::lag::Lookup;
-use crate::queues::{Position, Queue};
 
 /// A partition whose lag is known.
 struct Row {
@@ -29,14 +29,14 @@ pub(super) struct QueueMetrics {
 impl QueueMetrics {
     /// May read from the disk.
     pub(super) fn read(service: &Service, queues: Vec<Queue>, lookup: &mut Lookup<'_>, now_ms: i64) -> Self {
-        let (mut members, mut rows) = (Vec::new(), Vec::new());
+        let (mut members, mut rows, broker) = (Vec::new(), Vec::new(), Principal::broker());
         for queue in queues {
             for position in queue.positions.into_iter().filter(|position| position.lag >= 0) {
                 let Position { topic, index, start_offset, lag } = &position;
                 let seconds = match lag {
                     0 => Some(0.0),
-                    _ => lookup
-                        .lag(service, (topic, *index), *start_offset, now_ms)
+                    _ => service
+                        .lag(&broker, lookup, (topic, *index), *start_offset, now_ms)
                         .and_then(|lag| lag.seconds),
                 };
                 rows.push(Row { group: Arc::clone(&queue.name), position, seconds });

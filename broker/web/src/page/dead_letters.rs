@@ -7,10 +7,10 @@ use millrace_protocol::messages::read_share_group_state::{
     PartitionData, ReadShareGroupStateRequest, ReadShareGroupStateResponse, ReadStateData,
 };
 use millrace_service::Service;
+use millrace_service::lag::queues::{CONCURRENT_GROUPS_MAX, TIMEOUT};
 use tokio::time::{Instant, timeout_at};
 
 use super::view::View;
-use crate::queues::{CONCURRENT_GROUPS_MAX, TIMEOUT};
 
 /// The delivery state of a record whose dead letter is not stored yet.
 const ARCHIVING: i8 = 3;

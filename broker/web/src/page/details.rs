@@ -6,22 +6,21 @@ use std::collections::{BTreeMap, HashMap};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{GROUP_METADATA_TOPIC, ResourceType};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::groups::GroupKind;
 use millrace_runtime::clock::now_ms;
-use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::coordinators::partition_for;
+use millrace_service::groups::Description;
+use millrace_service::lag::Lookup;
+use millrace_service::{Principal, Service};
 use serde_json::{Value, json};
 
 use super::may_describe_topic;
-use super::members::Description;
 use super::status::is_offline;
 use super::view::{Commit, View, commits};
-use crate::metrics::Lookup;
 
 /// Maximum number of partitions and of members in a response.
 const ROWS_MAX: usize = 1000;
-/// The first version of DescribeGroups that reports a missing group as an error.
-const DESCRIBE_GROUPS_VERSION: i16 = 6;
 
 /// The partitions and settings of a topic; `None` if it does not exist.
 pub(super) fn topic(service: &Service, view: &View, name: &str, access: &Access) -> Option<Value> {
@@ -71,20 +70,21 @@ struct Position {
 }
 
 /// A group and its offsets, from this broker if it is the coordinator, otherwise from the view.
-fn find_group(service: &Service, view: &View, name: &str) -> Result<(Description, Vec<Commit>), ErrorCode> {
-    let local = service.groups.read(name, |shard| {
-        let offsets = shard.committed_state().offsets(name).map(commits);
-        if let Some(queue) = view.groups.get(name).filter(|group| group.is_queue()) {
-            return (Description::Share(shard.describe_share_group(name)), queue.commits.clone());
+fn find_group(
+    service: &Service,
+    principal: &Principal,
+    view: &View,
+    name: &str,
+) -> Result<(Description, Vec<Commit>), ErrorCode> {
+    let queue = view.groups.get(name).filter(|group| group.is_queue());
+    match service.describe_group(principal, name, queue.map(|_| GroupKind::Share)) {
+        Ok((group, _)) if group.error_code().is_err() => return Err(group.error_code()),
+        Ok((group, offsets)) => {
+            return Ok((group, queue.map_or_else(|| commits(&offsets), |queue| queue.commits.clone())));
         }
-        let group = match shard.describe_consumer_group(name) {
-            group if group.error_code.is_ok() => Description::Consumer(group),
-            _ => Description::Classic(shard.describe_group(name, DESCRIBE_GROUPS_VERSION)),
-        };
-        (group, offsets.unwrap_or_default())
-    });
-    if let Ok((group, commits)) = local {
-        return if group.error_code().is_ok() { Ok((group, commits)) } else { Err(group.error_code()) };
+        Err(code @ ErrorCode::GROUP_AUTHORIZATION_FAILED) => return Err(code),
+        // This broker is not the coordinator.
+        Err(_) => {}
     }
     if let Some(group) = view.groups.get(name)
         && let Some(described) = &group.described
@@ -107,17 +107,11 @@ pub(super) fn group(
     view: &View,
     lookup: &mut Lookup<'_>,
     name: &str,
-    access: &Access,
+    principal: &Principal,
 ) -> Result<Value, ErrorCode> {
-    let (group, commits) = find_group(service, view, name)?;
-    let mut members = group.members();
-    // As ConsumerGroupDescribe and ShareGroupDescribe, which refuse such a group.
-    let mut assigned = members.iter().flat_map(|member| member.partitions.iter().chain(&member.target));
-    let is_hidden = !matches!(group, Description::Classic(_))
-        && assigned.any(|(topic, _)| !may_describe_topic(access, topic));
-    if is_hidden {
-        members.clear();
-    }
+    let (group, commits) = find_group(service, principal, view, name)?;
+    let (access, is_hidden) = (&principal.access, group.hides_members(principal));
+    let members = if is_hidden { Vec::new() } else { group.members() };
     let mut positions: BTreeMap<(String, i32), Position> = BTreeMap::new();
     for (at, member) in members.iter().enumerate() {
         for partition in &member.partitions {

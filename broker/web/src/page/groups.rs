@@ -9,12 +9,12 @@ use millrace_coordinator::GroupState;
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_service::Service;
 use millrace_service::authorization::Access;
+use millrace_service::lag::Lookup;
 use serde_json::{Value, json};
 
 use super::may_describe_topic;
 use super::sample::Rates;
 use super::view::{Group, View};
-use crate::metrics::Lookup;
 
 /// Consumers commit every 5 seconds by default, so a younger lag is normal.
 const LAG_SECONDS_NORMAL: f64 = 15.0;

@@ -6,7 +6,6 @@ mod commands;
 mod dead_letters;
 mod details;
 mod groups;
-mod members;
 mod problems;
 mod records;
 mod remote;
@@ -31,8 +30,9 @@ use axum::{Extension, Json, Router};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_runtime::blocking;
-use millrace_service::Service;
 use millrace_service::authorization::Access;
+use millrace_service::lag::{RecordTimes, queues};
+use millrace_service::{Principal, Service};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -44,8 +44,7 @@ use self::status::{Status, TopicOrder};
 use self::view::View;
 use self::writes::ClusterRates;
 use super::login::{self, is_local};
-use super::metrics::RecordTimes;
-use super::{Client, HttpState, queues};
+use super::{Client, HttpState};
 
 /// How long a status is used for all browsers. It is used longer if it takes long to compute, so that open pages use
 /// at most a twentieth of a core.
@@ -219,7 +218,7 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
             let measured = if needs_views { rates.update(&view, previous, &local.0) } else { None };
             let mut lookup = record_times.start_scrape(&view.image);
             let status = Arc::new(Status::read(&service, view, &local, measured.as_ref(), &mut lookup));
-            let searches = lookup.searches;
+            let searches = lookup.finish();
             record_times.finish_scrape(searches);
             let age_max = STATUS_AGE_MAX
                 .max(started.elapsed() * STATUS_COST_FACTOR)
@@ -278,7 +277,7 @@ async fn get_group(
     let cache = Arc::clone(&state.page.cache).lock_owned().await;
     let group = blocking::run(move || {
         let mut lookup = cache.record_times.start_scrape(&status.view.image);
-        details::group(&service, &status.view, &mut lookup, &query.name, &access)
+        details::group(&service, &status.view, &mut lookup, &query.name, &Principal::without_quotas(access))
     });
     match group.await {
         Ok(mut group) => {
@@ -326,7 +325,7 @@ async fn get_records(
     }
     // After the wait, so that a leader that has stopped answering delays one request only.
     let status = read_status(&state, Arc::clone(&service)).await;
-    match records::last_records(&service, &status.view, &query).await {
+    match records::last_records(&service, &Principal::without_quotas(access), &status.view, &query).await {
         Ok(records) => {
             Json(&cached.insert(CachedRecords { query, records, read_at: Instant::now() }).records)
                 .into_response()

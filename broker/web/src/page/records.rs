@@ -1,18 +1,16 @@
 //! The last records of a topic as text. They come from this broker's replica if it is in sync, otherwise from the leader.
 
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_log::TransactionMarker;
-use millrace_partitions::{Failure, FetchIsolation, Partition};
-use millrace_protocol::records::{Batch, Batches};
-use millrace_service::Service;
+use millrace_partitions::Failure;
+use millrace_protocol::records::Batch;
+use millrace_service::{Principal, Reader, Service, Visibility};
 use serde_json::{Value, json};
 
 use super::RecordsQuery;
 use super::view::View;
-use crate::fetcher::{Fetcher, Visibility, with_visibility};
 
 /// Maximum number of records in a response.
 const RECORDS_MAX: usize = 50;
@@ -28,20 +26,23 @@ const TOTAL_BYTES_MAX: usize = 32 << 20;
 const PARTITIONS_MAX: usize = 100;
 /// The limits for other brokers: the size of one fetch unless the first batch is larger, of all fetches, and of a decompressed
 /// batch, and the time for all fetches.
-const FETCH_BYTES_MAX: i32 = 64 << 10;
+const FETCH_BYTES_MAX: usize = 64 << 10;
 const FETCHED_BYTES_MAX: usize = 8 << 20;
 const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where the records of a partition are.
-enum Source {
-    Local(Arc<Partition>),
-    Fetched { index: i32, offsets: Range<i64>, batches: Vec<(Batch, Visibility)> },
+/// The batches that were read from a partition.
+struct Source {
+    index: i32,
+    offsets: Range<i64>,
+    batches: Vec<(Batch, Visibility)>,
+    decompressed_bytes_max: usize,
 }
 
 /// The last records that match the query, the newest first.
 pub(super) async fn last_records(
     service: &Service,
+    principal: &Principal,
     view: &View,
     query: &RecordsQuery,
 ) -> Result<Value, Failure> {
@@ -50,30 +51,44 @@ pub(super) async fn last_records(
     let partitions: Vec<_> =
         partitions.filter(|(index, _)| query.partition.is_none_or(|it| it == **index)).collect();
     let count = partitions.len();
-    let mut fetcher = Fetcher::new(service, &image, FETCH_TIMEOUT);
-    let mut bytes_left = FETCHED_BYTES_MAX;
-    let (mut replicas, mut empty, mut unavailable) = (Vec::new(), 0, 0);
-    for (&index, partition) in partitions {
-        if replicas.len() == PARTITIONS_MAX || bytes_left == 0 {
+    let mut reader = service.reader(principal, &image, FETCH_TIMEOUT);
+    let (mut local_bytes_left, mut remote_bytes_left) = (TOTAL_BYTES_MAX, FETCHED_BYTES_MAX);
+    let (mut sources, mut empty, mut unavailable) = (Vec::new(), 0, 0);
+    for (&index, _) in partitions {
+        if sources.len() == PARTITIONS_MAX || remote_bytes_left == 0 {
             break;
         }
-        let local =
-            service.partitions.replica(topic, index).ok().filter(|_| partition.isr.contains(&view.node_id));
-        match (local, view.log(topic, index)) {
+        match (reader.replica(topic, index), view.log(topic, index)) {
             (Some(local), _) if local.high_watermark() <= local.log_start_offset() => empty += 1,
-            (Some(local), _) => replicas.push(Source::Local(local)),
+            (Some(_), _) | (_, Some(_)) if local_bytes_left == 0 => {}
+            (Some(local), _) => {
+                let offsets = last_offsets(local.log_start_offset()..local.high_watermark(), before);
+                let decompressed_bytes_max = local.log().config().message.decompressed_max_bytes as usize;
+                let batches =
+                    fetch(&mut reader, (topic, index), &offsets, READ_BYTES_MAX, &mut local_bytes_left)
+                        .await?;
+                sources.push(Source { index, offsets, batches, decompressed_bytes_max });
+            }
             (None, Some(log)) => {
                 let offsets = last_offsets(log.start..log.end, before);
-                match fetch(&mut fetcher, log.leader, (topic, index), &offsets, &mut bytes_left).await {
-                    Some(batches) if batches.is_empty() => empty += 1,
-                    Some(batches) => replicas.push(Source::Fetched { index, offsets, batches }),
-                    None => unavailable += 1,
+                match fetch(&mut reader, (topic, index), &offsets, FETCH_BYTES_MAX, &mut remote_bytes_left)
+                    .await
+                {
+                    Ok(batches) if batches.is_empty() => empty += 1,
+                    Ok(batches) => sources.push(Source {
+                        index,
+                        offsets,
+                        batches,
+                        decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
+                    }),
+                    Err(_) => unavailable += 1,
                 }
             }
             (None, None) => unavailable += 1,
         }
     }
-    let (records, read) = service.cpu_pool.run(move || read(&replicas, before)).await?;
+    let read = sources.len();
+    let records = service.cpu_pool.run(move || decode(&sources)).await?;
     Ok(json!({
         "partitions_read": read + empty,
         "partitions_unavailable": unavailable,
@@ -88,43 +103,32 @@ fn last_offsets(log: Range<i64>, before: Option<i64>) -> Range<i64> {
     log.start.max(end.saturating_sub(RECORDS_MAX as i64))..end
 }
 
-/// The batches with these offsets; `None` if the leader does not return them.
+/// The batches with these offsets, in reads of `bytes_max`.
 async fn fetch(
-    fetcher: &mut Fetcher<'_>,
-    leader: i32,
+    reader: &mut Reader<'_>,
     partition: (&str, i32),
     offsets: &Range<i64>,
+    bytes_max: usize,
     bytes_left: &mut usize,
-) -> Option<Vec<(Batch, Visibility)>> {
+) -> Result<Vec<(Batch, Visibility)>, Failure> {
     let (mut batches, mut offset) = (Vec::new(), offsets.start);
     while offset < offsets.end && *bytes_left > 0 {
-        let fetched = fetcher.fetch(leader, partition, offset, FETCH_BYTES_MAX).await?;
+        let fetched = reader.read(partition, offset, bytes_max).await?.into_batches().await?;
         let Some((last, _)) = fetched.last() else { break };
         offset = last.header.next_offset();
         *bytes_left = bytes_left.saturating_sub(fetched.iter().map(|(batch, _)| batch.bytes.len()).sum());
         batches.extend(fetched.into_iter().filter(|(batch, _)| batch.header.base_offset < offsets.end));
     }
-    Some(batches)
+    Ok(batches)
 }
 
-/// Returns the records, and the number of partitions that were read. Blocks on the disk and decompresses.
-fn read(replicas: &[Source], before: Option<i64>) -> Result<(Vec<Value>, usize), Failure> {
+/// The newest records of all partitions. Decompresses.
+fn decode(sources: &[Source]) -> Result<Vec<Value>, Failure> {
     let mut records = Vec::new();
-    let mut bytes_left = TOTAL_BYTES_MAX;
-    let mut partitions_read = 0;
-    for source in replicas {
-        if bytes_left == 0 {
-            break;
-        }
-        partitions_read += 1;
+    for Source { index, offsets, batches, decompressed_bytes_max } in sources {
         let first = records.len();
-        match source {
-            Source::Local(partition) => read_partition(partition, before, &mut bytes_left, &mut records)?,
-            Source::Fetched { index, offsets, batches } => {
-                for batch in batches {
-                    read_batch(*index, batch, offsets, DECOMPRESSED_BYTES_MAX, &mut records)?;
-                }
-            }
+        for batch in batches {
+            read_batch(*index, batch, offsets, *decompressed_bytes_max, &mut records)?;
         }
         // A partition stays in the order of its offsets. Markers have the broker's time, and records that of their producer.
         let mut newest_ms = i64::MIN;
@@ -135,43 +139,11 @@ fn read(replicas: &[Source], before: Option<i64>) -> Result<(Vec<Value>, usize),
         records.sort_by(|(a, _), (b, _)| b.cmp(a));
         records.truncate(RECORDS_MAX);
     }
-    Ok((records.into_iter().map(|(_, record)| record).collect(), partitions_read))
+    Ok(records.into_iter().map(|(_, record)| record).collect())
 }
 
 /// Timestamp, partition and offset, by which records are sorted.
 type Position = (i64, i32, i64);
-
-fn read_partition(
-    partition: &Partition,
-    before: Option<i64>,
-    bytes_left: &mut usize,
-    records: &mut Vec<(Position, Value)>,
-) -> Result<(), Failure> {
-    let offsets = last_offsets(partition.log_start_offset()..partition.high_watermark(), before);
-    let decompressed_max = partition.log().config().message.decompressed_max_bytes as usize;
-    let mut offset = offsets.start;
-    while offset < offsets.end && *bytes_left > 0 {
-        let (range, aborted) = match partition.read_committed(offset, READ_BYTES_MAX, true)? {
-            Some((range, aborted)) => (range, Some(aborted)),
-            None => match partition.read(offset, READ_BYTES_MAX, true, FetchIsolation::HighWatermark)? {
-                Some(range) => (range, None),
-                None => break,
-            },
-        };
-        let bytes = range.read_to_bytes()?;
-        *bytes_left = bytes_left.saturating_sub(bytes.len());
-        let batches = Batches::new(bytes).complete().collect::<Result<Vec<_>, _>>();
-        let batches = batches.map_err(|error| Failure::from_records(&error))?;
-        for batch in with_visibility(batches, aborted) {
-            offset = batch.0.header.next_offset();
-            read_batch(partition.index(), &batch, &offsets, decompressed_max, records)?;
-            if offset >= offsets.end {
-                break;
-            }
-        }
-    }
-    Ok(())
-}
 
 fn read_batch(
     index: i32,

@@ -22,13 +22,13 @@ use millrace_protocol::messages::share_group_describe::ShareGroupDescribeRequest
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_service::Service;
 use millrace_service::controller::Fetching;
+use millrace_service::groups::Description;
+use millrace_service::lag::has_transactions;
+use millrace_service::lag::queues;
 use tokio::time::{Instant, timeout_at};
 
 use super::brokers::Disks;
-use super::members::Description;
 use super::view::{Commit, Group, Log, Logs};
-use crate::metrics::has_transactions;
-use crate::queues;
 
 /// How long a broker has for all requests of a report.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -9,6 +9,7 @@ use millrace_metadata::image::{PartitionImage, TopicImage, is_internal_topic};
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
+use millrace_service::lag::Lookup;
 use serde_json::{Value, json};
 
 use super::groups::{self, Cause, GroupRow};
@@ -16,7 +17,7 @@ use super::problems::Problem;
 use super::sample::{self, History, RATE_WINDOW_MIN, Rates, Sample};
 use super::view::View;
 use super::{ROWS_MAX, StatusQuery, brokers, commands, may_describe_topic, problems, transactions};
-use crate::metrics::{Lookup, min_insync};
+use crate::metrics::min_insync;
 
 /// The state at one point in time.
 pub(super) struct Status {

@@ -10,13 +10,13 @@ use millrace_partitions::FetchIsolation;
 use millrace_protocol::Uuid;
 use millrace_service::Service;
 use millrace_service::controller::Fetching;
+use millrace_service::groups::Description;
+use millrace_service::lag::queues::{Position, Queue};
+use millrace_service::lag::{Lag, Lookup, RemoteSearches, Search, has_transactions};
 
 use super::dead_letters::Waiting;
-use super::members::Description;
 use super::remote::Report;
 use super::transactions::Transaction;
-use crate::metrics::{Lag, Lookup, RemoteSearches, Search, has_transactions};
-use crate::queues::{Position, Queue};
 
 /// How many fetches from other brokers one view may use to find the first unread records of groups.
 const FETCHES_MAX: usize = 64;

@@ -18,10 +18,10 @@ use millrace_protocol::messages::txn_offset_commit_v6::{
 use millrace_protocol::records::{NO_SEQUENCE, ProducerState};
 use millrace_service::coordinators::{Groups, Transactions};
 use millrace_service::metadata::MetadataView;
+use millrace_service::{Protocol, Verification};
 
 use super::{commit_known, commit_response};
 use crate::requests::context::RequestContext;
-use crate::requests::verification::{Protocol, Verification};
 
 /// The first version whose clients retry after COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
 const FIRST_WITH_LOAD_IN_PROGRESS: i16 = 2;

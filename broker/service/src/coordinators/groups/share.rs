@@ -37,7 +37,7 @@ type Key = (Uuid, i32);
 
 impl Groups {
     /// Whether the cluster allows share groups. The error says how to enable them.
-    pub fn check_share_groups(&self) -> Result<(), &'static str> {
+    pub(crate) fn check_share_groups(&self) -> Result<(), &'static str> {
         if self.metadata.load().share_version() >= 1 {
             return Ok(());
         }
@@ -48,7 +48,7 @@ impl Groups {
     }
 
     /// The loaded share groups of this broker, each with its number of members.
-    pub fn share_groups(&self) -> Vec<(Arc<str>, usize)> {
+    pub(crate) fn share_groups(&self) -> Vec<(Arc<str>, usize)> {
         let mut groups = Vec::new();
         self.runtime.read_all(|shard| groups.extend(shard.groups.share_groups())).for_each(drop);
         groups
@@ -88,7 +88,7 @@ impl Groups {
     ///
     /// # Errors
     /// As [`Groups::read`], only for all partitions.
-    pub async fn share_offsets(
+    pub(crate) async fn share_offsets(
         &self,
         group: &str,
         topics: Option<Vec<RequestTopic>>,

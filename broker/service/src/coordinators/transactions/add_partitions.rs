@@ -28,7 +28,7 @@ static REFUSALS: RateLimited = RateLimited::new(Duration::from_secs(10));
 impl Transactions {
     /// Adds partitions to the producer's transaction, or only verifies that it has them. Returns the coordinator's error code for
     /// each partition, in the same order; `NETWORK_EXCEPTION` if it does not answer.
-    pub async fn add_or_verify(
+    pub(crate) async fn add_or_verify(
         &self,
         transactional_id: &str,
         producer_id: i64,

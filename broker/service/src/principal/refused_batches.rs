@@ -13,7 +13,7 @@ use millrace_protocol::records::BatchHeader;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::context::hash;
+use super::hash;
 
 /// How long the following batches are refused. The producer may have given up the first one.
 const DURATION: Duration = Duration::from_secs(30);
@@ -24,7 +24,7 @@ const DISTANCE_MAX: i32 = 1 << 30;
 
 /// The place of a batch among those of its producer.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sequence {
+pub(crate) struct Sequence {
     /// A hash of partition, producer id and epoch.
     key: u64,
     number: i32,
@@ -32,7 +32,7 @@ pub(super) struct Sequence {
 
 impl Sequence {
     /// `None` unless the producer is idempotent.
-    pub(super) fn of(topic: TopicRef<'_>, index: i32, header: &BatchHeader) -> Option<Self> {
+    pub(crate) fn of(topic: TopicRef<'_>, index: i32, header: &BatchHeader) -> Option<Self> {
         let key = || hash((topic, index, header.producer_id, header.producer_epoch));
         (header.has_producer_id() && header.base_sequence >= 0)
             .then(|| Self { key: key(), number: header.base_sequence })
@@ -61,12 +61,12 @@ impl Refused {
 
 impl RefusedBatches {
     /// The error of an earlier batch of the same producer, unless it has been appended on this connection since.
-    pub(super) fn before(&self, sequence: Sequence) -> Option<ErrorCode> {
+    pub(crate) fn before(&self, sequence: Sequence) -> Option<ErrorCode> {
         self.earliest.lock().get(&sequence.key).filter(|it| it.is_before(sequence)).map(|it| it.code)
     }
 
     /// Records the result of an append.
-    pub(super) fn update(&self, sequence: Sequence, code: ErrorCode) {
+    pub(crate) fn update(&self, sequence: Sequence, code: ErrorCode) {
         let mut earliest = self.earliest.lock();
         let known = earliest.get(&sequence.key).copied();
         if code.is_ok() {

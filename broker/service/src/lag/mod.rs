@@ -1,21 +1,25 @@
 //! The lag of consumer groups in records and seconds. Consumers do not commit past markers and aborted batches while no record
 //! follows, so a group has lag only if there is a record to read. Searches for that record are kept until the next scrape.
 
+pub mod queues;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_client::net::ConnectionKind;
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{ClusterImage, TRANSACTION_STATE_TOPIC};
 use millrace_partitions::{FetchIsolation, Partition};
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use millrace_service::Service;
 use tokio::task::JoinSet;
 
-use crate::fetcher::{Fetcher, Visibility};
-use crate::queues::Queue;
+use self::queues::Queue;
+use crate::principal::Principal;
+use crate::reader::Visibility;
+use crate::service::Service;
 
 /// Timeout for the requests for end offsets, and for all fetches together.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -24,25 +28,25 @@ const LATEST: i64 = -1;
 /// The limits for reading from other brokers: the fetches of a scrape, the size of one unless the first batch is larger, and the
 /// size of all.
 const FETCHES_MAX: usize = 1000;
-const FETCH_BYTES_MAX: i32 = 8 << 10;
+const FETCH_BYTES_MAX: usize = 8 << 10;
 const FETCHED_BYTES_MAX: usize = 8 << 20;
 /// With more searches in this broker's replicas, each scrape repeats the others, unless they have markers to skip.
 const KEPT_SEARCHES_MAX: usize = 25_000;
 
 /// How far a group is behind the end of a partition.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Lag {
+pub struct Lag {
     /// The offsets that are not committed; 0 if none of them has a record to read.
-    pub(crate) records: i64,
+    pub records: i64,
     /// Age of the first record that is not committed; `None` if it is not known.
-    pub(crate) seconds: Option<f64>,
+    pub seconds: Option<f64>,
 }
 
 /// The search for the first record at or after a committed offset.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Search {
+pub struct Search {
     /// There is nothing to read between the committed offset and this one.
-    pub(crate) offset: i64,
+    pub offset: i64,
     /// The timestamp of the record at `offset`, if it was found. Negative if it has none.
     timestamp_ms: Option<i64>,
     /// Whether the record was found and cannot be aborted any more.
@@ -50,11 +54,13 @@ pub(crate) struct Search {
 }
 
 impl Search {
-    pub(crate) const fn at(offset: i64) -> Self {
+    /// A search that starts at `offset`.
+    pub const fn at(offset: i64) -> Self {
         Self { offset, timestamp_ms: None, is_done: false }
     }
 
-    pub(crate) fn lag(self, committed: i64, end: i64, now_ms: i64) -> Lag {
+    /// The lag of a group that has committed the offset at which the search started. `end` is the high watermark.
+    pub fn lag(self, committed: i64, end: i64, now_ms: i64) -> Lag {
         if self.offset >= end {
             return Lag { records: 0, seconds: Some(0.0) };
         }
@@ -68,22 +74,23 @@ impl Search {
 type Searches = HashMap<(Uuid, i32, i64), Search>;
 
 /// Whether logs may have markers. Other clusters are spared the search for them.
-pub(crate) fn has_transactions(image: &ClusterImage) -> bool {
+pub fn has_transactions(image: &ClusterImage) -> bool {
     image.topics.by_name(TRANSACTION_STATE_TOPIC).is_some()
 }
 
 /// Searches in partitions that this broker does not have.
 #[derive(Debug, Default)]
-pub(crate) struct RemoteSearches(Searches);
+pub struct RemoteSearches(Searches);
 
 impl RemoteSearches {
-    pub(crate) fn get(&self, topic_id: Uuid, index: i32, offset: i64) -> Search {
+    /// The search that started at `offset`, or a new one.
+    pub fn get(&self, topic_id: Uuid, index: i32, offset: i64) -> Search {
         self.0.get(&(topic_id, index, offset)).copied().unwrap_or(Search::at(offset))
     }
 
     /// Continues these searches, or starts new ones, in the `unread` offsets of partitions. What the limits leave undone is
     /// continued by the next call. Forgets all other searches.
-    pub(crate) async fn resume(
+    pub async fn resume(
         &self,
         service: &Service,
         image: &ClusterImage,
@@ -99,14 +106,14 @@ impl RemoteSearches {
                 u32::MAX
             }
         });
-        let mut fetcher = Fetcher::new(service, image, TIMEOUT);
+        let broker = Principal::broker();
+        let mut reader = service.reader(&broker, image, TIMEOUT);
         let (mut searches, mut bytes_left) = (Searches::new(), FETCHED_BYTES_MAX);
         for (id, index, offsets) in unread {
             let key = (id, index, offsets.start);
             let Some(topic) = image.topics.by_id(id).filter(|_| !searches.contains_key(&key)) else {
                 continue;
             };
-            let Some(leader) = topic.partition(index).map(|partition| partition.leader) else { continue };
             let mut search = self.get(id, index, offsets.start);
             if search.offset > offsets.end {
                 // The log was truncated.
@@ -114,9 +121,14 @@ impl RemoteSearches {
             }
             while !search.is_done && search.offset < offsets.end && fetches_left > 0 && bytes_left > 0 {
                 fetches_left -= 1;
-                let fetched =
-                    fetcher.fetch(leader, (&topic.name, index), search.offset, FETCH_BYTES_MAX).await;
-                let Some(batches) = fetched.filter(|batches| !batches.is_empty()) else { break };
+                let Ok(found) = reader.read((&topic.name, index), search.offset, FETCH_BYTES_MAX).await
+                else {
+                    break;
+                };
+                let Some(batches) = found.into_batches().await.ok().filter(|batches| !batches.is_empty())
+                else {
+                    break;
+                };
                 bytes_left = bytes_left.saturating_sub(batches.iter().map(|(it, _)| it.bytes.len()).sum());
                 let mut headers = batches.iter().map(|(batch, visibility)| (batch.header, *visibility));
                 let found = headers.find(|(header, visibility)| {
@@ -142,7 +154,7 @@ impl RemoteSearches {
 
 /// The searches of the last scrape.
 #[derive(Debug, Default)]
-pub(crate) struct RecordTimes {
+pub struct RecordTimes {
     last: Searches,
     remote: RemoteSearches,
     /// Ends of partitions that have no replica on this broker.
@@ -150,16 +162,16 @@ pub(crate) struct RecordTimes {
 }
 
 /// The lookups of one scrape.
-pub(crate) struct Lookup<'a> {
+pub struct Lookup<'a> {
     record_times: &'a RecordTimes,
     has_transactions: bool,
-    pub(crate) searches: Searches,
+    searches: Searches,
 }
 
 impl RecordTimes {
     /// Asks other brokers about the partitions that groups of this broker read, and that have no replica here. Sends no
     /// request if all have one.
-    pub(crate) async fn read_remote(&mut self, service: &Arc<Service>, queues: &[Queue]) {
+    pub async fn read_remote(&mut self, service: &Arc<Service>, queues: &[Queue]) {
         let (image, node_id) = (service.metadata.load(), service.config.load().node_id);
         self.remote_ends.clear();
         if image.brokers.len() < 2 {
@@ -223,36 +235,52 @@ impl RecordTimes {
         self.remote = self.remote.resume(service, &image, unread, FETCHES_MAX).await;
     }
 
-    pub(crate) fn start_scrape(&self, image: &ClusterImage) -> Lookup<'_> {
+    /// Starts lookups that reuse the searches of the last scrape.
+    pub fn start_scrape(&self, image: &ClusterImage) -> Lookup<'_> {
         Lookup { record_times: self, has_transactions: has_transactions(image), searches: Searches::new() }
     }
 
     /// Keeps the searches for the next scrape.
-    pub(crate) fn finish_scrape(&mut self, searches: Searches) {
+    pub fn finish_scrape(&mut self, Searched(searches): Searched) {
         self.last = searches;
     }
 }
 
-impl Lookup<'_> {
-    /// The lag of a group that has committed `offset`. `None` if the partition's end is not known. May read from the disk.
-    pub(super) fn lag(
-        &mut self,
-        service: &Service,
+impl Service {
+    /// The lag of a group that has committed `offset`. `None` if the partition's end is not known, or if the principal may not
+    /// describe the topic. For other brokers' partitions, call [`RecordTimes::read_remote`] first. May read from the disk.
+    pub fn lag(
+        &self,
+        principal: &Principal,
+        lookup: &mut Lookup<'_>,
         (topic, index): (&str, i32),
         offset: i64,
         now_ms: i64,
     ) -> Option<Lag> {
-        if let Ok(partition) = service.partitions.replica(topic, index) {
-            let end = partition.high_watermark();
-            return Some(self.search(&partition, offset).lag(offset, end, now_ms));
+        if !principal.access.allows(Operation::DESCRIBE, Resource::topic(topic)) {
+            return None;
         }
-        let id = service.metadata.load().topics.by_name(topic)?.id;
-        let end = *self.record_times.remote_ends.get(&(id, index))?;
-        Some(self.record_times.remote.get(id, index, offset).lag(offset, end, now_ms))
+        if let Ok(partition) = self.partitions.replica(topic, index) {
+            let end = partition.high_watermark();
+            return Some(lookup.search(&partition, offset).lag(offset, end, now_ms));
+        }
+        let id = self.metadata.load().topics.by_name(topic)?.id;
+        let end = *lookup.record_times.remote_ends.get(&(id, index))?;
+        Some(lookup.record_times.remote.get(id, index, offset).lag(offset, end, now_ms))
+    }
+}
+
+/// The searches of a finished [`Lookup`].
+pub struct Searched(Searches);
+
+impl Lookup<'_> {
+    /// Returns the searches for [`RecordTimes::finish_scrape`].
+    pub fn finish(self) -> Searched {
+        Searched(self.searches)
     }
 
     /// Searches this broker's replica for the first record at or after `offset`. May read from the disk.
-    pub(crate) fn search(&mut self, partition: &Partition, offset: i64) -> Search {
+    pub fn search(&mut self, partition: &Partition, offset: i64) -> Search {
         let (offset, end) = (offset.max(partition.log_start_offset()), partition.high_watermark());
         if offset >= end {
             return Search::at(offset);

@@ -7,33 +7,37 @@ use futures_util::{StreamExt, stream};
 use millrace_protocol::messages::describe_share_group_offsets::DescribeShareGroupOffsetsResponseTopic;
 use tokio::time::Instant;
 
-use millrace_service::Service;
+use crate::service::Service;
 
 /// How long the share coordinators and leaders have for all groups.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(2);
+pub const TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of groups that are read at the same time.
-pub(super) const CONCURRENT_GROUPS_MAX: usize = 64;
+pub const CONCURRENT_GROUPS_MAX: usize = 64;
 
 /// A share group on its coordinator.
-pub(super) struct Queue {
-    pub(super) name: Arc<str>,
-    pub(super) members: usize,
+pub struct Queue {
+    /// The id of the group.
+    pub name: Arc<str>,
+    /// The number of its members.
+    pub members: usize,
     /// Those of a topic are adjacent.
-    pub(super) positions: Vec<Position>,
+    pub positions: Vec<Position>,
 }
 
 /// The progress in one partition.
-pub(super) struct Position {
-    pub(super) topic: Arc<str>,
-    pub(super) index: i32,
+pub struct Position {
+    /// The name of the topic.
+    pub topic: Arc<str>,
+    /// The index of the partition.
+    pub index: i32,
     /// All records before it are finished. Negative if it could not be read.
-    pub(super) start_offset: i64,
+    pub start_offset: i64,
     /// The unfinished records. Negative if the number is not known.
-    pub(super) lag: i64,
+    pub lag: i64,
 }
 
 /// Reads the share groups that this broker coordinates. Sends no request if there are none.
-pub(super) async fn read(service: &Service) -> Vec<Queue> {
+pub async fn read(service: &Service) -> Vec<Queue> {
     let (mut groups, deadline) = (service.groups.share_groups(), Instant::now() + TIMEOUT);
     // If the time does not suffice, other groups are missing next time.
     fastrand::shuffle(&mut groups);
@@ -54,7 +58,7 @@ async fn read_group(
 }
 
 /// Leaves out the partitions from which no member has fetched yet.
-pub(super) fn positions(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> Vec<Position> {
+pub fn positions(topics: Vec<DescribeShareGroupOffsetsResponseTopic>) -> Vec<Position> {
     let mut positions = Vec::new();
     for topic in topics {
         let name = Arc::<str>::from(topic.topic_name);

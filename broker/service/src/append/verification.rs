@@ -8,11 +8,11 @@ use millrace_partitions::{Failure, Partition};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::ProducerState;
 
-use millrace_service::coordinators::Transactions;
+use crate::coordinators::Transactions;
 
 /// What a client supports, by the version of its request (Kafka's `TransactionSupportedOperation`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Protocol {
+pub enum Protocol {
     /// The client adds partitions itself.
     Verify,
     /// It also knows TRANSACTION_ABORTABLE.
@@ -22,7 +22,7 @@ pub(super) enum Protocol {
 }
 
 impl Protocol {
-    pub(super) fn of_produce(version: i16) -> Self {
+    pub(crate) fn of_produce(version: i16) -> Self {
         match version {
             ..11 => Self::Verify,
             11 => Self::VerifyAbortable,
@@ -30,7 +30,8 @@ impl Protocol {
         }
     }
 
-    pub(super) fn of_offset_commit(version: i16) -> Self {
+    /// What a client supports that sends this version of TxnOffsetCommit.
+    pub fn of_offset_commit(version: i16) -> Self {
         match version {
             ..4 => Self::Verify,
             4 => Self::VerifyAbortable,
@@ -39,11 +40,7 @@ impl Protocol {
     }
 
     /// The guard for an append. Unless its transaction is ongoing, [`Verification::ask`] must succeed first.
-    pub(super) fn start(
-        self,
-        partition: &Partition,
-        batch: ProducerState,
-    ) -> Result<VerificationGuard, Failure> {
+    pub fn start(self, partition: &Partition, batch: ProducerState) -> Result<VerificationGuard, Failure> {
         partition.start_verification(batch, self == Self::Add)
     }
 
@@ -59,7 +56,7 @@ impl Protocol {
     }
 
     /// The error of a Produce request for a result of [`Verification::ask`].
-    pub(super) fn produce_failure(self, code: ErrorCode) -> Failure {
+    pub(crate) fn produce_failure(self, code: ErrorCode) -> Failure {
         match code {
             ErrorCode::INVALID_TXN_STATE => Failure::new(code, "Partition was not added to the transaction"),
             ErrorCode::CONCURRENT_TRANSACTIONS if self == Self::Add => code.into(),
@@ -80,16 +77,20 @@ impl Protocol {
 }
 
 /// A question to the coordinator of a transaction.
-pub(super) struct Verification {
-    pub(super) transactions: Arc<Transactions>,
-    pub(super) transactional_id: String,
-    pub(super) producer: ProducerState,
-    pub(super) protocol: Protocol,
+pub struct Verification {
+    /// Finds the coordinator.
+    pub transactions: Arc<Transactions>,
+    /// The id that the producer has named.
+    pub transactional_id: String,
+    /// The id and epoch of the producer.
+    pub producer: ProducerState,
+    /// What the producer supports.
+    pub protocol: Protocol,
 }
 
 impl Verification {
     /// Returns one code for each partition, in the same order.
-    pub(super) async fn ask(&self, partitions: &[Arc<Partition>]) -> Vec<ErrorCode> {
+    pub async fn ask(&self, partitions: &[Arc<Partition>]) -> Vec<ErrorCode> {
         let Self { transactions, transactional_id, producer, protocol } = self;
         let names: Vec<_> =
             partitions.iter().map(|partition| (partition.topic(), partition.index())).collect();

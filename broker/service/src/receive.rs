@@ -1,5 +1,5 @@
-//! ShareFetch and ShareAcknowledge (`KafkaApis.handleShareFetchRequest`). Both need READ on the group and on each topic. The
-//! session is updated and the acknowledgements are applied at once, so that requests take effect in their order.
+//! The operations of queues, `receive` and `acknowledge` (`KafkaApis.handleShareFetchRequest`). Both need READ on the group and on
+//! each topic. The session is updated and the acknowledgements are applied at once, so that requests take effect in their order.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +18,17 @@ use millrace_protocol::messages::share_fetch::{
 };
 use millrace_protocol::wire::RecordSet;
 use millrace_protocol::{ErrorCode, Uuid};
-use millrace_service::authorization::Access;
-use millrace_service::share::{
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::authorization::Access;
+use crate::handled::{Handled, HandlerResult};
+use crate::principal::Principal;
+use crate::service::Service;
+use crate::share::{
     CLOSING_EPOCH, Commit, Fetch, Fetched, OPENING_EPOCH, PartitionKey, Queues, ShareSession,
 };
-use tokio::time::Instant;
-
-use super::context::RequestContext;
-use super::execute::{Handled, HandlerResult};
+use crate::throttling;
 
 /// The length of a UUID as text, as in Kafka.
 const MEMBER_ID_CHARS_MAX: usize = 36;
@@ -33,19 +36,48 @@ const MEMBER_ID_CHARS_MAX: usize = 36;
 const RECORD_LIMIT: i8 = 1;
 const WAIT_MAX: Duration = Duration::from_secs(3600);
 
-/// `bytes_max` is `fetch.max.bytes`.
-pub(super) fn share_fetch(
-    queues: &Arc<Queues>,
-    bytes_max: i32,
-    context: &RequestContext,
+impl Service {
+    /// Applies the acknowledgements of a request, and acquires records within `consumer_byte_rate`. The member's session ends
+    /// when `closed` is cancelled. `bytes` is the size of the request.
+    pub fn receive(
+        self: &Arc<Self>,
+        principal: Principal,
+        closed: &CancellationToken,
+        bytes: usize,
+        request: ShareFetchRequest,
+    ) -> Handled<ShareFetchResponse> {
+        let Some(meter) = principal.meter.clone() else {
+            return share_fetch(self, &principal.access, closed, request);
+        };
+        let (service, closed) = (Arc::clone(self), closed.clone());
+        throttling::share_fetch(meter, principal, bytes, request, move |principal, request| {
+            share_fetch(&service, &principal.access, &closed, request)
+        })
+    }
+
+    /// Accepts, releases, rejects or renews records. The response waits until their state is stored.
+    pub fn acknowledge(
+        &self,
+        principal: &Principal,
+        request: &ShareAcknowledgeRequest,
+    ) -> Handled<ShareAcknowledgeResponse> {
+        share_acknowledge(&self.queues, &principal.access, request)
+    }
+}
+
+fn share_fetch(
+    service: &Service,
+    access: &Access,
+    closed: &CancellationToken,
     request: ShareFetchRequest,
 ) -> Handled<ShareFetchResponse> {
+    let (queues, bytes_max) = (&service.queues, service.config.load().limits.fetch_bytes_max);
     let size = |value: i32| usize::try_from(value).unwrap_or(0);
     let deadline = Instant::now() + Duration::from_millis(size(request.max_wait_ms) as u64).min(WAIT_MAX);
     let partitions =
         || request.topics.iter().flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, it)));
     let has_acknowledgements = partitions().any(|(_, it)| !it.acknowledgement_batches.is_empty());
-    let session = match fetch_session(queues, context, &request, has_acknowledgements) {
+    let session = match fetch_session(queues, access, closed, &request, has_acknowledgements) {
         Ok(session) => session,
         Err(Failure { code: error_code, message: error_message, .. }) => {
             let response = ShareFetchResponse { error_code, error_message, ..ShareFetchResponse::default() };
@@ -60,7 +92,7 @@ pub(super) fn share_fetch(
             return Handled::Pending { result, pipelined: true };
         }
     };
-    let (config, access) = (queues.config(&session.group), context.access.clone());
+    let (config, access) = (queues.config(&session.group), access.clone());
     let mut applied = Applied::new(queues, &session, &config, &access, request.is_renew_ack);
     for (topic_id, partition) in partitions().filter(|_| has_acknowledgements) {
         let batches = partition.acknowledgement_batches.iter();
@@ -102,12 +134,12 @@ pub(super) fn share_fetch(
 /// Validates a request, and opens or updates its session.
 fn fetch_session(
     queues: &Arc<Queues>,
-    context: &RequestContext,
+    access: &Access,
+    closed: &CancellationToken,
     request: &ShareFetchRequest,
     has_acknowledgements: bool,
 ) -> Result<Arc<ShareSession>, Failure> {
-    let (group, member) =
-        sender(queues, &context.access, request.group_id.as_deref(), request.member_id.as_deref())?;
+    let (group, member) = sender(queues, access, request.group_id.as_deref(), request.member_id.as_deref())?;
     let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
     if request.is_renew_ack && limits != [0; 4] {
         return Err(invalid("maxBytes, minBytes, maxRecords and maxWaitMs must be 0 if isRenewAck is true."));
@@ -116,7 +148,7 @@ fn fetch_session(
         OPENING_EPOCH if has_acknowledgements => {
             return Err(invalid("The request that opens a share session cannot acknowledge records."));
         }
-        OPENING_EPOCH => queues.open_session(group, member, &context.session.closed)?,
+        OPENING_EPOCH => queues.open_session(group, member, closed)?,
         epoch => queues.continue_session(group, member, epoch)?,
     };
     let added =
@@ -127,7 +159,7 @@ fn fetch_session(
     Ok(session)
 }
 
-pub(super) fn share_acknowledge(
+fn share_acknowledge(
     queues: &Queues,
     access: &Access,
     request: &ShareAcknowledgeRequest,

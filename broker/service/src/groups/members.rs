@@ -1,5 +1,6 @@
 //! The members of a group and their assignments, for all kinds of group.
 
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::Message;
 use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
@@ -8,27 +9,38 @@ use millrace_protocol::messages::{
 };
 use millrace_protocol::wire::Reader;
 
+use crate::principal::Principal;
+
 /// A coordinator's description of a group.
 #[derive(Debug, Clone)]
-pub(super) enum Description {
+pub enum Description {
+    /// As in DescribeGroups.
     Classic(classic::DescribedGroup),
+    /// As in ConsumerGroupDescribe.
     Consumer(consumer::DescribedGroup),
+    /// As in ShareGroupDescribe.
     Share(share::DescribedGroup),
 }
 
-pub(super) struct Member<'a> {
-    pub(super) id: &'a str,
-    pub(super) client: &'a str,
-    pub(super) host: &'a str,
-    pub(super) instance: Option<&'a str>,
+/// A member of a group of any kind.
+pub struct Member<'a> {
+    /// The member id.
+    pub id: &'a str,
+    /// Its `client.id`.
+    pub client: &'a str,
+    /// Its address, as the coordinator saw it.
+    pub host: &'a str,
+    /// Its `group.instance.id`, if it is a static member.
+    pub instance: Option<&'a str>,
     /// The partitions that it has now.
-    pub(super) partitions: Vec<(String, i32)>,
+    pub partitions: Vec<(String, i32)>,
     /// The partitions that it will have when the group is stable. Only the consumer protocol has them.
-    pub(super) target: Vec<(String, i32)>,
+    pub target: Vec<(String, i32)>,
 }
 
 impl Description {
-    pub(super) fn error_code(&self) -> ErrorCode {
+    /// If it is an error, the rest of the description is empty.
+    pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::Classic(group) => group.error_code,
             Self::Consumer(group) => group.error_code,
@@ -36,8 +48,19 @@ impl Description {
         }
     }
 
+    /// Whether the members have a topic that the principal may not describe. ConsumerGroupDescribe and ShareGroupDescribe refuse
+    /// such a group, but DescribeGroups does not.
+    pub fn hides_members(&self, Principal { access, .. }: &Principal) -> bool {
+        if matches!(self, Self::Classic(_)) || !access.is_enforced() {
+            return false;
+        }
+        let members = self.members();
+        let mut assigned = members.iter().flat_map(|member| member.partitions.iter().chain(&member.target));
+        assigned.any(|(topic, _)| !access.allows(Operation::DESCRIBE, Resource::topic(topic)))
+    }
+
     /// The id, the state and the assignor.
-    pub(super) fn names(&self) -> [&str; 3] {
+    pub fn names(&self) -> [&str; 3] {
         match self {
             Self::Classic(group) => [&group.group_id, &group.group_state, &group.protocol_data],
             Self::Consumer(group) => [&group.group_id, &group.group_state, &group.assignor_name],
@@ -46,7 +69,7 @@ impl Description {
     }
 
     /// The type in ListGroups.
-    pub(super) const fn kind(&self) -> &'static str {
+    pub const fn kind(&self) -> &'static str {
         match self {
             Self::Classic(_) => "classic",
             Self::Consumer(_) => "consumer",
@@ -54,7 +77,8 @@ impl Description {
         }
     }
 
-    pub(super) fn member_count(&self) -> usize {
+    /// Unlike [`Description::members`], it decodes no assignments.
+    pub fn member_count(&self) -> usize {
         match self {
             Self::Classic(group) => group.members.len(),
             Self::Consumer(group) => group.members.len(),
@@ -62,7 +86,8 @@ impl Description {
         }
     }
 
-    pub(super) fn members(&self) -> Vec<Member<'_>> {
+    /// The members with their assignments.
+    pub fn members(&self) -> Vec<Member<'_>> {
         match self {
             Self::Classic(group) => group.members.iter().map(Member::classic).collect(),
             Self::Consumer(group) => group.members.iter().map(Member::consumer).collect(),

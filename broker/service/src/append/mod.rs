@@ -1,0 +1,456 @@
+//! The operation `append`. Batches are appended without decoding, if the topic's settings allow it
+//! (`KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`).
+
+mod leader;
+mod verification;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use millrace_log::VerificationGuard;
+use millrace_metadata::acls::{Operation, Resource};
+use millrace_network::Peers;
+use millrace_partitions::{AppendResult, Failure, OffsetAndEpoch, Partition, Partitions, TopicRef};
+use millrace_protocol::messages::produce::{
+    BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
+    ProduceResponse, TopicProduceResponse,
+};
+use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, ProducerState, legacy};
+use millrace_protocol::{ErrorCode, Uuid};
+use millrace_runtime::blocking::CpuPool;
+use tokio::time::Instant;
+
+pub use self::verification::{Protocol, Verification};
+use crate::authorization::Access;
+use crate::config::LiveConfig;
+use crate::coordinators::Transactions;
+use crate::handled::{Handled, HandlerResult};
+use crate::metadata::MetadataView;
+use crate::principal::{ConnectionState, Principal, Sequence};
+use crate::throttling;
+
+/// Why a broker that cannot commit records closes the connections of producers, which then ask other brokers.
+pub const STRANDED: &str = "this broker is cut off from the others, or its disk hangs";
+
+/// The first version with record batches (magic 2).
+const FIRST_WITH_BATCHES: i16 = 3;
+/// The first version that allows zstd (KIP-110).
+const FIRST_WITH_ZSTD: i16 = 7;
+/// The first version with topic ids (KIP-516).
+const FIRST_WITH_IDS: i16 = 13;
+/// `acks=all`: the response waits until the records are on all in-sync replicas.
+const ACKS_ALL: i16 = -1;
+/// The magic byte of record batches, and its position.
+const MAGIC: u8 = 2;
+const MAGIC_POSITION: usize = 16;
+/// Size of a message of magic 0 without key and value.
+const LEGACY_OVERHEAD_BYTES: i32 = 14;
+
+/// Batches for partitions that this broker leads.
+pub struct Append {
+    /// The batches, and how long to wait for their replicas.
+    pub request: ProduceRequest,
+    /// The version of Produce whose rules apply to the batches.
+    pub version: i16,
+    /// The size that counts for `producer_byte_rate`.
+    pub bytes: usize,
+    /// Whether the client asks to write to internal topics, too. That needs ALTER on the cluster.
+    pub is_admin: bool,
+}
+
+/// Appends records for principals. Dead letters use it too, so it is a part of its own.
+pub struct Appender {
+    partitions: Arc<Partitions>,
+    transactions: Arc<Transactions>,
+    peers: Arc<Peers>,
+    metadata: MetadataView,
+    config: Arc<LiveConfig>,
+    cpu_pool: CpuPool,
+}
+
+impl Appender {
+    /// `transactions` confirms the first batch of a transaction in each partition.
+    pub fn new(
+        partitions: Arc<Partitions>,
+        transactions: Arc<Transactions>,
+        peers: Arc<Peers>,
+        metadata: MetadataView,
+        config: Arc<LiveConfig>,
+        cpu_pool: CpuPool,
+    ) -> Arc<Self> {
+        Arc::new(Self { partitions, transactions, peers, metadata, config, cpu_pool })
+    }
+
+    pub(crate) fn append(self: &Arc<Self>, principal: Principal, append: Append) -> Handled<ProduceResponse> {
+        let Some(meter) = principal.meter.clone() else { return produce(self, &principal, append) };
+        let (appender, bytes, acks) = (Arc::clone(self), append.bytes, append.request.acks);
+        throttling::produce(&meter, principal, bytes, acks, move |principal| {
+            produce(&appender, principal, append)
+        })
+    }
+}
+
+/// The appends of a request to one topic.
+struct TopicAppends {
+    name: String,
+    id: Uuid,
+    partitions: Vec<PartitionAppend>,
+}
+
+struct PartitionAppend {
+    index: i32,
+    sequence: Option<Sequence>,
+    input: Result<(Arc<Partition>, Records), Failure>,
+    /// Set for a transactional batch.
+    guard: Option<VerificationGuard>,
+}
+
+impl PartitionAppend {
+    /// The partition, if the batch starts a transaction in it.
+    fn unverified(&self) -> Option<&Arc<Partition>> {
+        let (partition, _) = self.input.as_ref().ok()?;
+        self.guard.is_some_and(|guard| !guard.is_ongoing).then_some(partition)
+    }
+}
+
+enum Records {
+    Batch(Batch),
+    /// Messages of magic 0 or 1.
+    Legacy(Bytes),
+}
+
+/// An append that is not committed yet, and the position of its partition in the response.
+struct Uncommitted {
+    partition: Arc<Partition>,
+    end: OffsetAndEpoch,
+    topic_position: usize,
+    partition_position: usize,
+}
+
+/// Appends the batches in the connection's task. Requests with records that must be decompressed or converted run on the
+/// CPU pool. Those that start a transaction in a partition first wait for its coordinator.
+fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handled<ProduceResponse> {
+    let Appender { partitions, transactions, config, cpu_pool, .. } = appender;
+    let Append { request, version, is_admin, .. } = append;
+    let decompressed_bytes_max = config.load().limits.decompressed_bytes_max;
+    let acks = request.acks;
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let (mut topics, transaction) =
+        validate_request(partitions, &principal.access, request, version, is_admin);
+    let appends =
+        || topics.iter().flat_map(|topic| &topic.partitions).filter_map(|it| it.input.as_ref().ok());
+    // If other partitions still replicate, the stranded ones only get an error.
+    if partitions.is_impaired() && appends().any(|(partition, _)| partition.is_stranded(false)) {
+        return Handled::Done(HandlerResult::Close(ErrorCode::NOT_LEADER_OR_FOLLOWER, STRANDED.to_owned()));
+    }
+    let needs_decoding = appends().any(|(partition, records)| match records {
+        Records::Batch(batch) => partition.needs_decoding(&batch.header),
+        Records::Legacy(_) => true,
+    });
+    let verification = transaction.and_then(|(transactional_id, producer)| {
+        let protocol = Protocol::of_produce(version);
+        start_verification(&mut topics, protocol).then(|| Verification {
+            transactions: Arc::clone(transactions),
+            transactional_id,
+            producer,
+            protocol,
+        })
+    });
+    if needs_decoding || verification.is_some() {
+        let (cpu_pool, connection) = (cpu_pool.clone(), Arc::clone(&principal.connection));
+        let result = Box::pin(async move {
+            if let Some(verification) = verification {
+                verify(&mut topics, &verification).await;
+            }
+            let append = move || append_all(topics, acks, &connection, decompressed_bytes_max);
+            let (response, uncommitted) = if needs_decoding { cpu_pool.run(append).await } else { append() };
+            wait_until_committed(response, uncommitted, acks, Instant::now() + timeout).await
+        });
+        // The next request must wait, so that its batches are appended after these.
+        return Handled::Pending { result, pipelined: false };
+    }
+    let (response, uncommitted) = append_all(topics, acks, &principal.connection, decompressed_bytes_max);
+    if acks == 0 || uncommitted.is_empty() {
+        return Handled::Done(finish(response, acks));
+    }
+    let result = Box::pin(wait_until_committed(response, uncommitted, acks, Instant::now() + timeout));
+    Handled::Pending { result, pipelined: true }
+}
+
+/// Finds the partitions and validates the batches, without decoding records. If batches are transactional, also returns their
+/// transactional id and producer.
+fn validate_request(
+    partitions: &Partitions,
+    access: &Access,
+    request: ProduceRequest,
+    version: i16,
+    is_admin: bool,
+) -> (Vec<TopicAppends>, Option<(String, ProducerState)>) {
+    let is_admin = || is_admin && access.check(Operation::ALTER, Resource::CLUSTER).is_ok();
+    let find = |topic: TopicRef<'_>, index: i32| {
+        let partition = partitions.leader(topic, index)?;
+        if partition.is_internal() && !is_admin() {
+            let message = format!("Cannot append to internal topic {}", partition.topic());
+            return Err(Failure::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
+        }
+        Ok(partition)
+    };
+    let (mut producer, mut has_several_producers) = (None, false);
+    let mut topics = Vec::with_capacity(request.topic_data.len());
+    for topic in request.topic_data {
+        let (name, id) = (topic.name, topic.topic_id);
+        let topic_ref = if version >= FIRST_WITH_IDS { TopicRef::Id(id) } else { TopicRef::Name(&name) };
+        let allowed = access.check_topic(Operation::WRITE, topic_ref);
+        let appends = topic.partition_data.into_iter().map(|PartitionProduceData { index, records }| {
+            let records = records.unwrap_or_default();
+            let records = if version >= FIRST_WITH_BATCHES {
+                let batch = validate(&records, version);
+                if let Some(next) = batch.as_ref().ok().and_then(transactional_producer) {
+                    let first = producer.get_or_insert(next);
+                    has_several_producers |= (first.id, first.epoch) != (next.id, next.epoch);
+                }
+                batch.map(Records::Batch)
+            } else {
+                Ok(Records::Legacy(records))
+            };
+            let sequence = match &records {
+                Ok(Records::Batch(batch)) => Sequence::of(topic_ref, index, &batch.header),
+                _ => None,
+            };
+            let found = allowed.map_err(Failure::from).and_then(|()| find(topic_ref, index));
+            let input = found.and_then(|partition| Ok((partition, records?)));
+            PartitionAppend { index, sequence, input, guard: None }
+        });
+        let partitions = appends.collect();
+        topics.push(TopicAppends { name, id, partitions });
+    }
+    let may_write = |id: &String| access.check(Operation::WRITE, Resource::transactional_id(id)).is_ok();
+    let error = if producer.is_some() && !request.transactional_id.as_ref().is_some_and(may_write) {
+        Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED)
+    } else if !(-1..=1).contains(&request.acks) {
+        Some(ErrorCode::INVALID_REQUIRED_ACKS)
+    } else {
+        has_several_producers.then_some(ErrorCode::INVALID_PRODUCER_ID_MAPPING)
+    };
+    if let Some(code) = error {
+        let appends = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+        appends.for_each(|append| append.input = Err(code.into()));
+    }
+    (topics, request.transactional_id.zip(producer))
+}
+
+fn transactional_producer(Batch { header, .. }: &Batch) -> Option<ProducerState> {
+    let (id, epoch, base_sequence) = (header.producer_id, header.producer_epoch, header.base_sequence);
+    header.attributes.is_transactional().then_some(ProducerState { id, epoch, base_sequence })
+}
+
+/// Gives each transactional batch its guard. Returns whether any of them starts a transaction.
+fn start_verification(topics: &mut [TopicAppends], protocol: Protocol) -> bool {
+    let mut is_needed = false;
+    for append in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let Ok((partition, Records::Batch(batch))) = &append.input else { continue };
+        // The log rejects a control batch, which must not add its partition to the transaction.
+        let producer = transactional_producer(batch).filter(|_| !batch.header.attributes.is_control());
+        match producer.map(|producer| protocol.start(partition, producer)).transpose() {
+            Ok(guard) => append.guard = guard,
+            Err(failure) => append.input = Err(failure),
+        }
+        is_needed |= append.unverified().is_some();
+    }
+    is_needed
+}
+
+/// Asks the coordinator about the batches that start a transaction, and rejects those that it does not confirm.
+async fn verify(topics: &mut [TopicAppends], verification: &Verification) {
+    let (mut appends, mut partitions) = (Vec::new(), Vec::new());
+    for append in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if let Some(partition) = append.unverified() {
+            partitions.push(Arc::clone(partition));
+            appends.push(append);
+        }
+    }
+    let codes = verification.ask(&partitions).await;
+    for (append, code) in appends.into_iter().zip(codes).filter(|(_, code)| code.is_err()) {
+        append.input = Err(verification.protocol.produce_failure(code));
+    }
+}
+
+fn append_all(
+    topics: Vec<TopicAppends>,
+    acks: i16,
+    connection: &ConnectionState,
+    mut decompression_budget: usize,
+) -> (ProduceResponse, Vec<Uncommitted>) {
+    let mut uncommitted = Vec::new();
+    let responses = topics.into_iter().enumerate().map(|(topic_position, topic)| {
+        let responses = topic.partitions.into_iter().enumerate().map(|(partition_position, append_to)| {
+            let PartitionAppend { index, sequence, input, guard } = append_to;
+            let appended = input.and_then(|(partition, records)| {
+                if partition.is_stranded(acks == ACKS_ALL) {
+                    return Err(Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, STRANDED));
+                }
+                if acks == ACKS_ALL {
+                    partition.check_insync_replicas()?;
+                }
+                if let Some(code) = sequence.and_then(|sequence| connection.refused_batches.before(sequence))
+                    && matches!(&records, Records::Batch(batch) if partition.log().lacks_earlier_batches(&batch.header))
+                {
+                    return Err(Failure::new(code, "an earlier batch of the producer was refused"));
+                }
+                let Some(appended) = append(&partition, records, guard, &mut decompression_budget)? else {
+                    return Ok(PartitionProduceResponse {
+                        base_offset: -1,
+                        log_append_time_ms: -1,
+                        log_start_offset: partition.log_start_offset(),
+                        ..PartitionProduceResponse::default()
+                    });
+                };
+                let AppendResult { base_offset, log_append_time_ms, log_start_offset, end } = appended;
+                let is_complete = if acks == ACKS_ALL {
+                    partition.is_committed(end)
+                } else {
+                    !partition.requires_flush(end.offset)
+                };
+                if !is_complete {
+                    uncommitted.push(Uncommitted { partition, end, topic_position, partition_position });
+                }
+                Ok(PartitionProduceResponse {
+                    base_offset,
+                    log_append_time_ms,
+                    log_start_offset,
+                    ..PartitionProduceResponse::default()
+                })
+            });
+            if let Some(sequence) = sequence {
+                connection.refused_batches.update(sequence, appended.as_ref().map_or_else(|it| it.code, |_| ErrorCode::NONE));
+            }
+            match appended {
+                Ok(response) => PartitionProduceResponse { index, ..response },
+                Err(failure) => partition_error(index, failure),
+            }
+        });
+        TopicProduceResponse {
+            partition_responses: responses.collect(),
+            name: topic.name,
+            topic_id: topic.id,
+        }
+    });
+    let responses = responses.collect();
+    (ProduceResponse { responses, ..ProduceResponse::default() }, uncommitted)
+}
+
+/// Returns `None` if there are no records.
+fn append(
+    partition: &Partition,
+    records: Records,
+    guard: Option<VerificationGuard>,
+    decompression_budget: &mut usize,
+) -> Result<Option<AppendResult>, Failure> {
+    let batch = match records {
+        Records::Batch(batch) => Some(batch),
+        Records::Legacy(records) => {
+            legacy::to_batch(&records, decompression_budget).map_err(|error| Failure::from_records(&error))?
+        }
+    };
+    batch.map(|batch| partition.append_verified(batch, guard, decompression_budget)).transpose()
+}
+
+/// With `acks=1`, only a flush can delay the response.
+async fn wait_until_committed(
+    mut response: ProduceResponse,
+    uncommitted: Vec<Uncommitted>,
+    acks: i16,
+    deadline: Instant,
+) -> HandlerResult<ProduceResponse> {
+    if acks != 0 {
+        for Uncommitted { partition, end, topic_position, partition_position } in uncommitted {
+            let result = if acks == ACKS_ALL {
+                partition.committed_before(end, deadline).await
+            } else {
+                partition.flushed(end.offset).await
+            };
+            if let Err(failure) = result {
+                let responses = &mut response.responses[topic_position].partition_responses;
+                let response = &mut responses[partition_position];
+                *response = partition_error(response.index, failure);
+            }
+        }
+    }
+    finish(response, acks)
+}
+
+/// With `acks=0` there is no response. An error closes the connection, so that the client refreshes its metadata
+/// (`KafkaApis.handleProduceRequest`).
+fn finish(response: ProduceResponse, acks: i16) -> HandlerResult<ProduceResponse> {
+    if acks != 0 {
+        return HandlerResult::Response(response);
+    }
+    let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    match partitions.find(|partition| partition.error_code.is_err()) {
+        None => HandlerResult::None,
+        Some(failed) => {
+            let reason = format!("produce with acks=0 failed: {}", failed.error_code);
+            HandlerResult::Close(failed.error_code, reason)
+        }
+    }
+}
+
+fn partition_error(index: i32, failure: Failure) -> PartitionProduceResponse {
+    let record_errors = failure.records.into_iter().map(|(batch_index, message)| BatchIndexAndErrorMessage {
+        batch_index,
+        batch_index_error_message: Some(message),
+    });
+    PartitionProduceResponse {
+        index,
+        error_code: failure.code,
+        base_offset: -1,
+        record_errors: record_errors.collect(),
+        error_message: failure.message,
+        ..PartitionProduceResponse::default()
+    }
+}
+
+/// Checks that the records are exactly one batch of magic 2, with a codec that the version allows
+/// (`ProduceRequest.validateRecords`, `ByteBufferLogInputStream.nextBatchSize`).
+fn validate(records: &Bytes, version: i16) -> Result<Batch, Failure> {
+    let invalid = |text: &str| {
+        Failure::new(ErrorCode::INVALID_RECORD, format!("Produce requests with version {version} {text}"))
+    };
+    match first_magic(records)? {
+        None => return Err(invalid("must have at least one record batch per partition")),
+        Some(MAGIC) => {}
+        Some(_) => return Err(invalid("are only allowed to contain record batches with magic version 2")),
+    }
+    let batch = Batch::parse(records).map_err(|error| Failure::from_records(&error))?;
+    if version < FIRST_WITH_ZSTD && batch.header.attributes.compression() == Ok(Compression::Zstd) {
+        let text =
+            format!("Produce requests with version {version} are not allowed to use ZStandard compression");
+        return Err(Failure::new(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE, text));
+    }
+    if batch.bytes.len() < records.len() {
+        return Err(invalid("are only allowed to contain exactly one record batch per partition"));
+    }
+    Ok(batch)
+}
+
+/// The magic byte of the first batch; `None` if the batch is incomplete.
+fn first_magic(records: &[u8]) -> Result<Option<u8>, Failure> {
+    let Some(length) = records.get(8..LOG_OVERHEAD_BYTES).and_then(|length| length.try_into().ok()) else {
+        return Ok(None);
+    };
+    let length = i32::from_be_bytes(length);
+    if length < LEGACY_OVERHEAD_BYTES {
+        let text = format!(
+            "Record size {length} is less than the minimum record overhead ({LEGACY_OVERHEAD_BYTES})"
+        );
+        return Err(Failure::new(ErrorCode::CORRUPT_MESSAGE, text));
+    }
+    let Some(&magic) = records.get(MAGIC_POSITION) else { return Ok(None) };
+    if magic > MAGIC {
+        let text = format!("Invalid magic found in record: {magic}");
+        return Err(Failure::new(ErrorCode::CORRUPT_MESSAGE, text));
+    }
+    let is_complete = records.len() - LOG_OVERHEAD_BYTES >= length.unsigned_abs() as usize;
+    Ok(is_complete.then_some(magic))
+}

@@ -1,0 +1,58 @@
+//! On whose behalf an operation runs.
+
+mod refused_batches;
+
+use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::sync::Arc;
+
+use millrace_metadata::image::QuotaKind;
+
+use self::refused_batches::RefusedBatches;
+pub(crate) use self::refused_batches::Sequence;
+use crate::authorization::Access;
+use crate::quotas::{ConnectionQuotas, Meter};
+
+/// The sender of one request, with its permissions and quotas.
+#[derive(Debug, Clone)]
+pub struct Principal {
+    /// What it may do.
+    pub access: Access,
+    /// `None` if no quota applies.
+    pub meter: Option<Arc<Meter>>,
+    /// Shared by all requests of its connection.
+    pub connection: Arc<ConnectionState>,
+}
+
+impl Principal {
+    /// This broker itself. It may do everything here, and other brokers apply their ACLs to its login.
+    pub fn broker() -> Self {
+        Self::without_quotas(Access::default())
+    }
+
+    /// A client whose requests count for no quota.
+    pub fn without_quotas(access: Access) -> Self {
+        Self { access, meter: None, connection: Arc::default() }
+    }
+
+    /// Counts bytes for a quota. If they exceed it, the connection is muted.
+    pub(crate) fn count(&self, kind: QuotaKind, bytes: usize) {
+        if let Some(meter) = &self.meter {
+            meter.count(&self.connection.quotas, kind, bytes);
+        }
+    }
+}
+
+/// What the operations remember about a connection.
+#[derive(Debug, Default)]
+pub struct ConnectionState {
+    /// Which debts it has waited for, and how long it is muted.
+    pub quotas: ConnectionQuotas,
+    pub(crate) refused_batches: RefusedBatches,
+}
+
+/// A key of a fixed size for values that a client chooses.
+pub fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
