@@ -7,11 +7,10 @@ use millrace_network::Peers;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use millrace_runtime::rate_limit::RateLimited;
-use tokio::time::Instant;
-use tracing::warn;
-
 use millrace_service::config::ServerConfig;
 use millrace_service::controller::CONTROLLER_ENDPOINTS;
+use tokio::time::Instant;
+use tracing::warn;
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -2,9 +2,8 @@
 //! then, because earlier versions cannot join a cluster that has them.
 
 use millrace_metadata::image::{ClusterImage, GROUP_VERSION, SHARE_VERSION, TRANSACTION_VERSION};
-use tracing::warn;
-
 use millrace_service::metadata::MetadataView;
+use tracing::warn;
 
 /// The levels of a new cluster, and the consequences of lower ones.
 const LEVELS: [(&str, i16, &str); 3] = [

@@ -13,10 +13,9 @@ use millrace_quorum::{ControllerError, Quorum, QuorumConfig, VoterSet, key_of};
 use millrace_replication::raft::VoterChange;
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_security::SecurityProtocol;
+use millrace_service::controller::{ControllerChannel, Fetching, Origin};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
-
-use millrace_service::controller::{ControllerChannel, Fetching, Origin};
 
 /// How long a node waits until it tries again to become a voter.
 const JOIN_PAUSE: Duration = Duration::from_millis(500);

@@ -9,10 +9,9 @@ use millrace_network::Peers;
 use millrace_partitions::{ClusterClock, Partitions};
 use millrace_runtime::clock::{now_ms, steady_ms};
 use millrace_runtime::rate_limit::RateLimited;
+use millrace_service::metadata::MetadataView;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
-
-use millrace_service::metadata::MetadataView;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The interval until the first answer.

@@ -13,9 +13,8 @@ use millrace_protocol::messages::controller_registration::{
     ControllerRegistrationRequest, ControllerRegistrationResponse,
 };
 use millrace_quorum::Quorum;
-use tracing::warn;
-
 use millrace_service::controller::ControllerChannel;
+use tracing::warn;
 
 pub(super) async fn allocate_producer_ids(
     quorum: &Quorum,

@@ -4,9 +4,8 @@ use millrace_metadata::controller::ApiError;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_configs::DescribeConfigsResourceResult;
 use millrace_protocol::messages::incremental_alter_configs::AlterConfigsResource;
-use tracing::level_filters::LevelFilter;
-
 use millrace_service::logging::{LogLevels, ROOT, parse_level};
+use tracing::level_filters::LevelFilter;
 
 /// Kafka's `DYNAMIC_BROKER_LOGGER_CONFIG`.
 const SOURCE: i8 = 6;

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::anyhow;
 use millrace_network::ListenerTls;
 use millrace_runtime::blocking;
-
 use millrace_service::config::ServerConfig;
 
 /// The files are compared by content. Kubernetes replaces a link to their directory, which inotify reports as a removal.

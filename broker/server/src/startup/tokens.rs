@@ -4,9 +4,8 @@ use anyhow::{Context as _, anyhow};
 use millrace_client::net::check_location;
 use millrace_runtime::blocking;
 use millrace_security::sasl::oauth::TOKEN_URL;
-use tokio::task::JoinSet;
-
 use millrace_service::config::SaslConfig;
+use tokio::task::JoinSet;
 
 /// The tasks end when the result is dropped. An issuer that cannot be reached does not prevent the start.
 pub(super) fn follow_keys(sasl: &SaslConfig) -> anyhow::Result<JoinSet<()>> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use millrace_metadata::config::{GroupDefaults, ShareGroupDefaults};
+use millrace_protocol::groups::GroupKind;
 
 use super::server::{InvalidSetting, Values};
 
@@ -45,7 +46,7 @@ impl ConsumerGroupsConfig {
         let policy = values.text("group.consumer.migration.policy").unwrap_or_default().to_lowercase();
         let protocols = values.list("group.coordinator.rebalance.protocols");
         Ok(Self {
-            is_enabled: protocols.iter().any(|name| name.eq_ignore_ascii_case("consumer")),
+            is_enabled: protocols.iter().any(|name| GroupKind::from_name(name) == Some(GroupKind::Consumer)),
             size_max: values.number("group.consumer.max.size")?,
             assignors,
             allows_upgrade: matches!(&*policy, "bidirectional" | "upgrade"),

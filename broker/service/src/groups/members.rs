@@ -3,6 +3,7 @@
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::Message;
+use millrace_protocol::groups::GroupKind;
 use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
 use millrace_protocol::messages::{
     consumer_group_describe as consumer, describe_groups as classic, share_group_describe as share,
@@ -69,11 +70,11 @@ impl Description {
     }
 
     /// The type in ListGroups.
-    pub const fn kind(&self) -> &'static str {
+    pub const fn kind(&self) -> GroupKind {
         match self {
-            Self::Classic(_) => "classic",
-            Self::Consumer(_) => "consumer",
-            Self::Share(_) => "share",
+            Self::Classic(_) => GroupKind::Classic,
+            Self::Consumer(_) => GroupKind::Consumer,
+            Self::Share(_) => GroupKind::Share,
         }
     }
 

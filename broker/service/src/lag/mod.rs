@@ -13,6 +13,7 @@ use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{ClusterImage, TRANSACTION_STATE_TOPIC};
 use millrace_partitions::{FetchIsolation, Partition};
 use millrace_protocol::Uuid;
+use millrace_protocol::groups::{Progress, lag, lag_seconds};
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use tokio::task::JoinSet;
 
@@ -61,12 +62,8 @@ impl Search {
 
     /// The lag of a group that has committed the offset at which the search started. `end` is the high watermark.
     pub fn lag(self, committed: i64, end: i64, now_ms: i64) -> Lag {
-        if self.offset >= end {
-            return Lag { records: 0, seconds: Some(0.0) };
-        }
-        let timestamp_ms = self.timestamp_ms.filter(|timestamp_ms| *timestamp_ms >= 0);
-        let seconds = timestamp_ms.map(|timestamp_ms| (now_ms - timestamp_ms).max(0) as f64 / 1000.0);
-        Lag { records: end.saturating_sub(committed), seconds }
+        let records = lag(Progress::Committed(committed), self.offset..end);
+        Lag { records, seconds: lag_seconds(records, self.timestamp_ms, now_ms) }
     }
 }
 

@@ -1,7 +1,6 @@
 //! The parts of the commands that the page, `millrace serve` and `millrace dev` print for the user to type.
 
 use millrace_metadata::image::ClusterImage;
-
 use millrace_service::config::ServerConfig;
 
 const NAME: &str = "millrace";

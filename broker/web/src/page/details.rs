@@ -174,7 +174,7 @@ pub(super) fn group(
     let may_see_settings = access.allows(Operation::DESCRIBE_CONFIGS, Resource::group(name));
     Ok(json!({
         "name": name,
-        "type": group.kind(),
+        "type": group.kind().name(),
         "state": state,
         "protocol": assignor,
         "dead_letter_topic": viewed.and_then(|it| it.dead_letter_topic.as_ref()).filter(|_| may_see_settings),

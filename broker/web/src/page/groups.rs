@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use millrace_coordinator::GroupState;
 use millrace_metadata::acls::{Operation, Resource};
+use millrace_protocol::groups::GroupKind;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::lag::Lookup;
@@ -30,7 +31,7 @@ const TOPICS_SHOWN: usize = 2;
 #[derive(Debug, Clone)]
 pub(super) struct GroupRow {
     pub(super) name: Arc<str>,
-    kind: &'static str,
+    kind: GroupKind,
     state: String,
     members: usize,
     /// Topics with committed offsets, and the lag in each.
@@ -244,7 +245,7 @@ impl GroupRow {
         topics.sort_by_key(|(_, lag)| Reverse(*lag));
         json!({
             "name": &*self.name,
-            "type": self.kind,
+            "type": self.kind.name(),
             "state": self.state,
             "members": self.members,
             "topics": topics.iter().take(TOPICS_SHOWN).map(|(name, _)| &**name).collect::<Vec<_>>(),
@@ -273,7 +274,7 @@ mod tests {
     fn group() -> GroupRow {
         GroupRow {
             name: "g".into(),
-            kind: "classic",
+            kind: GroupKind::Classic,
             is_blocked: false,
             dead_letters: 0,
             has_stuck_dead_letters: false,

@@ -9,6 +9,7 @@ use anyhow::{bail, ensure};
 use futures_util::future::join_all;
 use millrace_client::net::Connection;
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::groups::GroupKind;
 use millrace_protocol::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use millrace_protocol::messages::describe_groups::DescribeGroupsRequest;
 use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
@@ -135,7 +136,8 @@ impl Report {
         let mut error_code = listed.error_code;
         let mut listed = listed.groups;
         // Share groups come last, because their offsets depend on further brokers.
-        let is_queue = |group: &ListedGroup| group.group_type.eq_ignore_ascii_case("share");
+        let is_queue =
+            |group: &ListedGroup| GroupKind::from_name(&group.group_type) == Some(GroupKind::Share);
         listed.sort_unstable_by(|a, b| (is_queue(a), &a.group_id).cmp(&(is_queue(b), &b.group_id)));
         let (consumers, queues) = listed.split_at(listed.partition_point(|group| !is_queue(group)));
         let mut commit_count = 0;
@@ -161,15 +163,8 @@ impl Report {
                     continue;
                 }
                 commit_count += commits.len();
-                self.groups.push(Group {
-                    name: name.into(),
-                    kind: group.kind(),
-                    state: state.to_owned(),
-                    members: group.member_count(),
-                    commits,
-                    described: Some(group),
-                    ..Group::default()
-                });
+                let read = Group::new(name.into(), group.kind(), state, group.member_count(), commits);
+                self.groups.push(Group { described: Some(group), ..read });
             }
         }
         ensure!(error_code.is_ok(), "{error_code} for some groups");
@@ -222,10 +217,10 @@ async fn start_offsets(connection: &Connection, listed: &[ListedGroup]) -> anyho
 async fn describe(connection: &Connection, listed: &[ListedGroup]) -> anyhow::Result<Vec<Description>> {
     let [mut groups, mut group_ids, mut queues] = <[Vec<String>; 3]>::default();
     for group in listed {
-        let ids = match group.group_type.to_lowercase().as_str() {
-            "consumer" => &mut group_ids,
-            "share" => &mut queues,
-            _ => &mut groups,
+        let ids = match GroupKind::from_name(&group.group_type) {
+            Some(GroupKind::Consumer) => &mut group_ids,
+            Some(GroupKind::Share) => &mut queues,
+            Some(GroupKind::Classic) | None => &mut groups,
         };
         ids.push(group.group_id.clone());
     }

@@ -10,9 +10,8 @@ use millrace_coordinator::GroupSummary;
 use millrace_metadata::image::is_internal_topic;
 use millrace_partitions::Partitions;
 use millrace_protocol::ApiKey;
-use tokio::time::Instant;
-
 use millrace_service::Service;
+use tokio::time::Instant;
 
 /// How often the broker takes a sample.
 pub(super) const INTERVAL: Duration = Duration::from_secs(15);

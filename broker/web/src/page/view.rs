@@ -35,11 +35,10 @@ pub(super) struct Log {
 pub(super) type Logs = HashMap<(Uuid, i32), Log>;
 
 /// A group on its coordinator.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Group {
     pub(super) name: Arc<str>,
-    /// `classic`, `consumer` or `share`.
-    pub(super) kind: &'static str,
+    pub(super) kind: GroupKind,
     pub(super) state: String,
     pub(super) members: usize,
     /// Those of a topic are adjacent.
@@ -51,8 +50,28 @@ pub(super) struct Group {
 }
 
 impl Group {
+    pub(super) fn new(
+        name: Arc<str>,
+        kind: GroupKind,
+        state: &str,
+        members: usize,
+        commits: Vec<Commit>,
+    ) -> Self {
+        let state = state.to_owned();
+        Self {
+            name,
+            kind,
+            state,
+            members,
+            commits,
+            described: None,
+            dead_letter_topic: None,
+            dead_letters: Vec::new(),
+        }
+    }
+
     pub(super) fn is_queue(&self) -> bool {
-        self.kind == GroupKind::Share.name()
+        self.kind == GroupKind::Share
     }
 }
 
@@ -133,26 +152,14 @@ impl View {
         }
         let is_loaded = service.groups.read_all(|_| ()).is_ok();
         service.groups.for_each_summary(|summary| {
-            let group = Group {
-                name: Arc::clone(&summary.group),
-                kind: summary.kind.name(),
-                state: summary.state.name().to_owned(),
-                members: summary.members,
-                commits: commits(&summary.offsets),
-                ..Group::default()
-            };
+            let (name, commits) = (Arc::clone(&summary.group), commits(&summary.offsets));
+            let group = Group::new(name, summary.kind, summary.state.name(), summary.members, commits);
             groups.insert(summary.group, group);
         });
         for Queue { name, members, positions } in queues {
             let state = if members == 0 { GroupState::Empty } else { GroupState::Stable };
-            let group = Group {
-                name: Arc::clone(&name),
-                kind: GroupKind::Share.name(),
-                state: state.name().to_owned(),
-                members,
-                commits: positions.into_iter().map(Commit::from).collect(),
-                ..Group::default()
-            };
+            let commits = positions.into_iter().map(Commit::from).collect();
+            let group = Group::new(Arc::clone(&name), GroupKind::Share, state.name(), members, commits);
             groups.insert(name, group);
         }
         let mut missing_coordinators = BTreeSet::new();

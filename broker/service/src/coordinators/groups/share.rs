@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use millrace_client::net::ConnectionKind;
 use millrace_coordinator::{Input, ShareCommand, ShareInput};
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::groups::{Progress, lag};
 use millrace_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequestTopic as RequestTopic,
     DescribeShareGroupOffsetsResponsePartition as ResponsePartition,
@@ -219,7 +220,7 @@ fn describe(
         Some(&PartitionResult { start_offset, leader_epoch, delivery_complete_count: finished, .. }) => {
             // Unlike in Kafka, records that retention has deleted do not count. A reset can move the start beyond the end.
             let lag = log.map_or(UNKNOWN, |log| {
-                (log.end - start_offset).saturating_sub(finished.into()).min(log.end - log.start).max(0)
+                lag(Progress::Unfinished((log.end - start_offset).saturating_sub(finished.into())), log)
             });
             return ResponsePartition { start_offset, leader_epoch, lag, ..absent };
         }
