@@ -101,13 +101,7 @@ impl Service {
         image: &'a ClusterImage,
         timeout: Duration,
     ) -> Reader<'a> {
-        Reader {
-            service: self,
-            principal,
-            image,
-            deadline: Instant::now() + timeout,
-            connections: HashMap::new(),
-        }
+        Reader { service: self, principal, image, time_left: timeout, connections: HashMap::new() }
     }
 }
 
@@ -116,7 +110,8 @@ pub struct Reader<'a> {
     service: &'a Service,
     principal: &'a Principal,
     image: &'a ClusterImage,
-    deadline: Instant,
+    /// For other brokers. Reads from this broker's disk do not use it up.
+    time_left: Duration,
     /// `None` after the connection was refused.
     connections: HashMap<i32, Option<Connection>>,
 }
@@ -146,9 +141,10 @@ impl Reader<'_> {
             let partition = self.image.topics.by_name(topic).and_then(|topic| topic.partition(index));
             let leader = partition.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?.leader;
             let bytes_max = i32::try_from(bytes_max).unwrap_or(i32::MAX);
-            self.fetch(leader, (topic, index), offset, bytes_max)
-                .await
-                .ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?
+            let deadline = Instant::now() + self.time_left;
+            let found = self.fetch(leader, (topic, index), offset, bytes_max, deadline).await;
+            self.time_left = deadline.saturating_duration_since(Instant::now());
+            found.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?
         };
         self.principal.count(QuotaKind::Fetch, found.len());
         Ok(found)
@@ -160,6 +156,7 @@ impl Reader<'_> {
         (topic, index): (&str, i32),
         offset: i64,
         bytes_max: i32,
+        deadline: Instant,
     ) -> Option<Found> {
         let partition = FetchPartition {
             partition: index,
@@ -170,17 +167,21 @@ impl Reader<'_> {
         let topic = FetchTopic { topic: topic.to_owned(), partitions: vec![partition], ..Default::default() };
         let request = FetchRequest { topics: vec![topic], ..Default::default() };
         let (stable, data) =
-            self.send(leader, FetchRequest { isolation_level: 1, ..request.clone() }).await?;
+            self.send(leader, FetchRequest { isolation_level: 1, ..request.clone() }, deadline).await?;
         // Records that arrive after this response need not be unstable.
         if Batches::new(stable.clone()).complete().next().is_some() || data.high_watermark <= offset {
             let aborted = Some(data.aborted_transactions.unwrap_or_default());
             return Some(Found { records: Records::Bytes(stable), aborted });
         }
-        Some(Found { records: Records::Bytes(self.send(leader, request).await?.0), aborted: None })
+        Some(Found { records: Records::Bytes(self.send(leader, request, deadline).await?.0), aborted: None })
     }
 
-    async fn send(&mut self, leader: i32, request: FetchRequest) -> Option<(Bytes, PartitionData)> {
-        let deadline = self.deadline;
+    async fn send(
+        &mut self,
+        leader: i32,
+        request: FetchRequest,
+        deadline: Instant,
+    ) -> Option<(Bytes, PartitionData)> {
         let timeout = deadline.checked_duration_since(Instant::now())?;
         if !self.connections.contains_key(&leader) {
             let connection = timeout_at(deadline, self.service.peers.connect(self.image, leader)).await;
