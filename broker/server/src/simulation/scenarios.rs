@@ -608,6 +608,7 @@ fn a_replaced_leader_does_not_end_producers() {
 
 async fn replaced_leader(mut cluster: Cluster) {
     let admin = admin(&mut cluster);
+    let active = active_controller(&admin).await;
     create_topic(cluster.client(), "t", 1).await;
     in_sync(&admin, "t").await;
     let client = cluster.client();
@@ -633,7 +634,9 @@ async fn replaced_leader(mut cluster: Cluster) {
         Some(HostId::try_from(leader).unwrap())
     };
     let old = until(leader).await;
-    let others: Vec<_> = cluster.brokers().into_iter().filter(|id| *id != old).collect();
+    let mut others: Vec<_> = cluster.brokers().into_iter().filter(|id| *id != old).collect();
+    // The broker that leaves is not the active controller, whose election would outlast the next request.
+    others.sort_by_key(|id| i32::from(*id) == active);
     cluster.crash_broker(others[0], Crash::Kill);
     assert_eq!(produce(old, 0).await, ErrorCode::NONE);
     // Longer than Metadata lists a broker that has left.
