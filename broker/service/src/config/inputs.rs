@@ -196,6 +196,9 @@ impl Inputs {
         if self.is_in_image() && matches!(settings.sources.get("log.dirs"), Some(Source::File(_))) {
             volumes::derive_data_dir(&mut settings);
         }
+        if self.is_in_image() {
+            volumes::warn_about_dirs_without_volume(&mut settings);
+        }
         if errors.is_empty() { Ok(settings) } else { Err(errors.join("\n")) }
     }
 

@@ -66,18 +66,45 @@ pub(super) fn derive_data_dir(settings: &mut Settings) {
     }
 }
 
-/// The directory to use instead of [`IMAGE_DATA`], and a warning for each volume that is not used. `mounts` has the format
-/// of `/proc/self/mounts`.
-fn choose(mounts: &str, has_data: impl Fn(&str) -> bool) -> (Option<&'static str>, Vec<String>) {
+/// Warns if the user has mounted a volume for the data, but has configured a directory that is on none.
+pub(super) fn warn_about_dirs_without_volume(settings: &mut Settings) {
+    let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
+    let warnings = dirs_without_volume(&mounts, settings.get("log.dirs").unwrap_or_default());
+    settings.warnings.extend(warnings);
+}
+
+fn dirs_without_volume(mounts: &str, dirs: &str) -> Vec<String> {
+    let volumes = volumes(mounts);
+    let Some(unused) = OF_OTHER_IMAGES.iter().find(|dir| is_on(&volumes, dir)) else { return Vec::new() };
+    let dirs = dirs.split(',').map(str::trim).filter(|dir| dir.starts_with('/') && !is_on(&volumes, dir));
+    dirs.map(|dir| {
+        format!(
+            "{dir} is on no volume, so its records are lost with the container; to use the volume at {unused}, \
+             set KAFKA_LOG_DIRS={unused}"
+        )
+    })
+    .collect()
+}
+
+fn is_on(volumes: &[PathBuf], dir: &str) -> bool {
+    volumes.iter().any(|volume| Path::new(dir).starts_with(volume))
+}
+
+/// The writable volumes in `mounts`, which has the format of `/proc/self/mounts`.
+fn volumes(mounts: &str) -> Vec<PathBuf> {
     let volumes = mounts.lines().filter_map(|line| match line.split(' ').collect::<Vec<_>>()[..] {
         [_, path, _, options, ..] if options.starts_with("rw") && !["/", "/tmp"].contains(&path) => {
             Some(PathBuf::from(path))
         }
         _ => None,
     });
-    let volumes: Vec<_> = volumes.collect();
-    let mut mounted = OF_OTHER_IMAGES.to_vec();
-    mounted.retain(|dir| volumes.iter().any(|volume| Path::new(dir).starts_with(volume)));
+    volumes.collect()
+}
+
+/// The directory to use instead of [`IMAGE_DATA`], and a warning for each volume that is not used.
+fn choose(mounts: &str, has_data: impl Fn(&str) -> bool) -> (Option<&'static str>, Vec<String>) {
+    let (volumes, mut mounted) = (volumes(mounts), OF_OTHER_IMAGES.to_vec());
+    mounted.retain(|dir| is_on(&volumes, dir));
     let with_data = [IMAGE_DATA].iter().chain(&mounted).find(|dir| has_data(dir)).copied();
     let chosen = with_data.or(mounted.first().copied()).unwrap_or(IMAGE_DATA);
     let unused = mounted.iter().filter(|dir| **dir != chosen).map(|dir| {
@@ -92,6 +119,15 @@ fn choose(mounts: &str, has_data: impl Fn(&str) -> bool) -> (Option<&'static str
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_configured_directory_beside_an_unused_volume_gets_a_warning() {
+        let mounts = "overlay / overlay rw 0 0\n/dev/vda /var/lib/kafka/data ext4 rw 0 0\n";
+        let warnings = dirs_without_volume(mounts, "/var/lib/kafka/data/a, /tmp/kraft-combined-logs");
+        assert_eq!(warnings.len(), 1);
+        assert!(warnings[0].starts_with("/tmp/kraft-combined-logs is on no volume"), "{warnings:?}");
+        assert!(dirs_without_volume("overlay / overlay rw 0 0\n", "/tmp/kraft-combined-logs").is_empty());
+    }
 
     #[test]
     fn existing_data_wins_over_the_first_volume() {
