@@ -177,6 +177,14 @@ def test_bitnamis_variable_replaces_the_advertised_host_of_the_image():
     assert brokers.startswith("kafka:9092 ") and "WARN" not in logs()
 
 
+@pytest.mark.parametrize("command", [pytest.param("serve", marks=pytest.mark.short), "/etc/kafka/docker/run"])
+def test_variables_with_dots_and_hyphens_reach_the_broker(command):
+    start("-e KAFKA_NUM.PARTITIONS=3 -e KAFKA_MY-PLUGIN_URL=a", command)
+    assert "ignoring my-plugin.url" in logs(), logs()
+    produce()
+    assert "PartitionCount: 3" in run(MILLRACE, "kafka-topics", "--bootstrap-server", "localhost:9092", "--describe")
+
+
 def with_zookeeper(node_id, zookeeper="zookeeper:2181"):
     return f"-e KAFKA_BROKER_ID={node_id} -e KAFKA_ZOOKEEPER_CONNECT={zookeeper}"
 

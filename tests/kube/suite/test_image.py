@@ -88,7 +88,7 @@ def test_the_image_contains_the_binaries_kafkas_tools_and_a_shell(image):
         path for path, (member, _) in members.items()
         if member.isfile() and member.mode & stat.S_IXUSR and path not in programs and not loader.search(path)
     ]
-    compiled = [path for path in others if not members[path][1].startswith(b"#!/bin/sh")]
+    compiled = [path for path in others if not members[path][1].startswith((b"#!/bin/sh", b"#!/bin/bash"))]
     assert sorted(compiled) == ["bin/bash", "bin/busybox", "bin/nc", "bin/ping"], "unexpected executables"
     assert members["etc/ssl/certs/ca-certificates.crt"][0].size > 100_000
 
