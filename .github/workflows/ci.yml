@@ -47,7 +47,7 @@ jobs:
         timeout-minutes: 5
         shell: bash
         run: |
-          PATH="$HOME/.cargo/bin:/usr/bin:/bin" make run >broker.log 2>&1 &
+          PATH="$HOME/.cargo/bin:/usr/bin:/bin" make run PROFILE=release >broker.log 2>&1 &
           until curl --fail --silent http://127.0.0.1:9644/readyz; do kill -0 $!; sleep 1; done
           # More than the socket's buffers hold.
           seq -f %.0f 3000000 >sent
