@@ -1,8 +1,9 @@
 # Users need `make run`, `make demo` and `make test`. The other targets are for development.
 
 CARGO ?= cargo
-# Cargo.toml describes the profiles: quick, release and dist.
-PROFILE ?= release
+# Cargo.toml describes the profiles: quick, release and dist. Only the command line selects one, because other programs
+# use an environment variable with this name.
+PROFILE = release
 BIN = target/$(PROFILE)/millrace
 PREFIX ?= /usr/local
 INSTALLED = $(DESTDIR)$(PREFIX)
