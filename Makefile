@@ -21,7 +21,7 @@ help: ## list the targets
 
 run: PROFILE = quick
 run: ## build and start a broker on 127.0.0.1:9092, data in ./millrace-data
-	@test -x $(BIN) || echo "The first build takes about five minutes on two cores."
+	@test -x $(BIN) || echo "The first build takes about four minutes on two cores."
 	@$(MAKE) --no-print-directory broker PROFILE=$(PROFILE)
 	@echo 'The program is $(CURDIR)/$(BIN). In another terminal: export PATH="$(CURDIR)/target/$(PROFILE):$$PATH"'
 	exec $(BIN) serve
