@@ -14,7 +14,7 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak fuzz verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -136,11 +136,16 @@ SECONDS ?= 300
 soak: export CI = true
 soak: export MILLRACE_BIN = $(BIN)
 soak: export MILLRACE_FAULTS_SECONDS = $(SECONDS)
-soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each with three, five and five secured brokers), then none, then 50 kills under Kafka Streams
+soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each with three, five and five secured brokers), then none, then 50 kills under Kafka Streams, then soak-hour for SECONDS
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture --include-ignored lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
 	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) MILLRACE_STREAMS_KILLS=50 tests/run --no-setup --jobs 0 -- -s streams
+	$(MAKE) --no-print-directory soak-hour SECONDS=$(SECONDS)
+
+soak-hour: SECONDS = 3600
+soak-hour: setup broker ## kill brokers under all kinds of clients, and check that memory, open files and latency stay flat (SECONDS=3600)
+	CI=true MILLRACE_BIN=$(BIN) MILLRACE_SOAK_SECONDS=$(SECONDS) tests/run --no-setup --jobs 0 -- -s soak
 
 fuzz: ## fuzz the parsers of requests, batches, segments, properties, certificates, logins and schemas (FUZZ_SECONDS=60 each)
 	tests/bin/fuzz
