@@ -18,6 +18,9 @@ QUARTERS = range(4)
 
 def resources(pid: int) -> dict[str, float]:
     status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    if "VmRSS" not in status:
+        # The process is exiting, and has no exit code yet.
+        return {}
     return {
         "resident memory, MiB": int(status["VmRSS"].split()[0]) / 1024,
         "open files": len(list(Path(f"/proc/{pid}/fd").iterdir())),
