@@ -189,7 +189,7 @@ impl Authorizer {
     }
 
     /// Whether an operation is allowed on at least one resource of a type (KIP-679; `Authorizer.authorizeByResourceType`).
-    /// Reads all ACLs.
+    /// Reads all ACLs of the principal and of [`WILDCARD_PRINCIPAL`].
     #[must_use]
     pub fn allows_any(
         &self,
@@ -202,12 +202,9 @@ impl Authorizer {
         if self.decide(acls, requester, operation, Resource { kind, name: "hardcode" }).allows() {
             return true;
         }
-        let own = acls.iter().map(|(_, acl)| acl).filter(|acl| {
-            acl.kind == kind
-                && (acl.principal == requester.principal || acl.principal == WILDCARD_PRINCIPAL)
-                && requester.is_at(acl)
-                && applies(acl, operation)
-        });
+        let own = acls.of_principal(&requester.principal).chain(acls.of_principal(WILDCARD_PRINCIPAL));
+        let own = own.map(|(_, acl)| acl);
+        let own = own.filter(|acl| acl.kind == kind && requester.is_at(acl) && applies(acl, operation));
         let (allowing, denying): (Vec<_>, Vec<_>) =
             own.partition(|acl| acl.permission == PermissionType::ALLOW);
         let denied: HashSet<_> = denying.iter().map(|acl| (acl.pattern, acl.name.as_str())).collect();

@@ -1,4 +1,4 @@
-//! The ACLs of a cluster, with an index by resource and principal.
+//! The ACLs of a cluster, with indexes by resource and by principal.
 
 use std::sync::Arc;
 
@@ -15,6 +15,8 @@ pub(super) type ByPrincipal = OrdMap<String, Vec<(Uuid, Arc<Acl>)>>;
 pub struct AclsImage {
     by_id: OrdMap<Uuid, Arc<Acl>>,
     by_pattern: OrdMap<(ResourceKind, PatternType), OrdMap<String, ByPrincipal>>,
+    /// No inner map is empty.
+    by_principal: OrdMap<String, OrdMap<Uuid, Arc<Acl>>>,
 }
 
 impl AclsImage {
@@ -23,7 +25,12 @@ impl AclsImage {
         self.by_id.iter().map(|(id, acl)| (*id, &**acl))
     }
 
-    /// The ACLs that a filter selects, with their ids. A filter for one resource pattern uses the index.
+    /// The ACLs that name exactly this principal, with their ids.
+    pub(super) fn of_principal<'a>(&'a self, principal: &str) -> impl Iterator<Item = (Uuid, &'a Acl)> {
+        self.by_principal.get(principal).into_iter().flatten().map(|(id, acl)| (*id, &**acl))
+    }
+
+    /// The ACLs that a filter selects, with their ids. A filter for one resource pattern or one principal uses an index.
     pub fn matching<'a>(&'a self, filter: &AclFilter) -> impl Iterator<Item = (Uuid, &'a Acl)> {
         let is_exact = filter.kind != ResourceKind::ANY
             && ![PatternType::ANY, PatternType::MATCH].contains(&filter.pattern);
@@ -31,8 +38,10 @@ impl AclsImage {
         let principals = name.and_then(|name| self.by_pattern.get(&(filter.kind, filter.pattern))?.get(name));
         let indexed =
             principals.into_iter().flat_map(OrdMap::values).flatten().map(|(id, acl)| (*id, &**acl));
-        let all = name.is_none().then(|| self.iter()).into_iter().flatten();
-        indexed.chain(all).filter(|(_, acl)| filter.matches(acl))
+        let principal = filter.principal.as_deref().filter(|_| name.is_none());
+        let own = principal.map(|principal| self.of_principal(principal)).into_iter().flatten();
+        let all = (name.is_none() && principal.is_none()).then(|| self.iter()).into_iter().flatten();
+        indexed.chain(own).chain(all).filter(|(_, acl)| filter.matches(acl))
     }
 
     /// Whether there are no ACLs.
@@ -55,11 +64,17 @@ impl AclsImage {
         let entries = names.entry(acl.name.clone()).or_default().entry(acl.principal.clone()).or_default();
         // Sorted, so that an image equals the one that is read from its snapshot.
         entries.insert(entries.partition_point(|(other, _)| *other < id), (id, Arc::clone(&acl)));
+        self.by_principal.entry(acl.principal.clone()).or_default().insert(id, Arc::clone(&acl));
         self.by_id.insert(id, acl);
     }
 
     pub(crate) fn remove(&mut self, id: Uuid) {
         let Some(acl) = self.by_id.remove(&id) else { return };
+        let own = self.by_principal.entry(acl.principal.clone()).or_default();
+        own.remove(&id);
+        if own.is_empty() {
+            self.by_principal.remove(&acl.principal);
+        }
         let key = (acl.kind, acl.pattern);
         let names = self.by_pattern.entry(key).or_default();
         let principals = names.entry(acl.name.clone()).or_default();
