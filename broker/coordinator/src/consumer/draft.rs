@@ -223,9 +223,16 @@ impl Draft {
     }
 
     pub(super) fn remove_unused_regexes(&mut self) {
-        let used: BTreeSet<_> = self.group.members.values().filter_map(Member::regex).collect();
-        let unused: Vec<_> =
-            self.group.regexes.keys().filter(|it| !used.contains(it.as_str())).cloned().collect();
+        let mut unused: BTreeSet<String> = self.group.regexes.keys().cloned().collect();
+        // Most groups have no expression, or the same one for all members, so the search ends early.
+        for member in self.group.members.values() {
+            if unused.is_empty() {
+                break;
+            }
+            if let Some(regex) = member.regex() {
+                unused.remove(regex);
+            }
+        }
         for regex in unused {
             self.refreshed.regexes.remove(&regex);
             self.write(self.group.regex_record(&regex, None));

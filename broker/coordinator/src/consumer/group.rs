@@ -175,6 +175,8 @@ pub(crate) struct ConsumerGroup {
     static_members: OrdMap<String, Arc<str>>,
     /// The number of members that subscribe to a topic by name.
     subscribers: OrdMap<String, usize>,
+    /// The number of members that ask for an assignor, by its name.
+    votes: OrdMap<String, usize>,
     /// The number of members that own a partition. It exceeds 1 only if compaction has removed records during a load
     /// (KAFKA-19862).
     owners: OrdMap<Partition, usize>,
@@ -194,6 +196,7 @@ impl ConsumerGroup {
             regexes: OrdMap::new(),
             static_members: OrdMap::new(),
             subscribers: OrdMap::new(),
+            votes: OrdMap::new(),
             owners: OrdMap::new(),
         }
     }
@@ -254,6 +257,7 @@ impl ConsumerGroup {
         if !Arc::ptr_eq(&old.subscription, &new.subscription) {
             let (old, new) = (&old.subscription, &new.subscription);
             recount(&mut self.subscribers, &old.subscribed_topic_names, &new.subscribed_topic_names);
+            recount(&mut self.votes, &old.server_assignor, &new.server_assignor);
             if let Some(instance_id) = &old.instance_id
                 && self.static_members.get(instance_id) == Some(&id)
             {
@@ -310,10 +314,7 @@ impl ConsumerGroup {
 
     /// The assignor that most members ask for, or the broker's default. The broker's order decides a tie.
     pub(super) fn assignor(&self, settings: &ConsumerSettings) -> Assignor {
-        let votes = |assignor: &Assignor| {
-            let wishes = self.members.values().filter_map(|it| it.subscription.server_assignor.as_deref());
-            wishes.filter(|name| *name == assignor.name()).count()
-        };
+        let votes = |assignor: &Assignor| self.votes.get(assignor.name()).copied().unwrap_or(0);
         settings.assignors.iter().copied().rev().max_by_key(votes).unwrap_or(Assignor::Uniform)
     }
 
@@ -380,7 +381,7 @@ impl ConsumerGroup {
 }
 
 /// Updates a map of counts, which has no entries for 0.
-fn recount<'a, K: Ord + Clone + 'a>(
+pub(crate) fn recount<'a, K: Ord + Clone + 'a>(
     counts: &mut OrdMap<K, usize>,
     removed: impl IntoIterator<Item = &'a K>,
     added: impl IntoIterator<Item = &'a K>,

@@ -35,7 +35,9 @@ pub use self::assignor::Assignor;
 pub(crate) use self::describe::describe;
 use self::draft::Refreshed;
 pub(crate) use self::draft::metadata_hash;
-pub(crate) use self::group::{ConsumerGroup, LEAVE_EPOCH, Partition, Partitions, by_topic, of_topic};
+pub(crate) use self::group::{
+    ConsumerGroup, LEAVE_EPOCH, Partition, Partitions, by_topic, of_topic, recount,
+};
 pub use self::heartbeat::ConsumerHeartbeat;
 pub use self::record::ConsumerRecord;
 pub use self::regex::TopicFilter;

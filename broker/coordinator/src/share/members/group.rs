@@ -9,7 +9,7 @@ use millrace_protocol::Uuid;
 use millrace_protocol::messages::share_records as r;
 
 use crate::any_group::GroupState;
-use crate::consumer::{LEAVE_EPOCH, Partition, Partitions, by_topic, of_topic};
+use crate::consumer::{LEAVE_EPOCH, Partition, Partitions, by_topic, of_topic, recount};
 use crate::record::{GroupRecord, record_enum};
 
 record_enum! {
@@ -120,12 +120,14 @@ pub(crate) struct ShareGroup {
     pub(super) members: OrdMap<Arc<str>, Member>,
     pub(super) targets: OrdMap<Arc<str>, Arc<Partitions>>,
     pub(super) topics: Arc<StateTopics>,
+    /// The number of members that subscribe to each topic.
+    pub(super) subscribers: OrdMap<String, usize>,
 }
 
 impl ShareGroup {
     /// Epochs start at 1, because 0 is the epoch of a member that joins.
     pub(crate) fn new(id: Arc<str>) -> Self {
-        let (members, targets, topics) = Default::default();
+        let (members, targets, topics, subscribers) = Default::default();
         Self {
             id,
             epoch: 1,
@@ -135,6 +137,7 @@ impl ShareGroup {
             members,
             targets,
             topics,
+            subscribers,
         }
     }
 
@@ -148,9 +151,15 @@ impl ShareGroup {
             ShareGroupRecord::Member(key, Some(value)) => {
                 let mut subscription = value.clone();
                 subscription.subscribed_topic_names.sort_unstable();
-                self.member_mut(&key.member_id).subscription = Arc::new(subscription);
+                let member = self.member_mut(&key.member_id);
+                let old = std::mem::replace(&mut member.subscription, Arc::new(subscription));
+                recount(&mut self.subscribers, &old.subscribed_topic_names, &value.subscribed_topic_names);
             }
-            ShareGroupRecord::Member(key, None) => drop(self.members.remove(key.member_id.as_str())),
+            ShareGroupRecord::Member(key, None) => {
+                if let Some(old) = self.members.remove(key.member_id.as_str()) {
+                    recount(&mut self.subscribers, &old.subscription.subscribed_topic_names, None);
+                }
+            }
             ShareGroupRecord::TargetEpoch(_, value) => {
                 (self.target_epoch, self.target_timestamp_ms) =
                     value.as_ref().map_or((-1, 0), |it| (it.assignment_epoch, it.assignment_timestamp));
@@ -203,9 +212,7 @@ impl ShareGroup {
 
     /// The existing topics of all members, ordered by name.
     pub(super) fn subscribed<'a>(&self, image: &'a TopicsImage) -> Vec<&'a TopicImage> {
-        let names = self.members.values().flat_map(|member| &member.subscription.subscribed_topic_names);
-        let names: BTreeSet<_> = names.collect();
-        names.into_iter().filter_map(|name| image.by_name(name)).map(|topic| &**topic).collect()
+        self.subscribers.keys().filter_map(|name| image.by_name(name)).map(|topic| &**topic).collect()
     }
 
     /// The records that remove a member. Kafka cannot load them in another order.

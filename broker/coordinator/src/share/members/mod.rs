@@ -71,7 +71,7 @@ struct Activity {
     running: Option<Running>,
     /// The number of commands that have failed in a row.
     failures: u32,
-    /// The version of the metadata with which the group was compared after its last record.
+    /// The version of the metadata with which the group was compared after its last change.
     checked_version: Option<u64>,
 }
 
@@ -148,7 +148,10 @@ impl ShareGroupManager<'_> {
     /// Updates what the shard has in memory about a group after one of its records.
     pub(crate) fn after_record(&mut self, record: &ShareGroupRecord) {
         let id = record.group_id();
-        if let Some(activity) = self.activities.0.get_mut(id) {
+        // The comparison reads all members. It does not depend on their current assignments, which each rebalance changes.
+        if !matches!(record, ShareGroupRecord::Assignment(..))
+            && let Some(activity) = self.activities.0.get_mut(id)
+        {
             activity.checked_version = None;
         }
         match record {

@@ -199,14 +199,18 @@ impl Queue {
         let delivery = Delivery::load(start_offset, state_batches, &settings(&config));
         let found = Stored { state_epoch, progress: delivery.progress() };
         let mut state = self.state.lock();
-        if stored.replace(found) != Some(found) {
+        let is_replaced = stored.replace(found) != Some(found);
+        if is_replaced {
             state.unload(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             state.delivery = Some(delivery);
             self.verified_end.store(0, Ordering::Release);
             self.dead_letters.notify_one();
         }
         state.checks_done = check;
-        self.fetches.notify_waiters();
+        // Each new member asks for a check. Without a record to deliver, it need not wake all the others.
+        if is_replaced || self.next_offset(&state, &config).is_some() {
+            self.fetches.notify_waiters();
+        }
         self.watchers.notify_waiters();
         Ok(())
     }
