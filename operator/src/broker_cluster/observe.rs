@@ -29,6 +29,7 @@ use crate::api::error::ReconcileError;
 use crate::kafka::cluster::{configs, quorum};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::kafka::throughput::MetricsClient;
+use crate::kafka::topics;
 use crate::resource::{ObjectKey, is_deleted};
 use brokers::{REQUEST_TIMEOUT, VOTERS_TIMEOUT};
 
@@ -92,6 +93,7 @@ impl Observer<'_> {
             }
             Read::Quorum => found.quorum = Some(quorum(&admin.within(VOTERS_TIMEOUT)).await),
             Read::ClusterState => found.cluster_state = Some(brokers::cluster_state(cluster, admin).await?),
+            Read::TieredTopics => found.tiered_topics = Some(topics::tiered(admin).await?),
             Read::Configs { are_all_running } => {
                 found.configs = Some(configs(&brokers::for_configs(admin, are_all_running)).await)
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_client::{
     Admin, AlterConfigOp, ClientError, ConfigResource, ConfigSource, CreatedTopic, DescribeConfigsOptions,
-    NewPartitions, NewTopic, Reassignment, ResourceKind, ResultsByKey, TopicPartition, TopicView,
+    NewPartitions, NewTopic, Reassignment, ResourceKind, ResultsByKey, TopicPartition, TopicScope, TopicView,
 };
 use millrace_protocol::ErrorCode;
 
@@ -161,6 +161,19 @@ pub async fn configs(
         }
     }
     configs
+}
+
+/// The sorted names of the topics with `remote.storage.enable=true`.
+pub async fn tiered(admin: &Admin) -> Result<Vec<String>, ClientError> {
+    let view = admin.client().metadata(TopicScope::All).await?;
+    let mut tiered = Vec::new();
+    for (topic, configs) in configs(admin, view.topics.keys().map(ToString::to_string).collect()).await {
+        let value = configs?.and_then(|mut configs| configs.remove("remote.storage.enable")?.value);
+        if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            tiered.push(topic);
+        }
+    }
+    Ok(tiered)
 }
 
 /// Creates topics; the results are in the same order. Names that differ only in dots and underscores go into

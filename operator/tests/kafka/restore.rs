@@ -3,6 +3,7 @@
 use millrace_client::{OffsetSpec, TopicPartition};
 use millrace_operator::kafka::backup::{self, BackupHealth};
 use millrace_operator::kafka::groups::list_offsets;
+use millrace_operator::kafka::topics;
 use millrace_tests::{Millrace, until};
 
 use crate::apply::row;
@@ -62,6 +63,8 @@ fn a_manifest_turns_tiering_on_but_does_not_delete_remote_records_by_accident() 
     cluster.write(&topic("clicks", "config: {remote.storage.enable: true, local.retention.ms: 1}"));
     let tiered = cluster.apply(&[]);
     assert_eq!(tiered.code, 0, "{}{}", tiered.out, tiered.err);
+    cluster.create("orders", 1);
+    assert_eq!(cluster.wait(topics::tiered(&cluster.admin)).unwrap(), ["clicks"]);
     let partition = TopicPartition::new("clicks", 0);
     let offset = |spec| {
         let offsets = cluster.wait(list_offsets(&cluster.admin, &[partition.clone()].into(), spec));

@@ -29,6 +29,7 @@ pub(super) mod secrets;
 mod security_status;
 pub(super) mod stages;
 pub mod status;
+mod store_change;
 pub(super) mod support;
 pub(super) mod survey;
 pub(super) mod volumes;

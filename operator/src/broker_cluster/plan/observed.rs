@@ -129,6 +129,7 @@ pub(crate) enum Read {
     BalancingMoves(Replicas, Vec<BrokerNode>),
     Quorum,
     ClusterState,
+    TieredTopics,
     /// The dynamic configs.
     Configs {
         are_all_running: bool,
@@ -156,6 +157,7 @@ pub(crate) struct Responses {
     pub(crate) balancing_moves: Option<Option<Result<Vec<Move>, ClientError>>>,
     pub(crate) quorum: Option<Result<Quorum, ClientError>>,
     pub(crate) cluster_state: Option<ClusterState>,
+    pub(crate) tiered_topics: Option<Vec<String>>,
     pub(crate) configs: Option<Result<Configs, ClientError>>,
     pub(crate) unknown_config: Option<Option<Problem>>,
     pub(crate) late_brokers: Option<[Option<i32>; 2]>,
@@ -241,6 +243,10 @@ impl Observed<'_> {
 
     pub(super) fn cluster_state(&self) -> Result<&ClusterState, Read> {
         self.responses.cluster_state.as_ref().ok_or(Read::ClusterState)
+    }
+
+    pub(super) fn tiered_topics(&self) -> Result<&Vec<String>, Read> {
+        self.responses.tiered_topics.as_ref().ok_or(Read::TieredTopics)
     }
 
     pub(super) fn configs(&self, are_all_running: bool) -> Result<&Result<Configs, ClientError>, Read> {

@@ -16,7 +16,7 @@ use super::observed::{ClusterResource, Observed, Read};
 use super::pass::{Pass, Planned, Stage};
 use super::{
     certificates, configs, features, migration, phase, rebalance, replace_ca, report, restart, routes, scale,
-    support, volumes,
+    store_change, support, volumes,
 };
 use crate::broker_cluster::build;
 use crate::broker_cluster::children::{BrokerPod, Children};
@@ -33,6 +33,7 @@ const STAGES: &[Stage] = &[
     migration::advance,
     migration::report_upgrade,
     |pass, seen| unless_migrating(features::check_image, pass, seen),
+    store_change::check,
     scale::remove_brokers,
     scale::change_voters,
     restart::begin_upgrade,

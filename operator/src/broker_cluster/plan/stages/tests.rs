@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use expect_test::expect;
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{BrokerCluster, BrokerClusterStatus, SecurityPhase};
 
@@ -50,13 +51,23 @@ fn plan_pass(pass: Pass, health: &Health, react: impl Fn(&Action, &mut Outcome))
 
 /// Like [`plan_pass`], but `change` can change what each stage observes.
 fn plan_pass_with(
+    pass: Pass,
+    health: &Health,
+    change: impl Fn(&mut Observed<'_>),
+    react: impl Fn(&Action, &mut Outcome),
+) -> Vec<String> {
+    plan_pass_of(BrokerCluster::new("main", BrokerClusterSpec::default()), pass, health, change, react)
+}
+
+/// Like [`plan_pass_with`], with the annotations and the status of `object`.
+fn plan_pass_of(
+    mut object: BrokerCluster,
     mut pass: Pass,
     health: &Health,
     change: impl Fn(&mut Observed<'_>),
     react: impl Fn(&Action, &mut Outcome),
 ) -> Vec<String> {
-    let (key, status) = (pass.cluster.key.clone(), BrokerClusterStatus::default());
-    let mut object = BrokerCluster::new("main", BrokerClusterSpec::default());
+    let (key, status) = (pass.cluster.key.clone(), object.status.clone().unwrap_or_default());
     object.metadata.generation = Some(1);
     let (mut names, mut outcome) = (Vec::new(), Outcome::default());
     while let Some(stage) = next(&mut pass) {
@@ -295,4 +306,60 @@ fn only_a_budget_that_never_allows_a_disruption_blocks_the_roll() {
         blocked.get().unwrap()
     };
     assert!(is_blocked("freeze", 1) && !is_blocked("freeze", 0) && !is_blocked("main-broker", 1));
+}
+
+/// Changes `objectStorage` of a cluster with the backup `s3://old/p`. Returns the refusal, or `None` if the brokers get the change.
+fn change_store(store: &str, object: &BrokerCluster, health: &Health, tiered: &[&str]) -> Option<String> {
+    let with = |store: &str| cluster(&format!("{{storage: {{size: 1Gi}}, objectStorage: {store}}}"));
+    let pass = Pass::new(with(store), running(&with("{url: 's3://old/p'}")), None);
+    let observe = |seen: &mut Observed<'_>| {
+        seen.responses.tiered_topics = Some(tiered.iter().map(ToString::to_string).collect());
+    };
+    let refusal = std::cell::RefCell::new(None);
+    let names = plan_pass_of(object.clone(), pass, health, observe, |action, _| {
+        if let Action::Fail(error) = action {
+            refusal.replace(Some(error.to_string()));
+        }
+    });
+    let refusal = refusal.into_inner();
+    assert_order(&names, if refusal.is_none() { &["ConfigMap", "StatefulSet"] } else { &["Fail"] });
+    assert_eq!(names.contains(&"ConfigMap".to_owned()), refusal.is_none(), "{names:?}");
+    refusal
+}
+
+#[test]
+fn brokers_keep_the_store_of_tiered_topics_until_its_copy_is_accepted() {
+    const NEW: &str = "{url: 's3://new/p'}";
+    const OTHER_SERVER: &str = "{url: 's3://old/p', endpoint: 'https://s3.example.com'}";
+    const NO_BACKUP: &str = "{url: 's3://old/p', backup: false, restore: {from: latest}}";
+    let mut object = BrokerCluster::new("main", BrokerClusterSpec::default());
+    let change =
+        |store, object: &BrokerCluster| change_store(store, object, &Health::Reachable, &["clicks", "views"]);
+    expect![[r#"
+        the brokers keep the object store s3://old/p, because only it has the old records of the tiered topics clicks, views. Take the change of objectStorage back, or copy the backup to the new location, and then annotate the BrokerCluster with millrace.dev/accept-object-storage=s3://new/p
+        the brokers keep the object store s3://old/p, because only it has the old records of the tiered topics clicks, views. Take the change of objectStorage back, or turn off tiering for these topics, which deletes their old records"#]]
+    .assert_eq(&[NEW, "null"].map(|store| change(store, &object).unwrap()).join("\n"));
+    assert_eq!(change(NO_BACKUP, &object), change("null", &object));
+    assert_eq!(change("{url: 's3://old/p/', intervalSeconds: 60}", &object), None);
+    for store in [NEW, OTHER_SERVER, NO_BACKUP, "null"] {
+        assert_eq!(change_store(store, &object, &Health::Reachable, &[]), None);
+    }
+    assert!(change_store(NEW, &object, &Health::Reachable, &["t"; 12]).unwrap().contains("t, t and 2 more."));
+
+    let accepted = ("millrace.dev/accept-object-storage".to_owned(), "s3://new/p".to_owned());
+    object.metadata.annotations = Some([accepted].into());
+    assert_eq!(change(NEW, &object), None);
+    assert!(change(OTHER_SERVER, &object).unwrap().ends_with("=s3://old/p@https://s3.example.com"));
+    assert!(change("null", &object).is_some());
+}
+
+#[test]
+fn brokers_that_do_not_respond_get_another_store_only_if_they_never_had_a_backup() {
+    let mut object = BrokerCluster::new("main", BrokerClusterSpec::default());
+    let down = Health::Unreachable(String::new());
+    assert_eq!(change_store("null", &object, &Health::Unknown, &[]).unwrap(), "postponed");
+    assert_eq!(change_store("null", &object, &down, &[]), None);
+    let backup_url = Some("s3://old/p/abc-1".to_owned());
+    object.status = Some(BrokerClusterStatus { backup_url, ..BrokerClusterStatus::default() });
+    assert!(change_store("null", &object, &down, &[]).unwrap().ends_with("accept-object-storage=none"));
 }
