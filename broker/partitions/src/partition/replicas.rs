@@ -20,6 +20,8 @@ use crate::changed_partitions::SessionEntry;
 
 /// How often a request checks whether the followers have deleted records.
 const DELETION_CHECK: Duration = Duration::from_millis(10);
+const REMOTE_RECORDS_OF_KAFKA: &str = "the leader has the oldest records only in Kafka's remote storage, which Millrace cannot \
+                                       read, so this replica stays out of sync; cancel the reassignment, and run millrace migrate check";
 
 /// The followers of a leader, and the requests that wait for them.
 #[derive(Debug)]
@@ -455,6 +457,12 @@ impl Partition {
             }
             FetchResult::OutOfRange => return Ok(FetchOutcome::OutOfRange),
             FetchResult::Obsolete => {}
+            // This replica cannot get the earlier records. If it joined the ISR without them, it could become the only replica.
+            FetchResult::Failed(code @ ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE)
+                if !self.log.is_tiered() =>
+            {
+                return Err(Failure::new(code, REMOTE_RECORDS_OF_KAFKA));
+            }
             FetchResult::Failed(code) => return Ok(FetchOutcome::Failed(code)),
         }
         Ok(FetchOutcome::Continue)

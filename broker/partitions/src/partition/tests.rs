@@ -519,6 +519,19 @@ fn a_follower_behind_the_log_start_of_its_leader_begins_there() {
     assert_eq!((log.start_offset(), log.end_offset(), partition.replica_lag()), (4, 7, 2));
 }
 
+#[test]
+fn a_follower_does_not_skip_the_records_that_kafka_has_tiered() {
+    let partition = partition();
+    append(&partition);
+    elect(&partition, 2, 1, &[2]);
+    let sent = partition.fetch_position().unwrap();
+    let error_code = ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE;
+    let data = PartitionData { error_code, high_watermark: 9, ..PartitionData::default() };
+    let failure = partition.handle_fetched(&sent, &data, Bytes::new()).err().unwrap();
+    assert!(failure.message.unwrap().contains("millrace migrate check"));
+    assert_eq!((partition.log_start_offset(), partition.fetch_position()), (0, Some(sent)));
+}
+
 /// Starts a transaction of producer `id`, in the first protocol. The result appends its batch.
 fn verify(partition: &Partition, id: i64) -> impl Fn() -> Result<AppendResult, ErrorCode> {
     let producer = millrace_protocol::records::ProducerState { id, epoch: 0, base_sequence: 0 };

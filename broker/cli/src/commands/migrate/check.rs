@@ -247,7 +247,9 @@ pub(super) fn streams_groups(groups: &[GroupListing]) -> Vec<Finding> {
 fn topics(survey: &Survey) -> Vec<Finding> {
     let tiered =
         listing("Millrace cannot read the remote records of these topics", survey.tiered_topics.clone());
-    let remedy = "copy what you need to other topics, and set remote.storage.enable=false and remote.log.delete.on.disable=true";
+    let remedy = "copy what you need to other topics, or set remote.log.copy.disable=true, local.retention.ms=-2 and \
+                  local.retention.bytes=-2, and wait until the remote records have expired; then set \
+                  remote.storage.enable=false and remote.log.delete.on.disable=true, which deletes all remote records";
     let tiered = tiered.map(|problem| Check::TieredStorage.blocks(problem, remedy));
     let old = survey.old_formats.iter().map(ToString::to_string).collect();
     let old =
@@ -539,6 +541,16 @@ mod tests {
         assert_eq!(blocking(&survey, &State::default()), expected);
         survey.is_back = true;
         assert_eq!(blocking(&survey, &State::default()), expected[..1]);
+    }
+
+    #[test]
+    fn tiered_topics_cannot_be_ignored_and_the_remedy_says_what_it_deletes() {
+        let survey = Survey { tiered_topics: vec!["clicks".into(), "views".into()], ..Survey::example(&[]) };
+        let ignored = IGNORABLE.map(|check| check.name().to_owned());
+        let finding = findings(&survey, &State::default(), &ignored).remove(0);
+        assert!(finding.blocks && finding.problem.ends_with(": clicks, views"), "{finding}");
+        assert!(finding.remedy.contains("remote.log.copy.disable=true"), "{finding}");
+        assert!(finding.remedy.contains("remote.log.delete.on.disable=true, which deletes"), "{finding}");
     }
 
     #[test]
