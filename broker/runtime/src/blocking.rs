@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
-use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Span;
 
@@ -42,19 +42,31 @@ pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Runs `work` on a thread for blocking work. The work ends even if the caller stops waiting.
 pub async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    run_on(None, work).await
+}
+
+/// Uses the threads of the current runtime if `runtime` is `None`.
+async fn run_on<T: Send + 'static>(
+    runtime: Option<&Runtime>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     if is_single_threaded() {
         return work();
     }
-    match run_boxed(Box::new(|| Box::new(work()))).await.downcast() {
+    match run_boxed(runtime, Box::new(|| Box::new(work()))).await.downcast() {
         Ok(result) => *result,
         Err(_) => unreachable!("`work` returns this type"),
     }
 }
 
 /// Not generic, because tokio's code would be compiled again for each of some hundred types.
-async fn run_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box<dyn Any + Send> {
+async fn run_boxed(
+    runtime: Option<&Runtime>,
+    work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>,
+) -> Box<dyn Any + Send> {
     let span = Span::current();
-    match tokio::task::spawn_blocking(move || measure(|| span.in_scope(work))).await {
+    let handle = runtime.map_or_else(Handle::current, |runtime| runtime.handle().clone());
+    match handle.spawn_blocking(move || measure(|| span.in_scope(work))).await {
         Ok((result, took)) => {
             DELEGATED.set(DELEGATED.get() + took);
             result
@@ -64,6 +76,45 @@ async fn run_boxed(work: Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>) -> Box
             // The runtime is shutting down, and this task with it.
             Err(_) => std::future::pending().await,
         },
+    }
+}
+
+/// Separate threads for a long series of short blocking calls. tokio starts a thread whenever none is idle, and a thread that has
+/// returned its result is not idle until it gets a core again. A [`CpuPool`] alone thus allows hundreds of threads, each with a heap.
+#[derive(Debug)]
+pub struct ThreadPool {
+    /// Work waits here and not in the queue of the runtime, so that it never starts after its caller has stopped waiting.
+    permits: CpuPool,
+    /// Only its threads for blocking work are used. Without it, those of the current runtime do the work.
+    runtime: Option<Runtime>,
+}
+
+impl ThreadPool {
+    /// Starts at most `threads` threads, when there is work for them.
+    pub fn new(threads: usize) -> Self {
+        let mut builder = Builder::new_current_thread();
+        builder.max_blocking_threads(threads).thread_keep_alive(Duration::from_secs(1));
+        Self { permits: CpuPool::new(threads), runtime: builder.thread_name("millrace").build().ok() }
+    }
+
+    /// Runs `work` as soon as a thread is free.
+    pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let permit = self.permits.acquire().await;
+        run_on(self.runtime.as_ref(), move || {
+            let result = work();
+            drop(permit);
+            result
+        })
+        .await
+    }
+}
+
+impl Drop for ThreadPool {
+    fn drop(&mut self) {
+        // Dropping the runtime would wait for its threads, which panics in a task.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 

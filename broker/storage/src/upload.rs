@@ -13,7 +13,7 @@ use std::sync::Arc;
 use futures_util::future::try_join_all;
 use millrace_log::{Log, LogError};
 use millrace_protocol::Uuid;
-use millrace_runtime::blocking;
+use millrace_runtime::blocking::{self, ThreadPool};
 use tokio::sync::Semaphore;
 
 use self::read::NewObject;
@@ -26,6 +26,8 @@ use crate::{ETag, ErrorKind, Store, StoreError, envelope, layout, tiering};
 pub const OBJECT_BYTES: usize = 8 << 20;
 /// The data objects that one step writes at the same time.
 const OBJECTS_PER_STEP_MAX: usize = 4;
+/// The threads that read logs for uploads. Each keeps free memory for the sizes of the objects that it has read.
+const READERS_MAX: usize = 4;
 
 /// Sizes, and the memory that the uploads of all partitions share.
 #[derive(Debug)]
@@ -38,6 +40,7 @@ pub struct Limits {
     memory_bytes: u32,
     /// One permit for each byte.
     memory: Arc<Semaphore>,
+    readers: ThreadPool,
 }
 
 impl Default for Limits {
@@ -49,7 +52,8 @@ impl Default for Limits {
 impl Limits {
     fn new(object_bytes: usize, small_bytes: u64, page_entries: usize, memory_bytes: u32) -> Self {
         let memory = Arc::new(Semaphore::new(memory_bytes as usize));
-        Self { object_bytes, small_bytes, page_entries, memory_bytes, memory }
+        let readers = ThreadPool::new(READERS_MAX);
+        Self { object_bytes, small_bytes, page_entries, memory_bytes, memory, readers }
     }
 
     /// Something larger than the whole memory runs alone.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use bytes::Bytes;
 use millrace_log::disk::{DirEntry, Disk, OpenMode};
-use millrace_runtime::blocking::CpuPool;
+use millrace_runtime::blocking::ThreadPool;
 use parking_lot::Mutex;
 
 use super::{Backend, ETag, Failure, Listed, Object, REQUEST_TIMEOUT, is_valid_name};
@@ -28,7 +28,7 @@ const TEMPORARY_AGE_MAX_MS: i64 = 3_600_000;
 #[derive(Debug)]
 pub(super) struct Directory {
     files: Arc<Files>,
-    threads: CpuPool,
+    threads: ThreadPool,
 }
 
 #[derive(Debug)]
@@ -56,7 +56,7 @@ impl From<io::Error> for Failure {
 impl Directory {
     pub(super) fn new(disk: Arc<dyn Disk>, root: PathBuf) -> Self {
         let files = Files { disk, root, writer: Mutex::new(()), has_cleaned: AtomicBool::new(false) };
-        Self { files: Arc::new(files), threads: CpuPool::new(THREADS_MAX) }
+        Self { files: Arc::new(files), threads: ThreadPool::new(THREADS_MAX) }
     }
 
     async fn run<T: Send + 'static>(

@@ -35,22 +35,25 @@ struct Batches {
 
 /// Whether `last` is the batch of the log that ends at `end_offset`.
 pub(crate) async fn ends_with(log: &Arc<Log>, end_offset: i64, last: LastBatch) -> Result<bool, UploadError> {
-    let (log, offset) = (Arc::clone(log), end_offset - 1);
-    blocking::run(move || {
-        let request = ReadRequest { offset, max_bytes: 1, upper_bound: i64::MAX, min_one_batch: true };
-        let header = log
-            .read_with_deleted(&request)?
-            .map(|range| first_header(&range).ok_or(UploadError::Damaged(offset)));
-        Ok(match header.transpose()?.filter(|header| header.base_offset <= offset) {
-            Some(header) => {
-                (header.next_offset(), header.leader_epoch) == (end_offset, last.leader_epoch)
-                    && (is_compacted(&header) || last.crc.is_none_or(|crc| crc == header.crc))
-            }
-            // Compaction has removed the batch. The log knows no epochs before its start.
-            None => log.epoch_at(offset) == last.leader_epoch || offset < log.start_offset(),
-        })
+    let log = Arc::clone(log);
+    blocking::run(move || is_batch_before(&log, end_offset, last)).await
+}
+
+/// As [`ends_with`], but blocks on the disk.
+fn is_batch_before(log: &Log, end_offset: i64, last: LastBatch) -> Result<bool, UploadError> {
+    let offset = end_offset - 1;
+    let request = ReadRequest { offset, max_bytes: 1, upper_bound: i64::MAX, min_one_batch: true };
+    let header = log
+        .read_with_deleted(&request)?
+        .map(|range| first_header(&range).ok_or(UploadError::Damaged(offset)));
+    Ok(match header.transpose()?.filter(|header| header.base_offset <= offset) {
+        Some(header) => {
+            (header.next_offset(), header.leader_epoch) == (end_offset, last.leader_epoch)
+                && (is_compacted(&header) || last.crc.is_none_or(|crc| crc == header.crc))
+        }
+        // Compaction has removed the batch. The log knows no epochs before its start.
+        None => log.epoch_at(offset) == last.leader_epoch || offset < log.start_offset(),
     })
-    .await
 }
 
 impl Upload<'_> {
@@ -65,7 +68,8 @@ impl Upload<'_> {
         if end_offset > self.log.end_offset() {
             return Ok(false);
         }
-        ends_with(self.log, end_offset, last).await
+        let log = Arc::clone(self.log);
+        self.limits.readers.run(move || is_batch_before(&log, end_offset, last)).await
     }
 
     /// The first batches of `offsets`. `None` if there are none, or if no memory is free and `waits` is false.
@@ -83,13 +87,13 @@ impl Upload<'_> {
             compacted_to: None,
             is_suspect: false,
         };
-        let mut memory = Vec::new();
+        let (mut memory, readers) = (Vec::new(), &self.limits.readers);
         while batches.offsets.end < upper_bound && batches.bytes.len() < self.limits.object_bytes {
             let (is_first, max_bytes) = (memory.is_empty(), self.limits.object_bytes - batches.bytes.len());
             let request =
                 ReadRequest { offset: batches.offsets.end, max_bytes, upper_bound, min_one_batch: is_first };
             let log = Arc::clone(self.log);
-            let Some(range) = blocking::run(move || log.read_with_deleted(&request)).await? else { break };
+            let Some(range) = readers.run(move || log.read_with_deleted(&request)).await? else { break };
             let (free, permits) = (Arc::clone(&self.limits.memory), self.limits.permits(range.len));
             let permit = if is_first && waits {
                 free.acquire_many_owned(permits).await.ok()
@@ -99,22 +103,24 @@ impl Upload<'_> {
             let Some(permit) = permit else { break };
             memory.push(permit);
             let log = Arc::clone(self.log);
-            batches = blocking::run(move || {
-                batches.extend(&log, &range, upper_bound).ok_or_else(|| batches.damage(&log))?;
-                Ok::<_, UploadError>(batches)
-            })
-            .await?;
+            batches = readers
+                .run(move || {
+                    batches.extend(&log, &range, upper_bound).ok_or_else(|| batches.damage(&log))?;
+                    Ok::<_, UploadError>(batches)
+                })
+                .await?;
         }
         let Some(last_batch) = batches.last else { return Ok(None) };
         let (log, end_offset, compacted_to) =
             (Arc::clone(self.log), batches.offsets.end, batches.compacted_to);
-        let object = blocking::run(move || {
-            if batches.is_suspect && batches.finds_damage(&log) {
-                return Err(UploadError::Damaged(start));
-            }
-            DataObject::from_batches(std::mem::take(&mut batches.bytes)).map_err(|_| batches.damage(&log))
-        })
-        .await?;
+        let object = readers
+            .run(move || {
+                if batches.is_suspect && batches.finds_damage(&log) {
+                    return Err(UploadError::Damaged(start));
+                }
+                DataObject::from_batches(std::mem::take(&mut batches.bytes)).map_err(|_| batches.damage(&log))
+            })
+            .await?;
         let entry = Entry {
             name: layout::data_name(start, version, fastrand::u64(..)),
             start_offset: start,
