@@ -1,10 +1,11 @@
 //! Sends responses in order. Consecutive chunks in memory are sent in one system call, and ranges of files in calls of their own.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
 
-use bytes::{Buf, Bytes};
+use bytes::Buf;
 #[cfg(feature = "simulation")]
 use tokio::io::AsyncWriteExt as _;
 use tokio::io::Interest;
@@ -21,6 +22,11 @@ const SLICES_MAX: usize = 32;
 /// Where a piece starts in its allocation. rustls copies it behind the 5 bytes of a record's header, and on AMD's Zen 3 and 4, glibc
 /// is many times slower if the target lies just behind the source within a page (its bug 30994).
 const PIECE_START: usize = 64 + 5;
+
+thread_local! {
+    /// The bytes to encrypt. A new buffer for each piece would have to be cleared first.
+    static PIECE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+}
 
 /// The responses that wait to be sent on a connection.
 #[derive(Debug, Default)]
@@ -57,7 +63,7 @@ impl Outbound {
     pub(crate) async fn send_next(&mut self, stream: &mut Stream) -> io::Result<()> {
         match stream {
             Stream::Tcp(stream) => self.send_to_socket::<Native>(stream).await,
-            Stream::Tls(stream) => stream.send(self.take_piece()?).await,
+            Stream::Tls(stream) => self.send_encrypted(stream).await,
             #[cfg(feature = "simulation")]
             Stream::Simulated(stream) => match self.chunks.pop_front() {
                 Some(Chunk::Memory(bytes)) => stream.write_all(&bytes).await,
@@ -67,27 +73,39 @@ impl Outbound {
         }
     }
 
-    /// Removes the next bytes to encrypt. Ranges of files are read.
-    fn take_piece(&mut self) -> io::Result<Bytes> {
-        let (mut piece, end) = (vec![0; PIECE_START], PIECE_START + TlsStream::PIECE_BYTES);
-        while let (Some(chunk), room @ 1..) = (self.chunks.front_mut(), end - piece.len()) {
-            let is_complete = match chunk {
+    /// Encrypts the next piece, and waits until the socket has taken it.
+    async fn send_encrypted(&mut self, stream: &mut TlsStream) -> io::Result<()> {
+        PIECE.with_borrow_mut(|buffer| {
+            buffer.resize(PIECE_START + TlsStream::PIECE_BYTES, 0);
+            let piece = &mut buffer[PIECE_START..];
+            let len = self.take_piece(piece)?;
+            stream.encrypt(&piece[..len])
+        })?;
+        poll_fn(|context| stream.poll_flush(context)).await
+    }
+
+    /// Moves the next bytes into `piece`, and returns their number. Ranges of files are read.
+    fn take_piece(&mut self, piece: &mut [u8]) -> io::Result<usize> {
+        let mut len = 0;
+        while let (Some(chunk), room @ [_, ..]) = (self.chunks.front_mut(), &mut piece[len..]) {
+            let (taken, is_complete) = match chunk {
                 Chunk::Memory(bytes) => {
-                    piece.extend_from_slice(&bytes.split_to(room.min(bytes.len())));
-                    bytes.is_empty()
+                    let taken = room.len().min(bytes.len());
+                    bytes.copy_to_slice(&mut room[..taken]);
+                    (taken, bytes.is_empty())
                 }
                 Chunk::File(range, sent) => {
-                    let start = piece.len();
-                    piece.resize(start + room.min(range.len - *sent), 0);
-                    *sent += range.read_at(&mut piece[start..], *sent)?;
-                    *sent == range.len
+                    let taken = range.read_at(room, *sent)?;
+                    *sent += taken;
+                    (taken, *sent == range.len)
                 }
             };
+            len += taken;
             if is_complete {
                 self.chunks.pop_front();
             }
         }
-        Ok(Bytes::from(piece).slice(PIECE_START..))
+        Ok(len)
     }
 
     async fn send_to_socket<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
@@ -166,6 +184,7 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
+    use bytes::Bytes;
     use millrace_log::disk::OsDisk;
     use millrace_log::{
         AppendOptions, AppendOrigin, FilePool, FileRange, Log, OpenLog, ReadRequest, TopicPartition,

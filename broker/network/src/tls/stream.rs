@@ -3,7 +3,7 @@
 use std::io::{self, BufRead as _, ErrorKind, IoSlice, Write};
 use std::task::{Context, Poll, ready};
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::{Buf as _, BytesMut};
 use rustls::ServerConnection;
 use tokio::net::TcpStream;
 
@@ -75,15 +75,9 @@ impl TlsStream {
         }
     }
 
-    /// Encrypts a piece, and waits until the socket has taken it.
-    pub(crate) async fn send(&mut self, piece: Bytes) -> io::Result<()> {
-        self.session.writer().write_all(&piece)?;
-        drop(piece);
-        while self.session.wants_write() {
-            self.socket.writable().await?;
-            self.try_send()?;
-        }
-        Ok(())
+    /// Encrypts a piece. [`TlsStream::poll_flush`] must send it before the next one.
+    pub(crate) fn encrypt(&mut self, piece: &[u8]) -> io::Result<()> {
+        self.session.writer().write_all(piece)
     }
 
     /// Encrypts a piece of `slices`, when the socket has taken the previous one. [`TlsStream::poll_flush`] sends it.
