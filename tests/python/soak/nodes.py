@@ -46,8 +46,6 @@ class Nodes:
                 "log.segment.delete.delay.ms": 5000,
                 "log.roll.ms": retention_s * 1000 // 4,
                 "share.coordinator.cold.partition.snapshot.interval.ms": retention_s * 1000 // 4,
-                # A coordinator prunes only after it has led for two intervals, so these must fit between two kills.
-                "share.coordinator.state.topic.prune.interval.ms": 3000,
             }
         self.survivor = self.brokers[0]
         self.bootstrap = ",".join(broker.bootstrap for broker in self.brokers)

@@ -24,6 +24,9 @@ pub(super) struct Context {
     pub(super) partitions: Arc<Partitions>,
 }
 
+/// The longest time from loading to the first check. Linux writes pages to the disk after about 30 s.
+const FIRST_CHECK_MS: i64 = 60_000;
+
 /// The states of one partition.
 pub(super) struct StateShard {
     states: Shard,
@@ -101,7 +104,10 @@ impl CoordinatorShard for StateShard {
 
     fn on_loaded(&mut self, records: usize, now: Now) -> CoordinatorResult<Self> {
         if records > 0 {
+            // Loading counts as a check. Otherwise frequent changes of the leader would prevent all pruning.
+            self.prunable_before = self.states.first_needed_offset();
             self.schedule_check(now);
+            self.next_check_ms = self.next_check_ms.min(Some(now.steady_ms + FIRST_CHECK_MS));
         }
         CoordinatorResult::default()
     }
