@@ -17,8 +17,10 @@ pub(super) fn check_tiering(
     settings: &ControllerSettings<'_>,
 ) -> Result<Option<MetadataRecord>, ApiError> {
     let refuse = |reason: String| Err(ApiError::new(ErrorCode::INVALID_CONFIG, reason));
-    let was_tiered = image.is_tiered(topic);
-    if was_tiered && let Some(reason) = Tiering::why_not_disabled(next) {
+    // Also without the feature, because Kafka may have tiered the topic.
+    if Tiering::is_enabled(image.configs.of(ResourceType::Topic, topic))
+        && let Some(reason) = Tiering::why_not_disabled(next)
+    {
         return refuse(reason);
     }
     if !Tiering::is_enabled(next) {
@@ -27,7 +29,7 @@ pub(super) fn check_tiering(
     let own = settings.static_configs;
     let has_backup = own.get("object.storage.url").is_some_and(|url| !url.trim().is_empty())
         && own.get(BACKUP_ENABLE).is_none_or(|value| !is_disabled(value));
-    if !was_tiered && !has_backup {
+    if !image.is_tiered(topic) && !has_backup {
         return refuse(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. \
              It needs a backup: set object.storage.url on all nodes."

@@ -197,7 +197,10 @@ fn a_topic_that_kafka_has_tiered_does_not_become_tiered_with_the_feature() {
     assert_eq!(update(&mut image, &settings, (TIERING_VERSION, 1, UPGRADE)).as_deref(), refusal);
     assert!(!image.is_tiered("old"));
 
-    assert_eq!(alter(&mut image, 2, "old", &[(SET, TIERED, Some("false"))]), "old: NONE\n");
+    let disable = [(SET, TIERED, Some("false")), (SET, "remote.log.delete.on.disable", Some("true"))];
+    let refusal = alter(&mut image, 2, "old", &disable[..1]);
+    assert!(refusal.contains("invalid to disable remote storage without deleting"), "{refusal}");
+    assert_eq!(alter(&mut image, 2, "old", &disable), "old: NONE\n");
     assert_eq!(create_tiered(&mut image), None);
     assert_eq!(update(&mut image, &settings, (TIERING_VERSION, 1, UPGRADE)), None);
 }
