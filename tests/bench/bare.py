@@ -3,6 +3,7 @@
 import contextlib
 import platform
 import re
+import shutil
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -11,10 +12,26 @@ import brokers
 import compare
 import load
 
-PROGRAM = brokers.OUTPUT / "bare_loop"
+PACKAGE = brokers.OUTPUT / "bare"
+PROGRAM = PACKAGE / "target/release/bare_loop"
+# A package of its own, because the example's package takes minutes to compile.
+MANIFEST = f"""
+package = {{ name = "bare_loop", edition = "2024" }}
+bin = [{{ name = "bare_loop", path = "{compare.ROOT}/tests/examples/bare_loop.rs" }}]
+dependencies = {{ ring = "0.17" }}
+workspace = {{}}
+"""
 TOPICS = ["load", "wide", "stored"]
 # Padding pays with large folios, which ext4 has since Linux 6.16.
 BLOCK_BYTES = 2**17 if [*map(int, re.findall(r"\d+", platform.release())[:2])] >= [6, 16] else 1
+
+
+def build() -> None:
+    PACKAGE.mkdir(parents=True, exist_ok=True)
+    (PACKAGE / "Cargo.toml").write_text(MANIFEST)
+    # The broker's version of ring.
+    shutil.copy(compare.ROOT / "Cargo.lock", PACKAGE)
+    subprocess.run(["cargo", "rustc", "--quiet", "--release", "--target-dir=target", "--", "-Cforce-frame-pointers"], cwd=PACKAGE, check=True)
 
 
 class BareLoop(contextlib.ExitStack):
@@ -22,8 +39,7 @@ class BareLoop(contextlib.ExitStack):
 
     def __init__(self, nodes: int) -> None:
         super().__init__()
-        rustc = ["rustc", "--edition=2024", "-Copt-level=3", "-Cforce-frame-pointers", "-o", str(PROGRAM)]
-        load.build(compare.ROOT / "tests/examples/bare_loop.rs", PROGRAM, rustc)
+        build()
         self.directory = Path(self.enter_context(brokers.temporary_directory()))
         self.pids: list[int] = []
         ports: list[str] = []
@@ -62,7 +78,7 @@ class BareLoop(contextlib.ExitStack):
     @contextlib.contextmanager
     def replay(self, job: load.Job, partitions: int, seen: load.Window) -> Iterator[Callable[[], load.Window]]:
         """Sends as many requests, batches and bytes as in the window `seen`, in the same time and over as many connections."""
-        numbers = {"microseconds": seen["seconds"] * 1e6}
+        numbers = {"microseconds": seen["seconds"] * 1e6, "tls": job.is_tls}
         if job.produce:
             batches = max(seen["sent_bytes"] / seen["batch_bytes"], seen["requests"])
             # The headers of requests are not written, so the number of batches is rounded down for requests with one batch.

@@ -1,5 +1,5 @@
-//! The least work that a broker can do: receive, check and write batches, or send them with `sendfile`.
-//! `tests/bench/bare.py` compiles this file alone, and replays the requests of a benchmark against it.
+//! The least work that a broker can do: receive, check and write batches, or send them with `sendfile`. For TLS it also decrypts
+//! or encrypts them in place. `tests/bench/bare.py` compiles this file alone, and replays a benchmark's requests against it.
 #![allow(unsafe_code, reason = "the standard library has no sendfile, epoll or CRC-32C")]
 
 use std::collections::HashMap;
@@ -7,9 +7,12 @@ use std::fs::{self, File};
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
+
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 
 const USAGE: &str =
     "usage: bare_loop serve DIRECTORY BLOCK_BYTES [FOLLOWER_PORT]... | bare_loop send NAME=NUMBER...";
@@ -21,13 +24,18 @@ const ANSWER_BYTES: usize = 64;
 const BUFFER_BYTES: usize = 1 << 20;
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
-/// The first message of a window: topic, partitions, connections, and whether a consumer reads the tail.
+/// The first message of a window: topic, partitions, connections, and flags.
 /// Each request: kind, batches, bytes of each, and checksum or position.
 type Header = [usize; 4];
 const HEADER_BYTES: usize = 16;
 const PRODUCE: usize = 0;
 const FETCH_STORED: usize = 1;
 const FETCH_TAIL: usize = 2;
+const HAS_TAIL: usize = 1;
+const HAS_CIPHER: usize = 2;
+/// The size of a TLS record, and of the tag at its end.
+const RECORD_BYTES: usize = 16 << 10;
+const TAG_BYTES: usize = 16;
 
 #[repr(C)]
 #[cfg_attr(target_arch = "x86_64", repr(packed))]
@@ -80,6 +88,45 @@ unsafe fn checksum(batch: &[u8]) -> usize {
     }
     let rest = chunks.remainder().iter().fold(parts[0], |part, &byte| step(part, byte.into()));
     (rest ^ parts[1].rotate_left(1) ^ parts[2].rotate_left(2)) as u32 as usize
+}
+
+/// The cipher that Kafka's Java client chooses. Key and nonce are constant, because only the cost matters.
+struct Cipher(LessSafeKey);
+
+impl Cipher {
+    fn new(flags: usize) -> Option<Self> {
+        let key = UnboundKey::new(&AES_256_GCM, &[7; 32]).ok().filter(|_| flags & HAS_CIPHER != 0)?;
+        Some(Self(LessSafeKey::new(key)))
+    }
+
+    /// The tag replaces the last bytes.
+    fn encrypt(&self, record: &mut [u8]) -> io::Result<()> {
+        let (text, end) = record.split_at_mut(record.len().saturating_sub(TAG_BYTES));
+        let tag =
+            self.0.seal_in_place_separate_tag(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), text);
+        end.copy_from_slice(&tag.map_err(|_| io::Error::other("cannot encrypt"))?.as_ref()[..end.len()]);
+        Ok(())
+    }
+
+    fn decrypt(&self, record: &mut [u8]) -> io::Result<()> {
+        let text = self.0.open_in_place(Nonce::assume_unique_for_key([0; 12]), Aad::empty(), record);
+        text.map(drop).map_err(|_| io::Error::other("a batch has a wrong tag"))
+    }
+
+    /// Reads, encrypts and sends the ranges in pieces of the size of `buffer`.
+    fn send_ranges(&self, socket: &mut TcpStream, ranges: &[Range], buffer: &mut [u8]) -> io::Result<()> {
+        socket.write_all(&encode([ranges.iter().map(|range| range.2).sum(), 0, 0, 0]))?;
+        let step = buffer.len();
+        for (file, start, bytes) in ranges {
+            for at in (0..*bytes).step_by(step) {
+                let piece = &mut buffer[..step.min(bytes - at)];
+                file.read_exact_at(piece, (start + at) as u64)?;
+                piece.chunks_mut(RECORD_BYTES).try_for_each(|record| self.encrypt(record))?;
+                socket.write_all(piece)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 fn encode(header: Header) -> [u8; HEADER_BYTES] {
@@ -181,6 +228,7 @@ struct Window<'a> {
     partitions: &'a mut [Partition],
     next_partition: usize,
     has_tail: bool,
+    cipher: Option<Cipher>,
     followers: Vec<TcpStream>,
     rolled: &'a mpsc::SyncSender<Rolled>,
     buffer: Vec<u8>,
@@ -203,11 +251,19 @@ impl Window<'_> {
                     FETCH_STORED => partitions.map(|it| (it.file.clone(), value, bytes)).collect(),
                     _ => partitions.flat_map(|it| it.unread.drain(..)).collect(),
                 };
-                send_ranges(socket, &ranges)?;
+                match &self.cipher {
+                    Some(cipher) => cipher.send_ranges(
+                        socket,
+                        &ranges,
+                        &mut self.buffer[2 * BUFFER_BYTES..][..4 * RECORD_BYTES],
+                    )?,
+                    None => send_ranges(socket, &ranges)?,
+                }
                 continue;
             }
             socket.read_exact(&mut self.buffer[end..end.max(at + count * bytes)])?;
-            for batch in self.buffer[at..at + count * bytes].chunks(bytes) {
+            for batch in self.buffer[at..at + count * bytes].chunks_mut(bytes) {
+                self.cipher.iter().try_for_each(|cipher| cipher.decrypt(batch))?;
                 // SAFETY: the 64-bit processors of servers have had these instructions for over ten years.
                 if unsafe { checksum(batch) } != value {
                     return Err(io::Error::other("a batch has a wrong checksum"));
@@ -272,7 +328,7 @@ fn serve(directory: &Path, block_bytes: usize, followers: &[usize]) -> io::Resul
     let mut topics: [Vec<Partition>; 3] = Default::default();
     loop {
         let mut sockets = vec![accept()?];
-        let [topic, count, connections, has_tail] = read_header(&mut sockets[0])?;
+        let [topic, count, connections, flags] = read_header(&mut sockets[0])?;
         while sockets.len() < connections {
             // The client waits for this, so that the listener's backlog never overflows.
             sockets[0].write_all(&[0])?;
@@ -292,8 +348,9 @@ fn serve(directory: &Path, block_bytes: usize, followers: &[usize]) -> io::Resul
         for follower in &mut followers {
             follower.write_all(&encode([topic, count, 1, 0]))?;
         }
-        let (has_tail, buffer) = (has_tail != 0, vec![1; 3 * BUFFER_BYTES]);
-        Window { partitions, next_partition: 0, has_tail, followers, rolled: &rolled, buffer }
+        let (has_tail, cipher, buffer) =
+            (flags & HAS_TAIL != 0, Cipher::new(flags), vec![1; 3 * BUFFER_BYTES]);
+        Window { partitions, next_partition: 0, has_tail, cipher, followers, rolled: &rolled, buffer }
             .run(&mut sockets)?;
     }
 }
@@ -318,13 +375,9 @@ fn send_window(numbers: &HashMap<&str, usize>) -> io::Result<()> {
     let (requests, batches, batch_bytes) = (get("requests"), get("batches"), get("batch_bytes"));
     let (producers, consumers, fetches) = (get("producers"), get("consumers"), get("fetches"));
     let has_tail = requests > 0 && fetches > 0;
+    let flags = usize::from(has_tail) * HAS_TAIL + get("tls") * HAS_CIPHER;
     let mut sockets = vec![connect(get("port"))?];
-    sockets[0].write_all(&encode([
-        get("topic"),
-        get("partitions"),
-        producers + consumers,
-        has_tail.into(),
-    ]))?;
+    sockets[0].write_all(&encode([get("topic"), get("partitions"), producers + consumers, flags]))?;
     while sockets.len() < producers + consumers {
         sockets[0].read_exact(&mut [0])?;
         sockets.push(connect(get("port"))?);
@@ -336,9 +389,15 @@ fn send_window(numbers: &HashMap<&str, usize>) -> io::Result<()> {
     }
     let (producers, consumers) = sockets.split_at_mut(producers);
 
-    let batch: Vec<_> = (0..batch_bytes).map(|at| (at % 251) as u8).collect();
+    let mut batch: Vec<_> = (0..batch_bytes).map(|at| (at % 251) as u8).collect();
+    let mut decrypted = batch.clone();
+    if let Some(cipher) = Cipher::new(flags).filter(|_| requests > 0) {
+        cipher.encrypt(&mut batch)?;
+        decrypted.clone_from(&batch);
+        cipher.decrypt(&mut decrypted)?;
+    }
     // SAFETY: see `Window::serve`.
-    let checksum = unsafe { checksum(&batch) };
+    let checksum = unsafe { checksum(&decrypted) };
     let mut request = [vec![0; HEADER_BYTES], batch.repeat(batches / requests.max(1) + 1)].concat();
     let mut in_flight = vec![0; producers.len()];
     let (mut sent, mut fetched, steps) = (0, 0, requests.max(fetches));
