@@ -166,5 +166,6 @@ bench: broker ## run the benchmarks, and compare with Apache Kafka and MariaDB
 	MILLRACE_BIN=$${MILLRACE_BIN:-$(BIN)} tests/bin/bench
 
 bench-kube: PROFILE = dist
-bench-kube: setup image ## measure three brokers with 10,000 partitions on Kubernetes
+bench-kube: setup image ## measure three brokers on Kubernetes: with 10,000 partitions, and idle
 	MILLRACE_IMAGE_BINARIES=$(CURDIR)/target/$(PROFILE) tests/kube/run --no-setup -- -s bench_scale.py
+	MILLRACE_IMAGE_BINARIES=$(CURDIR)/target/$(PROFILE) tests/kube/run --no-setup -- -s bench_idle.py
