@@ -1,10 +1,13 @@
-//! Scenarios in which a response or a producer outlives a leader.
+//! Scenarios in which a response, a producer or a coordinator's state outlives a leader.
 
 use std::time::Duration;
 
-use millrace_client::{ElectionType, Producer, ProducerConfig, Record};
+use millrace_client::{ElectionType, OffsetSpec, Producer, ProducerConfig, Record, TopicPartition};
+use millrace_metadata::image::SHARE_GROUP_STATE_TOPIC;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
+use millrace_protocol::messages::metadata::MetadataRequest;
+use millrace_tests::pipeline::list_offset;
 use millrace_tests::records::{batch, idempotent_batch};
 use tokio::time::{Instant, sleep};
 
@@ -130,5 +133,32 @@ fn expired_producer(restart: Restart) {
             assert_eq!([send(0).await, send(1).await], [ErrorCode::NONE; 2]);
         }
         has_values(&cluster, 3, &["before", "after", "0", "1", "0", "1", "0", "1", "0", "1"]).await;
+    });
+}
+
+/// The default interval is five minutes, and a leader may not last that long.
+#[test]
+fn a_new_share_coordinator_prunes_its_log_after_a_minute() {
+    scenario(Nodes::Three, &["share.coordinator.state.topic.num.partitions=1"], async |mut cluster| {
+        let topic = Topic::create(&mut cluster, &[1, 2, 3], &[]).await;
+        // Each reset writes a snapshot, which replaces the earlier records.
+        for start in [0, 1] {
+            let offsets = vec![(topic.partition.clone(), start)];
+            topic.admin.alter_share_group_offsets("workers", offsets).await.unwrap().remove(0).1.unwrap();
+        }
+        let states = TopicPartition::new(SHARE_GROUP_STATE_TOPIC, 0);
+        let last = list_offset(&topic.admin, &states, OffsetSpec::Latest).await - 1;
+        assert!(list_offset(&topic.admin, &states, OffsetSpec::Earliest).await < last);
+
+        let connection = connect(&cluster.client(), 1).await.unwrap();
+        let response = connection.send(MetadataRequest { topics: None, ..MetadataRequest::default() }).await;
+        let topics = response.unwrap().topics;
+        let described = topics.iter().find(|it| it.name.as_deref() == Some(SHARE_GROUP_STATE_TOPIC)).unwrap();
+        cluster.stop_broker(HostId::try_from(described.partitions[0].leader_id).unwrap()).await;
+        within(seconds(70), async || match list_offset(&topic.admin, &states, OffsetSpec::Earliest).await {
+            start if start == last => Ok(()),
+            start => Err(format!("the log starts at {start}, and its last snapshot is at {last}")),
+        })
+        .await;
     });
 }

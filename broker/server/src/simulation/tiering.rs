@@ -421,6 +421,42 @@ fn after_an_unclean_election_all_replicas_serve_the_records_of_the_new_leader() 
     });
 }
 
+/// The new leader cannot write the manifest, which therefore still lists a record that the election has lost (KAFKA-20732).
+#[test]
+fn a_new_leader_whose_uploads_fail_counts_neither_lost_nor_waiting_records_for_the_retention() {
+    scenario(Nodes::Four, &STORE, async |mut cluster| {
+        let unclean = ["min.insync.replicas=1", "unclean.leader.election.enable=true"];
+        let topic = Topic::create(&mut cluster, &[2, 3], &[&TIERED[..], &unclean].concat()).await;
+        let send = async |id: HostId, bytes: usize| {
+            assert_eq!(topic.send(id, -1, batch(&[&vec![0; bytes]])).await, ErrorCode::NONE);
+        };
+        send(2, 100_000).await;
+        topic.offloaded(&cluster).await;
+        cluster.stop_broker(3).await;
+        send(2, 200_000).await;
+        topic.offloaded(&cluster).await;
+        cluster.store.inject(Call::Put, "topics/", Fault::Deny, usize::MAX);
+        cluster.crash_broker(2, Crash::Kill);
+        cluster.start_broker(3);
+        topic.wait_for(RECOVERY_MAX, "that 3 leads", |state| state.leader == Some(3)).await;
+        assert_eq!(topic.offset(OffsetSpec::Latest).await, 1);
+
+        // The partition first nearly reaches the limit, and then exceeds it with a record that waits for its upload.
+        topic.try_configure(&["retention.bytes=110000"]).await.unwrap();
+        for bytes in [5_000, 200_000] {
+            send(3, bytes).await;
+            sleep(seconds(15)).await;
+            topic.check_from(&mut cluster, 0).await;
+        }
+        cluster.store.clear_faults();
+        within(RECOVERY_MAX, async || match topic.offset(OffsetSpec::Earliest).await {
+            1 | 2 => Ok(()),
+            start => Err(format!("the partition starts at {start}")),
+        })
+        .await;
+    });
+}
+
 #[test]
 fn tiering_is_turned_on_and_off_with_the_settings_of_kafka() {
     scenario(Nodes::Three, &[], async |mut cluster| {
