@@ -69,6 +69,12 @@ impl Observer<'_> {
                 let map = api.get_opt(&rebalance_state::name(cluster)).await?;
                 found.rebalance_state = Some(State::from_config_map(map, cluster));
             }
+            Read::Properties => {
+                let api: Api<ConfigMap> = Api::namespaced(client.clone(), &cluster.key.namespace);
+                let map = api.get_opt(&names::broker(&cluster.key.name)).await?;
+                found.properties =
+                    Some(map.and_then(|map| map.data?.into_values().next()).unwrap_or_default());
+            }
             Read::Secret(name) => {
                 let secret = secrets::secret(client, &cluster.key, &name).await?;
                 found.secrets.insert(name, secret);

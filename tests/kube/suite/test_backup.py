@@ -64,6 +64,27 @@ def wait_for_restore_point(shop):
     until("there is a new restore point", has_point, DEADLINE_S, 1)
 
 
+def check_that_a_tiered_topic_keeps_its_store(shop):
+    def set_url(url):
+        patch = json.dumps({"spec": {"objectStorage": {"url": url}}})
+        shop.kubectl(f"patch brokercluster main --type merge -p '{patch}'")
+
+    def brokers():
+        """Their pods, and the files that a restart would give them."""
+        return {pod["metadata"]["uid"] for pod in shop.all("pods")}, shop.get("configmap main-broker")["data"]
+
+    shop.apply(topic("clicks", config={"remote.storage.enable": "true"}))
+    shop.wait_ready("topic/clicks", "brokercluster/main", deadline_s=DEADLINE_S)
+    before = brokers()
+    set_url("s3://backups/moved")
+    refusal = shop.wait_condition("brokercluster main", "Ready", "False", "ObjectStorageInUse", DEADLINE_S)
+    assert "clicks" in refusal["message"]
+    assert brokers() == before
+    set_url("s3://backups/shop")
+    shop.wait_ready("brokercluster/main", deadline_s=DEADLINE_S)
+    assert brokers() == before
+
+
 def test_a_deleted_topic_and_a_deleted_namespace_come_back(shop, connect_store, audit):
     cluster = example("backup.yaml").replace("https://s3.example.com", ENDPOINT)
     cluster = cluster.replace("  security: {}\n", f"  security: {{}}\n  podTemplate: {json.dumps(POD_TEMPLATE)}\n")
@@ -126,6 +147,8 @@ def test_a_deleted_topic_and_a_deleted_namespace_come_back(shop, connect_store, 
     shop.wait_condition("brokercluster main", "BackedUp", "True", "Current", DEADLINE_S)
     second = shop.get("brokercluster main")["status"]
     assert second["clusterId"] != first["clusterId"] and second["backupUrl"] != first["backupUrl"]
+
+    check_that_a_tiered_topic_keeps_its_store(shop)
     shop.shell.run(f"kubectl delete namespace {shop.name} --timeout={DEADLINE_S}s", deadline_s=DEADLINE_S + 30)
 
 

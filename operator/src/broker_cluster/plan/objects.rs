@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 
 use super::quorum::voter_count;
 use super::roll::{Upgrade, pod_count};
-use super::store_change::{self, LOCATION_ANNOTATION};
 use crate::broker_cluster::build::properties::Advertised;
 use crate::broker_cluster::build::{self, addresses, stateful_set};
 use crate::broker_cluster::children::{Children, claim_of};
@@ -139,9 +138,6 @@ pub fn brokers(
         set["metadata"]["annotations"][stateful_set::REVISION_ANNOTATION] = json!(revision);
         if cluster.has_tls() {
             set["metadata"]["annotations"][PHASE_ANNOTATION] = json!(cluster.phase);
-        }
-        if let Some(location) = store_change::location(cluster) {
-            set["metadata"]["annotations"][LOCATION_ANNOTATION] = json!(location);
         }
         changes.push(Change::Apply(Kind::StatefulSet, set));
         let stopping = pods..children.pod_count_of(nodes).unwrap_or(pods);

@@ -115,6 +115,8 @@ pub(crate) enum Read {
     /// The disruption budgets that select the pod with this name.
     Budgets(String),
     RebalanceState,
+    /// The properties file of one node in the existing ConfigMap; empty if there is none.
+    Properties,
     /// By name.
     Secret(String),
     /// The cluster that is taken over.
@@ -148,6 +150,7 @@ pub(crate) struct Responses {
     pub(crate) pod_rejection: Option<Option<String>>,
     pub(crate) budgets: Option<Vec<PodDisruptionBudget>>,
     pub(crate) rebalance_state: Option<State>,
+    pub(crate) properties: Option<String>,
     pub(crate) survey: Option<Result<Survey, String>>,
     pub(crate) comparisons: Option<Verdicts>,
     pub(crate) features: Option<Result<Vec<Feature>, ClientError>>,
@@ -200,6 +203,10 @@ impl Observed<'_> {
 
     pub(super) fn rebalance_state(&self) -> Result<&State, Read> {
         self.responses.rebalance_state.as_ref().ok_or(Read::RebalanceState)
+    }
+
+    pub(super) fn properties(&self) -> Result<&str, Read> {
+        self.responses.properties.as_deref().ok_or(Read::Properties)
     }
 
     pub(super) fn survey(&self) -> Result<&Result<Survey, String>, Read> {

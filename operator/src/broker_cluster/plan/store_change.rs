@@ -10,30 +10,45 @@ use crate::broker_cluster::ValidatedCluster;
 use crate::kafka::monitor::Health;
 use crate::problem::Problem;
 
-/// The annotation of a StatefulSet with the [`location`] in its brokers' files.
-pub(super) const LOCATION_ANNOTATION: &str = "millrace.dev/object-storage";
-/// The annotation of a BrokerCluster that allows the change to one [`location`].
+/// The annotation of a BrokerCluster that allows one change of the [`location`], as `OLD to NEW`.
 const ACCEPT_ANNOTATION: &str = "millrace.dev/accept-object-storage";
 const NO_LOCATION: &str = "none";
 const TOPICS_SHOWN: usize = 10;
 
-/// Where the brokers write their backup: `URL`, or `URL@ENDPOINT`.
-pub(super) fn location(cluster: &ValidatedCluster) -> Option<String> {
-    let store = cluster.object_storage.as_ref().filter(|store| store.backup != Some(false))?;
-    let parts = [&store.url].into_iter().chain(&store.endpoint).map(|part| part.trim_end_matches('/'));
-    Some(Vec::from_iter(parts).join("@"))
+/// Where brokers write their backup: `URL`, or `URL@ENDPOINT`.
+fn location(url: &str, endpoint: Option<&str>) -> String {
+    Vec::from_iter(std::iter::once(url).chain(endpoint).map(|part| part.trim_end_matches('/'))).join("@")
 }
 
-/// Refuses another location, or none, unless no topic is tiered or the user has accepted it.
+fn location_in_spec(cluster: &ValidatedCluster) -> Option<String> {
+    let store = cluster.object_storage.as_ref().filter(|store| store.backup != Some(false))?;
+    Some(location(&store.url, store.endpoint.as_deref()))
+}
+
+fn location_in_properties(file: &str) -> Option<String> {
+    let value = |name: &str| file.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+    let url =
+        value("object.storage.url").filter(|_| value("object.storage.backup.enable") != Some("false"))?;
+    Some(location(url, value("object.storage.endpoint")).replace(r"\\", r"\"))
+}
+
+/// Refuses another location, or none, unless no topic is tiered or the user has accepted this change.
 pub(super) fn check(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
-    let location = location(&pass.cluster);
-    let wanted = location.as_deref().unwrap_or(NO_LOCATION);
-    let current = pass.children.stateful_sets().find_map(|set| set.annotations().get(LOCATION_ANNOTATION));
-    let accepted = seen.resource.object.annotations().get(ACCEPT_ANNOTATION);
-    let Some(current) = current.filter(|it| *it != wanted && accepted.is_none_or(|it| it != wanted)) else {
+    if seen.resource.is_settled() {
+        return Ok(Vec::new());
+    }
+    let in_spec = location_in_spec(&pass.cluster);
+    let wanted = in_spec.as_deref().unwrap_or(NO_LOCATION);
+    let Some(current) = location_in_properties(seen.properties()?).filter(|it| it.as_str() != wanted) else {
         return Ok(Vec::new());
     };
-    let accept = format!("annotate the BrokerCluster with {ACCEPT_ANNOTATION}={wanted}");
+    let change = format!("{current} to {wanted}");
+    // No copy makes up for a removal, so it is accepted only while the brokers cannot name their tiered topics.
+    let can_accept = in_spec.is_some() || matches!(seen.health, Health::Unreachable(_));
+    if can_accept && seen.resource.object.annotations().get(ACCEPT_ANNOTATION) == Some(&change) {
+        return Ok(Vec::new());
+    }
+    let accept = format!("annotate the BrokerCluster with {ACCEPT_ANNOTATION}='{change}'");
     let (cause, remedy) = match seen.health {
         Health::Unknown => return Ok(vec![Action::Fail(ReconcileError::busy())]),
         Health::Reachable => {
@@ -41,11 +56,13 @@ pub(super) fn check(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
             if topics.is_empty() {
                 return Ok(Vec::new());
             }
-            let remedy = match location {
-                Some(_) => format!("copy the backup to the new location, and then {accept}"),
+            let remedy = match in_spec {
+                Some(_) => format!(
+                    "make sure that {wanted} has these records, without overwriting a backup there, and then {accept}"
+                ),
                 None => "turn off tiering for these topics, which deletes their old records".to_owned(),
             };
-            (format!("only it has the old records of the tiered topics {}", listing(topics)), remedy)
+            (format!("the tiered topics {} read their old records from it", listing(topics)), remedy)
         }
         // There has never been a backup, and the change may be what lets the brokers start.
         Health::Unreachable(_) if seen.resource.status.backup_url.is_none() => return Ok(Vec::new()),

@@ -8,7 +8,7 @@ use millrace_crds::{BrokerCluster, BrokerClusterStatus, SecurityPhase};
 
 use super::*;
 use crate::broker_cluster::ValidatedCluster;
-use crate::broker_cluster::build::properties::Advertised;
+use crate::broker_cluster::build::properties::{Advertised, properties};
 use crate::broker_cluster::children::{PodState, Volume};
 use crate::broker_cluster::observe::tests::cluster;
 use crate::broker_cluster::plan::action::Outcome;
@@ -90,6 +90,7 @@ fn plan_pass_of(
             responses: Responses {
                 children: Some(pass.children.clone()),
                 probed_pods: Some(pass.children.pods.clone()),
+                properties: Some(String::new()),
                 registered_brokers: Some(Vec::new()),
                 features: Some(Ok(Vec::new())),
                 configs: Some(Ok(Default::default())),
@@ -308,11 +309,34 @@ fn only_a_budget_that_never_allows_a_disruption_blocks_the_roll() {
     assert!(is_blocked("freeze", 1) && !is_blocked("freeze", 0) && !is_blocked("main-broker", 1));
 }
 
-/// Changes `objectStorage` of a cluster with the backup `s3://old/p`. Returns the refusal, or `None` if the brokers get the change.
-fn change_store(store: &str, object: &BrokerCluster, health: &Health, tiered: &[&str]) -> Option<String> {
+const OLD_STORE: &str = "{url: 's3://old/p'}";
+const NEW_STORE: &str = "{url: 's3://new/p'}";
+const OTHER_SERVER: &str = "{url: 's3://old/p', endpoint: 'https://s3.example.com'}";
+const NO_BACKUP: &str = "{url: 's3://old/p', backup: false, restore: {from: latest}}";
+
+/// A BrokerCluster that has had a backup, and whose annotation accepts this change.
+fn accepting(change: &str) -> BrokerCluster {
+    let mut object = BrokerCluster::new("main", BrokerClusterSpec::default());
+    let accepted = ("millrace.dev/accept-object-storage".to_owned(), change.to_owned());
+    object.metadata.annotations = Some([accepted].into());
+    let backup_url = Some("s3://old/p/abc-1".to_owned());
+    object.status = Some(BrokerClusterStatus { backup_url, ..BrokerClusterStatus::default() });
+    object
+}
+
+/// Changes `objectStorage` of a running cluster. Returns the refusal, or `None` if the brokers get the change.
+fn change_store(
+    from: &str,
+    to: &str,
+    object: &BrokerCluster,
+    health: &Health,
+    tiered: &[&str],
+) -> Option<String> {
     let with = |store: &str| cluster(&format!("{{storage: {{size: 1Gi}}, objectStorage: {store}}}"));
-    let pass = Pass::new(with(store), running(&with("{url: 's3://old/p'}")), None);
+    let before = with(from);
+    let pass = Pass::new(with(to), running(&before), None);
     let observe = |seen: &mut Observed<'_>| {
+        seen.responses.properties = Some(properties(&before, 0, &Advertised::new()));
         seen.responses.tiered_topics = Some(tiered.iter().map(ToString::to_string).collect());
     };
     let refusal = std::cell::RefCell::new(None);
@@ -328,38 +352,63 @@ fn change_store(store: &str, object: &BrokerCluster, health: &Health, tiered: &[
 }
 
 #[test]
-fn brokers_keep_the_store_of_tiered_topics_until_its_copy_is_accepted() {
-    const NEW: &str = "{url: 's3://new/p'}";
-    const OTHER_SERVER: &str = "{url: 's3://old/p', endpoint: 'https://s3.example.com'}";
-    const NO_BACKUP: &str = "{url: 's3://old/p', backup: false, restore: {from: latest}}";
-    let mut object = BrokerCluster::new("main", BrokerClusterSpec::default());
+fn brokers_keep_the_store_of_tiered_topics() {
+    let object = BrokerCluster::new("main", BrokerClusterSpec::default());
     let change =
-        |store, object: &BrokerCluster| change_store(store, object, &Health::Reachable, &["clicks", "views"]);
+        |from: &str, to: &str| change_store(from, to, &object, &Health::Reachable, &["clicks", "views"]);
     expect![[r#"
-        the brokers keep the object store s3://old/p, because only it has the old records of the tiered topics clicks, views. Take the change of objectStorage back, or copy the backup to the new location, and then annotate the BrokerCluster with millrace.dev/accept-object-storage=s3://new/p
-        the brokers keep the object store s3://old/p, because only it has the old records of the tiered topics clicks, views. Take the change of objectStorage back, or turn off tiering for these topics, which deletes their old records"#]]
-    .assert_eq(&[NEW, "null"].map(|store| change(store, &object).unwrap()).join("\n"));
-    assert_eq!(change(NO_BACKUP, &object), change("null", &object));
-    assert_eq!(change("{url: 's3://old/p/', intervalSeconds: 60}", &object), None);
-    for store in [NEW, OTHER_SERVER, NO_BACKUP, "null"] {
-        assert_eq!(change_store(store, &object, &Health::Reachable, &[]), None);
+        the brokers keep the object store s3://old/p, because the tiered topics clicks, views read their old records from it. Take the change of objectStorage back, or make sure that s3://new/p has these records, without overwriting a backup there, and then annotate the BrokerCluster with millrace.dev/accept-object-storage='s3://old/p to s3://new/p'
+        the brokers keep the object store s3://old/p, because the tiered topics clicks, views read their old records from it. Take the change of objectStorage back, or turn off tiering for these topics, which deletes their old records"#]]
+    .assert_eq(&[NEW_STORE, "null"].map(|store| change(OLD_STORE, store).unwrap()).join("\n"));
+    assert_eq!(change(OLD_STORE, NO_BACKUP), change(OLD_STORE, "null"));
+    assert_eq!(change(OLD_STORE, "{url: 's3://old/p/', intervalSeconds: 60}"), None);
+    for store in [NEW_STORE, OTHER_SERVER, NO_BACKUP, "null"] {
+        assert_eq!(change_store(OLD_STORE, store, &object, &Health::Reachable, &[]), None);
     }
-    assert!(change_store(NEW, &object, &Health::Reachable, &["t"; 12]).unwrap().contains("t, t and 2 more."));
+    let many = change_store(OLD_STORE, NEW_STORE, &object, &Health::Reachable, &["t"; 12]);
+    assert!(many.unwrap().contains("t, t and 2 more read"));
 
-    let accepted = ("millrace.dev/accept-object-storage".to_owned(), "s3://new/p".to_owned());
-    object.metadata.annotations = Some([accepted].into());
-    assert_eq!(change(NEW, &object), None);
-    assert!(change(OTHER_SERVER, &object).unwrap().ends_with("=s3://old/p@https://s3.example.com"));
-    assert!(change("null", &object).is_some());
+    // The properties file gives the same location as the spec from which it was written.
+    for store in [OTHER_SERVER, r"{url: 's3://old/a\b=c/', backup: true}"] {
+        assert_eq!(change(store, store), None);
+        assert!(change(store, OLD_STORE).is_some());
+    }
+    for store in [NO_BACKUP, "null"] {
+        assert_eq!(change(store, NEW_STORE), None);
+    }
+}
+
+#[test]
+fn the_annotation_accepts_only_the_change_of_the_store_that_it_names() {
+    let change = |from: &str, to: &str, accepted: &str| {
+        change_store(from, to, &accepting(accepted), &Health::Reachable, &["clicks"])
+    };
+    let (forth, back) = ("s3://old/p to s3://new/p", "s3://new/p to s3://old/p");
+    assert_eq!(change(OLD_STORE, NEW_STORE, forth), None);
+    assert!(change(OLD_STORE, "null", forth).is_some());
+    let refusal = change(OTHER_SERVER, NEW_STORE, forth).unwrap();
+    assert!(refusal.ends_with("='s3://old/p@https://s3.example.com to s3://new/p'"), "{refusal}");
+    assert!(change(NEW_STORE, OLD_STORE, forth).unwrap().ends_with(&format!("='{back}'")));
+    assert_eq!(change(NEW_STORE, OLD_STORE, back), None);
+}
+
+#[test]
+fn the_removal_of_the_store_is_accepted_only_while_the_brokers_are_unreachable() {
+    let object = accepting("s3://old/p to none");
+    let remove = |from: &str, health: Health| change_store(from, "null", &object, &health, &["clicks"]);
+    assert!(remove(OLD_STORE, Health::Reachable).unwrap().contains("turn off tiering"));
+    assert_eq!(remove(OLD_STORE, Health::Unknown).unwrap(), "postponed");
+    assert_eq!(remove(OLD_STORE, Health::Unreachable(String::new())), None);
+    assert!(
+        remove(NEW_STORE, Health::Unreachable(String::new())).unwrap().ends_with("='s3://new/p to none'")
+    );
 }
 
 #[test]
 fn brokers_that_do_not_respond_get_another_store_only_if_they_never_had_a_backup() {
-    let mut object = BrokerCluster::new("main", BrokerClusterSpec::default());
+    let object = BrokerCluster::new("main", BrokerClusterSpec::default());
     let down = Health::Unreachable(String::new());
-    assert_eq!(change_store("null", &object, &Health::Unknown, &[]).unwrap(), "postponed");
-    assert_eq!(change_store("null", &object, &down, &[]), None);
-    let backup_url = Some("s3://old/p/abc-1".to_owned());
-    object.status = Some(BrokerClusterStatus { backup_url, ..BrokerClusterStatus::default() });
-    assert!(change_store("null", &object, &down, &[]).unwrap().ends_with("accept-object-storage=none"));
+    assert_eq!(change_store(OLD_STORE, NEW_STORE, &object, &Health::Unknown, &[]).unwrap(), "postponed");
+    assert_eq!(change_store(OLD_STORE, NEW_STORE, &object, &down, &[]), None);
+    assert!(change_store(OLD_STORE, NEW_STORE, &accepting(""), &down, &[]).unwrap().contains("cannot ask"));
 }
