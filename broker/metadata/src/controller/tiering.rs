@@ -18,9 +18,8 @@ pub(super) fn check_tiering(
 ) -> Result<Option<MetadataRecord>, ApiError> {
     let refuse = |reason: String| Err(ApiError::new(ErrorCode::INVALID_CONFIG, reason));
     // Also without the feature, because Kafka may have tiered the topic.
-    if Tiering::is_enabled(image.configs.of(ResourceType::Topic, topic))
-        && let Some(reason) = Tiering::why_not_disabled(next)
-    {
+    let was_tiered = Tiering::is_enabled(image.configs.of(ResourceType::Topic, topic));
+    if was_tiered && let Some(reason) = Tiering::why_not_disabled(next) {
         return refuse(reason);
     }
     if !Tiering::is_enabled(next) {
@@ -29,7 +28,7 @@ pub(super) fn check_tiering(
     let own = settings.static_configs;
     let has_backup = own.get("object.storage.url").is_some_and(|url| !url.trim().is_empty())
         && own.get(BACKUP_ENABLE).is_none_or(|value| !is_disabled(value));
-    if !image.is_tiered(topic) && !has_backup {
+    if !was_tiered && !has_backup {
         return refuse(
             "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage. \
              It needs a backup: set object.storage.url on all nodes."
@@ -43,7 +42,8 @@ pub(super) fn check_tiering(
     if let Some(reason) = Tiering::conflict(&ConfigLayers { topic: Some(next), ..broker }) {
         return refuse(reason);
     }
-    if image.feature_level(TIERING_VERSION) > 0 {
+    // A topic of Kafka must not raise the feature, because its remote records are not in the backup.
+    if was_tiered || image.feature_level(TIERING_VERSION) > 0 {
         return Ok(None);
     }
     if let Err(reason) = check_topics_of_kafka(image, topic) {

@@ -195,6 +195,7 @@ fn a_topic_that_kafka_has_tiered_does_not_become_tiered_with_the_feature() {
     let refusal = Some("The topic old has remote.storage.enable=true from Kafka. Turn that off first.");
     assert_eq!(create_tiered(&mut image).as_deref(), refusal);
     assert_eq!(update(&mut image, &settings, (TIERING_VERSION, 1, UPGRADE)).as_deref(), refusal);
+    assert_eq!(alter(&mut image, 2, "old", &[(SET, "remote.log.copy.disable", Some("true"))]), "old: NONE\n");
     assert!(!image.is_tiered("old"));
 
     let disable = [(SET, TIERED, Some("false")), (SET, "remote.log.delete.on.disable", Some("true"))];
