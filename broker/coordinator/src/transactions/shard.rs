@@ -16,6 +16,8 @@ const HOLD_MS: i64 = 500;
 const HELD_MAX: usize = 100;
 /// The time that the producer of an ongoing transaction has to find a new coordinator.
 const AFTER_LOADING_MS: i64 = 10_000;
+/// The longest time from loading to the first search for expired ids, so that frequent changes of the leader do not prevent it.
+const FIRST_CHECK_MS: i64 = 60_000;
 /// When to ask again for the producer id that an abort needs.
 const RETRY_MS: i64 = 1000;
 /// The timeout of a two-phase commit, which never expires (KIP-939).
@@ -151,6 +153,7 @@ impl Shard {
     pub fn on_loaded(&mut self, now: Now) -> Outcome {
         let mut outcome = Outcome::default();
         self.schedule_expiration_check(now);
+        self.next_expiration_check_ms = self.next_expiration_check_ms.min(now.steady_ms + FIRST_CHECK_MS);
         let open = self.iter().filter(|(_, metadata)| metadata.state.is_open());
         for (id, metadata) in open.map(|(id, it)| (Arc::clone(id), it.clone())).collect::<Vec<_>>() {
             if metadata.state.is_prepared() {

@@ -446,6 +446,15 @@ fn only_idle_ids_expire() {
 }
 
 #[test]
+fn ids_expire_although_the_leader_changes_more_often_than_it_checks() {
+    let mut c = Coordinator::with(NEW, Settings { id_expiration_ms: 2000, ..Settings::default() });
+    c.call(init(None)).unwrap();
+    c.fail_over();
+    c.advance(c.settings.expiration_check_interval_ms / 10);
+    assert_eq!(c.shard.iter().count(), 0);
+}
+
+#[test]
 fn ids_expire_by_the_earliest_time_that_may_be_right() {
     const MONTH_MS: i64 = 30 * 24 * 3_600_000;
     let mut c = Coordinator::at_epoch(NEW, 0);
