@@ -33,12 +33,13 @@ thread_local! {
 pub(crate) fn release_free_memory() {
     let now = Instant::now();
     PARKS.set(PARKS.get() + 1);
-    if now - INTERVAL_START.get() < INTERVAL {
+    let elapsed = now - INTERVAL_START.get();
+    if elapsed < INTERVAL {
         return;
     }
     INTERVAL_START.set(now);
     let busy_intervals = BUSY_INTERVALS.take();
-    if PARKS.take() >= BUSY_PARKS && busy_intervals < BUSY_INTERVALS_MAX {
+    if PARKS.take() >= BUSY_PARKS && elapsed < 2 * INTERVAL && busy_intervals < BUSY_INTERVALS_MAX {
         BUSY_INTERVALS.set(busy_intervals + 1);
     } else {
         mi_collect(true);
