@@ -284,6 +284,26 @@ fn a_damaged_missing_or_newer_object_is_named() {
     Node::spawn(&store, &RESTORE).refuses_to_restore(cause);
 }
 
+#[test]
+fn a_partition_that_has_lost_its_records_is_counted_as_diverged() {
+    let store = ObjectStore::directory();
+    let mut node = Node::start(&store, &[]);
+    let has_count = |node: &Node<'_>, count: u32| {
+        let line = format!("\nmillrace_backup_diverged_partitions_total {count}\n");
+        http_get(node.page, "/metrics").1.contains(&line)
+    };
+    node.produce(0, 10);
+    node.next_point();
+    assert!(has_count(&node, 0));
+
+    node.broker.process.kill();
+    fs::remove_dir_all(node.broker.data.join("orders-0")).unwrap();
+    node.broker.restart();
+    until("the metric counts the partition", || has_count(&node, 1).then_some(()));
+    node.ok("backup restore orders --as old --lost");
+    assert_eq!(node.records("old").len(), 10);
+}
+
 /// No real store that the tests have lacks conditions, so this server confirms every request.
 #[test]
 fn a_store_that_ignores_conditions_gets_no_backup() {
