@@ -1,4 +1,4 @@
-"""The latency of a producer that uses half of the disk's write rate, while a consumer reads uncached records."""
+"""The latency of a producer that uses a share of the disk's write rate, while a consumer reads uncached records."""
 
 import argparse
 import concurrent.futures
@@ -20,7 +20,7 @@ from cases import STORED_RECORDS
 from load import Job, Window
 from report import progress
 
-SECONDS, DISK_SECONDS = 300, 10
+DISK_SECONDS = 10
 # Enough for a roll in each partition, and the first deletion.
 WARM_UP_WINDOWS, WARM_UP_RECORDS = 3, 2_500_000
 # Kafka's default segments. Each partition has up to two of them.
@@ -71,17 +71,23 @@ def run_uncached(client: load.Client, cluster: brokers.Cluster, job: Job) -> Win
         return running.result() | saturated
 
 
-def measure_broker(client: load.Client, name: str, program: Path | None, root: Path, job: Job, scale: float) -> Window:
+def measure_broker(client: load.Client, name: str, program: Path | None, root: Path, job: Job, arguments: argparse.Namespace) -> Window:
+    scale = arguments.scale
     with brokers.Cluster(program, settings=brokers.RETENTION, parent=root) as cluster:
         client.store(cluster, job.consume)
         cluster.create(job.topic, load.PARTITIONS, TOPIC)
         client.stagger(cluster, scale, job.topic, SEGMENT_BYTES)
-        for label, records in [*[("warming ", WARM_UP_RECORDS)] * WARM_UP_WINDOWS, ("", job.rate * SECONDS)]:
+
+        def run(label: str, records: int) -> Window:
             part = dataclasses.replace(job, produce=round(records * scale))
             window = load.measure(cluster, [], functools.partial(run_uncached, client, cluster, part))
             progress(f"busy disk: {label}{name}: {load.describe(window)}")
-            if label and window["seconds"] > 1.5 * part.produce / job.rate:
-                raise SystemExit(f"the client and {name} cannot sustain half of this disk's rate; choose a lower one with --volume-rate")
+            return window
+
+        warm = [run("warming ", WARM_UP_RECORDS) for _ in range(WARM_UP_WINDOWS)][-1]
+        if warm["seconds"] > 1.5 * warm["records"] / job.rate:
+            raise SystemExit(f"the client and {name} cannot sustain {job.rate:,} records/s; lower --disk-share or --volume-rate")
+        window = run("", job.rate * arguments.disk_seconds)
         client.disconnect()
         return window
 
@@ -97,8 +103,8 @@ def measure(client: load.Client, arguments: argparse.Namespace) -> dict:
             if arguments.volume_rate:
                 root = stack.enter_context(volume.mounted(root, FREE_BYTES_MIN, arguments.volume_rate * 2**20))
             disk_rate = disk_rate or disk_write_rate(root, DISK_SECONDS)
-            half = round(disk_rate / 2 / 1024)
-            job = Job(topic="busy", rate=half, groups=1, consume=round(STORED_RECORDS * scale), read_rate=half // 4)
+            rate = round(disk_rate * arguments.disk_share / 1024)
+            job = Job(topic="busy", rate=rate, groups=1, consume=round(STORED_RECORDS * scale), read_rate=rate // 4)
             progress(f"the disk writes {disk_rate / 1e6:.0f} MB/s; producing {job.rate:,} records/s")
-            windows[name] = [measure_broker(client, name, program, root, job, scale)]
+            windows[name] = [measure_broker(client, name, program, root, job, arguments)]
     return {"windows": windows, "disk_rate": disk_rate, "rate": job.rate, "read_rate": job.read_rate}

@@ -2,7 +2,7 @@
 """Measures the CPU time per record and the latency of Millrace beside a warm Apache Kafka and a bare loop.
 
 Each case is saved in target/bench/records when it ends, so --only repeats single cases of an earlier run. Runs with
---without-kafka, --baseline or --scale are saved in target/bench/trial. broker/docs/performance.md describes the method.
+--without-kafka, --baseline, --scale or --disk-share are saved in target/bench/trial. broker/docs/performance.md describes the method.
 $MILLRACE_BIN replaces target/release/millrace.
 """
 
@@ -81,19 +81,21 @@ def main() -> None:
     parser.add_argument("--warm-up", type=float, default=1, metavar="FACTOR", help="multiplies the longest time that Kafka is warmed")
     parser.add_argument("--scale", type=float, default=1, metavar="FACTOR", help="multiplies the records of each window")
     parser.add_argument("--volume-rate", type=int, default=125, metavar="MIB", help="MiB/s of the busy disk (default: 125); 0 uses the disk of target/")
+    parser.add_argument("--disk-share", type=float, default=0.5, metavar="SHARE", help="of the busy disk's rate that the producer uses (default: 0.5)")
+    parser.add_argument("--disk-seconds", type=int, default=300, metavar="SECONDS", help="for which the busy disk is measured (default: 300)")
     parser.add_argument("--perf", action="store_true", help="run `perf record -g` on Millrace and the bare loop in further windows")
     rival = parser.add_mutually_exclusive_group()
     rival.add_argument("--without-kafka", action="store_true", help="measure only Millrace and the bare loop")
     rival.add_argument("--baseline", type=Path, metavar="PROGRAM", help="compare with another build of millrace instead of Kafka")
     arguments = parser.parse_args()
-    if min(arguments.scale, arguments.warm_up, 1 if arguments.pairs is None else arguments.pairs) <= 0 or arguments.volume_rate < 0:
-        parser.error("--scale, --warm-up and --pairs must be positive, and --volume-rate must not be negative")
+    if min(arguments.scale, arguments.warm_up, arguments.disk_share, arguments.disk_seconds, 1 if arguments.pairs is None else arguments.pairs) <= 0 or arguments.volume_rate < 0:
+        parser.error("--scale, --warm-up, --disk-share, --disk-seconds and --pairs must be positive, and --volume-rate must not be negative")
     if arguments.charts and not arguments.charts.is_dir():
         parser.error(f"{arguments.charts} is not a directory")
     for program in [] if arguments.saved else programs(arguments).values():
         if program and not os.access(program, os.X_OK):
             parser.error(f"cannot run {program}; `make broker` builds millrace")
-    is_trial = arguments.without_kafka or arguments.baseline or arguments.scale != 1
+    is_trial = arguments.without_kafka or arguments.baseline or arguments.scale != 1 or arguments.disk_share != 0.5
     directory = brokers.OUTPUT / ("trial" if is_trial else "records")
     directory.mkdir(parents=True, exist_ok=True)
     names = [name for name in NAMES if name in (arguments.only or NAMES)]

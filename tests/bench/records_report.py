@@ -84,7 +84,8 @@ def latencies(title: str, result: dict, other: str) -> dict[str, charts.Group]:
 
 
 def busy_disk_note(result: dict, other: str) -> str:
-    text = f"The disk writes {result['disk_rate'] / 1e6:.0f} MB/s. In `--only {BUSY_DISK}`, the producer sends {result['rate']:,} records/s, half of that rate."
+    text = f"The disk writes {result['disk_rate'] / 1e6:.0f} MB/s. In `--only {BUSY_DISK}`, the producer sends {result['rate']:,} records/s,"
+    text += f" {result['rate'] * 1024 / result['disk_rate']:.0%} of that rate."
     text += f" The consumer asks for {result['read_rate']:,} records/s."
     for name in [MILLRACE, other]:
         for window in result["windows"].get(name, []):
