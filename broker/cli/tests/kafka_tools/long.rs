@@ -1,6 +1,6 @@
 //! The tools for share groups, compared with those of Kafka 4.4. Each Java consumer waits five seconds for its partitions.
 
-use crate::support::Brokers;
+use crate::support::{Brokers, admin, create};
 
 const SCRIPT: &str = r"
     kafka-topics --create --topic jobs --partitions 1
@@ -16,7 +16,6 @@ const SCRIPT: &str = r"
     kafka-share-groups --describe --group workers
     kafka-share-groups --describe --all-groups --offsets --verbose
     kafka-share-groups --describe --group workers --state
-    kafka-share-groups --describe --group workers --state --verbose
     kafka-share-groups --describe --group workers --members
     kafka-share-groups --reset-offsets --group workers --all-topics --to-current --dry-run --export
     kafka-share-groups --reset-offsets --group workers --all-topics --to-latest --dry-run
@@ -54,9 +53,17 @@ const SCRIPT: &str = r"
     kafka-console-share-consumer --topic jobs --command-property auto.offset.reset=earliest
 ";
 
+/// Both tools read the same group, because in Millrace a new group continues the epochs of a deleted one.
+const EPOCHS: &str = r"
+    kafka-share-groups --reset-offsets --group epochs --topic jobs --to-earliest --execute
+    kafka-share-groups --describe --group epochs --state --verbose
+";
+
 #[test]
 #[ignore = "long: make test-long"]
 fn share_groups_are_read_and_changed() {
     let Some(mut brokers) = Brokers::start_4_4() else { return };
     brokers.compare(&[("offsets.csv", "jobs,0,2\n")], SCRIPT);
+    let prepare = async |address: &str| create(&admin(address), "jobs", 1).await;
+    brokers.compare_in_place(prepare, |()| EPOCHS.to_owned(), async |()| {});
 }
