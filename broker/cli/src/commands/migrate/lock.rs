@@ -196,9 +196,19 @@ async fn create_topic(session: &Session, survey: &Survey) -> Result<bool, Failur
 /// Another client may have created the topic.
 async fn check_retention(session: &Session) -> Result<(), Failure> {
     let resource = ConfigResource { kind: ResourceKind::Topic, name: TOPIC.to_owned() };
-    for (_, entries) in
-        session.admin().describe_configs(vec![resource], DescribeConfigsOptions::default()).await?
-    {
+    let deadline = Instant::now() + session.admin().limit();
+    let described = loop {
+        let options = DescribeConfigsOptions::default();
+        let described = session.admin().describe_configs(vec![resource.clone()], options).await?;
+        // The broker that responds may not know a new topic yet.
+        let mut errors = described.iter().filter_map(|(_, entries)| entries.as_ref().err());
+        let is_unknown = errors.any(|error| error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        if !is_unknown || Instant::now() >= deadline {
+            break described;
+        }
+        sleep(POLL_INTERVAL).await;
+    };
+    for (_, entries) in described {
         let entries = entries?;
         for (name, value) in RETENTION {
             if !entries.iter().any(|entry| entry.name == name && entry.value.as_deref() == Some(value)) {
