@@ -409,7 +409,7 @@ const BROKER_CLUSTER_MODULES: &str = "names http migration validate pools securi
     plan::roll plan::quorum plan::replicas plan::configs plan::objects plan::evictions plan::volumes plan::secrets \
     plan::pools plan::survey plan::rebalance_state plan::security_status plan::backup plan::status plan::action plan::observed plan::pass plan::features \
     plan::migration plan::scale plan::phase plan::certificates plan::replace_ca plan::routes plan::restart plan::rebalance plan::support plan::report \
-    plan::stages upgrades observe execute reconcile config features volumes status";
+    plan::store_change plan::stages upgrades observe execute reconcile config features volumes status";
 
 /// The path of a file's module inside `broker_cluster`, unless the file only has tests or lists modules.
 fn broker_cluster_module(path: &Path) -> Option<Vec<&str>> {
