@@ -38,7 +38,7 @@ WINDOWS, WINDOW_CALLS = 5, 100
 SETTLE_S, IDLE_S = 2, 2
 # A little more than the least time between two assignments of a group.
 ASSIGNMENT_INTERVAL_S = 1.1
-# So many ids or groups include some of each coordinator.
+# How many ids or groups are checked after a restart: enough to reach all partitions of the coordinator's topic.
 SAMPLE = 500
 COLUMNS = ["creation, ms", "memory, MiB", "restart, ms", "idle, ms/s"]
 
