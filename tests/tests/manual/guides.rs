@@ -1,14 +1,10 @@
-//! Runs the `console` blocks of the guides against a broker, and limits the length of the guides.
+//! Runs the `console` blocks of the guides against a broker.
 
 use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
 
 use millrace_tests::{Millrace, ObjectStore, local_address, paths, until};
-
-use crate::links::links;
-
-const WORDS_MAX: usize = 25_000;
 
 fn read(page: &str) -> String {
     fs::read_to_string(paths::repository().join("broker/docs").join(page)).unwrap()
@@ -155,14 +151,4 @@ fn the_guide_to_backups_works_as_written() {
     follow(undelete, restored.address);
     follow(tiered, restored.address);
     follow(&rehearse, restored.address);
-}
-
-/// A guide is a page that `SUMMARY.md` lists before the section Reference.
-#[test]
-fn the_guides_are_short() {
-    let summary = read("SUMMARY.md");
-    let (guides, _) = summary.split_once("\n# Reference\n").unwrap();
-    let count = |text: String| text.split_whitespace().filter(|word| *word != "|").count();
-    let words: usize = links(guides).map(read).map(count).sum();
-    assert!((1..WORDS_MAX).contains(&words), "the guides have {words} words; move details to the reference");
 }

@@ -29,7 +29,7 @@ fn prose(page: &Path) -> String {
 }
 
 /// The targets of all links and images, except for URLs.
-pub(crate) fn links(text: &str) -> impl Iterator<Item = &str> {
+fn links(text: &str) -> impl Iterator<Item = &str> {
     let targets = text.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0));
     targets.filter(|target| !target.contains("://"))
 }
