@@ -68,7 +68,8 @@ pub struct UserSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub login: Option<UserLogin>,
     /// A Secret in the namespace of this resource with the password, for example from External Secrets or Sealed Secrets
-    /// (default: a generated password). The operator only reads it, and follows its changes.
+    /// (default: a generated password). It must have the label millrace.dev/password-source=true. The operator only reads
+    /// it, and follows its changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_from: Option<PasswordSource>,
     /// Name of the Secret that the operator writes for clients (default: NAME-kafka). Cannot change.
@@ -280,6 +281,10 @@ pub struct UserStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("format" = "date-time"))]
     pub certificate_expiry: Option<String>,
+    /// The SECRET/KEY of passwordFrom if an earlier version of the operator has used it, so that it works without the label
+    /// millrace.dev/password-source. Otherwise it is empty.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unlabelled_password_source: Option<String>,
     /// Conditions. Ready: the ACLs and quotas match the spec, and the operator could log in with the password or
     /// certificate in the Secret. Paused: the annotation millrace.dev/pause: "true" stops the operator for this
     /// resource; it still removes ACLs that the namespace may not grant.

@@ -9,6 +9,7 @@ use super::source::Source;
 use super::{Input, pruned, unless_empty, watched_namespace};
 use crate::api::apply::MANAGED_BY;
 use crate::manifests::Manifest;
+use crate::user::source::CONSENT_LABEL;
 use crate::user::validate::validate;
 
 const AUTHENTICATION: &str = "spec.authentication";
@@ -67,6 +68,12 @@ fn login(user: &mut Source<'_>, secret: &str, is_takeover: bool) -> Value {
                 .map(|it| user.take(&format!("{AUTHENTICATION}.password.valueFrom.secretKeyRef.{it}")));
             // Strimzi needs the Secret in any case.
             user.take("spec.authentication.password.valueFrom.secretKeyRef.optional");
+            if let Some(source) = name.as_str() {
+                user.note(
+                    "spec.authentication.password",
+                    format!("to let the User read the password, run: kubectl{namespace} label secret {source} {CONSENT_LABEL}=true"),
+                );
+            }
             if name == secret {
                 user.note(
                     AUTHENTICATION,

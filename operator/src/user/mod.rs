@@ -1,12 +1,13 @@
 //! Users: validate, check what their namespace may grant, plan, apply, and write their Secrets. Only `reconcile` and
-//! `sources` need Kubernetes.
+//! `polling` need Kubernetes.
 
 pub mod apply;
 pub mod plan;
+mod polling;
 pub mod reconcile;
 pub mod scope;
 pub mod secret;
-mod sources;
+pub(crate) mod source;
 pub mod validate;
 
 pub use validate::ValidatedUser;

@@ -9,7 +9,6 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
 use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams};
-use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{Action, Controller as Runner};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Api, Resource, ResourceExt};
@@ -21,17 +20,18 @@ use serde_json::{Value, json};
 
 use super::apply::{self, apply, observe};
 use super::plan::{UserChange, restrictions};
+use super::polling::PolledSecrets;
 use super::scope::{Scope, prefixes};
 use super::secret::{ClientSettings, Credential, Files, KEYS, chosen_secret_name};
-use super::sources::PasswordSources;
+use super::source;
 use super::validate::{COMMON_NAME, Quotas, ValidatedUser, entity, principal, validate};
 use crate::api::apply::{MANAGED_BY, ownership_conflict};
 use crate::api::error::{ReconcileError, ignore_not_found};
-use crate::api::watches::{self, Guarded};
-use crate::api::{finalizer, namespaced};
+use crate::api::finalizer;
+use crate::api::watches::Guarded;
 use crate::broker_cluster::names::is_of_cluster;
 use crate::certificates::ClientAccess;
-use crate::conditions::{CLUSTER_NOT_READY, READY, has, is_true, rfc3339, update_conditions};
+use crate::conditions::{CLUSTER_NOT_READY, READY, find, has, is_true, rfc3339, update_conditions};
 use crate::context::Context;
 use crate::controller::{Controller, RESYNC_PERIOD, Reconciler};
 use crate::entity::{SUCCESSOR_WAIT, invalid_cluster, may_have_successor};
@@ -42,6 +42,7 @@ use crate::resource::{FIELD_MANAGER, ManagedResource, ObjectKey, is_deleted};
 
 /// How long after the start Users wait silently for the first reconcile of their cluster.
 const STARTUP_WAIT: Duration = Duration::from_secs(60);
+const SECRET_CONFLICT: &str = "SecretConflict";
 
 type UserReconciler<'a> = Reconciler<'a, UserController>;
 
@@ -50,7 +51,7 @@ pub struct UserController {
     started: Instant,
     /// The Users that have set the rights of their principal, and will remove them.
     applied: Mutex<HashSet<ObjectKey>>,
-    sources: PasswordSources,
+    secrets: PolledSecrets,
 }
 
 impl UserController {
@@ -59,7 +60,7 @@ impl UserController {
             context,
             started: Instant::now(),
             applied: Mutex::default(),
-            sources: PasswordSources::default(),
+            secrets: PolledSecrets::default(),
         }
     }
 }
@@ -96,12 +97,17 @@ impl Controller for UserController {
 
     fn deleted(&self, key: &ObjectKey, _: Option<&User>) {
         self.applied.lock().remove(key);
-        self.sources.forget(key);
+        self.secrets.forget(key);
         self.context.index.users.remove(key);
     }
 
     async fn reconcile(reconciler: &mut UserReconciler<'_>) -> Result<Action, ReconcileError> {
-        let entity = entity(reconciler.object)?;
+        let entity = entity(reconciler.object).map_err(|Problem { reason, message }| {
+            Problem::new(
+                reason,
+                format!("{message}. The name cannot change, so delete this User before you apply it again"),
+            )
+        })?;
         let cluster = reconciler.secured_cluster(&entity).await?;
         let access = reconciler.client_access(&entity.cluster, &cluster)?;
         let monitor = reconciler.reachable(&entity.cluster, &cluster)?;
@@ -127,7 +133,12 @@ impl Controller for UserController {
     }
 
     async fn cleanup(reconciler: &mut UserReconciler<'_>) -> Result<Action, ReconcileError> {
-        if let (true, Ok(entity)) = (finalizer::is_set(reconciler.object), entity(reconciler.object))
+        // Such a User has written nothing. Its principal may be in use, as after a takeover or a restore.
+        let status = &reconciler.status;
+        let is_refused = status.principal.is_none()
+            && find(&status.conditions, READY).is_some_and(|ready| ready.reason == SECRET_CONFLICT);
+        if let (true, Ok(entity)) =
+            (finalizer::is_set(reconciler.object) && !is_refused, entity(reconciler.object))
             && let Err(error) = reconciler.remove_user(&entity).await
         {
             let Some(problem) = error.problem() else { return Err(error) };
@@ -142,17 +153,9 @@ impl Controller for UserController {
         Ok(Action::await_change())
     }
 
-    /// Only the metadata of the operator's own Secrets, of which nothing is stored.
     fn watch_children(&self, runner: Runner<Guarded<User>>) -> Runner<Guarded<User>> {
-        let apis = namespaced::<PartialObjectMeta<Secret>>(&self.context.client, &self.context.namespaces);
-        let secrets = watches::children(apis, &format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
-        let changes = self.sources.clone().changes(self.context.client.clone());
-        let runner =
-            runner.reconcile_on(changes.map(|user| ObjectRef::new(&user.name).within(&user.namespace)));
-        runner.watches_stream(secrets, |secret| {
-            let owner = secret.owner_references().iter().find(|owner| owner.kind == User::KIND)?;
-            Some(ObjectRef::new(&owner.name).within(&secret.namespace()?))
-        })
+        let changes = self.secrets.clone().changes(self.context.client.clone());
+        runner.reconcile_on(changes.map(|user| ObjectRef::new(&user.name).within(&user.namespace)))
     }
 }
 
@@ -287,24 +290,24 @@ impl UserReconciler<'_> {
             return Err(Problem::new("TokensDisabled", message).into());
         }
         let (name, now) = (chosen_secret_name(&self.key.name, &self.object.spec), Timestamp::now());
-        let secret = self.secrets().get_opt(&name).await?;
+        let (polled, client) = (&self.controller.secrets, &self.context.client);
+        polled.forget(&self.key);
+        let secret = polled.read(client, &self.key, &name).await?;
         let uid = self.object.uid().unwrap_or_default();
-        // The Secrets of CAs may have no owner.
-        let is_foreign =
-            |it: &Secret| ownership_conflict(&it.metadata, &uid).is_some() || is_of_cluster(it.labels());
-        if secret.as_ref().is_some_and(is_foreign) {
-            let message = format!(
-                "Secret {name} does not belong to this User; delete it, or create the User with another secretName. To use a \
-                 password of your own, name another Secret in passwordFrom"
-            );
+        if let Some(message) = secret.as_ref().and_then(|secret| secret_conflict(secret, &uid)) {
             self.apply_restrictions(admin, &user).await?;
-            return self.wait_for(Problem::new("SecretConflict", message)).await;
+            return self.wait_for(Problem::new(SECRET_CONFLICT, message)).await;
         }
         let mut current = secret.as_ref().map(files).unwrap_or_default();
+        let mut unlabelled = String::new();
         let supplied = match &self.object.spec.password_from {
-            Some(source) => {
-                let password = self.controller.sources.read(&self.context.client, &self.key, source).await?;
-                password.map(|password| drop(current.insert("password".to_owned(), password)))
+            Some(from) => {
+                let found = polled.read(client, &self.key, &from.name).await?;
+                let supplied = source::password(from, found.as_ref(), &self.status, current.get("password"));
+                supplied.map(|supplied| {
+                    current.insert("password".to_owned(), supplied.password);
+                    unlabelled = supplied.unlabelled;
+                })
             }
             None => Ok(()),
         };
@@ -355,7 +358,13 @@ impl UserReconciler<'_> {
         }
         let ready = is_true(READY, "Ready", format!("Secret {name} has the settings for clients"));
         let (principal, secret_name) = (Some(principal(&user.name)), Some(name));
-        let status = UserStatus { principal, secret_name, certificate_expiry, ..self.status.clone() };
+        let status = UserStatus {
+            principal,
+            secret_name,
+            certificate_expiry,
+            unlabelled_password_source: Some(unlabelled),
+            ..self.status.clone()
+        };
         if let Some(error) = outcome.error.map(ReconcileError::from).or(refusal.flatten().map(Into::into)) {
             self.update_status(status).await?;
             return Err(error);
@@ -383,6 +392,11 @@ impl UserReconciler<'_> {
         let data: BTreeMap<String, ByteString> = wanted.iter().map(encode).collect();
         let field_manager = Some(FIELD_MANAGER.to_owned());
         let labels = BTreeMap::from([(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned())]);
+        let remember = |written: Secret| {
+            if !dry_run {
+                self.controller.secrets.remember(&self.key, &written.name_any(), Some(&written));
+            }
+        };
         let Some(read) = read else {
             let metadata = ObjectMeta {
                 name: Some(chosen_secret_name(&self.key.name, &self.object.spec)),
@@ -391,13 +405,17 @@ impl UserReconciler<'_> {
                 ..ObjectMeta::default()
             };
             let secret = Secret { metadata, data: Some(data), ..Secret::default() };
-            return self.secrets().create(&PostParams { field_manager, dry_run }, &secret).await.map(drop);
+            return self
+                .secrets()
+                .create(&PostParams { field_manager, dry_run }, &secret)
+                .await
+                .map(remember);
         };
-        let is_watched = read.labels().get(MANAGED_BY.0) == labels.get(MANAGED_BY.0);
+        let is_labelled = read.labels().get(MANAGED_BY.0) == labels.get(MANAGED_BY.0);
         let mut owners = read.owner_references().to_vec();
         if owners.iter().all(|other| other.uid != owner.uid) {
             owners.push(owner);
-        } else if is_watched && files(&read) == *wanted {
+        } else if is_labelled && files(&read) == *wanted {
             return Ok(());
         }
         let mut changes = Value::from_iter(files(&read).into_keys().map(|name| (name, Value::Null)));
@@ -407,7 +425,7 @@ impl UserReconciler<'_> {
         let metadata = json!({ "resourceVersion": read.resource_version(), "ownerReferences": owners, "labels": labels });
         let patch = Patch::Merge(json!({ "metadata": metadata, "data": changes }));
         let params = PatchParams { field_manager, dry_run, ..PatchParams::default() };
-        self.secrets().patch(&read.name_any(), &params, &patch).await.map(drop)
+        self.secrets().patch(&read.name_any(), &params, &patch).await.map(remember)
     }
 
     /// Kubernetes would delete it only later, and a new User of this name would have to wait for that.
@@ -449,6 +467,29 @@ impl UserReconciler<'_> {
         }
         Ok(())
     }
+}
+
+/// Why the User with this uid may not write the Secret. No remedy deletes it, because clients may use its password.
+fn secret_conflict(secret: &Secret, uid: &str) -> Option<String> {
+    const OTHER_NAME: &str = "delete this User, and apply it with another secretName";
+    let name = secret.name_any();
+    // The Secrets of CAs may have no owner.
+    if is_of_cluster(secret.labels()) {
+        return Some(format!("Secret {name} belongs to a BrokerCluster; {OTHER_NAME}"));
+    }
+    let reason = ownership_conflict(&secret.metadata, uid)?;
+    if secret.owner_references().iter().any(|owner| owner.controller == Some(true)) {
+        return Some(format!(
+            "Secret {name} cannot be written, because {reason}; {OTHER_NAME}. To keep the password, name {name} in passwordFrom"
+        ));
+    }
+    Some(format!(
+        "Secret {name} does not belong to this User. If it has another purpose, {OTHER_NAME}. To hand it over with its \
+         password, stop the program that writes it, and run: kubectl -n {} label --overwrite secret {name} {}={}",
+        secret.namespace().unwrap_or_default(),
+        MANAGED_BY.0,
+        MANAGED_BY.1
+    ))
 }
 
 /// The operator's keys of a Secret.

@@ -191,7 +191,7 @@ fn password(current: &Files) -> Result<(Credential, bool), Problem> {
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"\"\\".contains(&byte);
     if !(1..=256).contains(&password.expose().len()) || !password.expose().bytes().all(is_plain) {
         let message = "the password in the Secret must have 1 to 256 ASCII characters, and no space, line break, \
-                       double quote or backslash; correct it, or remove it from the User's own Secret to get a new one";
+                       double quote or backslash; correct it in the Secret of passwordFrom, or else in the User's own Secret";
         return Err(Problem::new("InvalidPassword", message));
     }
     Ok((Credential::Password(password.clone()), false))

@@ -112,8 +112,10 @@ pub fn validate(key: &ObjectKey, spec: &UserSpec) -> Result<ValidatedUser, Probl
     if let Some(source) =
         spec.password_from.as_ref().filter(|it| it.name == chosen_secret_name(&key.name, spec))
     {
-        let message =
-            format!("passwordFrom names Secret {}, which the operator writes; use another name", source.name);
+        let message = format!(
+            "passwordFrom names Secret {}, which the operator writes; remove passwordFrom, or name another Secret there",
+            source.name
+        );
         return Err(Problem::new("InvalidPassword", message));
     }
     let acls = acls(&principal(&name), spec).map_err(|message| Problem::new("InvalidAcl", message))?;

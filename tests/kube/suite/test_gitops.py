@@ -173,6 +173,7 @@ def test_a_password_comes_from_a_secret_that_the_operator_only_reads(kafka, tmp_
     seen = []
     for password in ["first-password", "second-password"]:
         write_secret(kafka, "vault", {"kafka": password, "database": "other"})
+        kafka.kubectl("label secret vault millrace.dev/password-source=true")
         source = kafka.get("secret vault")
         until("the User has the password", lambda password=password: files(kafka, "app").get("password") == password, 40)
         seen.append(files(kafka, "app"))

@@ -164,8 +164,7 @@ def test_the_operator_uses_all_its_permissions(kafka, audit, operator, python):
 
     rules = role_rules(kafka.shell, "millrace-operator", "millrace")
     granted = {(verb, kind) for verb, kind in permissions_of(rules) if kind not in OPTIONAL_KINDS}
-    secrets = [one for one in audit.requests(operator.mark, OPERATOR) if audit.describe(one).startswith(("list secrets", "watch secrets"))]
-    assert secrets and all("millrace-operator" in one["requestURI"].partition("labelSelector=")[2] for one in secrets), secrets
+    assert not granted & {("list", "secrets."), ("watch", "secrets.")}
     unused = lambda: sorted(granted - used_permissions(audit, operator.mark, OPERATOR) - NOT_IN_AUDIT_LOG)
     until(lambda: f"all permissions are used, except for {unused()}", lambda: not unused(), 90, 1)
     assert audit.denied(operator.mark, OPERATOR) == []

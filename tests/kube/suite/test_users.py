@@ -182,9 +182,33 @@ def test_the_secret_of_another_application_is_left_alone(secured, millrace):
     secured.apply(user("taken", consume=[{"topic": "other"}]))
     assert "Secret taken-kafka" in secured.wait_condition("user taken", "Ready", "False", "SecretConflict")["message"]
     assert secured.get("secret taken-kafka") == before and resources_with_acls(millrace, "taken") == set()
-    secured.kubectl("delete secret taken-kafka")
-    secured.wait_ready("user/taken")
+
+    # Neither remedy deletes a password that is in use.
+    output(millrace("kafka-configs --alter --entity-type users --entity-name taken --add-config 'SCRAM-SHA-512=[password=theirs]'"))
     secured.kubectl("delete user taken --timeout=30s")
+    assert "taken" in output(millrace("users list")) and secured.get("secret taken-kafka") == before
+    secured.apply(user("taken", consume=[{"topic": "other"}]))
+    follow_remedy(secured, "user taken", "SecretConflict")
+    secured.wait_ready("user/taken")
+    assert secret(secured, "taken")["password"] == "theirs" and visible(millrace, secret(secured, "taken")) == {"other"}
+    secured.kubectl("delete user taken --timeout=30s")
+
+
+def follow_remedy(namespace: KafkaNamespace, what: str, reason: str) -> None:
+    """Runs the command at the end of the message in the status."""
+    _, command = namespace.wait_condition(what, "Ready", "False", reason)["message"].split("run: ")
+    namespace.shell.run(command)
+
+
+def test_a_password_is_copied_only_from_a_secret_that_consents(secured: KafkaNamespace) -> None:
+    secured.kubectl("create secret generic database --from-literal=password=private")
+    secured.apply(user("curious", passwordFrom={"name": "database"}))
+    secured.wait_condition("user curious", "Ready", "False", "PasswordNotAllowed")
+    assert secured.get("secret curious-kafka") is None
+    follow_remedy(secured, "user curious", "PasswordNotAllowed")
+    secured.wait_ready("user/curious")
+    assert secret(secured, "curious")["password"] == "private"
+    secured.kubectl("delete user curious --timeout=30s")
 
 
 def test_a_cluster_without_security_is_named(secured):

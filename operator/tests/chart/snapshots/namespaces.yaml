@@ -52,10 +52,10 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
-  # The certificates of clusters and the credentials of Users. The operator watches only the metadata of Secrets with its label.
+  # The certificates of clusters and the credentials of Users. The operator reads Secrets only by name.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [get, create, patch, delete]
   # For clusters with an issuer of cert-manager.
   - apiGroups: [cert-manager.io]
     resources: [certificates]
@@ -139,10 +139,10 @@ rules:
   - apiGroups: [networking.k8s.io]
     resources: [networkpolicies]
     verbs: [get, list, watch, create, patch, delete]
-  # The certificates of clusters and the credentials of Users. The operator watches only the metadata of Secrets with its label.
+  # The certificates of clusters and the credentials of Users. The operator reads Secrets only by name.
   - apiGroups: [""]
     resources: [secrets]
-    verbs: [get, list, watch, create, patch, delete]
+    verbs: [get, create, patch, delete]
   # For clusters with an issuer of cert-manager.
   - apiGroups: [cert-manager.io]
     resources: [certificates]
