@@ -18,14 +18,14 @@ use tokio::sync::Semaphore;
 
 use crate::api::error::{ReconcileError, has_code};
 use crate::api::finalizer;
-use crate::conditions::{CLUSTER_NOT_READY, CLUSTER_RESTORING, READY, RESOURCE_CONFLICT, is_false};
+use crate::conditions::{CLUSTER_NOT_READY, CLUSTER_RESTORING, READY, RESOURCE_CONFLICT, find, is_false};
 use crate::context::Context;
 use crate::controller::{Controller, Reconciler};
 use crate::index::{Claim, Claims, ClusterEntry, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::cluster::ClusterObservation;
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::problem::Problem;
-use crate::resource::{ManagedResource, ObjectKey, is_deleted, is_paused};
+use crate::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
 use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
 
 /// How long data is kept after its resource was deleted. Argo CD, for example, deletes a renamed object
@@ -35,6 +35,8 @@ pub const SUCCESSOR_WAIT: Duration = Duration::from_secs(3);
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_secs(60);
 /// Requeue delay while it is unknown whether a cluster is being restored.
 const BACKUP_WAIT: Duration = Duration::from_secs(5);
+/// Requeue delay of a refused resource while another one has its name. No event reports that the other is refused too.
+const RIVAL_WAIT: Duration = Duration::from_secs(15);
 
 pub type EntityReconciler<'a, E> = Reconciler<'a, EntityController<E>>;
 
@@ -142,7 +144,14 @@ impl<E: EntityResource> Controller for EntityController<E> {
         }
         let is_established = resource.status().is_some_and(E::is_established);
         let claim = Claim::new(resource.entity(), resource, is_established);
-        E::claims(&self.context.index).set(key, claim);
+        let claims = E::claims(&self.context.index);
+        let is_new = !claims.contains(key);
+        claims.set(key, claim);
+        // Otherwise, a restart of the operator would give the name back to a refused resource.
+        let ready = resource.status().and_then(|status| find(status.conditions(), READY));
+        if is_new && ready.is_some_and(|ready| ready.reason == NOT_ALLOWED) {
+            claims.refuse(key);
+        }
         E::update_references(key, Some(resource), &self.context.index);
     }
 
@@ -163,12 +172,30 @@ impl<E: EntityResource> Controller for EntityController<E> {
     }
 
     async fn reconcile(reconciler: &mut Reconciler<'_, Self>) -> Result<Action, ReconcileError> {
-        let resource = reconciler.object.validate()?;
         let (claims, entity) = (E::claims(&reconciler.context.index), reconciler.object.entity());
-        let cluster = reconciler.cluster_of_owner(claims, &entity)?;
+        let resource = reconciler.object.validate().inspect_err(|_| claims.refuse(&reconciler.key))?;
+        let is_refused = !claims.readmit(&reconciler.key);
+        let cluster = match reconciler.cluster_of_owner(claims, &entity) {
+            Err(conflict) if is_refused && conflict.reason == RESOURCE_CONFLICT => {
+                let refusal = reconciler.check_scope(reconciler.object.has_created(&reconciler.status)).err();
+                reconciler.report(refusal.unwrap_or(conflict)).await?;
+                return Ok(Action::requeue(RIVAL_WAIT));
+            }
+            cluster => cluster?,
+        };
         let monitor = reconciler.reachable(&entity.cluster, &cluster)?;
         let _permit = E::permits(&monitor).try_acquire().map_err(|_| ReconcileError::busy())?;
-        monitor.while_open(E::apply(reconciler, &monitor, &resource)).await
+        let result = monitor.while_open(E::apply(reconciler, &monitor, &resource)).await;
+        if matches!(&result, Err(ReconcileError::Rejected(problem)) if problem.reason == NOT_ALLOWED) {
+            claims.refuse(&reconciler.key);
+        }
+        result
+    }
+
+    /// A resource that is paused from its start is never checked, so it must not hold a name.
+    async fn pause(reconciler: &mut Reconciler<'_, Self>) -> Result<(), ReconcileError> {
+        E::claims(&reconciler.context.index).refuse(&reconciler.key);
+        Ok(())
     }
 
     async fn cleanup(reconciler: &mut Reconciler<'_, Self>) -> Result<Action, ReconcileError> {

@@ -8,10 +8,13 @@ use std::time::Duration;
 
 use futures_util::{Stream, stream};
 use kube::Resource;
+use millrace_metadata::acls::ResourceKind;
+use millrace_schemas::topic_of;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::resource::ObjectKey;
+use crate::user::scope::{Scope, prefixes};
 
 /// How long Users keep their ACLs for a topic whose Topic was deleted. A renamed Topic takes over in this time.
 const REVOCATION_DELAY: Duration = Duration::from_secs(5);
@@ -81,10 +84,19 @@ impl<T> Claim<T> {
     }
 }
 
+/// The kinds of names that a secured cluster assigns to namespaces.
+#[derive(Debug, Clone, Copy)]
+enum NameKind {
+    Topic,
+    Group,
+    Subject,
+}
+
 /// The claims of all objects of one kind.
 #[derive(Debug)]
 pub struct Claims<T> {
     queue: ReconcileQueue,
+    kind: Option<NameKind>,
     inner: Mutex<ClaimsInner<T>>,
 }
 
@@ -93,14 +105,21 @@ struct ClaimsInner<T> {
     /// Each claim has a sequence number: the order in which the objects were first seen.
     by_object: HashMap<ObjectKey, (Claim<T>, u64)>,
     by_target: HashMap<T, BTreeSet<ObjectKey>>,
+    /// The objects that are invalid, paused or not allowed. They let the others go first.
+    refused: HashSet<ObjectKey>,
     seen: u64,
 }
 
 impl<T: Clone + Eq + Hash> Claims<T> {
     /// Objects that may have become an owner, or lost ownership, are added to `queue`.
     fn new(queue: ReconcileQueue) -> Self {
-        let inner = ClaimsInner { by_object: HashMap::new(), by_target: HashMap::new(), seen: 0 };
-        Self { queue, inner: Mutex::new(inner) }
+        let inner = ClaimsInner {
+            by_object: HashMap::new(),
+            by_target: HashMap::new(),
+            refused: HashSet::new(),
+            seen: 0,
+        };
+        Self { queue, kind: None, inner: Mutex::new(inner) }
     }
 
     pub fn set(&self, object: &ObjectKey, claim: Claim<T>) {
@@ -125,9 +144,50 @@ impl<T: Clone + Eq + Hash> Claims<T> {
 
     /// Returns the object's target.
     pub fn remove(&self, object: &ObjectKey) -> Option<T> {
-        let (target, others) = self.inner.lock().remove(object)?;
+        let mut inner = self.inner.lock();
+        inner.refused.remove(object);
+        let (target, others) = inner.remove(object)?;
         self.queue.add(others);
         Some(target)
+    }
+
+    /// Lets the other objects that claim the target go first.
+    pub(crate) fn refuse(&self, object: &ObjectKey) {
+        let mut inner = self.inner.lock();
+        if inner.by_object.contains_key(object) && inner.refused.insert(object.clone()) {
+            self.queue.add(inner.rivals(object));
+        }
+    }
+
+    /// Gives a refused object another attempt, unless a rival may be in the middle of its own. Returns `false` if the object
+    /// is still refused.
+    pub(crate) fn readmit(&self, object: &ObjectKey) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.rivals(object).is_empty() {
+            inner.refused.remove(object);
+        }
+        !inner.refused.contains(object)
+    }
+
+    pub(crate) fn contains(&self, object: &ObjectKey) -> bool {
+        self.inner.lock().by_object.contains_key(object)
+    }
+
+    /// Like [`Self::owner`], but an object that manages the target and is entitled to it comes first, and refused objects last.
+    fn entitled_owner(
+        &self,
+        target: &T,
+        is_allowed: impl Fn(&ObjectKey) -> bool,
+        is_entitled: impl Fn(&ObjectKey) -> bool,
+    ) -> Option<ObjectKey> {
+        let inner = self.inner.lock();
+        let rank = |object: &&ObjectKey| {
+            let (claim, seen) = inner.by_object.get(*object)?;
+            let holds = claim.is_established && is_entitled(object);
+            let is_refused = !holds && inner.refused.contains(*object);
+            Some((claim.is_deleted, !holds, is_refused, !claim.is_established, claim.created, *seen))
+        };
+        inner.by_target.get(target)?.iter().filter(|object| is_allowed(object)).min_by_key(rank).cloned()
     }
 
     /// The oldest object, preferably one that is not being deleted. If creation times, in whole seconds, are
@@ -165,6 +225,13 @@ impl<T: Clone + Eq + Hash> Claims<T> {
 }
 
 impl<T: Eq + Hash> ClaimsInner<T> {
+    /// The other objects that claim the same target, and are not refused.
+    fn rivals(&self, object: &ObjectKey) -> Vec<ObjectKey> {
+        let claimants = self.by_object.get(object).and_then(|(claim, _)| self.by_target.get(&claim.target));
+        let claimants = claimants.into_iter().flatten();
+        claimants.filter(|other| *other != object && !self.refused.contains(*other)).cloned().collect()
+    }
+
     /// Returns the target and the other objects that claim it.
     fn remove(&mut self, object: &ObjectKey) -> Option<(T, BTreeSet<ObjectKey>)> {
         let (claim, _) = self.by_object.remove(object)?;
@@ -232,10 +299,10 @@ impl Default for ResourceIndex {
         let (user_queue, schema_queue) = (ReconcileQueue::default(), ReconcileQueue::default());
         Self {
             clusters: Mutex::default(),
-            topics: Claims::new(topic_queue.clone()),
-            groups: Claims::new(group_queue.clone()),
+            topics: Claims { kind: Some(NameKind::Topic), ..Claims::new(topic_queue.clone()) },
+            groups: Claims { kind: Some(NameKind::Group), ..Claims::new(group_queue.clone()) },
             users: Claims::new(user_queue.clone()),
-            schemas: Claims::new(schema_queue.clone()),
+            schemas: Claims { kind: Some(NameKind::Subject), ..Claims::new(schema_queue.clone()) },
             topic_creators: Mutex::default(),
             scale_targets: Claims::new(group_queue.clone()),
             cluster_queue: ReconcileQueue::default(),
@@ -315,9 +382,39 @@ impl ResourceIndex {
     /// ignored.
     pub fn owner(&self, claims: &Claims<KafkaEntity>, entity: &KafkaEntity) -> Option<ObjectKey> {
         let cluster = self.cluster(&entity.cluster);
-        claims.owner(entity, |object| {
+        let is_allowed = |object: &ObjectKey| {
             cluster.as_ref().is_none_or(|cluster| cluster.allows(&entity.cluster, &object.namespace))
+        };
+        let Some(kind) = claims.kind else { return claims.owner(entity, is_allowed) };
+        let assigned = cluster.as_ref().and_then(|cluster| cluster.security.as_ref()).map(prefixes);
+        claims.entitled_owner(entity, is_allowed, |object| {
+            let restricting = assigned.as_ref().filter(|_| object.namespace != entity.cluster.namespace);
+            restricting.is_none_or(|assigned| self.is_in_scope(kind, object, entity, assigned))
         })
+    }
+
+    /// Whether the name belongs to the namespace of `object`. The claims of this kind are locked meanwhile.
+    fn is_in_scope(
+        &self,
+        kind: NameKind,
+        object: &ObjectKey,
+        entity: &KafkaEntity,
+        assigned: &[(&str, &str)],
+    ) -> bool {
+        let (resource, name, is_creator) = match kind {
+            NameKind::Topic => {
+                (ResourceKind::TOPIC, entity.name.as_str(), self.topic_creators.lock().contains(object))
+            }
+            NameKind::Group => (ResourceKind::GROUP, entity.name.as_str(), false),
+            NameKind::Subject => {
+                let name = topic_of(&entity.name);
+                let topic = KafkaEntity { cluster: entity.cluster.clone(), name: name.to_owned() };
+                (ResourceKind::TOPIC, name, self.has_created(&object.namespace, &topic))
+            }
+        };
+        let has_created = |_: &str| is_creator;
+        let scope = Scope { namespace: &object.namespace, prefixes: assigned, has_created: &has_created };
+        scope.refusal_of_name(resource, name, true).is_none()
     }
 }
 
@@ -389,6 +486,26 @@ mod tests {
         assert_eq!(owner(&claims, "orders").as_deref(), Some("a"));
         claims.set(&key("a"), Claim { uid: "created again".into(), ..claim("orders", 100) });
         assert_eq!(owner(&claims, "orders").as_deref(), Some("z"));
+    }
+
+    #[test]
+    fn refused_objects_hold_no_name_and_try_again_one_at_a_time() {
+        let claims = claims();
+        let owner = |entitled: &str| {
+            claims
+                .entitled_owner(&"orders".to_owned(), |_| true, |object| object.name == entitled)
+                .unwrap()
+                .name
+        };
+        claims.set(&key("old"), Claim { is_established: true, ..claim("orders", 100) });
+        claims.set(&key("young"), claim("orders", 200));
+        queued(&claims);
+        claims.refuse(&key("old"));
+        assert_eq!((owner("young"), queued(&claims)), ("young".into(), vec!["young".into()]));
+        assert_eq!(owner("old"), "old", "a mistake in its spec does not cost the owner its name");
+        claims.refuse(&key("young"));
+        assert!(queued(&claims).is_empty(), "refused objects would queue each other for ever");
+        assert!(claims.readmit(&key("young")) && !claims.readmit(&key("old")));
     }
 
     #[test]
