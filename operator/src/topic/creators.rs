@@ -1,6 +1,8 @@
 //! Records which namespace has created a topic of a secured cluster, so that the namespace keeps the topic when its Topic is
 //! deleted and applied again. The records are in a ConfigMap in the cluster's namespace, which other namespaces cannot change.
 //! It has no owner, because the topics outlive the BrokerCluster on its volumes.
+//!
+//! A backup lacks the ConfigMap, and a topic that is restored alone gets a new id. So the topic also has its creator in a config.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
@@ -8,11 +10,16 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::api::{Patch, PatchParams, PostParams};
 use kube::{Api, Client};
+use millrace_client::{Admin, ClientError};
+use millrace_metadata::config::CREATOR_NAMESPACE;
+use millrace_metadata::controller::SKIPPED_EPOCHS;
 use serde_json::json;
 use tokio::sync::Mutex;
 
 use crate::api::apply::{MANAGED_BY, ownership_conflict};
 use crate::api::error::ReconcileError;
+use crate::kafka::configs::diff;
+use crate::kafka::topics::{self, TopicObservation};
 use crate::resource::{FIELD_MANAGER, ObjectKey};
 
 /// How long a ConfigMap is used before it is read again. Administrators may edit it.
@@ -72,6 +79,34 @@ impl TopicCreators {
         cache.insert(cluster.clone(), (Instant::now(), Some(written.data.unwrap_or_default())));
         Ok(())
     }
+}
+
+/// Sets the config that names the creator, unless the topic has it.
+pub(super) async fn store_in_topic(
+    admin: &Admin,
+    name: &str,
+    topic: &TopicObservation,
+    namespace: &str,
+) -> Result<(), ClientError> {
+    let wanted = BTreeMap::from([(CREATOR_NAMESPACE.to_owned(), Some(namespace.to_owned()))]);
+    let change = diff(&wanted, &topic.configs).into_iter().find(|change| change.name == CREATOR_NAMESPACE);
+    let Some(change) = change else { return Ok(()) };
+    topics::alter_configs(admin, name, vec![change.operation()], false).await
+}
+
+/// The creator in the config of a restored topic. Clients can set configs too, so that of any other topic does not count. Only
+/// administrators can cause the leader epochs of a restore.
+pub(super) async fn of_restored(
+    admin: &Admin,
+    name: &str,
+    topic: &TopicObservation,
+) -> Result<Option<String>, ClientError> {
+    let Some(creator) = topic.configs.get(CREATOR_NAMESPACE) else { return Ok(None) };
+    let view = topics::describe(admin, vec![name.to_owned()]).await?.remove(name).transpose()?.flatten();
+    let is_restored = view.is_some_and(|view| {
+        view.partitions.iter().any(|partition| partition.leader_epoch >= Some(SKIPPED_EPOCHS))
+    });
+    Ok(creator.value.clone().filter(|_| is_restored))
 }
 
 /// The ConfigMap of another application counts as missing, so it is not trusted, and creating the operator's fails.

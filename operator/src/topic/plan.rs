@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_client::{Assignment, BrokerNode, NewTopic, Placement, TopicPartition};
 use millrace_crds::TopicOrigin;
-use millrace_metadata::config::RESTORE_FROM;
+use millrace_metadata::config::{CREATOR_NAMESPACE, RESTORE_FROM};
 
 use super::ValidatedTopic;
 use crate::kafka::configs::{ConfigChange, diff};
@@ -82,7 +82,8 @@ pub fn plan(
         }
         _ => {}
     }
-    let configs = diff(&topic.configs, &current.configs).into_iter();
+    let configs =
+        diff(&topic.configs, &current.configs).into_iter().filter(|change| change.name != CREATOR_NAMESPACE);
     let is_throttle = |change: &ConfigChange| throttle::REPLICAS.contains(&change.name.as_str());
     let configs = configs
         .filter(|change| change.to.is_some() || origin == TopicOrigin::Created && !is_throttle(change));

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 
 use super::apply::{ApplyOutcome, Creation, apply};
 use super::autoscale::{Demand, Expansion, Load};
+use super::creators;
 use super::plan::{TOO_FEW_BROKERS, TopicChange};
 use super::status::{
     REASSIGNING, StatusInput, TOPIC_EXISTS, before_creation, creator, origin_of_existing,
@@ -67,7 +68,7 @@ impl EntityResource for Topic {
         let cluster = self.spec.cluster_ref.namespace.as_ref();
         let is_elsewhere = cluster.zip(self.metadata.namespace.as_ref()).is_some_and(|(one, own)| one != own);
         if is_elsewhere && self.spec.restore_from.is_some() {
-            let message = "restoreFrom can read every topic in the backup, so only Topics in the cluster's namespace may use it";
+            let message = "restoreFrom can read every topic in the backup, so only Topics in the cluster's namespace may use it; let an administrator restore the topic, and then remove restoreFrom here";
             return Err(Problem::new(NOT_ALLOWED, message));
         }
         validate(&self.name_any(), &self.spec)
@@ -101,7 +102,7 @@ impl EntityResource for Topic {
         let current = monitor.topic(&topic.name).await?;
         if let Some(current) = &current {
             reconciler.take_over(current).await?;
-            reconciler.recall_creator(current).await?;
+            reconciler.recall_creator(monitor.admin(), current).await?;
             reconciler.status.origin = origin_of_existing(&reconciler.status, &current.id);
         }
         reconciler.check_scope(current.is_none() || reconciler.object.has_created(&reconciler.status))?;
@@ -146,6 +147,7 @@ impl EntityResource for Topic {
         // First, because a Topic with Retain can be deleted as soon as it is Ready.
         if reconciler.object.has_created(&status) {
             reconciler.record_creator(&status, Some(&reconciler.key.namespace)).await;
+            reconciler.back_up_creator(monitor.admin(), outcome.topic.as_deref()).await;
         }
         reconciler.update_status(status).await?;
         if let Some(error) = outcome.error {
@@ -219,18 +221,38 @@ impl EntityReconciler<'_, Topic> {
     }
 
     /// Notes in the status whether an earlier Topic of this namespace has created the topic.
-    async fn recall_creator(&mut self, current: &TopicObservation) -> Result<(), ReconcileError> {
+    async fn recall_creator(
+        &mut self,
+        admin: &Admin,
+        current: &TopicObservation,
+    ) -> Result<(), ReconcileError> {
         let (context, namespace) = (self.context, self.key.namespace.clone());
         let is_same_topic = self.status.topic_id.as_ref() == Some(&current.id);
         if is_same_topic && self.object.has_created(&self.status) {
             return Ok(());
         }
         let recorded = match self.restricting_cluster() {
-            Some(cluster) => context.topic_creators.get(&context.client, &cluster, &current.id).await?,
+            Some(cluster) => {
+                match context.topic_creators.get(&context.client, &cluster, &current.id).await? {
+                    None => creators::of_restored(admin, &self.object.entity().name, current).await?,
+                    recorded => recorded,
+                }
+            }
             None => None,
         };
         let status = with_creator(&self.status, &current.id, &namespace, recorded.as_deref());
         self.update_status(status).await
+    }
+
+    /// Brokers of an earlier version reject the config, which must not stop the Topic. The next reconcile tries again.
+    async fn back_up_creator(&self, admin: &Admin, topic: Option<&TopicObservation>) {
+        let cluster = self.restricting_cluster().and_then(|cluster| self.context.index.cluster(&cluster));
+        let has_backup = cluster.is_some_and(|cluster| cluster.has_object_storage);
+        let Some(topic) = topic.filter(|_| has_backup) else { return };
+        let name = self.object.entity().name;
+        if let Err(error) = creators::store_in_topic(admin, &name, topic, &self.key.namespace).await {
+            tracing::warn!(topic = %self.key, %error, "a restore would not return the topic to its namespace yet");
+        }
     }
 
     /// An error does not stop the Topic, whose status has the same information. The next reconcile tries again.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{TopicAutoscaling, TopicRestore, TopicSpec};
-use millrace_metadata::config::RESTORE_FROM;
+use millrace_metadata::config::{CREATOR_NAMESPACE, RESTORE_FROM};
 use millrace_metadata::controller::validate_topic_name;
 
 use crate::problem::Problem;
@@ -74,6 +74,12 @@ fn restore_source(own_name: &str, restore: &TopicRestore) -> Result<String, Prob
 fn configs(spec: &TopicSpec) -> Result<BTreeMap<String, Option<String>>, Problem> {
     let mut configs = BTreeMap::new();
     for (name, value) in spec.config.iter().flatten() {
+        if name == CREATOR_NAMESPACE {
+            return Err(Problem::new(
+                "InvalidConfig",
+                format!("config: remove {name}, which the operator sets"),
+            ));
+        }
         // It would let a Topic of another namespace read any topic of the backup.
         if name == RESTORE_FROM {
             return Err(Problem::new("InvalidConfig", format!("config: use restoreFrom instead of {name}")));

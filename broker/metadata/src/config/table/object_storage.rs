@@ -7,6 +7,8 @@ use super::super::def::{ConfigDef, broker, topic};
 
 /// The setting of brokers that turns the backup off, and that of a topic that opts out.
 pub const BACKUP_ENABLE: &str = "object.storage.backup.enable";
+/// The setting of a topic with which the operator returns it to its namespace after a restore.
+pub const CREATOR_NAMESPACE: &str = "creator.namespace";
 /// The setting of brokers that restores a cluster, and the one in CreateTopics that restores a topic.
 pub const RESTORE_FROM: &str = "object.storage.restore.from";
 
@@ -111,11 +113,21 @@ pub(super) static OBJECT_STORAGE: &[ConfigDef] = &[
 ];
 
 /// A topic has these only if they are set, so that tools that copy or compare all settings work with Kafka.
-pub(in crate::config) static OF_TOPICS: &[ConfigDef] = &[topic(
-    BACKUP_ENABLE,
-    Boolean,
-    "true",
-    Any,
-    &[],
-    "Millrace only: with false, the backup has the topic and its settings, but not its records.",
-)];
+pub(in crate::config) static OF_TOPICS: &[ConfigDef] = &[
+    topic(
+        BACKUP_ENABLE,
+        Boolean,
+        "true",
+        Any,
+        &[],
+        "Millrace only: with false, the backup has the topic and its settings, but not its records.",
+    ),
+    topic(
+        CREATOR_NAMESPACE,
+        String,
+        "",
+        Any,
+        &[],
+        "Millrace only: the Kubernetes namespace that gets the topic back after a restore. The operator sets it.",
+    ),
+];
