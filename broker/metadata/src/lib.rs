@@ -5,6 +5,7 @@ pub mod acls;
 pub mod config;
 pub mod controller;
 pub mod image;
+pub mod migration;
 mod record;
 
 pub use record::{MetadataRecord, RecordDecodeError};

@@ -24,6 +24,8 @@ pub const ORGANIZATION: &str = "io.strimzi";
 /// The common name and the organization of the operator's certificate, which is a super user on Kafka's nodes.
 pub const OPERATOR: (&str, &str) = ("cluster-operator", ORGANIZATION);
 pub const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+pub(crate) const KAFKA_TOO_OLD: &str =
+    "the controllers of Kafka before 4.1 cannot be replaced; upgrade to Kafka 4.1 or later";
 /// Kafka's listeners usually have the ports of Millrace's own, so they get higher ones in the pods.
 const PORT_OFFSET: i32 = 10_000;
 

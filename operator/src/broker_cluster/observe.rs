@@ -2,6 +2,7 @@
 
 pub(super) mod brokers;
 pub(super) mod comparisons;
+pub(super) mod formats;
 pub(super) mod migration;
 mod probe;
 pub(super) mod secrets;
@@ -45,6 +46,7 @@ pub(super) struct Observer<'a> {
     pub(super) monitor: &'a ClusterMonitor,
     pub(super) metrics: &'a MetricsClient,
     pub(super) comparisons: &'a comparisons::Comparisons,
+    pub(super) formats: &'a formats::RecordFormats,
 }
 
 impl Observer<'_> {
@@ -79,7 +81,9 @@ impl Observer<'_> {
                 let secret = secrets::secret(client, &cluster.key, &name).await?;
                 found.secrets.insert(name, secret);
             }
-            Read::Survey => found.survey = Some(migration::survey(client, cluster, admin).await),
+            Read::Survey => {
+                found.survey = Some(migration::survey(client, cluster, admin, self.formats).await)
+            }
             Read::Comparisons(copies) => {
                 let rate = self.monitor.reassignment_limit();
                 found.comparisons = Some(self.comparisons.follow(&cluster.key, admin, copies, rate));

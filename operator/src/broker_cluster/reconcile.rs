@@ -19,6 +19,7 @@ use super::execute::{Executor, volumes};
 use super::migration::{self, Migration};
 use super::names::{self, bootstrap};
 use super::observe::comparisons::Comparisons;
+use super::observe::formats::RecordFormats;
 use super::observe::{self, Observer};
 use super::plan::action::{self, Outcome};
 use super::plan::observed::{ClusterResource, Observed, Responses};
@@ -48,6 +49,7 @@ pub struct BrokerClusterController {
     applied: AppliedObjects,
     metrics: MetricsClient,
     comparisons: Comparisons,
+    formats: RecordFormats,
     pub upgrades: Upgrades,
 }
 
@@ -55,7 +57,8 @@ impl BrokerClusterController {
     pub fn new(context: Arc<Context>, image: String, operator_namespace: String) -> Self {
         let (applied, upgrades) = (AppliedObjects::default(), Upgrades::default());
         let (metrics, comparisons) = (MetricsClient::default(), Comparisons::default());
-        Self { context, image, operator_namespace, applied, metrics, comparisons, upgrades }
+        let formats = RecordFormats::default();
+        Self { context, image, operator_namespace, applied, metrics, comparisons, formats, upgrades }
     }
 }
 
@@ -85,6 +88,7 @@ impl Controller for BrokerClusterController {
         self.context.certificates.remove(key);
         self.applied.forget(key);
         self.comparisons.stop(key);
+        self.formats.forget(key);
         self.queue().add(self.upgrades.finish(key));
         let (client, key) = (self.context.client.clone(), key.clone());
         tokio::spawn(async move {
@@ -197,7 +201,8 @@ impl Reconciler<'_, BrokerClusterController> {
     ) -> Result<Action, ReconcileError> {
         let (context, controller) = (self.context, self.controller);
         let (metrics, comparisons) = (&controller.metrics, &controller.comparisons);
-        let observer = Observer { client: &context.client, monitor, metrics, comparisons };
+        let observer =
+            Observer { client: &context.client, monitor, metrics, comparisons, formats: &controller.formats };
         let mut outcome = Outcome::default();
         while let Some(stage) = stages::next(&mut pass) {
             let mut seen = self.observed(monitor, outcome);

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use millrace_metadata::config::MIN_INSYNC_REPLICAS;
+use millrace_metadata::migration::{Check, KafkaCluster};
 use serde_json::{Value, json};
 
 use super::Difference::{Logins, Network, Permissions};
@@ -66,6 +67,7 @@ pub(super) fn convert<'a>(kafka: &mut Source<'a>, pools: &mut [Source<'a>], inpu
 
 /// The nodes serve Kafka's own listeners, with its CAs and ACLs.
 fn take_over(kafka: &mut Source<'_>, spec: &mut Value) {
+    report_obstacles(kafka);
     let (adopted, findings) = migration::adopted(&kafka.manifest.value);
     findings.into_iter().for_each(|finding| kafka.remark(Severity::Error, "spec.kafka", finding));
     for path in ["listeners", "authorization"] {
@@ -84,6 +86,54 @@ fn take_over(kafka: &mut Source<'_>, spec: &mut Value) {
     spec["security"] = json!({ "plaintext": false, "serviceAccountTokens": false });
     spec["migration"] = json!(adopted);
     spec["migration"]["step"] = json!("Check");
+}
+
+/// Reports what would block the operator, as far as the resource shows it.
+fn report_obstacles(kafka: &mut Source<'_>) {
+    // Strimzi ignores a spec.zookeeper that is left after its own migration.
+    let uses_zookeeper = match kafka.get("status.kafkaMetadataState").as_str() {
+        Some(state) => state != "KRaft",
+        None => {
+            !kafka.get("spec.zookeeper").is_null()
+                && kafka.get("metadata.annotations")["strimzi.io/kraft"] != "enabled"
+        }
+    };
+    if uses_zookeeper {
+        kafka.fail(
+            "spec.zookeeper",
+            "a cluster that uses ZooKeeper cannot be taken over; let Strimzi migrate it to KRaft first",
+        );
+    }
+    let old_metadata = "Millrace needs the metadata version 3.9 or later; raise spec.kafka.metadataVersion";
+    for (paths, oldest, message) in [
+        (["spec.kafka.version", "status.kafkaVersion"], (4, 1), migration::KAFKA_TOO_OLD),
+        (["spec.kafka.metadataVersion", "status.kafkaMetadataVersion"], (3, 9), old_metadata),
+    ] {
+        let is_old = |path: &&str| release(kafka.get(path)).is_some_and(|release| release < oldest);
+        if let Some(path) = paths.into_iter().find(is_old) {
+            kafka.fail(path, message);
+        }
+    }
+    let mut cluster = KafkaCluster::default();
+    let configs = kafka.get("spec.kafka.config").as_object().into_iter().flatten();
+    cluster
+        .settings
+        .extend(configs.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))));
+    // Plug-ins are reported together with those in Strimzi's own fields.
+    for obstacle in cluster.obstacles().into_iter().filter(|obstacle| obstacle.check != Check::PlugIns) {
+        kafka.remark(
+            Severity::Error,
+            "spec.kafka.config",
+            format!("{}; {}", obstacle.problem, obstacle.remedy),
+        );
+    }
+}
+
+/// The major and minor number of a version such as `4.0.1` or `3.9-IV0`. YAML reads `4.0` as a number.
+fn release(version: &Value) -> Option<(u32, u32)> {
+    let text = version.as_str().map_or_else(|| version.to_string(), str::to_owned);
+    let mut numbers = text.split(['.', '-']);
+    Some((numbers.next()?.parse().ok()?, numbers.next().unwrap_or("0").parse().ok()?))
 }
 
 fn add_listeners(

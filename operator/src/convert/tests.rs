@@ -139,6 +139,30 @@ fn a_takeover_keeps_the_listeners_and_rights_and_is_not_paused() {
 }
 
 #[test]
+fn a_takeover_reports_what_would_block_the_operator() {
+    let errors = |text: String| {
+        let options = Options { is_takeover: true, ..Options::default() };
+        let remarks = convert(&manifests::parse("test", &text).unwrap(), &options).remarks.into_iter();
+        String::from_iter(
+            remarks.filter(|(severity, _)| *severity == Severity::Error).map(|(_, finding)| finding.message),
+        )
+    };
+    let with_zookeeper =
+        kafka(PLAIN, "version: 4.1.0").replace("spec: {", "spec: {zookeeper: {replicas: 3}, ");
+    assert_eq!(errors(with_zookeeper.clone() + "status: {kafkaMetadataState: KRaft}"), "");
+    for (text, expected) in [
+        (with_zookeeper, "uses ZooKeeper"),
+        (kafka(PLAIN, "version: 4.0.1"), "Kafka 4.1 or later"),
+        (kafka(PLAIN, "") + "status: {kafkaVersion: 4.0.0}", "Kafka 4.1 or later"),
+        (kafka(PLAIN, "version: 4.3.1, metadataVersion: 3.8-IV0"), "raise spec.kafka.metadataVersion"),
+        (kafka(PLAIN, "config: {delegation.token.secret.key: s3cret}"), "delegation tokens"),
+    ] {
+        let found = errors(text);
+        assert!(found.contains(expected) && !found.contains("s3cret"), "{expected}: {found}");
+    }
+}
+
+#[test]
 fn no_listener_admits_more_clients_unnoticed() {
     let peers = "networkPolicyPeers: [{podSelector: {matchLabels: {app: a}}}]";
     let scram = "authentication: {type: scram-sha-512}";

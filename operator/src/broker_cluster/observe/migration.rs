@@ -5,13 +5,14 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client};
 use millrace_client::{
-    Admin, ClientError, ConfigResource, DescribeConfigsOptions, ListGroupsOptions, ResourceKind,
+    Admin, ClientError, ConfigResource, ConfigSource, DescribeConfigsOptions, ListGroupsOptions, ResourceKind,
 };
 use millrace_crds::{BrokerClusterStatus, MigrationPhase};
 use millrace_metadata::image::STREAMS_VERSION;
 use serde_json::json;
 
 use super::brokers::REQUEST_TIMEOUT;
+use super::formats::RecordFormats;
 use crate::api::apply::list;
 use crate::api::error::{ReconcileError, ignore_not_found};
 use crate::broker_cluster::ValidatedCluster;
@@ -21,6 +22,7 @@ use crate::broker_cluster::migration::{Migration, State, object_name};
 use crate::broker_cluster::plan::survey::{MixedCluster, Survey};
 use crate::kafka::cluster::{configs, quorum, replica_sets};
 use crate::kafka::connect::error_text;
+use crate::kafka::topics;
 use crate::problem::Problem;
 
 /// Sets the state of the cluster's migration. That of an earlier cluster counts only if its volumes remain.
@@ -80,9 +82,16 @@ pub(super) async fn survey(
     client: &Client,
     cluster: &ValidatedCluster,
     admin: &Admin,
+    formats: &RecordFormats,
 ) -> Result<Survey, String> {
     let migration = cluster.migration.as_ref().ok_or("the spec has no migration")?;
-    let mixed = mixed_cluster(cluster, &admin.within(REQUEST_TIMEOUT)).await;
+    let admin = admin.within(REQUEST_TIMEOUT);
+    let mut mixed = mixed_cluster(cluster, &admin).await;
+    if migration.has_joined() {
+        formats.forget(&cluster.key);
+    } else if let Ok(mixed) = &mut mixed {
+        formats.read(&cluster.key, &admin, mixed).await;
+    }
     let mixed =
         mixed.map_err(|error| format!("the operator cannot reach the brokers: {}", error_text(&error)));
     with_objects(client, &cluster.key.namespace, migration, mixed)
@@ -145,14 +154,30 @@ async fn mixed_cluster(cluster: &ValidatedCluster, admin: &Admin) -> Result<Mixe
         of_kafka.iter().map(|id| ConfigResource { kind: ResourceKind::Broker, name: id.to_string() });
     let described = admin.describe_configs(resources.collect(), DescribeConfigsOptions::default()).await?;
     for (id, (_, entries)) in of_kafka.into_iter().zip(described) {
-        mixed.configs.insert(id, entries?.into_iter().filter_map(|it| Some((it.name, it.value?))).collect());
+        let configs = mixed.configs.entry(id).or_default();
+        for entry in entries? {
+            let value = entry.value.as_deref().unwrap_or_default().trim();
+            if entry.source != ConfigSource::Default && (entry.sensitive || !value.is_empty()) {
+                mixed.kafka.settings.insert((entry.name.clone(), value.to_owned()));
+            }
+            configs.extend(entry.value.map(|value| (entry.name, value)));
+        }
+    }
+    mixed.kafka.levels = mixed.features.iter().map(|feature| (feature.name.clone(), feature.level)).collect();
+    let has_tiering = mixed
+        .kafka
+        .settings
+        .iter()
+        .any(|(name, value)| name == "remote.log.storage.system.enable" && value == "true");
+    if has_tiering {
+        mixed.kafka.tiered_topics = topics::tiered(admin).await?;
     }
     if mixed.features.iter().any(|feature| feature.name == STREAMS_VERSION && feature.level > 0) {
         let options = ListGroupsOptions { types: vec!["streams".to_owned()], ..ListGroupsOptions::default() };
         let mut listed = admin.list_groups(options).await?;
         listed.errors.pop().map_or(Ok(()), Err)?;
         listed.groups.retain(|group| !["Empty", "Dead"].contains(&group.state.as_str()));
-        mixed.streams_groups = listed.groups.into_iter().map(|group| group.group).collect();
+        mixed.kafka.streams_groups = listed.groups.into_iter().map(|group| group.group).collect();
     }
     Ok(mixed)
 }

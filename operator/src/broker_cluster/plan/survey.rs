@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_client::{Feature, RegisteredBroker, TopicPartition};
+use millrace_metadata::migration::KafkaCluster;
 use serde_json::Value;
 
 use crate::kafka::cluster::{Quorum, ReplicaSet};
@@ -29,8 +30,10 @@ pub(crate) struct MixedCluster {
     /// The configs of each running broker of Kafka, by its id.
     pub(crate) configs: BTreeMap<i32, BTreeMap<String, String>>,
     pub(crate) dynamic_configs: Configs,
-    /// The Streams groups (KIP-1071) that have members.
-    pub(crate) streams_groups: Vec<String>,
+    /// The input of the checks that `millrace migrate` runs too.
+    pub(crate) kafka: KafkaCluster,
+    /// The finding if the record format of some partitions is not known yet.
+    pub(crate) unread_formats: Option<String>,
 }
 
 /// A partition whose new replicas are in sync.

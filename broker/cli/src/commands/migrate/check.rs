@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use millrace_client::{ConfigSource, GroupListing};
-use millrace_metadata::acls::AUTHORIZER_CLASSES;
-use millrace_metadata::config::{ConfigValue, topic_defs};
-use millrace_metadata::image::{KRAFT_VERSION, METADATA_VERSION, supported_levels};
-use millrace_security::sasl::oauth;
+use millrace_metadata::config::ConfigValue;
+use millrace_metadata::image::{KRAFT_VERSION, METADATA_VERSION};
+use millrace_metadata::migration::{COORDINATOR_SETTINGS, KafkaCluster, record_settings};
+pub(super) use millrace_metadata::migration::{Check, is_plug_in, listing};
 use serde::{Serialize, Serializer};
 
 use super::journal::{State, TOPIC};
@@ -16,8 +16,6 @@ use super::properties::{Treatment, treatment};
 use super::settings::{KERBEROS, Settings};
 use super::survey::Survey;
 
-/// Maximum number of names in a finding.
-const NAMES_SHOWN: usize = 10;
 /// The checks whose findings the user may accept.
 pub(super) const IGNORABLE: [Check; 6] = [
     Check::Kerberos,
@@ -27,87 +25,13 @@ pub(super) const IGNORABLE: [Check; 6] = [
     Check::UnderReplicated,
     Check::UnsignedPlan,
 ];
-/// The ends of the names of settings whose classes decide about access, or about the requests of clients.
-const CLASS_SETTINGS: [&str; 10] = [
-    "authorizer.class.name",
-    "policy.class.name",
-    "principal.builder.class",
-    "callback.handler.class",
-    "sasl.login.class",
-    "jwt.validator.class",
-    "jwt.retriever.class",
-    "ssl.engine.factory.class",
-    "replica.selector.class",
-    "client.quota.callback.class",
-];
-/// Kafka's own classes whose work Millrace does, besides those for ACLs and tokens.
-const BUILT_IN_CLASSES: [&str; 4] = [
-    "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
-    "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
-    "org.apache.kafka.common.security.ssl.DefaultSslEngineFactory",
-    "org.apache.kafka.common.replica.RackAwareReplicaSelector",
-];
-/// The starts of the names of topic settings that decide which records are accepted and kept.
-const OF_RECORDS: [&str; 10] = [
-    "cleanup.policy",
-    "retention.",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
-    "min.insync.replicas",
-    "max.decompressed.message.bytes",
-    "max.message.bytes",
-    "message.timestamp.",
-    "unclean.",
-];
-/// Broker settings that decide how long coordinators keep their state.
-const OF_COORDINATORS: [&str; 3] =
-    ["offsets.retention.minutes", "transactional.id.expiration.ms", "transaction.max.timeout.ms"];
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Check {
-    Unchecked,
-    ZooKeeper,
-    Levels,
-    StaticQuorum,
-    CombinedNodes,
-    StreamsGroups,
-    TieredStorage,
-    MessageFormat,
-    PlugIns,
-    Kerberos,
-    DelegationTokens,
-    Settings,
-    Offline,
-    UnderReplicated,
-    Reassignments,
-    UnsignedPlan,
-    Schemas,
+/// Creates the findings of a check.
+pub(super) trait Report {
+    fn blocks(self, problem: String, remedy: &str) -> Finding;
+    fn note(self, problem: String, remedy: &str) -> Finding;
 }
 
-impl Check {
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Unchecked => "unchecked",
-            Self::ZooKeeper => "zookeeper",
-            Self::Levels => "levels",
-            Self::StaticQuorum => "static-quorum",
-            Self::CombinedNodes => "combined-nodes",
-            Self::StreamsGroups => "streams-groups",
-            Self::TieredStorage => "tiered-storage",
-            Self::MessageFormat => "message-format",
-            Self::PlugIns => "plug-ins",
-            Self::Kerberos => "kerberos",
-            Self::DelegationTokens => "delegation-tokens",
-            Self::Settings => "settings",
-            Self::Offline => "offline",
-            Self::UnderReplicated => "under-replicated",
-            Self::Reassignments => "reassignments",
-            Self::UnsignedPlan => "unsigned-plan",
-            Self::Schemas => "schemas",
-        }
-    }
-
+impl Report for Check {
     fn blocks(self, problem: String, remedy: &str) -> Finding {
         let accept = if IGNORABLE.contains(&self) {
             format!("; --ignore {} accepts this", self.name())
@@ -117,19 +41,27 @@ impl Check {
         Finding { check: self, blocks: true, problem, remedy: format!("{remedy}{accept}") }
     }
 
-    pub(super) fn note(self, problem: String, remedy: &str) -> Finding {
+    fn note(self, problem: String, remedy: &str) -> Finding {
         Finding { check: self, blocks: false, problem, remedy: remedy.to_owned() }
     }
 }
 
-impl Serialize for Check {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.name())
-    }
+fn serialize_name<S: Serializer>(check: &Check, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(check.name())
+}
+
+/// The findings of the checks that the operator runs too.
+fn shared(kafka: &KafkaCluster) -> Vec<Finding> {
+    kafka
+        .obstacles()
+        .into_iter()
+        .map(|obstacle| obstacle.check.blocks(obstacle.problem, &obstacle.remedy))
+        .collect()
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
+    #[serde(serialize_with = "serialize_name")]
     pub(super) check: Check,
     pub(super) blocks: bool,
     pub(super) problem: String,
@@ -140,17 +72,6 @@ impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}; {}", self.check.name(), self.problem, self.remedy)
     }
-}
-
-/// `problem: a, b and 3 more`; `None` if there are no names.
-pub(super) fn listing(problem: &str, names: Vec<String>) -> Option<String> {
-    let more = if names.len() > NAMES_SHOWN {
-        format!(" and {} more", names.len() - NAMES_SHOWN)
-    } else {
-        String::new()
-    };
-    (!names.is_empty())
-        .then(|| format!("{problem}: {}{more}", names[..names.len().min(NAMES_SHOWN)].join(", ")))
 }
 
 /// All findings, those that block first. Those of the checks `ignored` do not block.
@@ -203,23 +124,9 @@ fn levels(survey: &Survey) -> Vec<Finding> {
         let remedy = "upgrade to Kafka 3.9, and complete its migration from ZooKeeper to KRaft";
         return vec![Check::ZooKeeper.blocks("the cluster uses ZooKeeper".to_owned(), remedy)];
     }
-    let mut findings = Vec::new();
-    for (feature, level) in &survey.levels {
-        let (min, max) = supported_levels(feature).unwrap_or((0, 0));
-        let remedy = if *level < min {
-            format!(
-                "upgrade all nodes to Kafka 3.9 or later, and run `kafka-features.sh upgrade --feature {feature}={min}`"
-            )
-        } else if *level > max {
-            format!("use a newer Millrace, or try `kafka-features.sh downgrade --feature {feature}={max}`")
-        } else {
-            continue;
-        };
-        findings.push(
-            Check::Levels
-                .blocks(format!("{feature} is {level}, and Millrace supports {min} to {max}"), &remedy),
-        );
-    }
+    let mut kafka = KafkaCluster::default();
+    kafka.levels.clone_from(&survey.levels);
+    let mut findings = shared(&kafka);
     if survey.level(KRAFT_VERSION) == 0 {
         findings.push(Check::StaticQuorum.note(
             "the quorum is static, so brokers of Millrace can join, but its controllers cannot".to_owned(),
@@ -235,48 +142,27 @@ pub(super) fn streams_groups(groups: &[GroupListing]) -> Vec<Finding> {
         let groups = groups.iter().filter(|group| has_members != ["Empty", "Dead"].contains(&&*group.state));
         Vec::from_iter(groups.map(|group| group.group.clone()))
     };
-    let remedy = "stop all instances of these applications, and start them with group.protocol=classic; they keep their offsets";
-    let live = listing("Millrace does not serve Streams groups, and these have members", names(true));
+    let mut kafka = KafkaCluster::default();
+    kafka.streams_groups.extend(names(true));
     let empty = listing("these Streams groups have no members, and can get none on Millrace", names(false));
     let empty = empty.map(|problem| {
         Check::StreamsGroups.note(problem, "set group.protocol=classic before you start them")
     });
-    live.map(|problem| Check::StreamsGroups.blocks(problem, remedy)).into_iter().chain(empty).collect()
+    shared(&kafka).into_iter().chain(empty).collect()
 }
 
 fn topics(survey: &Survey) -> Vec<Finding> {
-    let tiered =
-        listing("Millrace cannot read the remote records of these topics", survey.tiered_topics.clone());
-    let remedy = "copy what you need to other topics, or set remote.log.copy.disable=true, local.retention.ms=-2 and \
-                  local.retention.bytes=-2, and wait until the remote records have expired; then set \
-                  remote.storage.enable=false and remote.log.delete.on.disable=true, which deletes all remote records";
-    let tiered = tiered.map(|problem| Check::TieredStorage.blocks(problem, remedy));
-    let old = survey.old_formats.iter().map(ToString::to_string).collect();
-    let old =
-        listing("Millrace cannot copy messages from before Kafka 0.11, which these partitions have", old);
-    let remedy =
-        "copy what you need to other topics, and remove the old messages with kafka-delete-records.sh";
-    tiered.into_iter().chain(old.map(|problem| Check::MessageFormat.blocks(problem, remedy))).collect()
-}
-
-/// Whether the setting names a class that Millrace cannot replace.
-pub(super) fn is_plug_in(name: &str, class: &str) -> bool {
-    let is_built_in =
-        AUTHORIZER_CLASSES.contains(&class) || BUILT_IN_CLASSES.contains(&class) || oauth::is_built_in(class);
-    CLASS_SETTINGS.iter().any(|end| name.ends_with(end)) && !is_built_in
+    let mut kafka = KafkaCluster::default();
+    kafka.tiered_topics.clone_from(&survey.tiered_topics);
+    kafka.old_formats.extend(survey.old_formats.iter().map(ToString::to_string));
+    shared(&kafka)
 }
 
 fn security(broker: &Settings) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for name in broker.entries().map(|entry| &entry.name).filter(|name| broker.is_set(name)) {
-        if is_plug_in(name, broker.value(name)) {
-            let problem = format!("Millrace cannot run Java classes: {name}={}", broker.value(name));
-            findings.push(
-                Check::PlugIns
-                    .blocks(problem, "remove it, and use ACLs, quotas and the built-in logins instead"),
-            );
-        }
-    }
+    let mut kafka = KafkaCluster::default();
+    let names = broker.entries().map(|entry| &entry.name).filter(|name| broker.is_set(name));
+    kafka.settings.extend(names.map(|name| (name.clone(), broker.value(name).to_owned())));
+    let mut findings = shared(&kafka);
     let offered = broker
         .listeners()
         .into_iter()
@@ -299,13 +185,6 @@ fn security(broker: &Settings) -> Vec<Finding> {
     findings.extend(
         unsigned.map(|problem| Check::PlugIns.blocks(problem, "set sasl.oauthbearer.jwks.endpoint.url")),
     );
-    if broker.is_set("delegation.token.secret.key") || broker.is_set("delegation.token.master.key") {
-        let problem = "Millrace does not accept delegation tokens, which are enabled".to_owned();
-        findings.push(
-            Check::DelegationTokens
-                .blocks(problem, "give the owners in `kafka-delegation-tokens.sh --describe` another login"),
-        );
-    }
     findings
 }
 
@@ -369,7 +248,7 @@ fn defaults(kafka: &Settings) -> Vec<Finding> {
 /// The settings with which a broker would lose records, or treat clients differently.
 fn differences(kafka: &Settings, other: &Settings) -> Vec<String> {
     let mut found = Vec::new();
-    for def in topic_defs().filter(|def| OF_RECORDS.iter().any(|start| def.name.starts_with(start))) {
+    for def in record_settings() {
         let values =
             [other, kafka].map(|broker| broker.topic_default(def).as_ref().map(ConfigValue::to_string));
         if let [Some(value), Some(expected)] = values
@@ -378,7 +257,7 @@ fn differences(kafka: &Settings, other: &Settings) -> Vec<String> {
             found.push(format!("the default of {} is {value} instead of {expected}", def.name));
         }
     }
-    for name in OF_COORDINATORS.into_iter().filter(|name| other.value(name) != kafka.value(name)) {
+    for name in COORDINATOR_SETTINGS.into_iter().filter(|name| other.value(name) != kafka.value(name)) {
         found.push(format!("{name} is {} instead of {}", other.value(name), kafka.value(name)));
     }
     if other.is_set("authorizer.class.name") != kafka.is_set("authorizer.class.name") {

@@ -6,7 +6,7 @@ use std::time::Instant;
 use millrace_client::TopicPartition;
 use millrace_schemas::{Audit, TOPIC, Unsupported};
 
-use super::check::{Check, Finding, listing};
+use super::check::{Check, Finding, Report, listing};
 use super::lock::consumer_from_start;
 use super::survey::Survey;
 use crate::commands::drain::POLL_INTERVAL;

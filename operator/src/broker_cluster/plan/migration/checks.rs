@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{BrokerClusterSpec, MigrationAuthorization, MigrationSpec};
-use millrace_metadata::config::{ConfigDef, broker_def, topic_defs};
-use millrace_metadata::image::{METADATA_VERSION, supported_levels};
+use millrace_metadata::config::{ConfigDef, broker_def};
+use millrace_metadata::image::METADATA_VERSION;
+use millrace_metadata::migration::{COORDINATOR_SETTINGS, record_settings};
 use serde_json::{Value, json};
 
 use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::children::Children;
-use crate::broker_cluster::migration::{Migration, StoredMove, adopted};
+use crate::broker_cluster::migration::{KAFKA_TOO_OLD, Migration, StoredMove, adopted};
 use crate::broker_cluster::plan::configs;
 use crate::broker_cluster::plan::secrets::Certificates;
 use crate::broker_cluster::plan::survey::{MixedCluster, Survey};
@@ -20,30 +22,16 @@ use crate::certificates::DAY;
 const KAFKA_4_1: i16 = 27;
 /// In seconds.
 const CA_VALIDITY_MIN: u64 = 14 * DAY;
-/// The starts of the names of topic configs that decide which records are accepted and kept.
-const OF_RECORDS: [&str; 9] = [
-    "cleanup.policy",
-    "retention.",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
-    "min.insync.replicas",
-    "max.message.bytes",
-    "message.timestamp.",
-    "unclean.",
-];
-/// Broker configs that decide which topics are created, and how long coordinators keep their state.
-const OF_BROKERS: [&str; 9] = [
+/// Broker configs that decide which topics are created. `millrace migrate` copies them instead.
+const OF_NEW_TOPICS: [&str; 6] = [
     "auto.create.topics.enable",
     "default.replication.factor",
     "delete.topic.enable",
     "num.partitions",
-    "offsets.retention.minutes",
     "offsets.topic.num.partitions",
-    "transaction.max.timeout.ms",
     "transaction.state.log.num.partitions",
-    "transactional.id.expiration.ms",
 ];
+const PAUSE_ANNOTATION: &str = "strimzi.io/pause-reconciliation";
 
 /// Where the spec would give clients other rights than Kafka does, or keep other records.
 pub(super) fn differences(
@@ -102,8 +90,7 @@ pub(super) fn obstacles(
     }
     if let Ok(mixed) = &survey.cluster {
         findings.extend(node_ids(cluster, children, migration, mixed));
-        findings.extend(features(mixed));
-
+        findings.extend(unsupported(mixed));
         findings.extend(partitions(cluster, &migration.state.moves, mixed));
     }
     findings
@@ -121,13 +108,34 @@ pub(super) fn controllers(mixed: &MixedCluster) -> Vec<String> {
     entries.map(str::trim).filter(|address| !address.is_empty()).map(str::to_owned).collect()
 }
 
+/// The condition shows that Strimzi's last reconciliation has ended, but only if it is not older than the annotation. That of an
+/// earlier pause remains during the whole reconciliation that follows it.
 fn pause(name: &str, kafka: &Value) -> Option<String> {
-    let mut conditions = kafka["status"]["conditions"].as_array().into_iter().flatten();
-    // The condition shows that Strimzi's last reconciliation has ended.
-    let has_paused = conditions.any(|it| it["type"] == "ReconciliationPaused" && it["status"] == "True");
-    (!has_paused || kafka["metadata"]["annotations"]["strimzi.io/pause-reconciliation"] != "true").then(|| {
-        format!("Strimzi would unregister Millrace's brokers; pause it, also in Git, and wait until it confirms that: \
-                 kubectl annotate kafka {name} strimzi.io/pause-reconciliation=true")
+    let (metadata, mut conditions) =
+        (&kafka["metadata"], kafka["status"]["conditions"].as_array().into_iter().flatten());
+    let namespace = metadata["namespace"].as_str().unwrap_or_default();
+    let paused = conditions
+        .find(|condition| condition["type"] == "ReconciliationPaused" && condition["status"] == "True");
+    let Some(paused) = paused.filter(|_| metadata["annotations"][PAUSE_ANNOTATION] == "true") else {
+        return Some(format!(
+            "Strimzi would unregister Millrace's brokers; pause it, also in Git, and wait until it confirms that: \
+             kubectl -n {namespace} annotate --overwrite kafka {name} {PAUSE_ANNOTATION}=true"
+        ));
+    };
+    let time = |value: &Value| value.as_str()?.parse::<Timestamp>().ok();
+    // The annotation has had its value at least since the last change by each of its managers.
+    let (field, managers) =
+        (format!("f:{PAUSE_ANNOTATION}"), metadata["managedFields"].as_array().into_iter().flatten());
+    let managers =
+        managers.filter(|manager| manager["fieldsV1"]["f:metadata"]["f:annotations"][&field].is_object());
+    let annotated = managers.filter_map(|manager| time(&manager["time"])).min();
+    (time(&paused["lastTransitionTime"]) < annotated).then(|| {
+        format!(
+            "the condition ReconciliationPaused may be from an earlier pause, so Strimzi may still be reconciling; to let it \
+             confirm the pause again within minutes, run: kubectl -n {namespace} patch kafka {name} --subresource=status \
+             --type=merge -p '{}'",
+            json!({ "status": { "conditions": [] } })
+        )
     })
 }
 
@@ -180,25 +188,18 @@ fn node_ids(
     ))
 }
 
-fn features(mixed: &MixedCluster) -> Vec<String> {
+fn unsupported(mixed: &MixedCluster) -> Vec<String> {
     let mut findings = Vec::new();
-    for feature in &mixed.features {
-        let ((min, max), name, level) =
-            (supported_levels(&feature.name).unwrap_or((0, 0)), &feature.name, feature.level);
-        if name == METADATA_VERSION && *feature.supported.end() < KAFKA_4_1 {
-            findings.push(
-                "the controllers of Kafka before 4.1 cannot be replaced; upgrade to Kafka 4.1 or later"
-                    .to_owned(),
-            );
-        } else if !(min..=max).contains(&level) {
-            findings.push(format!(
-                "{name} is {level}, and Millrace supports {min} to {max}; change it, or use a newer Millrace"
-            ));
-        }
+    if mixed
+        .features
+        .iter()
+        .any(|feature| feature.name == METADATA_VERSION && *feature.supported.end() < KAFKA_4_1)
+    {
+        findings.push(KAFKA_TOO_OLD.to_owned());
     }
-    if let Some(group) = mixed.streams_groups.first() {
-        findings.push(format!("Millrace does not serve Streams groups, such as {group}; restart them with group.protocol=classic"));
-    }
+    let obstacles = mixed.kafka.obstacles().into_iter();
+    findings.extend(obstacles.map(|obstacle| format!("{}; {}", obstacle.problem, obstacle.remedy)));
+    findings.extend(mixed.unread_formats.clone());
     findings
 }
 
@@ -217,12 +218,12 @@ fn effective<'a>(
 
 /// Millrace's brokers must accept and keep the same records as Kafka's.
 fn settings(cluster: &ValidatedCluster, mixed: &MixedCluster) -> BTreeSet<String> {
-    let of_topics = topic_defs().filter(|def| OF_RECORDS.iter().any(|start| def.name.starts_with(start)));
+    let of_brokers = OF_NEW_TOPICS.into_iter().chain(COORDINATOR_SETTINGS).filter_map(broker_def);
     let (mut findings, own) = (BTreeSet::new(), |name: &str| {
         cluster.static_configs.get(name).or(cluster.dynamic_configs.get(name))
     });
     let remedy = |name: &str, value: &str| format!("Kafka has {name}={value}; set that in spec.config");
-    for def in of_topics.chain(OF_BROKERS.into_iter().filter_map(broker_def)) {
+    for def in record_settings().chain(of_brokers) {
         let ours =
             effective(def, own).map(|(.., value)| value).or_else(|| Some(def.default_value()?.to_string()));
         let theirs = mixed.configs.values().filter_map(|configs| effective(def, |name| configs.get(name)));

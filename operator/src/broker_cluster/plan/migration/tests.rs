@@ -160,7 +160,7 @@ fn no_node_joins_while_anything_blocks() {
     assert_eq!(scene.state().controllers, ["a:9090", "b:9090", "c:9090"]);
 
     type Case = (&'static str, fn(&mut Scene));
-    let cases: [Case; 11] = [
+    let cases: [Case; 15] = [
         ("has not applied the spec", |it| it.kafka["metadata"]["generation"] = json!(2)),
         ("pause it", |it| it.kafka["status"] = json!({})),
         ("type \"loadbalancer\"", |it| {
@@ -179,7 +179,27 @@ fn no_node_joins_while_anything_blocks() {
         ("upgrade to Kafka 4.1", |it| it.mixed.features[0].supported = 7..=25),
         ("a node with the id 100", |it| _ = it.mixed.quorum.voters.insert(100, Uuid::ZERO)),
         ("on broker 2 is not in sync", |it| it.place(&KAFKA, &[0, 1])),
-        ("Streams groups", |it| it.mixed.streams_groups.push("words".to_owned())),
+        ("Streams groups", |it| it.mixed.kafka.streams_groups.push("words".to_owned())),
+        ("before Kafka 0.11", |scene| scene.mixed.kafka.old_formats.push("orders-0".to_owned())),
+        ("delegation tokens", |scene| {
+            scene.mixed.kafka.settings.insert(("delegation.token.secret.key".to_owned(), String::new()));
+        }),
+        ("max.decompressed.message.bytes=9", |scene| {
+            scene
+                .mixed
+                .configs
+                .get_mut(&0)
+                .unwrap()
+                .insert("max.decompressed.message.bytes".into(), "9".into());
+        }),
+        ("an earlier pause", |scene| {
+            let fields =
+                json!({ "f:metadata": { "f:annotations": { "f:strimzi.io/pause-reconciliation": {} } } });
+            scene.kafka["metadata"]["managedFields"] =
+                json!([{ "fieldsV1": fields, "time": "2027-01-05T09:01:00Z" }]);
+            scene.kafka["status"]["conditions"][0]["lastTransitionTime"] =
+                json!("2027-01-05T09:00:00.123456789Z");
+        }),
     ];
     for (finding, change) in cases {
         let mut scene = Scene::new(MigrationPhase::Checking);
