@@ -6,8 +6,8 @@ use kube::{CustomResource, KubeSchema};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Condition, HttpSpec, Listener, ListenerStatus, MigrationSpec, MigrationStatus, ObjectStorageSpec,
-    PodTemplateSpec, PoolSpec, RebalanceSpec, Scalar, SecuritySpec, SecurityStatus,
+    Condition, HttpSpec, InheritedSpec, Listener, ListenerStatus, MigrationSpec, MigrationStatus,
+    ObjectStorageSpec, PodTemplateSpec, PoolSpec, RebalanceSpec, Scalar, SecuritySpec, SecurityStatus,
 };
 
 const NEEDS_SECURITY: &str = "without spec.security, connections are neither encrypted nor authenticated, so anyone who can \
@@ -52,6 +52,8 @@ const NEEDS_SECURITY: &str = "without spec.security, connections are neither enc
         .message("security cannot be removed, because that would open all topics; for clients without a login, use plaintext and anonymous").field_path(".spec.security"),
     validation = Rule::new("!has(self.spec.migration) || !has(oldSelf.status) || !has(oldSelf.status.migration) || !(oldSelf.status.migration.phase in ['Finishing', 'Completed']) || !has(self.spec.migration.step) || self.spec.migration.step != 'Back'")
         .message("the migration was confirmed with Finish, so there is no way back").field_path(".spec.migration.step"),
+    validation = Rule::new("!has(self.spec.inherited) || !has(oldSelf.spec.migration) || (has(oldSelf.status) && has(oldSelf.status.migration) && oldSelf.status.migration.phase == 'Completed' && has(self.spec.inherited.authorization) == has(oldSelf.spec.migration.authorization))")
+        .message("inherited can replace migration only when that is complete, and must keep its authorization").field_path(".spec.inherited"),
     printcolumn(name = "Brokers", type_ = "integer", json_path = ".status.replicas"),
     printcolumn(name = "Up", type_ = "integer", json_path = ".status.readyReplicas"),
     printcolumn(name = "Quorum", type_ = "string", json_path = ".status.quorum"),
@@ -76,8 +78,12 @@ const NEEDS_SECURITY: &str = "without spec.security, connections are neither enc
 )]
 #[x_kube(validation = Rule::new("has(oldSelf.storage) == has(self.storage)")
     .message("storage cannot be added or removed; create a new BrokerCluster instead").field_path(".storage"))]
-#[x_kube(validation = Rule::new("has(oldSelf.migration) == has(self.migration)")
-    .message("migration cannot be added or removed, because it names the listeners between the nodes").field_path(".migration"))]
+#[x_kube(validation = Rule::new("(has(oldSelf.migration) || has(oldSelf.inherited)) == (has(self.migration) || has(self.inherited))")
+    .message("migration cannot be added or removed, and neither can inherited, because they name the listeners between the nodes; inherited can replace a complete migration").field_path(".migration"))]
+#[x_kube(validation = Rule::new("!has(self.migration) || !has(self.inherited)")
+    .message("set migration or inherited, not both").field_path(".inherited"))]
+#[x_kube(validation = Rule::new("(!has(self.inherited) || !has(oldSelf.inherited) || self.inherited.strimzi == oldSelf.inherited.strimzi) && (!has(self.inherited) || !has(oldSelf.migration) || self.inherited.strimzi == oldSelf.migration.strimzi) && (!has(self.migration) || !has(oldSelf.inherited) || self.migration.strimzi == oldSelf.inherited.strimzi)")
+    .message("the name in strimzi cannot change").field_path(".inherited"))]
 #[x_kube(validation = Rule::new("!has(self.replicas) || self.replicas > 0 || (has(self.pools) && self.pools.exists(one, one.replicas > 0 && has(one.roles) && 'Controller' in one.roles))")
     .message("replicas should be greater than or equal to 1, unless a pool has nodes with the role Controller").field_path(".replicas"))]
 #[x_kube(validation = Rule::new("!has(self.pools) || (has(self.replicas) ? self.replicas : 1) + self.pools.map(one, !has(one.roles) || 'Broker' in one.roles ? one.replicas : 0).sum() < 3 || (self.pools.exists(one, one.replicas > 0 && has(one.roles) && 'Controller' in one.roles) ? self.pools.map(one, has(one.roles) && 'Controller' in one.roles ? one.replicas : 0).sum() : (has(self.replicas) ? self.replicas : 1)) >= 3")
@@ -130,9 +136,14 @@ pub struct BrokerClusterSpec {
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub pools: Option<Vec<PoolSpec>>,
     /// Joins a running cluster of Strimzi and takes it over, instead of creating an empty cluster. It needs security, and
-    /// pools with ids that Kafka does not use. See the condition Migrated. Cannot be added or removed.
+    /// pools with ids that Kafka does not use. See the condition Migrated. Cannot be added or removed, but inherited can
+    /// replace it when it is complete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub migration: Option<MigrationSpec>,
+    /// Keeps the bootstrap Service, the listeners and the principals (User:CN=NAME) of a cluster of Strimzi that no longer
+    /// exists. It replaces a complete migration, and also works in a new or restored cluster. Cannot be added or removed otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub inherited: Option<InheritedSpec>,
     /// Image of the brokers (default: the image of the operator's release, so that an upgrade of the
     /// operator upgrades the brokers).
     #[serde(skip_serializing_if = "Option::is_none")]

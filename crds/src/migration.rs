@@ -31,6 +31,25 @@ pub struct MigrationSpec {
     pub authorization: Option<MigrationAuthorization>,
 }
 
+/// The addresses and principals of a cluster of Strimzi that no longer exists.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct InheritedSpec {
+    /// Name that Strimzi's Kafka resource had. Clients connect to the Service NAME-kafka-bootstrap, and find the CA in the
+    /// Secret NAME-cluster-ca-cert. Cannot change.
+    #[schemars(length(min = 1, max = 47), regex(pattern = "^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
+    pub strimzi: String,
+    /// The listeners of that Service. Remove those that no client uses any more.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub listeners: Option<Vec<MigrationListener>>,
+    /// Whether ACLs apply. Without it, every client may do everything, and Users cannot have permissions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub authorization: Option<MigrationAuthorization>,
+}
+
 /// How far a migration goes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(transform = crate::schema::without_description)]

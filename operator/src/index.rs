@@ -262,7 +262,7 @@ pub struct ClusterEntry {
     pub has_object_storage: bool,
     /// Whether its topics and users still belong to the cluster of `spec.migration`.
     pub is_migrating: bool,
-    /// Whether it has `spec.migration`, so that the principal of a certificate is its whole subject, as in Strimzi.
+    /// Whether it has `spec.migration` or `spec.inherited`, so that the principal of a certificate is its whole subject, as in Strimzi.
     pub keeps_subjects: bool,
 }
 

@@ -146,6 +146,10 @@ fn required_fields() {
         });
     }
     expect_test::expect![[r#"
+        BrokerCluster.inherited.strimzi
+        BrokerCluster.inherited.listeners.name
+        BrokerCluster.inherited.listeners.port
+        BrokerCluster.inherited.listeners.tls
         BrokerCluster.listeners.name
         BrokerCluster.listeners.port
         BrokerCluster.listeners.type

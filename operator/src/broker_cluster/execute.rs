@@ -57,7 +57,7 @@ impl<C: Controller<Resource = BrokerCluster>> Executor<'_, '_, C> {
                 _ = apply_for::<Secret>(client, self.applied, &owner, &secret.0).await?
             }
             Action::Release { service, secret, trusted } => {
-                migration::release_secret(client, key, &secret, &trusted).await?;
+                migration::release_secret(client, key, &secret, &trusted, &service).await?;
                 migration::release_service(client, key, &service).await?;
             }
             Action::StoreState(map) => {

@@ -1,11 +1,11 @@
-//! What `spec.migration` means: Strimzi's names, what the nodes adopt from its Kafka, and the state of the migration.
+//! What `spec.migration` and `spec.inherited` mean: Strimzi's names, what the nodes adopt from its Kafka, and the state of the migration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{Move, TopicPartition};
 use millrace_crds::{
     BrokerCluster, BrokerClusterSpec, ListenerLogin, MigrationAuthorization, MigrationListener,
-    MigrationPhase, MigrationSpec,
+    MigrationPhase, MigrationSpec, MigrationStep,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -82,7 +82,7 @@ impl Migration {
         spec: &BrokerClusterSpec,
         mut used_ports: Vec<i32>,
     ) -> Result<Option<Self>, Problem> {
-        let Some(migration) = &spec.migration else { return Ok(None) };
+        let Some(migration) = &effective_spec(spec) else { return Ok(None) };
         let listeners = || migration.listeners.iter().flatten();
         used_ports.extend(listeners().map(pod_port).chain([CONTROLLER_PORT]));
         let mut distinct = BTreeSet::new();
@@ -108,7 +108,8 @@ impl Migration {
         } else {
             return Ok(Some(Self { spec: migration.clone(), state: State::default() }));
         };
-        Err(Problem::new("InvalidMigration", format!("migration: {reason}")))
+        let field = if spec.inherited.is_some() { "inherited" } else { "migration" };
+        Err(Problem::new("InvalidMigration", format!("{field}: {reason}")))
     }
 
     /// Whether Millrace's nodes may have joined. Before that, the CAs follow Strimzi's Secrets.
@@ -158,6 +159,26 @@ impl ValidatedCluster {
     pub fn is_migrating(&self) -> bool {
         self.migration.as_ref().is_some_and(|migration| migration.state.phase != MigrationPhase::Completed)
     }
+}
+
+/// `spec.migration`, or `spec.inherited` as a finished migration, which gives the nodes the same settings.
+pub(crate) fn effective_spec(spec: &BrokerClusterSpec) -> Option<MigrationSpec> {
+    let inherited = spec.inherited.clone().map(|inherited| MigrationSpec {
+        strimzi: inherited.strimzi,
+        step: Some(MigrationStep::Finish),
+        listeners: inherited.listeners,
+        authorization: inherited.authorization,
+    });
+    spec.migration.clone().or(inherited)
+}
+
+/// Whether a cluster that has not joined Kafka starts on its own. A takeover cannot begin with a backup, so a manifest with
+/// Finish and a restore is that of a complete one.
+pub(super) fn starts_without_kafka(spec: &BrokerClusterSpec) -> bool {
+    let is_finished =
+        spec.migration.as_ref().is_some_and(|migration| migration.step == Some(MigrationStep::Finish));
+    spec.inherited.is_some()
+        || is_finished && spec.object_storage.as_ref().is_some_and(|store| store.restore.is_some())
 }
 
 /// The ConfigMap with the [`State`], and the NetworkPolicy for Kafka's pods.

@@ -188,7 +188,7 @@ fn entry(key: &ObjectKey, cluster: &BrokerCluster) -> ClusterEntry {
         security: cluster.spec.security.clone(),
         has_object_storage: cluster.spec.object_storage.is_some(),
         is_migrating: migration::operator_address(key, cluster).is_some(),
-        keeps_subjects: cluster.spec.migration.is_some(),
+        keeps_subjects: migration::effective_spec(&cluster.spec).is_some(),
         needs_certificate: security.is_some_and(|security| security.phase > SecurityPhase::AcceptingTls),
     }
 }
@@ -226,7 +226,8 @@ impl Reconciler<'_, BrokerClusterController> {
             validate_existing(self.key.clone(), owner, spec, &self.controller.image, &self.status.listeners)?;
         let children = observe::observe(&self.context.client, &cluster).await?;
         pools::add_removed(&mut cluster, &children)?;
-        observe::migration::load_state(&self.context.client, &mut cluster, &children, &self.status).await?;
+        observe::migration::load_state(&self.context.client, &mut cluster, &children, self.resource())
+            .await?;
         cluster.phase = phase::current(&cluster, &children, self.resource().last_phase())?;
         Ok((cluster, children))
     }

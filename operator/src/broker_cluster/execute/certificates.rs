@@ -26,7 +26,7 @@ pub(super) fn publish(
     context.certificates.set_expiries(key, certificates.expiries());
     if certificates.phase > SecurityPhase::AcceptingTls {
         let ca = &certificates.cluster_ca;
-        let name = if cluster.spec.migration.is_some() {
+        let name = if migration::effective_spec(&cluster.spec).is_some() {
             migration::OPERATOR
         } else {
             (OPERATOR, files::ORGANIZATION)

@@ -15,15 +15,28 @@ fn params() -> PatchParams {
     PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() }
 }
 
-/// Clients mount this Secret, so it gets each new CA. It is not created again once a user has deleted it.
+/// Clients mount this Secret, so it gets each new CA. It is created only together with the bootstrap `service`, as after a
+/// restore, so that a user can delete it.
 pub(super) async fn release_secret(
     client: &Client,
     cluster: &ObjectKey,
     name: &str,
     trusted: &str,
+    service: &Value,
 ) -> kube::Result<()> {
     let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.namespace);
-    let Some(secret) = api.get_opt(name).await? else { return Ok(()) };
+    let Some(secret) = api.get_opt(name).await? else {
+        let services: Api<Service> = Api::namespaced(client.clone(), &cluster.namespace);
+        if services
+            .get_metadata_opt(service["metadata"]["name"].as_str().unwrap_or_default())
+            .await?
+            .is_none()
+        {
+            let secret = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": { "name": name }, "stringData": { "ca.crt": trusted } });
+            api.patch(name, &params(), &Patch::Apply(secret)).await?;
+        }
+        return Ok(());
+    };
     let mut patch = json!({});
     if !secret.owner_references().is_empty() {
         // Argo CD prunes an object without an owner if it has one of these labels.

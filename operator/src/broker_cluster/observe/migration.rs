@@ -1,24 +1,25 @@
 //! Reads the state of a migration, and the cluster that is taken over.
 
-use k8s_openapi::api::core::v1::{ConfigMap, Pod};
+use k8s_openapi::api::core::v1::{ConfigMap, Pod, Service};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use kube::api::{ApiResource, DynamicObject, GroupVersionKind};
 use kube::{Api, Client};
 use millrace_client::{
     Admin, ClientError, ConfigResource, ConfigSource, DescribeConfigsOptions, ListGroupsOptions, ResourceKind,
 };
-use millrace_crds::{BrokerClusterStatus, MigrationPhase};
+use millrace_crds::MigrationPhase;
 use millrace_metadata::image::STREAMS_VERSION;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::brokers::REQUEST_TIMEOUT;
 use super::formats::RecordFormats;
-use crate::api::apply::list;
+use crate::api::apply::{list, ownership_conflict};
 use crate::api::error::{ReconcileError, ignore_not_found};
 use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::build::migration::STATE_KEY;
 use crate::broker_cluster::children::Children;
-use crate::broker_cluster::migration::{Migration, State, object_name};
+use crate::broker_cluster::migration::{Migration, State, object_name, starts_without_kafka};
+use crate::broker_cluster::plan::observed::ClusterResource;
 use crate::broker_cluster::plan::survey::{MixedCluster, Survey};
 use crate::kafka::cluster::{configs, quorum, replica_sets};
 use crate::kafka::connect::error_text;
@@ -30,8 +31,9 @@ pub(crate) async fn load_state(
     client: &Client,
     cluster: &mut ValidatedCluster,
     children: &Children,
-    status: &BrokerClusterStatus,
+    resource: ClusterResource<'_>,
 ) -> Result<(), ReconcileError> {
+    let (spec, status) = (&resource.object.spec, resource.status);
     let Some(migration) = &mut cluster.migration else { return Ok(()) };
     let (api, name) = (
         Api::<ConfigMap>::namespaced(client.clone(), &cluster.key.namespace),
@@ -63,6 +65,14 @@ pub(crate) async fn load_state(
             }
         },
     }
+    if !migration.has_joined() && starts_without_kafka(spec) {
+        check_kafka_is_gone(client, resource, migration).await?;
+        migration.state = State { phase: MigrationPhase::Completed, ..State::default() };
+    }
+    if spec.inherited.is_some() && migration.state.phase != MigrationPhase::Completed {
+        let message = "inherited: the volumes belong to a migration that is not complete; rename the field to migration";
+        return Err(Problem::new("InvalidMigration", message).into());
+    }
     let of_kafka = migration.state.kafka_nodes.clone();
     if let Some(id) = of_kafka.into_iter().find(|id| cluster.has_node(*id)) {
         let message = format!(
@@ -71,10 +81,46 @@ pub(crate) async fn load_state(
         return Err(Problem::new("InvalidMigration", message).into());
     }
     if cluster.is_migrating() && cluster.object_storage.is_some() {
-        let message = "migration: Kafka's controllers write no restore points; add objectStorage when the migration is complete";
+        let message = "migration: Kafka's controllers write no restore points; add objectStorage when the migration is complete. \
+                       To restore a cluster whose migration was complete, set migration.step to Finish, and set objectStorage.restore";
         return Err(Problem::new("InvalidMigration", message).into());
     }
     Ok(())
+}
+
+/// A cluster that starts on its own must not take the clients of a running one.
+async fn check_kafka_is_gone(
+    client: &Client,
+    resource: ClusterResource<'_>,
+    migration: &Migration,
+) -> Result<(), ReconcileError> {
+    let (namespace, name, service) =
+        (&resource.key.namespace, &migration.spec.strimzi, migration.bootstrap_service());
+    if kafka(client, namespace, name).await?.is_some() {
+        return Err(ReconcileError::NameConflict(format!(
+            "Kafka {name} exists, and this cluster would take its clients without its records; to take it over, use \
+             spec.migration without objectStorage. If it was created again by mistake, delete it, also in Git"
+        )));
+    }
+    let found = Api::<Service>::namespaced(client.clone(), namespace).get_metadata_opt(&service).await?;
+    if found.is_some_and(|found| ownership_conflict(&found.metadata, &resource.owner().uid).is_some()) {
+        return Err(ReconcileError::NameConflict(format!(
+            "Service {service} leads to another cluster; use another namespace, or delete the Service if that cluster is gone"
+        )));
+    }
+    Ok(())
+}
+
+/// Strimzi's resource.
+async fn kafka(client: &Client, namespace: &str, name: &str) -> Result<Option<Value>, ReconcileError> {
+    for version in ["v1", "v1beta2"] {
+        let resource = ApiResource::from_gvk(&GroupVersionKind::gvk("kafka.strimzi.io", version, "Kafka"));
+        let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &resource);
+        if let Some(object) = ignore_not_found(api.get(name).await)? {
+            return Ok(Some(json!(object)));
+        }
+    }
+    Ok(None)
 }
 
 /// An error does not end the pass, because the nodes may need the rest of it.
@@ -105,15 +151,8 @@ async fn with_objects(
     migration: &Migration,
     cluster: Result<MixedCluster, String>,
 ) -> Result<Survey, ReconcileError> {
-    let (name, mut kafka) = (&migration.spec.strimzi, None);
-    for version in ["v1", "v1beta2"] {
-        if kafka.is_none() {
-            let resource =
-                ApiResource::from_gvk(&GroupVersionKind::gvk("kafka.strimzi.io", version, "Kafka"));
-            let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), namespace, &resource);
-            kafka = ignore_not_found(api.get(name).await)?.map(|object| json!(object));
-        }
-    }
+    let name = &migration.spec.strimzi;
+    let kafka = kafka(client, namespace, name).await?;
     let labels = Vec::from_iter(
         migration.selector("entity-operator").iter().map(|(name, value)| format!("{name}={value}")),
     );

@@ -125,7 +125,7 @@ fn renew_nodes(
     ca: &Authority,
     now: u64,
 ) -> Result<(), AuthorityError> {
-    let name = resource.object.spec.migration.as_ref().map(migration::node_name);
+    let name = migration::effective_spec(&resource.object.spec).as_ref().map(migration::node_name);
     files::renew_nodes(files, hosts, name.as_deref().map(|name| (name, migration::ORGANIZATION)), ca, now)
 }
 

@@ -84,6 +84,10 @@ pub(super) fn advance(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     let stored = build::state(cluster, &state, seen.resource.retains_volumes());
     let mut actions = vec![Action::Object(Change::Apply(Kind::ConfigMap, stored))];
     actions.extend(changes);
+    // Such a cluster may never have migrated, so there is nothing to report.
+    if seen.resource.object.spec.inherited.is_some() {
+        return Ok(actions);
+    }
     let condition = match state.phase {
         MigrationPhase::Completed => is_true(MIGRATED, reason, &message),
         _ => is_false(MIGRATED, reason, &message),
