@@ -184,7 +184,8 @@ fn node_ids(
     };
     let id = used.filter(is_new).min().filter(|_| !migration.has_joined())?;
     Some(format!(
-        "Kafka has a node with the id {id}; set replicas to 0, and add a pool with a higher firstId"
+        "Kafka has a node with the id {id}; set replicas to 0, and use only pools with other ids. A firstId cannot \
+         change, so give such a pool a new name too"
     ))
 }
 
