@@ -25,6 +25,12 @@ def keys(**changes):
     return json.dumps({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "backup-keys"}, "stringData": KEYS | changes})
 
 
+def object_storage() -> dict[str, object]:
+    """A spec.objectStorage that restores if there is a backup."""
+    location = {"url": "s3://backups/main", "endpoint": ENDPOINT, "credentialsSecret": "backup-keys"}
+    return {**location, "intervalSeconds": INTERVAL_S, "restore": {"from": "latest"}}
+
+
 @pytest.fixture(scope="module")
 def connect_store(shell, local_node, tmp_path_factory):
     with seaweedfs(shell, tmp_path_factory.mktemp("seaweedfs"), "backups") as connect:
@@ -52,13 +58,13 @@ def offsets(shop, name):
     return {int(one): int(offset) for one, offset in re.findall(rf"^{name} +orders +(\d+) +(\d+) ", described, re.MULTILINE)}
 
 
-def wait_for_restore_point(shop):
+def wait_for_restore_point(shop, controller="main-broker-0"):
     """Waits for a complete restore point that has everything that was written until now."""
     since = time.time()
 
     def has_point():
         asked = time.time()
-        age = re.search(r"^millrace_backup_point_age_seconds (\S+)$", shop.metrics("main-broker-0", 9644) or "", re.MULTILINE)
+        age = re.search(r"^millrace_backup_point_age_seconds (\S+)$", shop.metrics(controller, 9644) or "", re.MULTILINE)
         return age and asked - float(age[1]) > since + 1
 
     until("there is a new restore point", has_point, DEADLINE_S, 1)
