@@ -3,16 +3,22 @@
 import itertools
 import json
 import math
+import re
 import time
+from pathlib import Path
 
 import pytest
 
-from harness.paths import MILLRACE
+from harness.paths import MILLRACE, REPOSITORY
 from harness.waiting import until
 from support.continuous import ContinuousClient, violations
 from support.kafka import KafkaNamespace, topic, user
 from support.operator import crash
+from support.seaweedfs import POD_TEMPLATE, seaweedfs
+from support.shell import Namespace
 from support.strimzi import BOOTSTRAP, KAFKA, Strimzi
+from test_backup import DEADLINE_S, keys, object_storage, wait_for_restore_point
+from test_gitops import files, settle
 
 CLUSTER = "brokercluster main"
 # More than one fetch of a follower or of the comparison holds.
@@ -22,7 +28,7 @@ OLD_RECORDS = [f"{number} {'x' * 1000}" for number in range(12_000)]
 class Takeover:
     """A Kafka with the topics `old` and `orders`, and the BrokerCluster that `millrace-operator convert` writes for it."""
 
-    def __init__(self, operator, namespace, pools, secured):
+    def __init__(self, operator, namespace, pools, secured, users=()):
         self.operator, self.shell, self.kafka = operator, namespace.shell, KafkaNamespace(namespace.shell, namespace.name)
         self.strimzi = Strimzi(namespace, pools, secured)
         self.strimzi.start()
@@ -38,8 +44,10 @@ class Takeover:
             "metadata": {"name": name, "namespace": namespace.name, "labels": {"strimzi.io/cluster": "my-cluster"}},
             "spec": {"roles": roles, "replicas": count, "storage": {"type": "persistent-claim", "size": "1Gi"}},
         }) for name, roles, count in pools]  # fmt: skip
-        line = f"{MILLRACE}-operator convert -f - --take-over --rename my-cluster=main"
-        self.kafka.apply(self.shell.run(line, stdin="\n---\n".join(resources)))
+        guide = (REPOSITORY / "broker/docs/kubernetes/takeover.md").read_text()
+        options = re.search(r"convert -f strimzi.yaml (.*) > main.yaml", guide)[1]
+        self.manifests = self.shell.run(f"{MILLRACE}-operator convert -f - {options}", stdin="\n---\n".join([*resources, *users]))
+        self.kafka.apply(self.manifests)
 
     def claims_of_kafka(self):
         return {one["metadata"]["uid"] for one in self.kafka.all("persistentvolumeclaims") if "my-cluster" in one["metadata"]["name"]}
@@ -191,3 +199,73 @@ def test_the_partitions_return_to_kafka_and_dedicated_controllers_are_replaced_a
     it.kafka.apply(json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}))
     it.kafka.wait_ready("brokercluster/main", deadline_s=180)
     assert sorted(it.admin("consume old --from-beginning --until-end").splitlines()) == sorted(OLD_RECORDS)
+
+
+def check_that_an_earlier_pause_does_not_count(takeover: Takeover) -> None:
+    kafka = takeover.kafka
+    confirmed = int(time.time())
+    until("the next second has begun", lambda: int(time.time()) > confirmed)
+    for change in ["-", "=true"]:
+        kafka.kubectl(f"annotate {KAFKA} strimzi.io/pause-reconciliation{change}")
+    remedy = until("the pause is doubted", lambda: re.search("earlier pause.*run: (.*)", kafka.condition(CLUSTER, "Migrated")["message"]), 60, 0.5)
+    kafka.shell.run(remedy[1])
+    assert "ReconciliationPaused" not in kafka.kubectl(f"get {KAFKA} -o json")
+    takeover.strimzi.pause()
+    takeover.wait("Checked")
+
+
+@pytest.mark.usefixtures("local_node")
+def test_the_same_clients_work_after_a_restore(operator: Namespace, namespace: Namespace, tmp_path: Path) -> None:
+    acls = [{"resource": {"type": "topic", "name": "old"}, "operations": ["Read"]}]
+    bob = json.dumps({
+        "apiVersion": "kafka.strimzi.io/v1", "kind": "KafkaUser", "metadata": {"name": "bob", "labels": {"strimzi.io/cluster": "my-cluster"}},
+        "spec": {"authentication": {"type": "tls"}, "authorization": {"type": "simple", "acls": acls}},
+    })  # fmt: skip
+    takeover = Takeover(operator, namespace, [("nodes", ["controller", "broker"], 1)], secured=True, users=[bob])
+    kafka, strimzi, shell = takeover.kafka, takeover.strimzi, takeover.shell
+    takeover.prepare()
+    check_that_an_earlier_pause_does_not_count(takeover)
+    spec = kafka.get(CLUSTER)["spec"] | {"podTemplate": POD_TEMPLATE, "objectStorage": object_storage()}
+    inherited = {field: value for field, value in spec.pop("migration").items() if field != "step"}
+
+    def manifest(name: str = "main", **fields: object) -> str:
+        return json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": name}, "spec": spec | fields})
+
+    def check_the_client() -> None:
+        """It mounts the Secrets, and uses the address, that it had under Strimzi."""
+        settle(kafka)
+        kafka.wait_ready("users.millrace.dev/bob", deadline_s=DEADLINE_S)
+        assert kafka.get("user bob")["status"]["principal"] == "User:CN=bob"
+        (tmp_path / "bob.pem").write_text("".join(files(kafka, "bob")[key] for key in ["user.key", "user.crt"]))
+        (tmp_path / "ca.crt").write_text(files(kafka, "my-cluster-cluster-ca-cert")["ca.crt"])
+        login = f"-X security.protocol=SSL -X ssl.keystore.location={tmp_path}/bob.pem -X ssl.truststore.location={tmp_path}/ca.crt"
+        consume = f"{MILLRACE} consume --from-beginning --until-end -b {strimzi.bootstrap('mtls')} {login}"
+        assert sorted(shell.run(f"{consume} old").splitlines()) == sorted(OLD_RECORDS)
+        assert "authoriz" in shell.try_run(f"{consume} orders").err.lower()
+
+    # No manifest takes the clients from a Kafka that still runs.
+    assert "only when that is complete" in shell.try_run(f"kubectl -n {kafka.name} apply -f -", manifest(inherited=inherited)).err
+    kafka.apply(manifest("hasty", inherited=inherited))
+    assert "Kafka my-cluster exists" in kafka.wait_condition("brokercluster hasty", "Ready", "False", "ApplyFailed")["message"]
+    kafka.kubectl("delete brokercluster hasty")
+
+    takeover.change("Finish")
+    takeover.wait("Completed", 360)
+    strimzi.delete()
+    finished = keys() + manifest(migration=inherited | {"step": "Finish"})
+    users = takeover.manifests.rpartition("---\n")[2]
+    with seaweedfs(shell, tmp_path, "backups") as connect_store:
+        connect_store(kafka)
+        kafka.apply(finished)
+        check_the_client()
+        for manifests in [finished, keys() + manifest(inherited=inherited)]:
+            pod = kafka.get("pod main-pool-nodes-100")["metadata"]
+            kafka.apply(manifests)
+            settle(kafka)
+            assert kafka.get(f"pod {pod['name']}")["metadata"]["uid"] == pod["uid"], "inherited replaces migration without a restart"
+            wait_for_restore_point(kafka, pod["name"])
+            shell.run(f"kubectl delete namespace {kafka.name} && kubectl create namespace {kafka.name}", deadline_s=DEADLINE_S)
+            connect_store(kafka)
+            kafka.apply(manifests)
+            kafka.apply(users)
+            check_the_client()

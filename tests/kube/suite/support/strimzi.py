@@ -9,11 +9,13 @@ import time
 import uuid
 from pathlib import Path
 
-from harness.paths import MILLRACE, OUTPUT, REPOSITORY, kafka_libs, require
+from harness.paths import CACHE, MILLRACE, OUTPUT, REPOSITORY, require
 from harness.waiting import until
 from support.cluster import WORKER, call
 from support.shell import Namespace
 
+# The newest version that Strimzi 1.2 runs.
+KAFKA_VERSION = "4.3.1"
 NAME = "my-cluster"
 KAFKA = f"kafkas.kafka.strimzi.io/{NAME}"
 BOOTSTRAP, BROKERS, ENTITY_OPERATOR = f"{NAME}-kafka-bootstrap", f"{NAME}-kafka-brokers", f"{NAME}-entity-operator"
@@ -43,6 +45,13 @@ def labels(component: str = "kafka") -> dict[str, str]:
     common = {"name": component, "instance": NAME, "part-of": f"strimzi-{NAME}", "managed-by": "strimzi-cluster-operator"}
     own = {"strimzi.io/name": f"{NAME}-{component}" if is_workload else "strimzi", "strimzi.io/component-type": component}
     return SELECTOR | own | {f"app.kubernetes.io/{key}": value for key, value in common.items()}
+
+
+def kafka_libs() -> Path:
+    libs = CACHE / f"kafka-{KAFKA_VERSION}-libs"
+    if not (CACHE / "stamps" / libs.name).exists():
+        call(REPOSITORY / "tests" / "setup", "--kafka", KAFKA_VERSION)
+    return libs
 
 
 def condition(kind: str) -> dict[str, str]:
