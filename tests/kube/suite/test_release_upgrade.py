@@ -15,7 +15,13 @@ from support.continuous import ContinuousClient, violations
 from support.kafka import KafkaNamespace
 from support.seaweedfs import POD_TEMPLATE, seaweedfs
 from support.shell import Namespace
-from test_backup import DEADLINE_S, keys, millrace, object_storage, wait_for_restore_point
+from test_backup import (
+    DEADLINE_S,
+    keys,
+    millrace,
+    object_storage,
+    wait_for_restore_point,
+)
 from test_gitops import files
 from test_security import write_secret
 from test_upgrade import IMAGE, images, is_upgraded

@@ -10,7 +10,13 @@ from support.kafka import KafkaNamespace, schema, topic, user
 from support.operator import crash
 from support.seaweedfs import POD_TEMPLATE, seaweedfs
 from support.shell import Namespace
-from test_backup import DEADLINE_S, keys, millrace, object_storage, wait_for_restore_point
+from test_backup import (
+    DEADLINE_S,
+    keys,
+    millrace,
+    object_storage,
+    wait_for_restore_point,
+)
 from test_gitops import cluster, files, visible
 
 pytestmark = pytest.mark.usefixtures("operator", "local_node")
