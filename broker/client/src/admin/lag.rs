@@ -6,10 +6,13 @@ use std::ops::Range;
 
 use futures_util::StreamExt;
 use millrace_protocol::groups::{Progress, lag};
-use millrace_protocol::{ErrorCode, Uuid};
+use millrace_protocol::messages::group_topics::{GroupTopic, OffsetFetchRequest, OffsetFetchResponse};
+use millrace_protocol::{ApiKey, ErrorCode, Uuid};
 
 use super::Admin;
-use super::offsets::CONCURRENT_REQUESTS;
+use super::offsets::{CONCURRENT_REQUESTS, FIRST_WITH_SEVERAL_GROUPS};
+use super::types::ResultsByKey;
+use crate::client::CoordinatorType;
 use crate::consumer::completed_fetch::CompletedFetch;
 use crate::error::ClientError;
 use crate::topic_partition::{IsolationLevel, TopicPartition};
@@ -46,6 +49,45 @@ struct Search {
 }
 
 impl Admin {
+    /// What the coordinators know about the topics of consumer groups: partitions without a commit, records at risk, and lost
+    /// records. The result of a group is `None` if its coordinator is Apache Kafka or an earlier version of Millrace.
+    ///
+    /// # Errors
+    /// None. Errors of a group are in its result.
+    pub async fn list_group_topics(
+        &self,
+        groups: Vec<String>,
+    ) -> Result<ResultsByKey<String, Option<Vec<GroupTopic>>>, ClientError> {
+        let build_request = |groups: &[(String, ())], _| {
+            OffsetFetchRequest::for_topics_of(groups.iter().map(|(id, ())| id.clone()))
+        };
+        let read = |_, response: OffsetFetchResponse| {
+            let mut topics: HashMap<_, _> =
+                response.group_topics.into_iter().map(|group| (group.group_id, group.topics)).collect();
+            let groups = response.groups.into_iter().map(|group| {
+                let checked = ClientError::check(ApiKey::OffsetFetch, group.error_code, &*group.group_id);
+                let topics = checked.map(|()| topics.remove(&group.group_id));
+                (group.group_id, topics)
+            });
+            groups.collect()
+        };
+        let mut results = self
+            .send_to_coordinators(
+                CoordinatorType::Group,
+                groups,
+                FIRST_WITH_SEVERAL_GROUPS,
+                build_request,
+                read,
+            )
+            .await;
+        for (_, result) in &mut results {
+            if matches!(result, Err(ClientError::Unsupported { .. })) {
+                *result = Ok(None);
+            }
+        }
+        Ok(results)
+    }
+
     /// The lag for each partition and range `committed offset..end offset`, in the order of `unread`. A partition
     /// may be listed several times. Needs the permission to read the topics; after an error, the length of the
     /// range is an upper bound.

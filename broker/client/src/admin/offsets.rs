@@ -34,7 +34,7 @@ use crate::group_protocol::numbers_by_topic;
 use crate::topic_partition::{CommittedOffset, IsolationLevel, TopicPartition, by_partition, by_topic};
 
 /// The first OffsetFetch version with several groups per request (KIP-709).
-const FIRST_WITH_SEVERAL_GROUPS: i16 = 8;
+pub(super) const FIRST_WITH_SEVERAL_GROUPS: i16 = 8;
 /// Maximum number of concurrent requests if each group or partition needs its own.
 pub(super) const CONCURRENT_REQUESTS: usize = 8;
 

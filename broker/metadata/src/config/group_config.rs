@@ -7,6 +7,15 @@ use super::resolve::{ConfigLayers, ConfigMap, effective};
 use super::share_config::SHARE_GROUP_KEYS;
 use super::value::ConfigError;
 
+/// The setting of a consumer group with the topics in which it never skips a record.
+pub const EARLIEST_TOPICS: &str = "consumer.earliest.topics";
+
+/// The [`EARLIEST_TOPICS`] of a group that has set `own`.
+pub fn earliest_topics(own: &ConfigMap) -> impl Iterator<Item = &str> {
+    let names = own.get(EARLIEST_TOPICS).into_iter().flat_map(|list| list.split(','));
+    names.map(str::trim).filter(|name| !name.is_empty())
+}
+
 /// A setting of a group, and the broker's settings that belong to it.
 #[derive(Debug, Clone, Copy)]
 pub struct GroupKey {

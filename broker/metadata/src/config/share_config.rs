@@ -3,7 +3,7 @@
 use super::def::ConfigType::{self, Boolean, Int};
 use super::def::Validator::{self, Any, Between, Custom, OneOf};
 use super::def::{ConfigDef, UpdateMode, broker};
-use super::group_config::{Bounds, GroupKey, broker_number};
+use super::group_config::{Bounds, EARLIEST_TOPICS, GroupKey, broker_number};
 use super::resolve::{ConfigLayers, ConfigMap};
 use super::value::{ConfigError, ConfigValue};
 use crate::image::{ClusterImage, ResourceType};
@@ -115,6 +115,15 @@ static GROUP_DEFS: &[ConfigDef] = &[
         Any,
         "Whether a dead letter has the key, value and headers of its record. Otherwise it only says where the \
          record is.",
+    ),
+    group(
+        EARLIEST_TOPICS,
+        ConfigType::List,
+        "",
+        Any,
+        "The topics that a consumer group reads from their first record where it has no commit or the committed \
+         record is deleted, whatever its auto.offset.reset is. Its offsets in these topics never expire. Kafka does \
+         not have this setting.",
     ),
     group(
         "consumer.assignor.offload.enable",

@@ -14,7 +14,7 @@ use super::{ApiError, ControllerSettings, Decision};
 use crate::config::{
     BrokerKey, ConfigDef, ConfigError, ConfigMap, ConfigType, DEAD_LETTER_TOPIC, GroupDefaults, GroupKey,
     MIN_INSYNC_REPLICAS, ShareGroupDefaults, UpdateMode, broker_def, check_key_length, classify_broker_key,
-    group_def, topic_def, validate_topic_configs,
+    earliest_topics, group_def, topic_def, validate_topic_configs,
 };
 use crate::image::{ClusterImage, ResourceType};
 use crate::record::MetadataRecord;
@@ -287,6 +287,9 @@ impl<'a> Resource<'a> {
                     .map_err(|error| ApiError { code: ErrorCode::INVALID_CONFIG, ..error })?;
             }
         }
+        earliest_topics(next)
+            .try_for_each(validate_topic_name)
+            .map_err(|error| ApiError { code: ErrorCode::INVALID_CONFIG, ..error })?;
         let node = self.settings.node_id.to_string();
         let layers = self.image.configs.broker_layers(&node, self.settings.static_configs);
         GroupDefaults::resolve(&layers)
@@ -433,7 +436,7 @@ impl Change<'_> {
             (ResourceType::Topic | ResourceType::Group, operation) => {
                 let operation = if operation == Operation::Append { "APPEND" } else { "SUBTRACT" };
                 let message = format!("Can't {operation} to key {} because its type is not LIST.", self.key);
-                (topic_def(self.key).filter(|_| kind == ResourceType::Topic), message)
+                (if kind == ResourceType::Topic { topic_def(self.key) } else { group_def(self.key) }, message)
             }
             (_, operation) => {
                 let operation = if operation == Operation::Append { "append" } else { "subtract" };

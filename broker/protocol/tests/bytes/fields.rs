@@ -26,10 +26,11 @@ const UNSTABLE: [(&str, &str); 8] = [
 const WITHDRAWN: (&str, &str) = ("ShareFetchRequest", "partition_max_bytes");
 
 /// The files with messages that Kafka does not have.
-const OWN: [&str; 6] = [
+const OWN: [&str; 7] = [
     "backup.rs",
     "describe_replicas.rs",
     "fetch_local_start.rs",
+    "group_topics.rs",
     "jobs.rs",
     "resign_replicas.rs",
     "schema_registry.rs",

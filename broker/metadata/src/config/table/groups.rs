@@ -1,6 +1,6 @@
 //! Broker settings of consumer groups and of `__consumer_offsets`.
 
-use super::super::def::ConfigType::{Int, List, Long, Short, String};
+use super::super::def::ConfigType::{Boolean, Int, List, Long, Short, String};
 use super::super::def::Validator::{Any, AtLeast, Between, Custom};
 use super::super::def::{ConfigDef, UpdateMode, broker};
 use super::super::value::ConfigValue;
@@ -17,6 +17,14 @@ pub(super) static GROUPS: &[ConfigDef] = &[
         AtLeast(0),
         "How long a new group waits for more members before its first rebalance. Kafka's default is 3000, \
          which delays the first consumer of every group. Raise it if dozens of consumers start at once.",
+    ),
+    broker(
+        "group.added.partitions.earliest",
+        Boolean,
+        Some("true"),
+        Any,
+        "Millrace only: whether a consumer group reads a partition from its first record if it was added after the \
+         group began to read the topic. With false, auto.offset.reset decides as in Kafka, and can skip records.",
     ),
     broker(
         "group.min.session.timeout.ms",
