@@ -1,5 +1,6 @@
 //! What offsets and administration need from a group of any kind (Kafka's `Group`).
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -122,6 +123,15 @@ impl<'a> AnyGroup<'a> {
             Self::Classic(group) => group.is_subscribed_to(topic),
             Self::Consumer(group) => group.is_subscribed_to(topic),
             Self::Share(_) => false,
+        }
+    }
+
+    /// The topics that consumers are known to subscribe to.
+    pub(crate) fn subscribed_topics(self) -> BTreeSet<&'a str> {
+        match self {
+            Self::Classic(group) => group.subscribed.iter().flatten().map(String::as_str).collect(),
+            Self::Consumer(group) => group.topics(),
+            Self::Share(_) => BTreeSet::new(),
         }
     }
 

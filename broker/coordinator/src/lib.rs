@@ -14,6 +14,7 @@
 //! | `streams.rs` | Streams groups (KIP-1071), which are kept but not served |
 //! | `any_group.rs` | what all kinds of group have in common |
 //! | `offsets.rs` | commit, fetch, delete, expire |
+//! | `group_topics.rs`, `positions.rs` | what is stored about the topics of a group; added partitions and lost records |
 //! | `describe.rs` | list, describe, delete groups; metrics |
 //! | `committed_state.rs`, `record.rs` | the replayed state; the records |
 //! | `timers.rs`, `metadata.rs` | deadlines; the metadata of the cluster |
@@ -24,10 +25,12 @@ mod classic;
 mod committed_state;
 mod consumer;
 mod describe;
+mod group_topics;
 mod metadata;
 mod offsets;
 mod outcome;
 mod pending_offsets;
+mod positions;
 mod record;
 mod shard;
 pub mod share;
@@ -41,8 +44,10 @@ pub use self::any_group::{Client, GroupState};
 pub use self::committed_state::{CommittedGroup, CommittedState, Offsets};
 pub use self::consumer::{Assignor, ConsumerHeartbeat, ConsumerRecord, ConsumerSettings, TopicFilter};
 pub use self::describe::GroupSummary;
+pub use self::group_topics::GroupTopicRecord;
 pub use self::offsets::Commit;
 pub use self::outcome::{GroupEvent, Outcome, Reply, Token, append_error};
+pub use self::positions::{Position, TopicPositions};
 pub use self::record::{GroupRecord, RecordDecodeError};
 pub use self::shard::{Input, Now, Settings, Shard};
 pub use self::share::members::{ShareCommand, ShareGroupRecord, ShareInput};

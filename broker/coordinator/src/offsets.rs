@@ -18,6 +18,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 
 use crate::any_group::{AnyGroup, CONSUMER_PROTOCOL_TYPE, Committer};
 use crate::committed_state::Offsets;
+use crate::group_topics::listed_topics;
 use crate::outcome::{Outcome, Reply, Token};
 use crate::record::GroupRecord;
 use crate::shard::{Now, Shard};
@@ -293,9 +294,14 @@ impl Shard {
         wall_ms: i64,
     ) -> bool {
         let Some(start_ms) = group.retention_start_ms(offset.commit_timestamp) else { return false };
-        if group.is_subscribed_to(topic) {
+        if group.is_subscribed_to(topic)
+            || listed_topics(&self.metadata.image, group.id()).any(|listed| listed == &**topic)
+        {
             return false;
         }
+        // Kafka counts from the commit with the consumer protocol, so a quiet group can lose its offsets during a restart.
+        let stored = self.stored_topics.named(group.id(), topic);
+        let start_ms = stored.map_or(start_ms, |stored| stored.unsubscribed_timestamp_ms.max(start_ms));
         match offset.expire_timestamp {
             // The consumer did not request a retention time.
             ..0 => wall_ms.saturating_sub(start_ms) >= self.settings.offsets_retention_ms,

@@ -21,6 +21,7 @@ use crate::any_group::{AllGroups, Client};
 use crate::classic::{ClassicGroupManager, ClassicGroups, Group, JoinAttempt, check_join};
 use crate::committed_state::CommittedState;
 use crate::consumer::{ConsumerGroupManager, ConsumerHeartbeat, ConsumerSettings, Refreshes};
+use crate::group_topics::StoredTopics;
 use crate::metadata::Metadata;
 use crate::offsets::Commit;
 use crate::outcome::{Outcome, Reply, Token};
@@ -136,6 +137,8 @@ pub struct Shard {
     pub(crate) settings: Settings,
     pub(crate) committed: CommittedState,
     pub(crate) metadata: Metadata,
+    pub(crate) stored_topics: StoredTopics,
+    pub(crate) reads_added_partitions: bool,
     classic_groups: ClassicGroups,
     consumer_refreshes: Refreshes,
     pub(crate) share_activities: Activities,
@@ -155,6 +158,8 @@ impl Shard {
             settings,
             committed: CommittedState::default(),
             metadata: Metadata::default(),
+            stored_topics: StoredTopics::default(),
+            reads_added_partitions: true,
             classic_groups: ClassicGroups::new(),
             consumer_refreshes: Refreshes::default(),
             share_activities: Activities::default(),
@@ -219,7 +224,11 @@ impl Shard {
 
     /// Sets the newest metadata. A consumer group notices changes of its topics at its next heartbeat.
     pub fn set_image(&mut self, image: Arc<ClusterImage>) {
+        let had_kafka_brokers = self.metadata.has_kafka_brokers;
         self.metadata.set_image(image);
+        if self.metadata.has_kafka_brokers != had_kafka_brokers {
+            self.invalidate_topics();
+        }
     }
 
     /// Removes the topics that are not in `image` from all share groups. The records may be in several batches.
@@ -235,6 +244,7 @@ impl Shard {
         if !self.is_loaded {
             return;
         }
+        self.stored_topics.notice(record);
         match record {
             GroupRecord::GroupMetadata(key, None) => self.classic().remove_group(&key.group),
             // The first commit of a group without members creates it.
@@ -275,6 +285,7 @@ impl Shard {
         let outcome = self.classic().load(now);
         self.consumer().load(now);
         self.share().load(now);
+        self.invalidate_topics();
         let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);
         self.timers.schedule(TimerKey::Expiry, next_ms);
         outcome
@@ -315,6 +326,7 @@ impl Shard {
             TimerKey::Expiry => {
                 let mut outcome = Outcome::default();
                 self.expire_offsets(now.wall_ms.saturating_sub(self.clock_uncertainty_ms), &mut outcome);
+                self.invalidate_topics();
                 let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);
                 self.timers.schedule(TimerKey::Expiry, next_ms);
                 outcome

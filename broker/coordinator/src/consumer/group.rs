@@ -302,7 +302,7 @@ impl ConsumerGroup {
     }
 
     /// The topics of all members.
-    pub(super) fn topics(&self) -> BTreeSet<&str> {
+    pub(crate) fn topics(&self) -> BTreeSet<&str> {
         let matched = self.regexes.values().flat_map(|topics| topics.iter());
         self.subscribers.keys().chain(matched).map(String::as_str).collect()
     }

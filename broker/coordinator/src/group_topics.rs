@@ -1,0 +1,209 @@
+//! What a shard stores about each topic of a group, besides the offsets. The partition count is stored when the group begins to
+//! read the topic. A growth therefore writes nothing, and a coordinator cannot miss it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use millrace_metadata::config::earliest_topics;
+use millrace_metadata::image::{ClusterImage, ResourceType, TopicImage};
+use millrace_protocol::messages::group_topics::{GroupTopicKey, GroupTopicValue};
+use millrace_protocol::wire::{EncodeError, Reader};
+use millrace_protocol::{LogRecord, Message};
+
+use crate::any_group::{AnyGroup, GroupState};
+use crate::consumer::ConsumerRecord;
+use crate::record::{GroupRecord, KEY_VERSION, RecordDecodeError, decode_value, encode_key, encode_value};
+use crate::shard::{Now, Shard};
+
+/// Maximum number of groups in one call of [`Shard::update_topics`].
+const UPDATED_GROUPS_MAX: usize = 1000;
+
+/// A record about one topic of a group. Apache Kafka and earlier versions skip it.
+#[derive(Debug, Clone, PartialEq)]
+pub struct GroupTopicRecord(GroupTopicKey, Option<GroupTopicValue>);
+
+impl GroupTopicRecord {
+    pub(crate) fn new(group: &str, topic: &str, value: Option<GroupTopicValue>) -> Self {
+        let mut key = GroupTopicKey::default();
+        (key.group_id, key.topic) = (group.to_owned(), topic.to_owned());
+        Self(key, value)
+    }
+
+    /// Key and value of the log record.
+    ///
+    /// # Errors
+    /// [`EncodeError`] if a string is too long for the format.
+    pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+        Ok((encode_key(&self.0)?, encode_value(self.1.as_ref(), 0)?))
+    }
+
+    /// Decodes a record; `None` for another type.
+    ///
+    /// # Errors
+    /// [`RecordDecodeError`] if the fields are invalid.
+    pub fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Self>, RecordDecodeError> {
+        let Some(fields) = key.strip_prefix(&GroupTopicKey::RECORD_TYPE.to_be_bytes()) else {
+            return Ok(None);
+        };
+        let key = GroupTopicKey::decode(&mut Reader::new(key.slice_ref(fields)), KEY_VERSION);
+        Ok(Some(Self(key.map_err(RecordDecodeError::Key)?, decode_value(value.cloned())?)))
+    }
+}
+
+/// The replayed records, and the groups whose records may be outdated.
+#[derive(Debug, Default)]
+pub(crate) struct StoredTopics {
+    /// Sorted by topic. Most groups have one topic, for which a map would need ten times the memory.
+    groups: BTreeMap<Arc<str>, Vec<(Box<str>, GroupTopicValue)>>,
+    /// With the topics in which offsets were deleted.
+    outdated: BTreeMap<Arc<str>, BTreeSet<String>>,
+}
+
+impl StoredTopics {
+    fn of(&self, group: &str) -> &[(Box<str>, GroupTopicValue)] {
+        self.groups.get(group).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn named(&self, group: &str, topic: &str) -> Option<&GroupTopicValue> {
+        let topics = self.of(group);
+        topics.binary_search_by(|(name, _)| (**name).cmp(topic)).ok().map(|at| &topics[at].1)
+    }
+
+    /// Ignores the record of an earlier topic with the same name.
+    pub(crate) fn get(&self, group: &str, topic: &TopicImage) -> Option<&GroupTopicValue> {
+        self.named(group, &topic.name).filter(|stored| stored.topic_id == topic.id)
+    }
+
+    /// Notes that a record may have changed the topics of its group.
+    pub(crate) fn notice(&mut self, record: &GroupRecord) {
+        let group: &str = match record {
+            GroupRecord::OffsetCommit(key, None) => {
+                self.outdated.entry(key.group.as_str().into()).or_default().insert(key.topic.clone());
+                return;
+            }
+            GroupRecord::OffsetCommit(key, _) if self.named(&key.group, &key.topic).is_none() => &key.group,
+            GroupRecord::GroupMetadata(key, _) => &key.group,
+            GroupRecord::Consumer(
+                record @ (ConsumerRecord::Group(..) | ConsumerRecord::Member(..) | ConsumerRecord::Regex(..)),
+            ) => record.group_id(),
+            _ => return,
+        };
+        self.outdated.entry(group.into()).or_default();
+    }
+}
+
+/// A coordinator of Kafka would not keep the records current, and would never delete them.
+pub(crate) fn has_kafka_brokers(image: &ClusterImage) -> bool {
+    image.brokers.values().any(|broker| !broker.fenced && !image.has_millrace_broker(broker.id))
+}
+
+/// The `consumer.earliest.topics` of a group.
+pub(crate) fn listed_topics<'a>(
+    image: &'a ClusterImage,
+    group: &str,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    earliest_topics(image.configs.of(ResourceType::Group, group))
+}
+
+/// The value for a group that begins to read a topic.
+pub(crate) fn initial_value(topic: &TopicImage) -> GroupTopicValue {
+    let mut value = GroupTopicValue::default();
+    (value.topic_id, value.initial_partitions) = (topic.id, topic.partition_count());
+    value
+}
+
+impl Shard {
+    /// Applies a record: all of them while loading, later those that this shard has returned.
+    pub fn replay_topic(&mut self, GroupTopicRecord(key, value): &GroupTopicRecord) {
+        let groups = &mut self.stored_topics.groups;
+        let topics = groups.entry(key.group_id.as_str().into()).or_insert_with(|| Vec::with_capacity(1));
+        match (topics.binary_search_by(|(name, _)| (**name).cmp(key.topic.as_str())), value) {
+            (Ok(at), Some(value)) => topics[at].1 = value.clone(),
+            (Err(at), Some(value)) => topics.insert(at, (key.topic.as_str().into(), value.clone())),
+            (Ok(at), None) => drop(topics.remove(at)),
+            (Err(_), None) => {}
+        }
+        if topics.is_empty() {
+            groups.remove(key.group_id.as_str());
+        }
+    }
+
+    /// Whether [`Shard::update_topics`] must be called before the next request or timer.
+    #[must_use]
+    pub fn has_outdated_topics(&self) -> bool {
+        !self.stored_topics.outdated.is_empty()
+    }
+
+    /// Makes [`Shard::update_topics`] delete the records of topics that are not in `image`.
+    pub fn invalidate_deleted_topics(&mut self, image: &ClusterImage) {
+        for (id, topics) in &self.stored_topics.groups {
+            if topics.iter().any(|(_, stored)| image.topics.by_id(stored.topic_id).is_none()) {
+                self.stored_topics.outdated.entry(Arc::clone(id)).or_default();
+            }
+        }
+    }
+
+    /// Makes [`Shard::update_topics`] check all groups.
+    pub(crate) fn invalidate_topics(&mut self) {
+        let ids = self.groups().iter().map(AnyGroup::id).chain(self.stored_topics.groups.keys());
+        for id in ids.cloned().collect::<Vec<_>>() {
+            self.stored_topics.outdated.entry(id).or_default();
+        }
+    }
+
+    /// The records that follow from earlier changes of groups. Pass them to [`Shard::replay_topic`].
+    pub fn update_topics(&mut self, now: Now) -> Vec<GroupTopicRecord> {
+        let mut records = Vec::new();
+        for _ in 0..UPDATED_GROUPS_MAX {
+            let Some((id, with_deletions)) = self.stored_topics.outdated.pop_first() else { break };
+            for name in self.topic_names(&self.metadata.image, &id) {
+                let value = self.next_value(&id, name, with_deletions.contains(name), now);
+                if value.as_ref() != self.stored_topics.named(&id, name) {
+                    records.push(GroupTopicRecord::new(&id, name, value));
+                }
+            }
+        }
+        records
+    }
+
+    /// The topics that a group subscribes to, has offsets in, lists, or has a record for.
+    pub(crate) fn topic_names<'a>(&'a self, image: &'a ClusterImage, id: &'a str) -> BTreeSet<&'a str> {
+        let mut names = self.groups().get(id).map(AnyGroup::subscribed_topics).unwrap_or_default();
+        names.extend(self.committed.offsets(id).into_iter().flatten().map(|(name, _)| &**name));
+        names.extend(listed_topics(image, id));
+        names.extend(self.stored_topics.of(id).iter().map(|(name, _)| &**name));
+        names
+    }
+
+    fn next_value(&self, id: &str, name: &str, has_deletions: bool, now: Now) -> Option<GroupTopicValue> {
+        let image = &self.metadata.image;
+        let topic = image.topics.by_name(name).filter(|_| !self.metadata.has_kafka_brokers)?;
+        let group = self.groups().get(id);
+        let offsets = self.committed.offsets(id).filter(|offsets| !offsets.is_empty());
+        let has_offsets = offsets.is_some() || self.committed.pending.of_group(id).next().is_some();
+        let is_subscribed = group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
+        // Some clients commit nothing in a topic without records, so a group that is stopped keeps all its topics.
+        let may_return =
+            has_offsets && !has_deletions && group.is_some_and(|group| group.state() != GroupState::Stable);
+        let is_read = is_subscribed
+            || offsets.is_some_and(|offsets| offsets.contains_key(name))
+            || listed_topics(image, id).any(|listed| listed == name);
+        let mut value = match self.stored_topics.get(id, topic) {
+            Some(stored) if is_read || may_return => stored.clone(),
+            None if is_read => initial_value(topic),
+            _ => return None,
+        };
+        if has_deletions {
+            // A partition whose offset was deleted is not one that the group has never read.
+            value.initial_partitions = topic.partition_count();
+        }
+        // The record of a classic group has the time at which it became empty.
+        if is_subscribed || !matches!(group, Some(AnyGroup::Consumer(_))) {
+            value.unsubscribed_timestamp_ms = -1;
+        } else if value.unsubscribed_timestamp_ms < 0 {
+            value.unsubscribed_timestamp_ms = now.wall_ms;
+        }
+        Some(value)
+    }
+}

@@ -1,0 +1,205 @@
+//! Where a group reads next in each partition, also without a commit, and which records were deleted before it got there.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use millrace_metadata::image::{ClusterImage, TopicImage};
+use millrace_protocol::messages::group_records::{ConsumerProtocolAssignment, OffsetCommitValue};
+use millrace_protocol::messages::group_topics::{GroupTopic, GroupTopicValue, SettledOffsets};
+use millrace_protocol::wire::Reader;
+use millrace_protocol::{Message, Uuid};
+
+use crate::any_group::{AnyGroup, CONSUMER_PROTOCOL_TYPE};
+use crate::group_topics::{GroupTopicRecord, has_kafka_brokers, initial_value, listed_topics};
+use crate::shard::{Now, Shard};
+
+/// The size of [`SettledOffsets`] in a record, and at most that of all other fields without the group id.
+const SETTLED_BYTES: usize = 21;
+const RECORD_BYTES: usize = 400;
+
+/// The progress of a group in one topic.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct TopicPositions<'a> {
+    /// The topic.
+    pub topic: &'a TopicImage,
+    /// Whether it is in `consumer.earliest.topics`.
+    pub is_listed: bool,
+    group_id: &'a str,
+    offsets: Option<&'a BTreeMap<i32, OffsetCommitValue>>,
+    stored: Option<&'a GroupTopicValue>,
+    /// The first partition that is read from its start because it was added.
+    first_added: i32,
+    /// Whether members read all partitions. Consumers that assign partitions by hand may read only some.
+    is_read_whole: bool,
+    /// Maximum number of [`SettledOffsets`] in a record. `None` while no records are written.
+    settled_max: Option<usize>,
+}
+
+/// Where a group reads next in a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Position {
+    /// The first offset whose deletion would be a loss. -1 in a listed topic until its log start offset is known.
+    pub offset: i64,
+    /// The time of the commit, or -1.
+    pub commit_timestamp_ms: i64,
+}
+
+impl TopicPositions<'_> {
+    fn commit(&self, index: i32) -> Option<&OffsetCommitValue> {
+        self.offsets?.get(&index).filter(|commit| [Uuid::ZERO, self.topic.id].contains(&commit.topic_id))
+    }
+
+    /// Whether the group reads a partition from its first record if it has no commit there.
+    #[must_use]
+    pub fn reads_from_start(&self, index: i32) -> bool {
+        self.is_listed || index >= self.first_added
+    }
+
+    /// `None` if the `auto.offset.reset` of a member decides.
+    #[must_use]
+    pub fn position(&self, index: i32) -> Option<Position> {
+        let (offset, commit_timestamp_ms) = match self.commit(index).filter(|commit| commit.offset >= 0) {
+            Some(commit) => (commit.offset, commit.commit_timestamp),
+            None if index >= self.first_added => (0, -1),
+            None if self.is_listed => (-1, -1),
+            None => return None,
+        };
+        let all = self.stored.map_or(&[][..], |stored| &stored.settled);
+        let settled = all.binary_search_by_key(&index, |settled| settled.partition).ok().map(|at| &all[at]);
+        let settled = settled.filter(|settled| (settled.start_offset..settled.end_offset).contains(&offset));
+        Some(Position { offset: settled.map_or(offset, |settled| settled.end_offset), commit_timestamp_ms })
+    }
+
+    /// The partitions that have a [`Position`].
+    pub fn positions(&self) -> impl Iterator<Item = (i32, Position)> {
+        let first = if self.is_listed { 0 } else { self.first_added };
+        let earlier = self.offsets.into_iter().flat_map(move |offsets| offsets.range(..first));
+        let indexes = earlier.map(|(index, _)| *index).chain(first..self.topic.partition_count());
+        indexes.filter_map(|index| Some((index, self.position(index)?)))
+    }
+
+    /// Describes the topic, without the partitions at risk.
+    #[must_use]
+    pub fn describe(&self) -> GroupTopic {
+        let mut described = GroupTopic::default();
+        (described.name, described.is_listed) = (self.topic.name.to_string(), self.is_listed);
+        let first = if self.is_listed || self.is_read_whole { 0 } else { self.first_added };
+        let uncommitted = (first..self.topic.partition_count()).filter(|index| self.commit(*index).is_none());
+        (described.from_start, described.start_unknown) =
+            uncommitted.partition(|index| self.reads_from_start(*index));
+        if let Some(stored) = self.stored {
+            (described.lost_records, described.lost_timestamp_ms) =
+                (stored.lost_records, stored.lost_timestamp_ms);
+        }
+        described
+    }
+
+    /// Counts the records that were deleted at the group's positions. `starts` has log start offsets by partition, and
+    /// `markers` has offsets without records. Returns the record to write and the number of newly lost records.
+    #[must_use]
+    pub fn settle(
+        &self,
+        starts: &BTreeMap<i32, i64>,
+        markers: &BTreeMap<i32, Range<i64>>,
+        now: Now,
+    ) -> Option<(GroupTopicRecord, i64)> {
+        let settled_max = self.settled_max?;
+        let mut value = self.stored.cloned().unwrap_or_else(|| initial_value(self.topic));
+        let mut lost = 0_i64;
+        for (&index, &start) in starts {
+            let Some(Position { offset, .. }) = self.position(index) else { continue };
+            let first = offset.max(start);
+            let next = markers
+                .get(&index)
+                .filter(|markers| markers.contains(&first))
+                .map_or(first, |markers| markers.end);
+            if next == offset {
+                continue;
+            }
+            let mut settled = SettledOffsets::default();
+            (settled.partition, settled.start_offset, settled.end_offset) = (index, offset, next);
+            match value.settled.binary_search_by_key(&index, |settled| settled.partition) {
+                Ok(at) if value.settled[at].end_offset == offset => value.settled[at].end_offset = next,
+                Ok(at) => value.settled[at] = settled,
+                Err(at) if value.settled.len() < settled_max => value.settled.insert(at, settled),
+                Err(_) => continue,
+            }
+            if offset >= 0 {
+                lost = lost.saturating_add(first - offset);
+            }
+        }
+        if lost > 0 {
+            (value.lost_records, value.lost_timestamp_ms) =
+                (value.lost_records.saturating_add(lost), now.wall_ms);
+        }
+        (Some(&value) != self.stored)
+            .then(|| (GroupTopicRecord::new(self.group_id, &self.topic.name, Some(value)), lost))
+    }
+}
+
+impl Shard {
+    /// Sets `group.added.partitions.earliest`.
+    pub fn set_reads_added_partitions(&mut self, is_enabled: bool) {
+        self.reads_added_partitions = is_enabled;
+    }
+
+    /// The ids of all groups.
+    pub fn group_ids(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.groups().iter().map(AnyGroup::id)
+    }
+
+    /// The progress of a group, which need not exist, in a topic. `None` for an unknown topic and for a share group.
+    #[must_use]
+    pub fn positions_in<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        id: &'a str,
+        name: &str,
+    ) -> Option<TopicPositions<'a>> {
+        let group = self.groups().get(id);
+        let topic: &TopicImage =
+            image.topics.by_name(name).filter(|_| !matches!(group, Some(AnyGroup::Share(_))))?;
+        let consumers = group.filter(|group| group.protocol_type() == CONSUMER_PROTOCOL_TYPE);
+        let offsets = self.committed.offsets(id).and_then(|offsets| offsets.get(name));
+        let stored = self.stored_topics.get(id, topic);
+        let with_added = stored.filter(|_| self.reads_added_partitions && consumers.is_some());
+        let settled_max =
+            self.settings.record_bytes_max.saturating_sub(RECORD_BYTES + id.len()) / SETTLED_BYTES;
+        Some(TopicPositions {
+            topic,
+            is_listed: listed_topics(image, id).any(|listed| listed == name),
+            group_id: id,
+            offsets,
+            stored,
+            first_added: with_added.map_or(i32::MAX, |stored| stored.initial_partitions),
+            is_read_whole: consumers.is_some_and(|group| group.is_empty() || group.is_subscribed_to(name)),
+            settled_max: (stored.is_some() || !has_kafka_brokers(image)).then_some(settled_max),
+        })
+    }
+
+    /// The progress of a group in all its topics, sorted by name.
+    pub fn positions<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        id: &'a str,
+    ) -> impl Iterator<Item = TopicPositions<'a>> {
+        self.topic_names(image, id).into_iter().filter_map(move |name| self.positions_in(image, id, name))
+    }
+
+    /// The partitions of a topic that the leader of a classic group has assigned. It may know more of them than this broker.
+    #[must_use]
+    pub fn assigned_partitions(&self, id: &str, topic: &str) -> BTreeSet<i32> {
+        let Some(AnyGroup::Classic(group)) = self.groups().get(id) else { return BTreeSet::new() };
+        let assignments = group.members.values().filter_map(|member| {
+            let mut reader = Reader::new(member.assignment.clone());
+            // Version 0 is a prefix of all later versions.
+            reader.read_i16().ok()?;
+            ConsumerProtocolAssignment::decode(&mut reader, 0).ok()
+        });
+        let topics = assignments.flat_map(|assignment| assignment.assigned_partitions);
+        topics.filter(|assigned| assigned.topic == topic).flat_map(|assigned| assigned.partitions).collect()
+    }
+}
