@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod acls;
+mod added_partitions;
 mod administration;
 mod backups;
 mod cluster;

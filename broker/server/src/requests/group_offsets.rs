@@ -7,6 +7,7 @@ use std::collections::{HashMap, HashSet};
 use millrace_coordinator::{Commit, Input, Reply, Shard};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::messages::group_topics::{GroupTopics, OffsetFetchRequest, OffsetFetchResponse};
 use millrace_protocol::messages::offset_commit_v10::{
     OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic,
@@ -16,9 +17,8 @@ use millrace_protocol::messages::offset_delete::{
 };
 use millrace_protocol::messages::offset_fetch::OffsetFetchResponsePartition;
 use millrace_protocol::messages::offset_fetch_v10::{
-    OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponse,
-    OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopic,
-    OffsetFetchResponseTopics,
+    OffsetFetchRequestGroup, OffsetFetchRequestTopics, OffsetFetchResponseGroup,
+    OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use millrace_protocol::messages::{offset_commit, offset_fetch};
 use millrace_protocol::{ErrorCode, Uuid};
@@ -210,12 +210,23 @@ pub(super) async fn offset_fetch(
     context: &RequestContext,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
+    let mut response = OffsetFetchResponse::default();
     if context.api_version >= FIRST_WITH_GROUPS {
-        let mut fetched = Vec::new();
+        let mut described = HashSet::new();
         for group in distinct(request.groups) {
-            fetched.push(fetch_group(groups, metadata, context, &group, request.require_stable).await);
+            let mut fetched = fetch_group(groups, metadata, context, &group, request.require_stable).await;
+            if request.include_group_topics
+                && fetched.error_code.is_ok()
+                && described.insert(group.group_id.clone())
+            {
+                match group_topics(groups, &context.access, group.group_id).await {
+                    Ok(topics) => response.group_topics.push(topics),
+                    Err(code) => fetched.error_code = code,
+                }
+            }
+            response.groups.push(fetched);
         }
-        return OffsetFetchResponse { groups: fetched, ..OffsetFetchResponse::default() };
+        return response;
     }
     let topics = request.topics.map(|topics| {
         let topics = topics.into_iter().map(|topic| OffsetFetchRequestTopics {
@@ -243,11 +254,17 @@ pub(super) async fn offset_fetch(
         });
         OffsetFetchResponseTopic { name: topic.name, partitions: partitions.collect() }
     });
-    OffsetFetchResponse {
-        topics: topics.collect(),
-        error_code: fetched.error_code,
-        ..OffsetFetchResponse::default()
-    }
+    (response.topics, response.error_code) = (topics.collect(), fetched.error_code);
+    response
+}
+
+/// The topics of a group that the client may describe.
+async fn group_topics(groups: &Groups, access: &Access, id: String) -> Result<GroupTopics, ErrorCode> {
+    let mut topics = groups.topics_of(&id).await?;
+    topics.retain(|topic| access.allows(Operation::DESCRIBE, Resource::topic(&topic.name)));
+    let mut described = GroupTopics::default();
+    (described.group_id, described.topics) = (id, topics);
+    Ok(described)
 }
 
 /// Topics that the client may not describe get an error if it has named them, and are omitted otherwise.
@@ -305,6 +322,12 @@ async fn fetch_group(
             let is_deleted = has_ids && topic.topic_id.is_zero();
             !is_deleted && access.allows(Operation::DESCRIBE, Resource::topic(&topic.name))
         });
+        // A request for all offsets gets only real commits.
+        if group.topics.is_some()
+            && let Err(code) = groups.add_start_offsets(&group.group_id, &mut fetched.topics).await
+        {
+            return response(code, Vec::new());
+        }
         fetched.topics.extend(failed);
     }
     fetched

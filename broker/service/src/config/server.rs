@@ -219,6 +219,7 @@ config_struct! {
         pub(crate) session_timeout_min_ms: i32 = values.number("group.min.session.timeout.ms")?,
         pub(crate) session_timeout_max_ms: i32 = values.number("group.max.session.timeout.ms")?,
         pub(crate) size_max: usize = values.number("group.max.size")?,
+        pub(crate) reads_added_partitions: bool = values.bool("group.added.partitions.earliest")?,
         pub(crate) consumer: ConsumerGroupsConfig = ConsumerGroupsConfig::read(values)?,
         pub share: ShareGroupsConfig = ShareGroupsConfig::read(values)?,
         pub(crate) commit_timeout: Duration = values.duration("offsets.commit.timeout.ms")?,

@@ -1,17 +1,20 @@
 //! The group coordinator: runs the state machine of `millrace-coordinator` on the partitions of `__consumer_offsets`, and
 //! creates that topic.
 
+mod losses;
 mod share;
+mod starts;
 mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use millrace_coordinator::{
-    Assignor, ConsumerSettings, GroupEvent, GroupRecord, GroupSummary, Input, Now, Outcome, Reply, Settings,
-    Shard, ShareCommand, Token,
+    Assignor, ConsumerSettings, GroupEvent, GroupRecord, GroupSummary, GroupTopicRecord, Input, Now, Outcome,
+    Reply, Settings, Shard, ShareCommand, Token,
 };
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC};
 use millrace_network::Peers;
@@ -25,6 +28,8 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
+pub(crate) use self::losses::{Findings, Risks};
+pub(crate) use self::starts::PartitionId;
 use super::runtime::Runtime;
 use super::shard::{CoordinatorResult, CoordinatorShard, Producer, RuntimeSettings};
 use super::{ShareStates, internal_topic};
@@ -49,6 +54,8 @@ pub struct Groups {
     config: Arc<LiveConfig>,
     /// When each share group has last refused a consumer, and when that was last logged.
     refused_consumers: Mutex<BTreeMap<String, (Instant, Instant)>>,
+    /// The result of the last comparison with retention.
+    risks: ArcSwap<Risks>,
 }
 
 /// Runs the timers of all groups and follows the metadata, until it is cancelled.
@@ -79,6 +86,7 @@ impl Groups {
                 metadata,
                 config,
                 refused_consumers: Mutex::default(),
+                risks: ArcSwap::default(),
             }
         })
     }
@@ -90,6 +98,9 @@ impl Groups {
 
     /// See [`Runtime::handle`]. A JoinGroup waits for the rebalance.
     pub async fn handle(&self, group: &str, input: Input) -> Result<Reply, ErrorCode> {
+        if let Input::Commit(commit) = &input {
+            self.count_losses_before(commit).await;
+        }
         self.runtime.handle(group, input).await
     }
 
@@ -156,6 +167,12 @@ struct Context {
     groups: Weak<Groups>,
 }
 
+/// A record of Kafka, or one that only Millrace has.
+enum Record {
+    Group(GroupRecord),
+    Topic(GroupTopicRecord),
+}
+
 /// The groups of one partition.
 struct GroupShard {
     groups: Shard,
@@ -179,6 +196,7 @@ impl GroupShard {
         let Outcome { records, replies, commands, events } = outcome;
         events.iter().for_each(log_event);
         let commands = commands.into_iter().map(|command| (command, self.dropped.clone())).collect();
+        let records = records.into_iter().map(Record::Group).collect();
         CoordinatorResult { records, is_atomic, replies, commands }
     }
 }
@@ -192,7 +210,7 @@ impl CoordinatorShard for GroupShard {
     type Context = Context;
     type Input = Input;
     type Reply = Reply;
-    type Record = GroupRecord;
+    type Record = Record;
     type Command = (ShareCommand, CancellationToken);
 
     fn settings(context: &Context) -> RuntimeSettings {
@@ -207,22 +225,31 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn new(context: &Context, partition: i32, _leader_epoch: i32) -> Self {
-        let groups = Shard::new(settings(&context.config.load().groups), fastrand::u64(..));
+        let config = &context.config.load().groups;
+        let mut groups = Shard::new(settings(config), fastrand::u64(..));
+        groups.set_reads_added_partitions(config.reads_added_partitions);
         Self { groups, partition, dropped: CancellationToken::new() }
     }
 
-    fn encode(record: &GroupRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
-        record.encode()
+    fn encode(record: &Record) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+        match record {
+            Record::Group(record) => record.encode(),
+            Record::Topic(record) => record.encode(),
+        }
     }
 
-    fn decode(key: Bytes, value: Option<Bytes>) -> anyhow::Result<Option<GroupRecord>> {
-        Ok(GroupRecord::decode(key, value)?)
+    fn decode(key: Bytes, value: Option<Bytes>) -> anyhow::Result<Option<Record>> {
+        Ok(match GroupTopicRecord::decode(&key, value.as_ref())? {
+            Some(record) => Some(Record::Topic(record)),
+            None => GroupRecord::decode(key, value)?.map(Record::Group),
+        })
     }
 
-    fn replay(&mut self, _offset: i64, producer: Option<Producer>, record: &GroupRecord) {
-        match producer {
-            Some(producer) => self.groups.replay_transactional(producer.id, record),
-            None => self.groups.replay(record),
+    fn replay(&mut self, _offset: i64, producer: Option<Producer>, record: &Record) {
+        match (record, producer) {
+            (Record::Group(record), Some(producer)) => self.groups.replay_transactional(producer.id, record),
+            (Record::Group(record), None) => self.groups.replay(record),
+            (Record::Topic(record), _) => self.groups.replay_topic(record),
         }
     }
 
@@ -243,8 +270,10 @@ impl CoordinatorShard for GroupShard {
         let offsets = self.groups.delete_topic_offsets(|name, id| {
             image.topics.by_name(name).is_some_and(|topic| id.is_zero() || topic.id == id)
         });
-        let mut records = offsets.records;
-        records.extend(self.groups.forget_deleted_share_topics(image).records);
+        let records =
+            offsets.records.into_iter().chain(self.groups.forget_deleted_share_topics(image).records);
+        let records = records.map(Record::Group).collect();
+        self.groups.invalidate_deleted_topics(image);
         CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
     }
 
@@ -267,10 +296,15 @@ impl CoordinatorShard for GroupShard {
     }
 
     fn next_deadline_ms(&self) -> Option<i64> {
-        self.groups.next_deadline_ms()
+        // The runtime runs due timers before it releases the lock and sends the replies.
+        if self.groups.has_outdated_topics() { Some(0) } else { self.groups.next_deadline_ms() }
     }
 
     fn tick(&mut self, now: Now) -> CoordinatorResult<Self> {
+        if self.groups.has_outdated_topics() {
+            let records = self.groups.update_topics(now).into_iter().map(Record::Topic).collect();
+            return CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() };
+        }
         self.call(|groups| groups.tick(now))
     }
 

@@ -2,22 +2,21 @@
 //! follows, so a group has lag only if there is a record to read. Searches for that record are kept until the next scrape.
 
 pub mod queues;
+mod retention;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_client::net::ConnectionKind;
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{ClusterImage, TRANSACTION_STATE_TOPIC};
 use millrace_partitions::{FetchIsolation, Partition};
 use millrace_protocol::Uuid;
 use millrace_protocol::groups::{Progress, lag, lag_seconds};
-use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use tokio::task::JoinSet;
 
 use self::queues::Queue;
+pub use self::retention::watch_retention;
 use crate::principal::Principal;
 use crate::reader::Visibility;
 use crate::service::Service;
@@ -156,6 +155,8 @@ pub struct RecordTimes {
     remote: RemoteSearches,
     /// Ends of partitions that have no replica on this broker.
     remote_ends: HashMap<(Uuid, i32), i64>,
+    /// The starts of those in which a group has no commit.
+    remote_starts: HashMap<(Uuid, i32), i64>,
 }
 
 /// The lookups of one scrape.
@@ -174,14 +175,16 @@ impl RecordTimes {
         if image.brokers.len() < 2 {
             return;
         }
-        let mut by_leader: BTreeMap<i32, BTreeMap<Arc<str>, BTreeSet<i32>>> = BTreeMap::new();
+        let remote_id = |name: &str, index: i32| {
+            let topic = image.topics.by_name(name)?;
+            (!topic.partition(index)?.replicas.contains(&node_id)).then_some((topic.id, index))
+        };
+        let mut ends = BTreeMap::new();
         let (mut commits, has_transactions) = (Vec::new(), has_transactions(&image));
         let mut add = |name: &Arc<str>, index: i32, offset: i64, needs_record: bool| {
-            let Some(topic) = image.topics.by_name(name) else { return };
-            if let Some(partition) = topic.partition(index).filter(|it| !it.replicas.contains(&node_id)) {
-                let topics = by_leader.entry(partition.leader).or_default();
-                topics.entry(Arc::clone(name)).or_default().insert(index);
-                commits.extend(needs_record.then_some((topic.id, index, offset)));
+            if let Some(id) = remote_id(name, index) {
+                ends.insert(id, LATEST);
+                commits.extend(needs_record.then_some((id.0, index, offset)));
             }
         };
         service.groups.for_each_summary(|group| {
@@ -194,34 +197,18 @@ impl RecordTimes {
         for position in queues.iter().flat_map(|queue| &queue.positions).filter(|position| position.lag > 0) {
             add(&position.topic, position.index, position.start_offset, true);
         }
-        let mut requests = JoinSet::new();
-        for (leader, topics) in by_leader {
-            let Some(address) = service.peers.address(&image, leader) else { continue };
-            let topics = topics.into_iter().map(|(name, partitions)| {
-                let partition = |partition_index| ListOffsetsPartition {
-                    partition_index,
-                    timestamp: LATEST,
-                    ..ListOffsetsPartition::default()
-                };
-                ListOffsetsTopic {
-                    name: name.to_string(),
-                    partitions: partitions.into_iter().map(partition).collect(),
-                }
-            });
-            let request =
-                ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-            let service = Arc::clone(service);
-            requests.spawn(async move {
-                service.peers.call(&address, ConnectionKind::Shared, request, TIMEOUT).await
-            });
+        let mut uncommitted = Vec::new();
+        for topic in service.groups.notable_topics().values().flatten() {
+            uncommitted.extend(topic.uncommitted().filter_map(|index| remote_id(&topic.name, index)));
         }
+        ends.extend(uncommitted.iter().map(|id| (*id, LATEST)));
         // A broker that does not respond has no lags in this scrape.
-        for topic in requests.join_all().await.into_iter().flatten().flat_map(|response| response.topics) {
-            let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
-            let found = topic.partitions.into_iter().filter(|partition| partition.error_code.is_ok());
-            self.remote_ends
-                .extend(found.map(|partition| ((id, partition.partition_index), partition.offset)));
-        }
+        let groups = &service.groups;
+        let (starts, ends) =
+            tokio::join!(groups.log_starts(&image, uncommitted), groups.list_offsets(&image, ends));
+        self.remote_ends.extend(ends.into_iter().filter_map(|(id, end)| Some((id, end.ok()?))));
+        commits.extend(starts.iter().map(|((id, index), start)| (*id, *index, *start)));
+        self.remote_starts = starts;
         let unread = commits.into_iter().filter_map(|(id, index, committed)| {
             let end = *self.remote_ends.get(&(id, index))?;
             (committed < end).then_some((id, index, committed..end))
@@ -244,6 +231,24 @@ impl RecordTimes {
 }
 
 impl Service {
+    /// As [`Service::lag`], for a group without a commit. All records of the partition count.
+    pub fn lag_from_start(
+        &self,
+        principal: &Principal,
+        lookup: &mut Lookup<'_>,
+        (topic, index): (&str, i32),
+        now_ms: i64,
+    ) -> Option<Lag> {
+        let start = match self.partitions.replica(topic, index) {
+            Ok(partition) => partition.log_start_offset(),
+            Err(_) => *lookup
+                .record_times
+                .remote_starts
+                .get(&(self.metadata.load().topics.by_name(topic)?.id, index))?,
+        };
+        self.lag(principal, lookup, (topic, index), start, now_ms)
+    }
+
     /// The lag of a group that has committed `offset`. `None` if the partition's end is not known, or if the principal may not
     /// describe the topic. For other brokers' partitions, call [`RecordTimes::read_remote`] first. May read from the disk.
     pub fn lag(

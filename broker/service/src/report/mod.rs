@@ -5,6 +5,7 @@
 mod transactions;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -12,6 +13,7 @@ use futures_util::future::join_all;
 use millrace_client::net::Connection;
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
+use millrace_protocol::messages::group_topics::{GroupTopic, OffsetFetchRequest};
 use millrace_protocol::messages::list_groups::ListGroupsRequest;
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::{ErrorCode, Uuid};
@@ -100,6 +102,43 @@ impl Service {
             (id, report)
         });
         join_all(reports).await.into_iter().collect()
+    }
+
+    /// What the coordinators know about the topics of this broker's groups and of those in `reports`. A report gets an error if
+    /// its broker does not answer.
+    pub async fn group_topics(
+        &self,
+        image: &ClusterImage,
+        reports: &mut BTreeMap<i32, Report>,
+    ) -> BTreeMap<Arc<str>, Vec<GroupTopic>> {
+        let mut requests = Vec::new();
+        for (id, report) in reports {
+            if report.groups.is_empty() || !image.has_millrace_broker(*id) {
+                continue;
+            }
+            let names = report.groups.iter().map(|group| group.description.names()[0].to_owned());
+            let request = OffsetFetchRequest::for_topics_of(names);
+            requests.push(async move {
+                let ask = async { self.peers.connect(image, *id).await?.send(request).await };
+                let response =
+                    timeout_at(Instant::now() + REPORT_TIMEOUT, ask).await.ok().and_then(Result::ok);
+                if response
+                    .as_ref()
+                    .is_none_or(|response| response.groups.iter().any(|group| group.error_code.is_err()))
+                {
+                    report
+                        .error
+                        .get_or_insert_with(|| "it has not described the topics of all groups".to_owned());
+                }
+                response
+            });
+        }
+        let remote =
+            join_all(requests).await.into_iter().flatten().flat_map(|response| response.group_topics);
+        remote
+            .map(|group| (group.group_id.into(), group.topics))
+            .chain(self.groups.notable_topics())
+            .collect()
     }
 
     /// Which nodes copy the metadata log. `None` if the active controller does not answer, which is a problem of its own.

@@ -20,6 +20,7 @@ impl Groups {
         guard: VerificationGuard,
         commit: Commit,
     ) -> Result<Reply, ErrorCode> {
+        self.count_losses_before(&commit).await;
         let group = commit.request.group_id.clone();
         let transaction = VerifiedTransaction { producer: Producer { id, epoch }, guard };
         let reply =

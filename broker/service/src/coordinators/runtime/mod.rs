@@ -78,6 +78,15 @@ impl<S: CoordinatorShard> Runtime<S> {
         self.coordinator(key)?.handle(input)
     }
 
+    /// As [`Runtime::start`], for a function of the shard.
+    pub(super) fn start_with(
+        &self,
+        key: &str,
+        handle: impl FnOnce(&mut S, Token, Now) -> CoordinatorResult<S>,
+    ) -> Result<oneshot::Receiver<S::Reply>, ErrorCode> {
+        self.coordinator(key)?.handle_with(None, handle)
+    }
+
     /// As [`Runtime::handle`], for a function of the shard whose records belong to a transaction. They must be atomic: if the
     /// transaction has ended, the reply becomes an error.
     ///

@@ -1,0 +1,191 @@
+//! Counts the records that were deleted before a group committed them, and describes the topics of groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_coordinator::{Commit, Reply, Shard, TopicPositions};
+use millrace_metadata::config::EARLIEST_TOPICS;
+use millrace_metadata::image::{ClusterImage, ResourceType};
+use millrace_protocol::messages::group_topics::GroupTopic;
+use millrace_protocol::{ErrorCode, Uuid};
+use millrace_runtime::rate_limit::RateLimited;
+use tracing::warn;
+
+use super::{Groups, PartitionId, Record};
+use crate::coordinators::shard::CoordinatorResult;
+
+/// How long the description of a group waits for leaders to confirm a new loss.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(200);
+
+static LOSS_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(1));
+static RISK_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(1));
+
+/// By group and partition: the offset before which retention will soon delete the records that the group has not read.
+pub(crate) type Risks = BTreeMap<Arc<str>, BTreeMap<PartitionId, i64>>;
+
+/// The arguments of [`TopicPositions::settle`].
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    pub(crate) starts: BTreeMap<i32, i64>,
+    pub(crate) markers: BTreeMap<i32, Range<i64>>,
+}
+
+impl Groups {
+    /// The topics of a group, which need not exist.
+    ///
+    /// # Errors
+    /// As [`Groups::read`].
+    pub async fn topics_of(&self, group: &str) -> Result<Vec<GroupTopic>, ErrorCode> {
+        let image = self.metadata.load();
+        let mut suspects = Vec::new();
+        self.read(group, |shard| {
+            for topic in shard.positions(&image, group) {
+                let ids =
+                    topic.positions().map(|(index, position)| ((topic.topic.id, index), position.offset));
+                suspects.extend(
+                    ids.filter(|(id, offset)| *offset >= 0 && self.has_deleted(*id, *offset))
+                        .map(|(id, _)| id),
+                );
+            }
+        })?;
+        // The regular check finds what a slow leader leaves out here.
+        let _ = tokio::time::timeout(DESCRIBE_TIMEOUT, self.count_losses(&image, group, suspects)).await;
+        self.read(group, |shard| {
+            shard.positions(&image, group).map(|topic| self.describe_topic(group, &topic)).collect()
+        })
+    }
+
+    /// By group of this broker: the topics that have partitions without a commit, partitions at risk, or lost records.
+    pub fn notable_topics(&self) -> BTreeMap<Arc<str>, Vec<GroupTopic>> {
+        let mut groups: BTreeMap<Arc<str>, Vec<GroupTopic>> = BTreeMap::new();
+        self.for_each_topic(&self.metadata.load(), |group, topic| {
+            let topic = self.describe_topic(group, topic);
+            if topic.uncommitted().next().is_some() || !topic.at_risk.is_empty() || topic.lost_records > 0 {
+                groups.entry(Arc::clone(group)).or_default().push(topic);
+            }
+        });
+        groups
+    }
+
+    /// Visits the topics of this broker's groups, also of those that only have a list of topics. `visit` runs under a lock.
+    pub(crate) fn for_each_topic(
+        &self,
+        image: &ClusterImage,
+        mut visit: impl FnMut(&Arc<str>, &TopicPositions<'_>),
+    ) {
+        let configs = image.configs.iter();
+        let listing = configs
+            .filter(|(kind, _, own)| *kind == ResourceType::Group && own.contains_key(EARLIEST_TOPICS));
+        let mut unvisited: BTreeSet<&str> = listing.map(|(_, group, _)| group).collect();
+        let mut visit_group =
+            |shard: &Shard, id: &Arc<str>| shard.positions(image, id).for_each(|topic| visit(id, &topic));
+        let shards = self.runtime.read_all(|shard| {
+            for id in shard.groups.group_ids() {
+                unvisited.remove(&**id);
+                visit_group(&shard.groups, id);
+            }
+        });
+        shards.for_each(drop);
+        for id in unvisited {
+            // This fails for the groups of other brokers.
+            let _ = self.read(id, |shard| visit_group(shard, &id.into()));
+        }
+    }
+
+    fn describe_topic(&self, group: &str, topic: &TopicPositions<'_>) -> GroupTopic {
+        let mut described = topic.describe();
+        if let Some(risks) = self.risks.load().get(group) {
+            let at_risk = topic.positions().filter(|(index, position)| {
+                risks.get(&(topic.topic.id, *index)).is_some_and(|safe_from| position.offset < *safe_from)
+            });
+            described.at_risk = at_risk.map(|(index, _)| index).collect();
+        }
+        described
+    }
+
+    /// Replaces the partitions at risk, and logs the groups that had none before.
+    pub(crate) fn set_risks(&self, risks: Risks) {
+        let known = self.risks.load_full();
+        for (group, partitions) in risks.iter().filter(|(group, _)| !known.contains_key(*group)) {
+            if let Some(suppressed) = RISK_LOG_LIMIT.admit() {
+                let partitions = partitions.len();
+                warn!(
+                    ?group,
+                    partitions, suppressed, "retention will soon delete records that a group has not read"
+                );
+            }
+        }
+        self.risks.store(Arc::new(risks));
+    }
+
+    /// A consumer whose records were deleted resets its position, and its next commit would hide the loss.
+    pub(super) async fn count_losses_before(&self, commit: &Commit) {
+        let (image, group) = (self.metadata.load(), commit.request.group_id.as_str());
+        let mut suspects = Vec::new();
+        // After an error, the commit fails too.
+        let _ = self.read(group, |shard| {
+            let risks = self.risks.load();
+            let is_at_risk = |id| risks.get(group).is_some_and(|risks| risks.contains_key(&id));
+            for topic in &commit.request.topics {
+                let Some(positions) = shard.positions_in(&image, group, &topic.name) else { continue };
+                for partition in &topic.partitions {
+                    let id = (positions.topic.id, partition.partition_index);
+                    let Some(old) = positions.position(id.1) else { continue };
+                    let advances = (0..partition.committed_offset).contains(&old.offset);
+                    suspects.extend(
+                        (advances && (self.has_deleted(id, old.offset) || is_at_risk(id))).then_some(id),
+                    );
+                }
+            }
+        });
+        if !suspects.is_empty() {
+            // The future is large, and most commits do not need it.
+            Box::pin(self.count_losses(&image, group, suspects)).await;
+        }
+    }
+
+    /// Whether this broker has a replica that has deleted the record at `offset`, other than by compaction.
+    fn has_deleted(&self, (topic_id, index): PartitionId, offset: i64) -> bool {
+        let replica = self.partitions.replica(topic_id, index);
+        replica.is_ok_and(|replica| {
+            replica.log_start_offset() > offset && replica.log().config().retention.policy.delete
+        })
+    }
+
+    async fn count_losses(&self, image: &ClusterImage, group: &str, suspects: Vec<PartitionId>) {
+        let mut topics: BTreeMap<Uuid, Findings> = BTreeMap::new();
+        for ((topic_id, index), start) in self.log_starts(image, suspects).await {
+            topics.entry(topic_id).or_default().starts.insert(index, start);
+        }
+        topics.iter().for_each(|(topic_id, findings)| self.settle(group, *topic_id, findings));
+    }
+
+    /// Stores what a group has lost in a topic. It does not wait for the record: a commit follows it in the same log, and
+    /// without a commit, the next coordinator finds the same loss.
+    pub(crate) fn settle(&self, group: &str, topic_id: Uuid, Findings { starts, markers }: &Findings) {
+        let started = self.runtime.start_with(group, |shard, token, now| {
+            let image = self.metadata.load();
+            let topic = image.topics.by_id(topic_id).map_or("", |topic| &*topic.name);
+            let positions = shard.groups.positions_in(&image, group, topic);
+            let (record, lost) =
+                positions.and_then(|positions| positions.settle(starts, markers, now)).unzip();
+            if let Some(records @ 1..) = lost
+                && let Some(suppressed) = LOSS_LOG_LIMIT.admit()
+            {
+                warn!(
+                    ?group,
+                    topic, records, suppressed, "records were deleted before a group had committed them"
+                );
+            }
+            let records = record.into_iter().map(Record::Topic).collect();
+            CoordinatorResult {
+                records,
+                replies: vec![(token, Reply::Executed)],
+                ..CoordinatorResult::default()
+            }
+        });
+        drop(started);
+    }
+}

@@ -1,0 +1,241 @@
+//! Compares the positions of this broker's groups with retention: which unread records will soon be deleted, and which are gone.
+//! A partition is read once in a check, however many groups it has, and only if one of them is behind.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use millrace_client::net::ConnectionKind;
+use millrace_metadata::config::{RetentionConfig, TopicConfig};
+use millrace_metadata::image::ClusterImage;
+use millrace_partitions::Partition;
+use millrace_protocol::Uuid;
+use millrace_protocol::messages::describe_log_dirs::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use millrace_runtime::blocking;
+use millrace_runtime::clock::now_ms;
+
+use super::{FETCHES_MAX, LATEST, RemoteSearches, TIMEOUT, has_transactions};
+use crate::coordinators::{Findings, PartitionId, Risks};
+use crate::service::Service;
+
+/// The checks follow `log.retention.check.interval.ms` within these limits.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// A record is at risk when it has used this part of `retention.ms` or `retention.bytes`.
+const AT_RISK_FROM: f64 = 0.8;
+/// A larger lag is searched for transaction markers only when it is at risk.
+const MARKERS_MAX: i64 = 100;
+
+/// A partition in which some group is behind.
+#[derive(Debug, Clone, Copy)]
+struct Log {
+    start: i64,
+    end: i64,
+    /// The records before this offset are at risk.
+    safe_from: i64,
+}
+
+/// Checks all groups of this broker regularly, until it is cancelled.
+pub async fn watch_retention(service: Arc<Service>) {
+    let mut searches = RemoteSearches::default();
+    loop {
+        let interval = service.config.load().log.retention_check_interval.clamp(INTERVAL_MIN, INTERVAL_MAX);
+        tokio::time::sleep(interval).await;
+        let image = service.metadata.load();
+        let check = Check { service: &service, image: &image, now_ms: now_ms() };
+        let logs = check.read_logs().await;
+        let risks =
+            if logs.is_empty() { Risks::new() } else { check.compare(&logs, interval, &mut searches).await };
+        service.groups.set_risks(risks);
+    }
+}
+
+struct Check<'a> {
+    service: &'a Service,
+    image: &'a ClusterImage,
+    now_ms: i64,
+}
+
+impl Check<'_> {
+    fn replica(&self, (topic_id, index): PartitionId) -> Option<Arc<Partition>> {
+        self.service.partitions.replica(topic_id, index).ok()
+    }
+
+    /// `None` for a topic that is only compacted.
+    fn retention(&self, topic_id: Uuid) -> Option<RetentionConfig> {
+        let (name, settings) = (&self.image.topics.by_id(topic_id)?.name, self.service.config.load());
+        let layers =
+            self.image.configs.topic_layers(name, &settings.node_id.to_string(), &settings.properties);
+        let config = TopicConfig::resolve(&layers);
+        config.cleanup.delete.then_some(config.retention)
+    }
+
+    async fn read_logs(&self) -> HashMap<PartitionId, Log> {
+        let groups = &self.service.groups;
+        let mut slowest: BTreeMap<PartitionId, i64> = BTreeMap::new();
+        groups.for_each_topic(self.image, |_, topic| {
+            for (index, position) in topic.positions() {
+                let offset = slowest.entry((topic.topic.id, index)).or_insert(i64::MAX);
+                *offset = position.offset.min(*offset);
+            }
+        });
+        let remote =
+            slowest.keys().filter(|id| self.replica(**id).is_none()).map(|id| (*id, LATEST)).collect();
+        let remote_ends = groups.list_offsets(self.image, remote).await;
+        let (mut behind, mut retentions) = (Vec::new(), HashMap::new());
+        let (mut remote_times, mut remote_sizes) = (BTreeMap::new(), Vec::new());
+        for (id, offset) in slowest {
+            let replica = self.replica(id);
+            let end = replica
+                .as_ref()
+                .map(|replica| replica.high_watermark())
+                .or_else(|| remote_ends.get(&id)?.ok());
+            let Some(end) = end.filter(|end| offset < *end) else { continue };
+            let Some(retention) = retentions.entry(id.0).or_insert_with(|| self.retention(id.0)) else {
+                continue;
+            };
+            let safe_ms =
+                retention.ms.map(|ms| self.now_ms - (ms as f64 * AT_RISK_FROM) as i64).filter(|ms| *ms > 0);
+            if replica.is_none() {
+                // In a tiered topic, each search would download records.
+                let is_tiered =
+                    self.image.topics.by_id(id.0).is_some_and(|topic| self.image.is_tiered(&topic.name));
+                remote_times.extend(safe_ms.filter(|_| !is_tiered).map(|ms| (id, ms)));
+                remote_sizes.extend(retention.bytes.map(|_| id));
+            }
+            behind.push((id, offset..end, safe_ms, retention.bytes));
+        }
+        if behind.is_empty() {
+            return HashMap::new();
+        }
+        let ids = behind.iter().map(|(id, ..)| *id).collect();
+        let starts = groups.log_starts(self.image, ids).await;
+        let remote_times = groups.list_offsets(self.image, remote_times).await;
+        let remote_sizes = self.remote_sizes(remote_sizes).await;
+        let logs = behind.into_iter().filter_map(|(id, unread, safe_ms, bytes_max)| {
+            let (start, end) = (*starts.get(&id)?, unread.end);
+            let (by_time, bytes, local_start) = match self.replica(id) {
+                Some(replica) => {
+                    let local_start =
+                        replica.log().remote_range().map_or(start, |remote| remote.end_offset.max(start));
+                    let by_time =
+                        safe_ms.and_then(|ms| first_since(&replica, ms, unread.start < local_start));
+                    (by_time, Some(replica.size_bytes()), local_start)
+                }
+                None => (
+                    remote_times.get(&id).and_then(|found| found.ok()),
+                    remote_sizes.get(&id).copied(),
+                    start,
+                ),
+            };
+            let by_time = by_time.map(|offset| if offset < 0 { end } else { offset });
+            // The estimate assumes that all records have the same size.
+            let by_size = bytes.filter(|bytes| *bytes > 0 && local_start < end).zip(bytes_max).map(
+                |(bytes, bytes_max)| {
+                    end.saturating_sub(
+                        (bytes_max as f64 * AT_RISK_FROM / bytes as f64 * (end - local_start) as f64) as i64,
+                    )
+                },
+            );
+            Some((id, Log { start, end, safe_from: by_time.max(by_size).unwrap_or(start).min(end) }))
+        });
+        blocking::in_place(|| logs.collect())
+    }
+
+    /// The sizes of partitions on their leaders.
+    async fn remote_sizes(&self, ids: Vec<PartitionId>) -> HashMap<PartitionId, u64> {
+        let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
+        for (topic_id, index) in ids {
+            let Some(topic) = self.image.topics.by_id(topic_id) else { continue };
+            let Some(partition) = topic.partition(index) else { continue };
+            by_leader
+                .entry(partition.leader)
+                .or_default()
+                .entry(topic.name.to_string())
+                .or_default()
+                .push(index);
+        }
+        let (peers, mut sizes) = (&self.service.peers, HashMap::new());
+        for (leader, topics) in by_leader {
+            let Some(address) = peers.address(self.image, leader) else { continue };
+            let topics =
+                topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
+            let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
+            let Ok(response) = peers.call(&address, ConnectionKind::Shared, request, TIMEOUT).await else {
+                continue;
+            };
+            for topic in response.results.into_iter().flat_map(|directory| directory.topics) {
+                let Some(id) = self.image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
+                let logs = topic.partitions.iter().filter(|log| !log.is_future_key);
+                sizes.extend(
+                    logs.map(|log| {
+                        ((id, log.partition_index), u64::try_from(log.partition_size).unwrap_or(0))
+                    }),
+                );
+            }
+        }
+        sizes
+    }
+
+    /// Stores the losses, and returns the risks.
+    async fn compare(
+        &self,
+        logs: &HashMap<PartitionId, Log>,
+        interval: Duration,
+        searches: &mut RemoteSearches,
+    ) -> Risks {
+        let has_markers = has_transactions(self.image);
+        let idle_before_ms = self.now_ms - interval.as_millis() as i64;
+        let mut affected = Vec::new();
+        self.service.groups.for_each_topic(self.image, |group, topic| {
+            for (index, position) in topic.positions() {
+                let id = (topic.topic.id, index);
+                let Some(log) = logs.get(&id).filter(|log| position.offset < log.end) else { continue };
+                // Once markers are deleted, they cannot be told from records.
+                let may_rest_at_markers = has_markers
+                    && position.commit_timestamp_ms < idle_before_ms
+                    && log.end - position.offset <= MARKERS_MAX;
+                if position.offset < log.safe_from.max(log.start) || may_rest_at_markers {
+                    affected.push((Arc::clone(group), id, position.offset, *log));
+                }
+            }
+        });
+        let remote = affected.iter().filter(|(_, id, ..)| has_markers && self.replica(*id).is_none());
+        let unread =
+            remote.map(|(_, id, offset, log)| (id.0, id.1, log.start.max(*offset)..log.end)).collect();
+        *searches = searches.resume(self.service, self.image, unread, FETCHES_MAX).await;
+        let mut risks = Risks::new();
+        blocking::in_place(|| {
+            let mut topics: BTreeMap<(Arc<str>, Uuid), Findings> = BTreeMap::new();
+            for (group, id, offset, log) in affected {
+                let first = offset.max(log.start);
+                let next = match self.replica(id) {
+                    Some(replica) if has_markers => replica.skip_markers(first),
+                    _ => searches.get(id.0, id.1, first).offset,
+                };
+                if next < log.safe_from {
+                    risks.entry(Arc::clone(&group)).or_default().insert(id, log.safe_from);
+                }
+                if next > offset {
+                    let findings = topics.entry((group, id.0)).or_default();
+                    findings.starts.insert(id.1, log.start);
+                    findings.markers.insert(id.1, first..next);
+                }
+            }
+            for ((group, topic_id), findings) in topics {
+                self.service.groups.settle(&group, topic_id, &findings);
+            }
+        });
+        risks
+    }
+}
+
+/// The first offset with this timestamp or a later one, or -1 as in ListOffsets. `None` after an error.
+fn first_since(replica: &Partition, timestamp_ms: i64, includes_tiered: bool) -> Option<i64> {
+    let found = if includes_tiered {
+        replica.offset_at(timestamp_ms).ok()?
+    } else {
+        replica.log().offset_for_timestamp(timestamp_ms).ok()?
+    };
+    Some(found.map_or(-1, |found| found.offset))
+}
