@@ -133,9 +133,22 @@ fn the_page_of_metrics_is_current() {
         format!("http.listen={http_of_tls}"),
         format!("object.storage.url=file://{}", store.path().display()),
         pki.setting("ssl.keystore.location", "broker.pem"),
+        "log.retention.check.interval.ms=1000".to_owned(),
     ];
-    let _secured = Millrace::start_at(plain, &settings.each_ref().map(String::as_str));
+    let secured = Millrace::start_at(plain, &settings.each_ref().map(String::as_str));
     std::io::Write::write_all(&mut std::net::TcpStream::connect(tls).unwrap(), b"plaintext").unwrap();
+
+    // A group has lost one record, and the next one fills the topic.
+    let batch = records::batch(&[b"lost", b"at risk"]);
+    secured.create_topic("short", &[("retention.bytes", &batch.len().to_string()), ("retention.ms", "-1")]);
+    assert!(records::produce(&mut secured.connect(), "short", batch).error_code.is_ok());
+    runtime.block_on(async {
+        let admin = Admin::new(Client::new(ClientConfig::new(&plain.to_string())).unwrap());
+        let partition = TopicPartition::new("short", 0);
+        let offsets = vec![(partition.clone(), CommittedOffset::at(0))];
+        admin.alter_group_offsets("slow", offsets).await.unwrap().remove(0).1.unwrap();
+        admin.delete_records(vec![(partition, 1)]).await.unwrap().remove(0).1.unwrap();
+    });
 
     let metrics = until("each metric has a series", || {
         let pages = [http[0], http[1], http[2], http_of_tls].map(|address| http_get(address, "/metrics").1);

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Partition, Quorum, RESPONSE_TIMEOUT, observe};
 use super::failure::Failure;
+use super::groups::losses::all_loss_warnings;
 use super::groups::share::{dead_letter_problems, share_groups};
 use super::replication::State;
 use super::screen::{Screen, Tone};
@@ -123,7 +124,8 @@ async fn check(session: &Session) -> Result<Report, Failure> {
     }
     // The settings of one application do not make the cluster unhealthy: that would stop rolling restarts.
     let shares = share_groups(session).await.unwrap_or_default().into_iter().map(|group| group.group);
-    let problems = dead_letter_problems(session, shares.collect()).await;
+    let mut problems = dead_letter_problems(session, shares.collect()).await;
+    problems.extend(all_loss_warnings(&session.failing_fast(RESPONSE_TIMEOUT)).await);
     report.problems.extend(problems.into_iter().map(|problem| (Health::Healthy, problem)));
     check_backup(session, &mut report).await;
     Ok(report)

@@ -1,9 +1,11 @@
 //! Metrics of consumer groups: committed offsets, and lag in records and seconds. Each group is reported by its
 //! coordinator only, so that sums over all brokers are correct.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_coordinator::GroupKind;
+use millrace_coordinator::{GroupKind, Offsets};
+use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_service::lag::{Lag, Lookup};
 use millrace_service::{Principal, Service};
 
@@ -19,9 +21,10 @@ struct Group {
 /// A name, and at least one row.
 type Topic = (Arc<str>, Box<[Row]>);
 
-/// A committed offset. A scrape may have hundreds of thousands, so its `Option<Lag>` is packed.
+/// A partition of a group. A scrape may have hundreds of thousands, so its options are packed.
 struct Row {
     index: i32,
+    has_commit: bool,
     committed: i64,
     has_lag: bool,
     lag_records: i64,
@@ -30,8 +33,13 @@ struct Row {
 }
 
 impl Row {
-    const fn new(index: i32, committed: i64) -> Self {
-        Self { index, committed, has_lag: false, lag_records: 0, lag_seconds: f64::NAN }
+    fn new(index: i32, committed: Option<i64>) -> Self {
+        let (has_commit, committed) = (committed.is_some(), committed.unwrap_or(0));
+        Self { index, has_commit, committed, has_lag: false, lag_records: 0, lag_seconds: f64::NAN }
+    }
+
+    fn committed(&self) -> Option<i64> {
+        self.has_commit.then_some(self.committed)
     }
 
     fn set_lag(&mut self, lag: Lag) {
@@ -53,7 +61,7 @@ const FAMILIES: [Family; 7] = [
         out.write_sample(&Labels::new(&[("consumergroup", &group.name)]), group.members);
     }),
     ("kafka_consumergroup_current_offset", "Offset that a group has committed.", |out, group, _| {
-        group.write_partitions(out, |row| Some(row.committed));
+        group.write_partitions(out, Row::committed);
     }),
     (
         "kafka_consumergroup_lag",
@@ -63,7 +71,7 @@ const FAMILIES: [Family; 7] = [
     (
         "kafka_consumergroup_current_offset_sum",
         "Sum of the offsets that a group has committed in a topic.",
-        |out, group, _| group.write_sums(out, |row| Some(row.committed)),
+        |out, group, _| group.write_sums(out, Row::committed),
     ),
     (
         "kafka_consumergroup_lag_sum",
@@ -88,32 +96,38 @@ const FAMILIES: [Family; 7] = [
 pub(super) struct GroupMetrics {
     cluster: Arc<str>,
     groups: Vec<Group>,
+    /// The metrics of records at risk and of lost records.
+    losses: String,
 }
 
 impl GroupMetrics {
     /// May read from the disk.
     pub(super) fn read(service: &Service, lookup: &mut Lookup<'_>, now_ms: i64) -> Self {
         let (mut groups, broker) = (Vec::new(), Principal::broker());
+        let mut notable = service.groups.notable_topics();
+        let losses = write_losses(&notable);
         service.groups.for_each_summary(|group| {
             if group.kind == GroupKind::Share {
                 return;
             }
-            let topics = group.offsets.iter().filter(|(_, offsets)| !offsets.is_empty());
-            let topics = topics.map(|(topic, offsets)| {
-                let rows = offsets.iter().map(|(index, committed)| Row::new(*index, committed.offset));
-                (Arc::clone(topic), rows.collect())
-            });
-            let topics = topics.collect();
-            groups.push(Group { name: group.group, members: group.members, topics });
+            let described = notable.remove(&group.group).unwrap_or_default();
+            groups.push(Group::new(group.group, group.members, &group.offsets, &described));
         });
+        // These groups have `consumer.earliest.topics`, but have had no member yet.
+        groups
+            .extend(notable.into_iter().map(|(name, topics)| Group::new(name, 0, &Offsets::new(), &topics)));
         for (topic, rows) in groups.iter_mut().flat_map(|group| group.topics.iter_mut()) {
             for row in rows {
-                if let Some(lag) = service.lag(&broker, lookup, (topic, row.index), row.committed, now_ms) {
+                let lag = match row.committed() {
+                    Some(offset) => service.lag(&broker, lookup, (topic, row.index), offset, now_ms),
+                    None => service.lag_from_start(&broker, lookup, (topic, row.index), now_ms),
+                };
+                if let Some(lag) = lag {
                     row.set_lag(lag);
                 }
             }
         }
-        Self { cluster: Arc::clone(&service.metadata.load().cluster_id), groups }
+        Self { cluster: Arc::clone(&service.metadata.load().cluster_id), groups, losses }
     }
 
     /// The number of groups and committed offsets.
@@ -123,14 +137,63 @@ impl GroupMetrics {
 
     pub(super) fn into_pieces(self) -> impl Iterator<Item = String> {
         let (cluster, groups) = (self.cluster, Arc::new(self.groups));
-        FAMILIES.into_iter().flat_map(move |(name, help, write)| {
+        let families = FAMILIES.into_iter().flat_map(move |(name, help, write)| {
             let cluster = Arc::clone(&cluster);
             gauge_pieces((name, help), Arc::clone(&groups), move |out, group| write(out, group, &cluster))
-        })
+        });
+        families.chain([self.losses])
     }
 }
 
+/// Only the topics with a risk or a loss have a series.
+fn write_losses(groups: &BTreeMap<Arc<str>, Vec<GroupTopic>>) -> String {
+    let write = |out: &mut Exposition, value: fn(&GroupTopic) -> i64| {
+        for (group, topics) in groups {
+            for topic in topics.iter().filter(|topic| value(topic) > 0) {
+                out.write_sample(
+                    &Labels::new(&[("consumergroup", group), ("topic", &topic.name)]),
+                    value(topic),
+                );
+            }
+        }
+    };
+    let mut out = Exposition::default();
+    out.start_gauge(
+        "millrace_group_partitions_at_risk",
+        "Partitions in which a group's first unread record has used 80% of its retention.",
+    );
+    write(&mut out, |topic| topic.at_risk.len() as i64);
+    out.start_counter(
+        "millrace_group_lost_records_total",
+        "Records that were deleted before a group had committed them.",
+    );
+    write(&mut out, |topic| topic.lost_records);
+    out.start_gauge(
+        "millrace_group_last_loss_timestamp_seconds",
+        "When a group has last lost records of a topic.",
+    );
+    write(&mut out, |topic| topic.lost_timestamp_ms / 1000);
+    out.into_text()
+}
+
 impl Group {
+    fn new(name: Arc<str>, members: usize, offsets: &Offsets, described: &[GroupTopic]) -> Self {
+        let mut topics: BTreeMap<Arc<str>, Vec<Row>> = BTreeMap::new();
+        for (topic, offsets) in offsets {
+            let rows = offsets.iter().map(|(index, committed)| Row::new(*index, Some(committed.offset)));
+            topics.insert(Arc::clone(topic), rows.collect());
+        }
+        for topic in described {
+            let rows = topics.entry(topic.name.as_str().into()).or_default();
+            rows.extend(topic.uncommitted().map(|index| Row::new(index, None)));
+            // The group may have committed since it was described.
+            rows.sort_by_key(|row| row.index);
+            rows.dedup_by_key(|row| row.index);
+        }
+        topics.retain(|_, rows| !rows.is_empty());
+        Self { name, members, topics: topics.into_iter().map(|(topic, rows)| (topic, rows.into())).collect() }
+    }
+
     fn rows(&self) -> impl Iterator<Item = (&Arc<str>, &Row)> {
         self.topics.iter().flat_map(|(topic, rows)| rows.iter().map(move |row| (topic, row)))
     }

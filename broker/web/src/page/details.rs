@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::may_describe_topic;
 use super::status::is_offline;
-use super::view::View;
+use super::view::{NOT_COMMITTED, View};
 
 /// Maximum number of partitions and of members in a response.
 const ROWS_MAX: usize = 1000;
@@ -103,13 +103,15 @@ pub(super) fn group(
             positions.entry(partition.clone()).or_default().target = Some(at);
         }
     }
-    for commit in commits {
+    let viewed = view.groups.get(name);
+    let uncommitted =
+        viewed.iter().flat_map(|group| &group.commits).filter(|commit| commit.offset == NOT_COMMITTED);
+    for commit in uncommitted.cloned().chain(commits) {
         let position = positions.entry((commit.topic.to_string(), commit.index)).or_default();
         position.committed = Some(commit);
     }
     positions.retain(|(topic, _), _| may_describe_topic(access, topic));
     let (now_ms, is_queue) = (now_ms(), matches!(group, Description::Share(_)));
-    let viewed = view.groups.get(name);
     let dead_letters: HashMap<_, _> = viewed
         .iter()
         .flat_map(|it| &it.dead_letters)

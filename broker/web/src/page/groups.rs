@@ -8,6 +8,7 @@ use std::sync::Arc;
 use millrace_coordinator::GroupState;
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::groups::GroupKind;
+use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::lag::Lookup;
@@ -34,7 +35,7 @@ pub(super) struct GroupRow {
     kind: GroupKind,
     state: String,
     members: usize,
-    /// Topics with committed offsets, and the lag in each.
+    /// The topics that it reads, and the lag in each.
     pub(super) topics: Vec<(Arc<str>, i64)>,
     /// Records in the partitions whose end is known; `None` if there is no such partition.
     lag: Option<i64>,
@@ -47,6 +48,8 @@ pub(super) struct GroupRow {
     /// Records of a share group whose dead letters are not stored yet.
     dead_letters: i64,
     has_stuck_dead_letters: bool,
+    /// The topics with records at risk or with a recent loss.
+    losses: Vec<GroupTopic>,
     /// Known only if this broker is the coordinator.
     last_commit_ms: Option<i64>,
     /// Records per second that the group has committed, and that producers have written to the same partitions.
@@ -147,7 +150,10 @@ impl GroupRow {
         rates: Option<Rates<'_>>,
         now_ms: i64,
     ) -> Self {
+        let losses =
+            group.topics.iter().filter(|topic| topic.has_recent_loss(now_ms) || !topic.at_risk.is_empty());
         let mut row = Self {
+            losses: losses.cloned().collect(),
             name: Arc::clone(&group.name),
             kind: group.kind,
             is_blocked: false,
@@ -205,6 +211,12 @@ impl GroupRow {
         Some(Cow::Owned(Self {
             topics,
             lag,
+            losses: self
+                .losses
+                .iter()
+                .filter(|topic| may_describe_topic(access, &topic.name))
+                .cloned()
+                .collect(),
             seconds: None,
             is_blocked: false,
             dead_letters: 0,
@@ -254,6 +266,8 @@ impl GroupRow {
             "unknown_partitions": self.unknown_partitions,
             "seconds": self.seconds,
             "dead_letters": self.dead_letters,
+            "lost_records": self.losses.iter().filter(|topic| topic.has_recent_loss(now_ms)).map(|topic| topic.lost_records).sum::<i64>(),
+            "partitions_at_risk": self.losses.iter().map(|topic| topic.at_risk.len()).sum::<usize>(),
             "last_commit_ms": self.last_commit_ms,
             "read": self.rates.map(|(read, _)| read),
             "written": self.rates.map(|(_, written)| written),
@@ -278,6 +292,7 @@ mod tests {
             is_blocked: false,
             dead_letters: 0,
             has_stuck_dead_letters: false,
+            losses: Vec::new(),
             state: "Stable".to_owned(),
             members: 3,
             topics: vec![("t".into(), 1000)],

@@ -151,7 +151,9 @@ function cause(group, now) {
   const rates = `reads ${perSecond(group.read)}, ${perSecond(group.written)} are written`;
   const isQueue = group.type === "share";
   const left = group.lag / (group.read - group.written);
-  return {
+  const lost = group.lost_records > 0 && `Lost ${plural(group.lost_records, "record")} to deletion`;
+  const risk = group.partitions_at_risk > 0 && `Retention will soon delete unread records in ${plural(group.partitions_at_risk, "partition")}`;
+  const progress = {
     "caught-up": "Caught up",
     "no-offsets": isQueue ? "No member has fetched yet" : "No committed offsets yet",
     "keeping-up": "Keeps up",
@@ -166,6 +168,7 @@ function cause(group, now) {
     unknown: `Not known: no offsets from the ${isQueue ? "leader or share coordinator" : "leader"} of ${plural(group.unknown_partitions, "partition")}`,
     unused: `Not in use${commit ? `, ${commit}` : ""}`,
   }[group.cause];
+  return [progress, lost, risk].filter(Boolean).join(". ");
 }
 
 function answer(level, text, detail) {
@@ -478,7 +481,7 @@ function showMembers(kind, group, details, members, partitions, rest) {
   const { summary } = group;
   show(
     heading(kind, group.name),
-    summary && h("ul", { class: "answers" }, answer(summary.problem ? "warning" : summary.unknown ? "" : "good", `${cause(summary, Date.now())}.`, details)),
+    summary && h("ul", { class: "answers" }, answer(summary.problem || summary.lost_records || summary.partitions_at_risk ? "warning" : summary.unknown ? "" : "good", `${cause(summary, Date.now())}.`, details)),
     h("div", { class: "title" }, h("h2", null, "Members"), h("span", { class: "muted" }, count(group.member_count))),
     group.members_hidden && h("p", { class: "muted" }, "Members need the permission Describe on all topics of the group."),
     group.members.length > 0 && members,

@@ -1,6 +1,7 @@
 //! What is wrong with the cluster, and what the page does not know about it. Causes come before their consequences.
 
 use millrace_partitions::DiskError;
+use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
@@ -47,6 +48,18 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_votes(service, view);
     problems.of_partitions(view, topics);
     problems.of_dead_letters(view);
+    problems.of_groups(
+        view,
+        |topic| topic.has_recent_loss(now_ms()),
+        "groups that have lost records in the last day",
+        "The records were deleted before the group committed them. Raise the topic's retention, or add consumers.",
+    );
+    problems.of_groups(
+        view,
+        |topic| !topic.at_risk.is_empty(),
+        "groups whose unread records will soon be deleted",
+        "Raise the topic's retention, let the group catch up, or delete the group if it is no longer used.",
+    );
     problems.of_backup(service);
     problems.0.sort_by_key(|problem| problem.level != ERROR);
     problems.0
@@ -212,6 +225,16 @@ impl Problems {
             (WARNING, "under-replicated partitions"),
             help,
         );
+    }
+
+    /// Adds a problem if any group has an affected topic.
+    fn of_groups(&mut self, view: &View, is_affected: fn(&GroupTopic) -> bool, what: &str, help: &str) {
+        let mut topics =
+            view.groups.values().filter_map(|group| group.topics.iter().find(|topic| is_affected(topic)));
+        let Some(first) = topics.next() else { return };
+        let example = Some((first.name.clone(), format!(", such as a reader of {}", first.name)));
+        let what = format!("{what}: {}", 1 + topics.count());
+        self.0.push(Problem { level: WARNING, what, help: help.to_owned(), example });
     }
 
     fn of_dead_letters(&mut self, view: &View) {

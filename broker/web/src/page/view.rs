@@ -8,6 +8,7 @@ use millrace_coordinator::{GroupKind, GroupState};
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC, PartitionImage};
 use millrace_partitions::FetchIsolation;
 use millrace_protocol::Uuid;
+use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_service::Service;
 use millrace_service::controller::Fetching;
 use millrace_service::groups::{self, Commit, Description, commits};
@@ -21,6 +22,8 @@ use super::transactions::Transaction;
 
 /// How many fetches from other brokers one view may use to find the first unread records of groups.
 const FETCHES_MAX: usize = 64;
+/// The offset of a [`Commit`] that stands for a partition without one, in which all records count as lag.
+pub(super) const NOT_COMMITTED: i64 = i64::MIN;
 
 /// A group on its coordinator.
 #[derive(Debug)]
@@ -31,6 +34,8 @@ pub(super) struct Group {
     pub(super) members: usize,
     /// Those of a topic are adjacent.
     pub(super) commits: Vec<Commit>,
+    /// At least the topics with records at risk or with lost records.
+    pub(super) topics: Vec<GroupTopic>,
     /// The members, if another broker is the coordinator.
     pub(super) described: Option<Description>,
     pub(super) dead_letter_topic: Option<String>,
@@ -52,6 +57,7 @@ impl Group {
             state,
             members,
             commits,
+            topics: Vec::new(),
             described: None,
             dead_letter_topic: None,
             dead_letters: Vec::new(),
@@ -152,6 +158,27 @@ impl View {
         }
     }
 
+    /// Adds what the coordinators know besides the committed offsets.
+    pub(super) fn add_group_topics(&mut self, groups: BTreeMap<Arc<str>, Vec<GroupTopic>>) {
+        for (name, topics) in groups {
+            let Some(group) = self.groups.get_mut(&name) else { continue };
+            for topic in &topics {
+                let name = Arc::<str>::from(topic.name.as_str());
+                group.commits.extend(topic.uncommitted().map(|index| Commit {
+                    topic: Arc::clone(&name),
+                    index,
+                    offset: NOT_COMMITTED,
+                    time_ms: None,
+                    unfinished: None,
+                }));
+            }
+            let partition = |commit: &Commit| (Arc::clone(&commit.topic), commit.index);
+            group.commits.sort_by_key(partition);
+            group.commits.dedup_by_key(|commit| partition(commit));
+            group.topics = topics;
+        }
+    }
+
     /// Whether there are other brokers than this one.
     pub(super) fn is_cluster(&self) -> bool {
         self.image.brokers.keys().any(|id| *id != self.node_id)
@@ -189,15 +216,20 @@ impl View {
         now_ms: i64,
     ) -> Option<(Lag, i64)> {
         let Commit { topic, index, offset, unfinished, .. } = commit;
-        let log = self.log(topic, *index).filter(|_| *offset >= 0)?;
-        let from = log.start.max(*offset);
+        let log = self.log(topic, *index)?;
+        let offset = match *offset {
+            NOT_COMMITTED => log.start,
+            ..0 => return None,
+            offset => offset,
+        };
+        let from = log.start.max(offset);
         let search = if self.is_in_sync(topic, *index) {
             let partition = service.partitions.replica(&**topic, *index);
             partition.map_or(Search::at(from), |partition| lookup.search(&partition, from))
         } else {
             self.remote.get(self.image.topics.by_name(topic)?.id, *index, from)
         };
-        let lag = search.lag(*offset, log.end, now_ms);
+        let lag = search.lag(offset, log.end, now_ms);
         Some((Lag { records: lag.records.min(unfinished.unwrap_or(i64::MAX)), ..lag }, search.offset))
     }
 

@@ -56,6 +56,7 @@ pub(super) async fn run(
             screen.io().print("\x1b[H\x1b[J");
         }
         show(&groups, &history, args, screen);
+        groups.iter().flatten().flat_map(GroupLag::warnings).for_each(|warning| screen.warn(warning));
         let shares = groups.iter().flatten().filter(|lag| lag.is_share()).map(|lag| lag.group.group.clone());
         for problem in dead_letter_problems(newest.as_ref().unwrap_or(session), shares.collect()).await {
             screen.warn(problem);
@@ -234,6 +235,10 @@ fn json(lag: &GroupLag) -> Value {
         "members": group.members.iter().map(member).collect::<Value>(),
         "partitions": lag.partitions,
     });
+    if let Some(topics) = &lag.topics {
+        json["lost_records"] = json!(lag.lost_records());
+        json["partitions_at_risk"] = json!(topics.iter().map(|topic| topic.at_risk.len()).sum::<usize>());
+    }
     if let Some(epochs) = &lag.epochs {
         json["group_epoch"] = json!(epochs.group);
         json["assignment_epoch"] = json!(epochs.assignment);
@@ -264,6 +269,9 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
     let age = lag.seconds().filter(|seconds| *seconds > 0.0);
     let age = age.map_or(String::new(), |seconds| format!(", the oldest {} ago", duration(seconds)));
     fields.push(("lag", format!("{}{age}", lag.total(|sum| units::plural(sum, "record")))));
+    if let lost @ 1.. = lag.lost_records() {
+        fields.push(("lost", units::plural(lost, "record")));
+    }
     fields
 }
 
@@ -405,7 +413,7 @@ pub(super) mod tests {
             partition(1, Some(20), 100, Some(12.5), Some("app")),
             partition(2, None, 120, None, None),
         ];
-        GroupLag { group, kind: GroupKind::Classic, epochs: None, partitions }
+        GroupLag { group, kind: GroupKind::Classic, epochs: None, partitions, topics: None }
     }
 
     #[test]

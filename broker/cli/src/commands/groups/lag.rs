@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_client::{
-    ClientError, CommittedOffset, GroupDescription, GroupDetails, GroupEpochs, LagCache, OffsetSpec,
-    TopicPartition,
+    ClientError, CommittedOffset, GroupDescription, GroupDetails, GroupEpochs, GroupTopic, LagCache,
+    OffsetSpec, TopicPartition,
 };
 use millrace_protocol::ErrorCode;
 use millrace_protocol::groups::{self, GroupKind, Progress, lag_seconds};
 use serde::Serialize;
 
+use super::losses::loss_warnings;
 use super::share::share_lags;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
@@ -58,11 +59,22 @@ pub(super) struct GroupLag {
     pub(super) kind: GroupKind,
     pub(super) epochs: Option<GroupEpochs>,
     pub(super) partitions: Vec<PartitionLag>,
+    /// `None` for a share group, and if the coordinator does not describe them.
+    pub(super) topics: Option<Vec<GroupTopic>>,
 }
 
 impl GroupLag {
     pub(super) fn is_share(&self) -> bool {
         self.kind == GroupKind::Share
+    }
+
+    /// Records that were deleted before the group had committed them.
+    pub(super) fn lost_records(&self) -> i64 {
+        self.topics.iter().flatten().map(|topic| topic.lost_records).sum()
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        loss_warnings(&self.group.group, self.topics.as_deref().unwrap_or_default())
     }
 
     /// Records in all partitions that are not consumed yet; `None` if that is unknown for any.
@@ -101,7 +113,7 @@ pub(crate) async fn partition_lags(
     session: &Session,
     group: &GroupDescription,
 ) -> Result<Vec<PartitionLag>, Failure> {
-    let mut lags = offset_differences(session, group).await?;
+    let mut lags = offset_differences(session, group, &[]).await?;
     // Kafka's tool needs no permission to read, so the differences stay after an error.
     read_lags(session, &mut lags).await;
     Ok(lags)
@@ -110,10 +122,14 @@ pub(crate) async fn partition_lags(
 async fn offset_differences(
     session: &Session,
     group: &GroupDescription,
+    topics: &[GroupTopic],
 ) -> Result<Vec<PartitionLag>, Failure> {
     let committed = committed_offsets(session, &group.group).await?;
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
-    let partitions: BTreeSet<TopicPartition> = committed.keys().chain(assigned).cloned().collect();
+    let mut partitions: BTreeSet<TopicPartition> = committed.keys().chain(assigned).cloned().collect();
+    for topic in topics {
+        partitions.extend(topic.uncommitted().map(|index| TopicPartition::new(topic.name.as_str(), index)));
+    }
     let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
     let ends = session.offsets(&partitions, OffsetSpec::Latest).await?;
     let cluster = session.client().cluster();
@@ -142,16 +158,30 @@ async fn offset_differences(
 
 /// The lag of a group of any type.
 pub(super) async fn group_lag(session: &Session, group: GroupDetails) -> Result<GroupLag, Failure> {
-    let partitions = match group.group_kind() {
-        GroupKind::Share => share_lags(session, &group.description).await?,
-        GroupKind::Classic | GroupKind::Consumer => consumer_lags(session, &group.description).await?,
+    let (partitions, topics) = match group.group_kind() {
+        GroupKind::Share => (share_lags(session, &group.description).await?, None),
+        GroupKind::Classic | GroupKind::Consumer => {
+            let mut listed = session.admin().list_group_topics(vec![group.description.group.clone()]).await?;
+            let topics = listed.pop().map_or(Ok(None), |(_, topics)| topics)?;
+            (consumer_lags(session, &group.description, topics.as_deref().unwrap_or_default()).await?, topics)
+        }
     };
-    Ok(GroupLag { kind: group.group_kind(), group: group.description, epochs: group.epochs, partitions })
+    Ok(GroupLag {
+        kind: group.group_kind(),
+        group: group.description,
+        epochs: group.epochs,
+        partitions,
+        topics,
+    })
 }
 
 /// Like [`partition_lags`], with the lag in seconds. Without a committed offset, all records count.
-async fn consumer_lags(session: &Session, group: &GroupDescription) -> Result<Vec<PartitionLag>, Failure> {
-    let mut lags = offset_differences(session, group).await?;
+async fn consumer_lags(
+    session: &Session,
+    group: &GroupDescription,
+    topics: &[GroupTopic],
+) -> Result<Vec<PartitionLag>, Failure> {
+    let mut lags = offset_differences(session, group, topics).await?;
     let behind: Vec<_> = lags.iter().filter(|lag| lag.lag != Some(0)).map(PartitionLag::name).collect();
     let first = session.offsets(&behind, OffsetSpec::Earliest).await?;
     for lag in &mut lags {

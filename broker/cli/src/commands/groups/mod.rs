@@ -2,6 +2,7 @@
 
 pub(crate) mod describe;
 pub(crate) mod lag;
+pub(crate) mod losses;
 pub(crate) mod readers;
 pub(crate) mod reset;
 pub(crate) mod share;
@@ -134,6 +135,10 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
     } else {
         screen.table(&table(&rows));
     }
+    rows.iter()
+        .filter_map(|(_, lag)| lag.as_ref())
+        .flat_map(GroupLag::warnings)
+        .for_each(|warning| screen.warn(warning));
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use clap::ValueEnum;
 use millrace_protocol::messages::group_records as g;
+use millrace_protocol::messages::group_topics::{GroupTopicKey, GroupTopicValue, SettledOffsets};
 use millrace_protocol::messages::metadata_records as m;
 use millrace_protocol::messages::share_records as s;
 use millrace_protocol::messages::transaction_records as t;
@@ -184,6 +185,9 @@ fn offsets(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
             value,
             decode_value::<g::ConsumerGroupRegularExpressionValue>,
         ),
+        Some(GroupTopicKey::RECORD_TYPE) => {
+            record::<GroupTopicKey>("GroupTopic", key, value, decode_value::<GroupTopicValue>)
+        }
         number => undecoded(number.map_or("unknown", group_record_name), key, value),
     }
 }
@@ -359,6 +363,11 @@ messages! {
     g::OffsetCommitKey { group, topic, partition }
     g::OffsetCommitValue { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id }
     g::GroupMetadataKey { group }
+    GroupTopicKey { group_id, topic }
+    GroupTopicValue {
+        topic_id, initial_partitions, unsubscribed_timestamp_ms, lost_records, lost_timestamp_ms, settled
+    }
+    SettledOffsets { partition, start_offset, end_offset }
     g::ConsumerProtocolSubscription { topics, user_data, owned_partitions, generation_id, rack_id }
     g::SubscriptionTopicPartition { topic, partitions }
     g::ConsumerProtocolAssignment { assigned_partitions, user_data }
