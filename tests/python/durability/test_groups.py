@@ -1,0 +1,305 @@
+"""Groups with the default auto.offset.reset skip no record, and their lag and losses are reported. All tests use three brokers."""
+
+import contextlib
+import json
+import os
+import re
+import signal
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness import java
+from harness.cluster import Cluster
+from harness.paths import MILLRACE, python_of, require
+from harness.process import Process
+from harness.waiting import until
+
+pytestmark = pytest.mark.xdist_group("groups")
+
+MEMBER = Path(__file__).parent / "scripts" / "group_member.py"
+USUAL = ["kafka-python-3", "confluent-kafka:consumer"]
+OTHERS = ["kafka-python-2", "confluent-kafka:classic", "aiokafka", "java:classic", "java:consumer"]
+LOST, AT_RISK, LAG = "millrace_group_lost_records_total", "millrace_group_partitions_at_risk", "kafka_consumergroup_lag_sum"
+DEADLINE_S = 120
+
+
+class Member(Process):
+    def __init__(self, brokers: "Brokers", library: str, group: str, topic: str) -> None:
+        self.library, self.output = library, brokers.directory / f"member-{len(brokers.members)}.out"
+        environment, _, protocol = library.partition(":")
+        require("kafka-libs" if environment == "java" else environment)
+        argv = [python_of(environment), MEMBER, library, brokers.running(), group, topic]
+        if environment == "java":
+            argv = java.tool_of_4_1("kafka-console-consumer", "--bootstrap-server", brokers.running(), "--topic", topic, "--group", group)
+            argv += ["--consumer-property", f"group.protocol={protocol}", "--consumer-property", "metadata.max.age.ms=5000"]
+        with self.output.open("wb") as output:
+            super().__init__(argv, self.output.with_suffix(".log"), stdout=output)
+        brokers.members.append(self)
+
+    def values(self) -> set[str]:
+        return set(self.output.read_text().split())
+
+    def receives(self, values: set[str]) -> None:
+        until(
+            lambda: f"{self.library} gets the other {len(values - self.values())} of {len(values)} records\n{self.log_tail()}",
+            lambda: values <= self.values(),
+            DEADLINE_S,
+        )
+
+
+class Brokers(Cluster):
+    def __init__(self, directory: Path, settings: dict[str, object]) -> None:
+        super().__init__(directory)
+        self.directory = directory
+        self.members: list[Member] = []
+        for broker in self.brokers:
+            broker.overrides |= {"offsets.topic.num.partitions": 3, "log.retention.check.interval.ms": 1000, **settings}
+
+    def running(self) -> str:
+        return ",".join(broker.bootstrap for broker in self.brokers if broker.process)
+
+    def run(self, command: str, text: str = "", check: bool = True) -> subprocess.CompletedProcess[str]:
+        argv = [MILLRACE, *command.split(), "-b", self.running()]
+        done = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
+        assert not check or done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+        return done
+
+    def write(self, topic: str, partition: int, prefix: str, count: int, size: int = 0) -> set[str]:
+        values = [f"{prefix}-{partition}-{number}" for number in range(count)]
+        self.run(f"produce {topic} --partition {partition}", "".join(value.ljust(size, ".") + "\n" for value in values))
+        return set(values)
+
+    def await_reading(self, topic: str, members: list[Member]) -> None:
+        """Writes to partition 0 until all members have found its end."""
+        until("the members read", lambda: self.write(topic, 0, "first", 1) and all(map(Member.values, members)), DEADLINE_S, 0.5)
+
+    def group(self, name: str) -> dict[str, Any]:
+        return json.loads(self.run(f"groups describe {name} -o json", check=False).stdout or "[{}]")[0]
+
+    def get(self, path: str) -> Iterator[str]:
+        for broker in self.brokers:
+            if broker.process:
+                with urllib.request.urlopen(f"http://127.0.0.1:{broker.http_port}{path}", timeout=DEADLINE_S) as response:
+                    yield response.read().decode()
+
+    def metric(self, name: str, group: str) -> int:
+        return sum(map(int, re.findall(rf'^{name}{{consumergroup="{group}",.*}} (\d+)$', "".join(self.get("/metrics")), re.MULTILINE)))
+
+    def shows(self, group: str, field: str, metric: str, value: int) -> None:
+        """Waits until the metrics, the command and the page of each broker have this value."""
+
+        def shown() -> list[object]:
+            pages = (json.loads(page)["groups"]["rows"] for page in self.get("/api/status"))
+            rows = [next((row for row in page if row["name"] == group), {}) for page in pages]
+            return [self.metric(metric, group), *(row.get(field) for row in [self.group(group), *rows])]
+
+        until(lambda: f"{field} of {group} is {value}: {shown()}", lambda: set(shown()) == {value}, DEADLINE_S, 0.3)
+
+    def recover(self) -> None:
+        self.start()
+        self.run("cluster health --wait 100s")
+
+    def close(self) -> None:
+        for member in self.members:
+            member.kill()
+        super().close()
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _only_millrace(broker_kind: str) -> None:
+    if broker_kind != "millrace":
+        pytest.skip("Kafka skips these records")
+
+
+@pytest.fixture(scope="module")
+def shared(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brokers]:
+    with contextlib.closing(Brokers(tmp_path_factory.mktemp("groups"), {})) as brokers:
+        yield brokers
+
+
+@pytest.fixture
+def brokers(shared: Brokers) -> Iterator[Brokers]:
+    shared.recover()
+    yield shared
+    for member in shared.members:
+        member.kill()
+
+
+@pytest.mark.parametrize(("topic", "libraries"), [("usual", USUAL), pytest.param("others", OTHERS, marks=pytest.mark.long)])
+def test_added_partitions_are_read_from_their_start(brokers: Brokers, topic: str, libraries: list[str]) -> None:
+    brokers.run(f"topics create {topic} --partitions 2")
+    # librdkafka commits nothing in this partition, and still must not replay it.
+    history = brokers.write(topic, 1, "history", 10)
+    running = [Member(brokers, library, library, topic) for library in libraries]
+    brokers.await_reading(topic, running)
+    brokers.run(f"topics alter {topic} --partitions 4")
+    values = brokers.write(topic, 2, "running", 50) | brokers.write(topic, 3, "running", 50)
+    for member in running:
+        member.receives(values)
+        member.terminate()
+
+    brokers.brokers[brokers.group(libraries[0])["coordinator"]].kill()
+    until("the topic grows", lambda: brokers.run(f"topics alter {topic} --partitions 6", check=False).returncode == 0, DEADLINE_S)
+    brokers.write(topic, 4, "deleted", 5)
+    brokers.run(f"topics trim {topic}:4 --before 5 --yes")
+    values = brokers.write(topic, 4, "stopped", 50) | brokers.write(topic, 5, "stopped", 50)
+    restarted = [Member(brokers, library, library, topic) for library in libraries]
+    for member in restarted:
+        member.receives(values)
+        brokers.shows(member.library, "lost_records", LOST, 5)
+    assert not any(member.values() & history for member in running + restarted)
+
+
+def test_a_listed_topic_is_read_from_its_first_remaining_record(brokers: Brokers) -> None:
+    group = "größen"
+    brokers.run("topics create listed --partitions 3 --replicas 1")
+    assert "a/b" in brokers.run(f"config set group {group} consumer.earliest.topics=a/b", check=False).stderr
+    brokers.run(f"config set group {group} consumer.earliest.topics=listed,missing")
+    values = {value for partition in range(3) for value in brokers.write("listed", partition, "waking", 10)}
+    member = Member(brokers, "kafka-python-3", group, "listed")
+    member.receives(values)
+    member.terminate()
+    brokers.run("config set group never-started consumer.earliest.topics=listed")
+    until("a group without members has a lag", lambda: brokers.metric(LAG, "never-started") == 30, DEADLINE_S)
+
+    brokers.write("listed", 0, "deleted", 7)
+    brokers.run("topics trim listed:0 --before 17 --yes")
+    values = brokers.write("listed", 0, "remaining", 10)
+    Member(brokers, "kafka-python-3", group, "listed").receives(values)
+    brokers.shows(group, "lost_records", LOST, 7)
+
+
+def test_partitions_without_a_commit_count_as_lag(brokers: Brokers) -> None:
+    for topic in ["grown", "second"]:
+        brokers.run(f"topics create {topic} --partitions 1 --replicas 1")
+    brokers.write("grown", 0, "read", 1)
+    brokers.run("consume grown --group lagging --from-beginning --count 1")
+    brokers.run("groups reset by-hand --topic grown --to earliest --yes")
+    brokers.run("topics alter grown --partitions 4")
+    for partition, count in [(1, 500), (2, 300), (3, 200)]:
+        brokers.write("grown", partition, "unread", count)
+    brokers.write("second", 0, "unread", 20)
+    brokers.run("config set group lagging consumer.earliest.topics=second")
+    brokers.shows("lagging", "lag", LAG, 1020)
+    brokers.shows("by-hand", "lag", LAG, 1)
+    for page in brokers.get("/api/group?name=lagging"):
+        assert [(row["committed"], row["lag"]) for row in json.loads(page)["partitions"]][:2] == [(None, 500), (None, 300)]
+
+    brokers.run("topics create poisoned --partitions 1")
+    member = Member(brokers, "kafka-python-2", "hanging", "poisoned")
+    until("the member hangs", lambda: brokers.run("produce poisoned", "hang\n") and member.values(), DEADLINE_S, 0.5)
+    (partition,) = brokers.group("hanging")["partitions"]
+    brokers.shows("hanging", "lag", LAG, partition["end"] - (partition["committed"] or 0))
+
+
+@pytest.mark.parametrize("limit", ["bytes", pytest.param("ms", marks=pytest.mark.long)])
+def test_retention_warns_and_then_counts_the_loss(brokers: Brokers, limit: str) -> None:
+    name = f"short-{limit}"
+    # The coordinator has a replica of only one partition.
+    brokers.run(f"topics create {name} --partitions 3 --replicas 1")
+    brokers.run(f"groups reset {name} --topic {name} --to earliest --yes")
+    for partition in range(3):
+        brokers.write(name, partition, "unread", 100, size=1000)
+    assert brokers.group(name)["partitions_at_risk"] == 0
+    brokers.run(f"config set topic {name} " + {"bytes": "retention.bytes=110000", "ms": "retention.ms=80000"}[limit])
+    brokers.shows(name, "partitions_at_risk", AT_RISK, 3)
+    assert f"will soon delete records that group {name} has not read" in brokers.run("cluster health").stdout
+    assert brokers.metric(LOST, name) == 0
+
+    brokers.run(f"config set topic {name} retention.ms=1")
+    brokers.shows(name, "lost_records", LOST, 300)
+    brokers.run(f"groups reset {name} --to latest --yes")
+    brokers.brokers[brokers.group(name)["coordinator"]].kill()
+    brokers.recover()
+    brokers.shows(name, "lost_records", LOST, 300)
+    brokers.shows(name, "partitions_at_risk", AT_RISK, 0)
+    assert f"group {name} has lost 300 records" in brokers.run("cluster health").stdout
+    assert f"group {name} has lost 300 records" in brokers.run("groups list").stderr
+    assert all("groups that have lost records" in page for page in brokers.get("/api/status"))
+
+
+@pytest.mark.long
+def test_a_commit_does_not_hide_a_loss(tmp_path: Path) -> None:
+    with contextlib.closing(Brokers(tmp_path, {"log.retention.check.interval.ms": 300_000})) as brokers:
+        brokers.recover()
+        brokers.run("topics create overtaken --partitions 1")
+        brokers.run("groups reset slow --topic overtaken --to earliest --yes")
+        brokers.run("produce overtaken", "hang\n")
+        member = Member(brokers, "kafka-python-2", "slow", "overtaken")
+        member.receives({"hang"})
+        brokers.write("overtaken", 0, "deleted", 3000, size=1000)
+        brokers.run("topics trim overtaken --before 3001 --yes")
+        os.kill(member.pid, signal.SIGUSR1)
+        until("the member continues", lambda: brokers.write("overtaken", 0, "later", 1) <= member.values(), DEADLINE_S, 0.5)
+        member.terminate()
+        brokers.shows("slow", "lost_records", LOST, 3001)
+
+
+@pytest.mark.long
+def test_a_deleted_transaction_marker_is_no_loss(brokers: Brokers) -> None:
+    require("confluent-kafka")
+    brokers.run("topics create marked --partitions 3 --replicas 1 --config retention.ms=40000")
+    program = f"""
+from confluent_kafka import Producer
+producer = Producer({{"bootstrap.servers": "{brokers.running()}", "transactional.id": "marking"}})
+producer.init_transactions()
+producer.begin_transaction()
+for partition in range(3):
+    producer.produce("marked", b"record", partition=partition)
+producer.commit_transaction()
+"""
+    subprocess.run([python_of("confluent-kafka"), "-c", program], check=True, timeout=DEADLINE_S)
+    brokers.run("groups reset at-marker --topic marked --to 1 --yes")
+    brokers.run("groups reset at-record --topic marked --to 0 --yes")
+    brokers.shows("at-record", "lost_records", LOST, 6)
+    brokers.shows("at-marker", "lost_records", LOST, 0)
+
+
+@pytest.mark.long
+def test_clients_wait_for_a_partition_without_a_leader(brokers: Brokers) -> None:
+    brokers.run("topics create leaderless --partitions 3 --replicas 1")
+    values = {value for partition in range(3) for value in brokers.write("leaderless", partition, "waiting", 10)}
+    for library in USUAL + OTHERS:
+        brokers.run(f"config set group waiting-{library} consumer.earliest.topics=leaderless")
+    brokers.run("groups reset creating-the-coordinators --topic leaderless --to earliest --yes")
+    brokers.brokers[0].kill()
+    members = [Member(brokers, library, f"waiting-{library}", "leaderless") for library in USUAL + OTHERS]
+    for library in USUAL + OTHERS:
+        until(f"{library} has joined", lambda group=f"waiting-{library}": brokers.group(group).get("state") == "Stable", DEADLINE_S, 1)
+
+    def warnings() -> int:
+        return max(broker.log.read_text().count("until the leader of leaderless") for broker in brokers.brokers)
+
+    # A broker warns every ten seconds.
+    before = warnings()
+    until("the members have waited for half a minute", lambda: warnings() > before + 3, DEADLINE_S, 1)
+    brokers.recover()
+    for member in members:
+        member.receives(values)
+
+
+@pytest.mark.long
+def test_offsets_expire_from_the_departure_of_the_last_member(tmp_path: Path) -> None:
+    settings = {"offsets.retention.minutes": 1, "offsets.retention.check.interval.ms": 100}
+    with contextlib.closing(Brokers(tmp_path, settings)) as brokers:
+        brokers.recover()
+        brokers.run("topics create quiet --partitions 1")
+        for group in ["quiet", "listing", "unused"]:
+            brokers.run(f"groups reset {group} --topic quiet --to earliest --yes")
+        brokers.run("config set group listing consumer.earliest.topics=quiet", check=False)
+        member = Member(brokers, "confluent-kafka:consumer", "quiet", "quiet")
+        until("a later commit has expired", lambda: not brokers.group("unused"), DEADLINE_S, 1)
+        member.terminate()
+        values = brokers.write("quiet", 0, "restart", 100)
+        brokers.brokers[brokers.group("quiet").get("coordinator", 0)].kill()
+        brokers.recover()
+        member = Member(brokers, "confluent-kafka:consumer", "quiet", "quiet")
+        member.receives(values)
+        member.terminate()
+        until("the group expires", lambda: not brokers.group("quiet"), DEADLINE_S, 1)
+        assert brokers.group("listing")["partitions"][0]["committed"] == 0
