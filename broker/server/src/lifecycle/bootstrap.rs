@@ -21,12 +21,13 @@ static WAITING: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// Asks the configured controllers for the id of their cluster. `None` if this node has to create a new one: if no controller
 /// has an id, the one with the lowest node id does so. This needs all of them, because one that is missing may have the
-/// data of a cluster.
+/// data of a cluster. With `existing.cluster.id`, `None` means that no controller has that cluster.
 pub(crate) async fn find_cluster_id(config: &ServerConfig, peers: &Peers) -> Option<String> {
     let quorum = &config.cluster.quorum;
-    let started = Instant::now();
+    let (started, existing) = (Instant::now(), config.existing_cluster_id());
     loop {
         let (mut problems, mut ids) = (Vec::new(), BTreeSet::new());
+        let mut in_other_clusters = 0;
         for voter in &quorum.voters {
             if voter.id == Some(config.node_id) {
                 ids.insert(config.node_id);
@@ -45,6 +46,9 @@ pub(crate) async fn find_cluster_id(config: &ServerConfig, peers: &Peers) -> Opt
                     Ok(cluster) if cluster.cluster_id.is_empty() => {
                         found.extend(cluster.brokers.iter().map(|controller| controller.broker_id));
                     }
+                    Ok(cluster) if existing.is_some_and(|id| id != cluster.cluster_id) => {
+                        in_other_clusters += 1
+                    }
                     Ok(cluster) => return Some(cluster.cluster_id),
                     Err(error) => problems.push(error.to_string()),
                 }
@@ -61,8 +65,9 @@ pub(crate) async fn find_cluster_id(config: &ServerConfig, peers: &Peers) -> Opt
             ids.append(&mut found);
         }
         // With fewer ids than addresses, several nodes could each believe to be the first.
-        let are_known = problems.is_empty() && ids.len() == quorum.voters.len();
-        if are_known && quorum.is_voter && ids.first() == Some(&config.node_id) {
+        let are_known = problems.is_empty() && ids.len() + in_other_clusters == quorum.voters.len();
+        let is_first = quorum.is_voter && ids.first() == Some(&config.node_id);
+        if are_known && (is_first || existing.is_some()) {
             return None;
         }
         if !problems.is_empty() && started.elapsed() > SILENT_WAIT && WAITING.admit().is_some() {

@@ -542,8 +542,15 @@ pub(crate) fn check_dirs(
     LogManager::check(disk, manager).context(CANNOT_OPEN_DIRS)
 }
 
-/// Rejects partitions on disk, which would belong to no topic of a new cluster.
+/// Rejects a node of an existing cluster, and partitions on disk, which would belong to no topic of a new cluster.
 fn check_new_cluster(settings: &ServerConfig, checked: &CheckedDirs) -> anyhow::Result<()> {
+    if let Some(id) = settings.existing_cluster_id() {
+        anyhow::bail!(
+            "neither {} nor a configured controller has the metadata of cluster {id} (existing.cluster.id): mount the disk, list \
+             all controllers, or see millrace recover-quorum --help. For a new, empty cluster, remove the setting",
+            settings.log.metadata.dir.display()
+        );
+    }
     if let Some(partition) = checked.any_partition() {
         anyhow::bail!(
             "{}: no metadata found, although there is {}: set metadata.log.dir to the directory that has \
@@ -556,12 +563,13 @@ fn check_new_cluster(settings: &ServerConfig, checked: &CheckedDirs) -> anyhow::
     Ok(())
 }
 
-/// Whether this node has to ask the controllers for their cluster. If its configuration names no voters, it also does so
-/// until it has metadata, because `cluster.id` may be configured.
+/// Whether this node has to ask the controllers for their cluster. If its configuration names no voters, or an existing cluster,
+/// it also does so until it has metadata, because `cluster.id` may be configured.
 fn lacks_cluster(checked: &CheckedDirs, settings: &ServerConfig) -> anyhow::Result<bool> {
-    let has_voters = !settings.cluster.quorum.has_bootstrap_servers();
+    let must_ask =
+        settings.cluster.quorum.has_bootstrap_servers() || settings.existing_cluster_id().is_some();
     Ok(checked.cluster_id().is_none()
-        || !has_voters && !millrace_quorum::has_records(checked.disk(), &settings.log.metadata.dir)?)
+        || must_ask && !millrace_quorum::has_records(checked.disk(), &settings.log.metadata.dir)?)
 }
 
 /// The address of this node for other controllers: the one in `controller.quorum.voters`, or that of its listener.

@@ -25,6 +25,8 @@ use super::listeners::derive_listeners;
 use super::memory::derive_budgets;
 use super::{sasl, volumes};
 
+pub(super) const EXISTING_CLUSTER_ID: &str = "existing.cluster.id";
+
 /// The sources of settings. They are read at startup and again on SIGHUP.
 #[derive(Debug, Clone, Default)]
 pub struct Inputs {
@@ -191,6 +193,7 @@ impl Inputs {
         let ignored =
             ignored.into_iter().map(|(reason, keys)| format!("ignoring {}: {reason}", keys.join(", ")));
         settings.warnings.extend(ignored);
+        errors.extend(settings.pin_cluster_id().err());
         derive_listeners(&mut settings);
         derive_budgets(&mut settings);
         if self.is_in_image() && matches!(settings.sources.get("log.dirs"), Some(Source::File(_))) {
@@ -274,6 +277,19 @@ impl Settings {
         }
         self.sources.insert(key.clone(), source);
         self.values.insert(key, value);
+    }
+
+    /// Makes `existing.cluster.id` the id that the data directories must have.
+    fn pin_cluster_id(&mut self) -> Result<(), String> {
+        let Some(id) = self.get(EXISTING_CLUSTER_ID).map(str::to_owned) else { return Ok(()) };
+        let reason = match self.cluster_id.replace(id.clone()) {
+            _ if id.parse::<Uuid>().is_err() => {
+                format!("{id:?} is not a cluster id; millrace cluster shows the id")
+            }
+            Some(other) if other != id => format!("is {id}, but --cluster-id or CLUSTER_ID is {other}"),
+            _ => return Ok(()),
+        };
+        Err(self.error(EXISTING_CLUSTER_ID, &reason))
     }
 
     /// Sets `key` to a value that is derived from the setting `origin`.

@@ -339,6 +339,14 @@ impl ServerConfig {
         })
     }
 
+    /// `existing.cluster.id`. A node that has it never creates a cluster.
+    pub fn existing_cluster_id(&self) -> Option<&str> {
+        self.properties
+            .get(super::inputs::EXISTING_CLUSTER_ID)
+            .map(|id| id.trim())
+            .filter(|id| !id.is_empty())
+    }
+
     /// What the controller's decisions need to know about this node.
     pub fn controller_settings(&self) -> ControllerSettings<'_> {
         ControllerSettings { node_id: self.node_id, static_configs: &self.properties }

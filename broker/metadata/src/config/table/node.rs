@@ -119,6 +119,14 @@ pub(super) static NODE: &[ConfigDef] = &[
          kafka-metadata-quorum; a voter with a replaced disk joins in any case. Kafka 4.2 has the default false.",
     ),
     broker(
+        "existing.cluster.id",
+        String,
+        None,
+        Any,
+        "Millrace only: the id of the cluster that this node belongs to, as millrace cluster shows it. The node then \
+         refuses the data of other clusters, and never creates a new cluster, even if it has lost its disk.",
+    ),
+    broker(
         "controller.quorum.fetch.timeout.ms",
         Int,
         Some("1000"),
