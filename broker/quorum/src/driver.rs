@@ -115,7 +115,7 @@ enum Input {
 pub struct Quorum {
     own: VotersRecordVoter,
     storage: Arc<Storage>,
-    replicas: Arc<Replicas>,
+    pub(crate) replicas: Arc<Replicas>,
     inputs: mpsc::Sender<Input>,
     status: watch::Receiver<QuorumStatus>,
     /// Why the replica has stopped.
@@ -211,6 +211,11 @@ impl Quorum {
     pub fn is_active(&self) -> bool {
         let status = self.status();
         status.leader == Some(self.own.voter_id) && status.has_caught_up
+    }
+
+    /// Whether a node of another cluster has sent a request or a response of the quorum in the last seconds.
+    pub fn meets_other_cluster(&self) -> bool {
+        self.replicas.other_cluster.is_in_contact()
     }
 
     /// This node's replica.
@@ -463,8 +468,11 @@ impl Driver {
         match input {
             Input::Event(event) => self.handle(event, &Bytes::new()),
             Input::Response { request, response, records } => {
-                if response.error == ErrorCode::INCONSISTENT_CLUSTER_ID && REJECTED.admit().is_some() {
-                    error!("another controller rejects this node: its data belongs to another cluster");
+                if response.error == ErrorCode::INCONSISTENT_CLUSTER_ID {
+                    self.replicas.other_cluster.record_contact();
+                    if REJECTED.admit().is_some() {
+                        error!("another controller rejects this node: its data belongs to another cluster");
+                    }
                 }
                 self.handle(Event::Response { request, response }, &records)
             }

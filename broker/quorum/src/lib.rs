@@ -5,6 +5,7 @@
 mod config;
 mod driver;
 mod error;
+mod other_cluster;
 mod recovery;
 mod rpc;
 mod serve;

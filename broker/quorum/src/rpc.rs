@@ -26,6 +26,7 @@ use millrace_replication::raft::{Content, Fetch, Fetched, OffsetAndEpoch, Replic
 use parking_lot::Mutex;
 
 use super::ControllerError;
+use super::other_cluster::OtherCluster;
 use super::storage::Storage;
 
 /// Timeout for votes, which are answered at once.
@@ -44,6 +45,7 @@ const LEADERS_MAX: usize = 64;
 pub(crate) struct Replicas {
     peers: Arc<Peers>,
     pub(crate) cluster_id: String,
+    pub(crate) other_cluster: OtherCluster,
     replica: ReplicaKey,
     storage: Arc<Storage>,
     /// Addresses of active controllers that this node's list of voters does not contain yet, by node id.
@@ -57,7 +59,14 @@ impl Replicas {
         replica: ReplicaKey,
         storage: Arc<Storage>,
     ) -> Self {
-        Self { peers, cluster_id: cluster_id.to_owned(), replica, storage, leaders: Mutex::default() }
+        Self {
+            peers,
+            cluster_id: cluster_id.to_owned(),
+            other_cluster: OtherCluster::default(),
+            replica,
+            storage,
+            leaders: Mutex::default(),
+        }
     }
 
     /// The address of a controller. A controller may know itself by a name that only its own host can resolve, so the list of

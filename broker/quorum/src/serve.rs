@@ -45,7 +45,15 @@ pub fn reads_metadata(request: &FetchRequest) -> bool {
 impl Quorum {
     /// Passes a request to this node's replica of the metadata log.
     async fn ask(&self, cluster_id: Option<&str>, request: Request) -> Result<Response, ErrorCode> {
-        self.check_cluster(cluster_id)?;
+        let other_cluster = &self.replicas.other_cluster;
+        self.check_cluster(cluster_id).inspect_err(|_| other_cluster.record_contact())?;
+        // With a configured cluster id, a node that has lost its disk creates a second cluster with the same id.
+        if let Request::Vote { voter, .. } | Request::BeginQuorumEpoch { voter, .. } = &request
+            && !voter.matches(&self.replica())
+            && matches!(&self.voters().keys[..], [only] if only.matches(&self.replica()))
+        {
+            other_cluster.record_contact();
+        }
         Ok(self.request(request).await)
     }
 

@@ -9,6 +9,7 @@ pub mod controller;
 pub mod coordinators;
 pub mod groups;
 mod handled;
+mod identity;
 pub mod jobs;
 pub mod lag;
 pub mod logging;
@@ -31,6 +32,7 @@ mod throttling;
 
 pub use self::append::{Append, Appender, Protocol, REGISTRY_MODE, STRANDED, Verification};
 pub use self::handled::{Handled, HandlerResult};
+pub use self::identity::IdentityProblem;
 pub use self::principal::{ConnectionState, Principal, hash};
 pub use self::produce::{NewRecord, Produced};
 pub use self::read::{Read, ReadSource};

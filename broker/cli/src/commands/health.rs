@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use millrace_client::{ConfigResource, DescribeConfigsOptions, ResourceKind};
+use millrace_client::{ConfigResource, DescribeConfigsOptions, ResourceKind, Target};
+use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Partition, Quorum, RESPONSE_TIMEOUT, observe};
@@ -122,6 +123,7 @@ async fn check(session: &Session) -> Result<Report, Failure> {
         let problems = missing_votes(session, &cluster, quorum).await;
         report.problems.extend(problems.into_iter().map(|problem| (Health::Degraded, problem)));
     }
+    report.problems.extend(identity_problems(session, &cluster).await);
     // The settings of one application do not make the cluster unhealthy: that would stop rolling restarts.
     let shares = share_groups(session).await.unwrap_or_default().into_iter().map(|group| group.group);
     let mut problems = dead_letter_problems(session, shares.collect()).await;
@@ -144,6 +146,22 @@ async fn check_backup(session: &Session, report: &mut Report) {
         report.problems.push((Health::Unavailable, problem));
     }
     report.problems.extend(backup::problems(&state).into_iter().map(|problem| (Health::Healthy, problem)));
+}
+
+/// Asks each broker whether it meets a second cluster, or could create one. The latter affects no client yet.
+async fn identity_problems(session: &Session, cluster: &Cluster) -> Vec<(Health, String)> {
+    let running = cluster.brokers.iter().filter(|broker| broker.state == "running");
+    let requests = Vec::from_iter(running.map(|broker| {
+        let request = session.client().send(Target::Broker(broker.id), DescribeClusterRequest::default());
+        tokio::time::timeout(RESPONSE_TIMEOUT, request)
+    }));
+    let responses = futures_util::future::join_all(requests).await.into_iter().flatten().flatten();
+    let problems = responses.filter_map(|response| match response.error_message?.split_once(": ")? {
+        ("error", problem) => Some((Health::Degraded, problem.to_owned())),
+        ("warning", problem) => Some((Health::Healthy, problem.to_owned())),
+        _ => None,
+    });
+    problems.collect()
 }
 
 /// Describes the running controllers that are not voters.

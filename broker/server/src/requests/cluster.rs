@@ -15,6 +15,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::Quorum;
 use millrace_replication::raft::{Progress, ReplicaKey};
 use millrace_runtime::clock::now_ms;
+use millrace_service::Service;
 use millrace_service::controller::{CONTROLLER_ENDPOINTS, ControllerChannel};
 
 use super::context::RequestContext;
@@ -38,11 +39,12 @@ pub(super) fn without_cluster(node_id: i32) -> DescribeClusterResponse {
 /// DescribeCluster: the cluster id, the brokers, and one for administrative requests (KIP-700;
 /// `AuthHelper.computeDescribeClusterResponse`). Or, for other nodes, the controllers and the active one (KIP-919).
 pub(super) fn describe_cluster(
-    quorum: &Quorum,
+    service: &Service,
     image: &ClusterImage,
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
+    let quorum = &service.quorum;
     if context.session.is_for_controller && request.endpoint_type == CONTROLLER_ENDPOINTS {
         // Kafka asks for ALTER. Nodes find their cluster with this request.
         if !context.access.allows(Operation::ALTER, Resource::CLUSTER)
@@ -110,6 +112,13 @@ pub(super) fn describe_cluster(
         brokers,
         ..DescribeClusterResponse::default()
     };
+    // For `millrace cluster health`. Kafka's clients read the message only together with an error code.
+    if let Some(problem) = service.identity_problem()
+        && context.access.allows(Operation::DESCRIBE, Resource::CLUSTER)
+    {
+        let level = if problem.is_split { "error" } else { "warning" };
+        response.error_message = Some(format!("{level}: {}. {}", problem.what, problem.help));
+    }
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = context.access.operations(Resource::CLUSTER);
     }

@@ -154,6 +154,9 @@ impl Problems {
         if service.config.load().cluster.ignores_zookeeper && view.image.brokers.len() <= 1 {
             self.add(WARNING, OWN_CLUSTER, OWN_CLUSTER_HELP);
         }
+        if let Some(problem) = service.identity_problem() {
+            self.add(if problem.is_split { ERROR } else { WARNING }, &problem.what, &problem.help);
+        }
         if active_controller(service, view).is_none() {
             let help = format!(
                 "Topics, settings and leaders cannot change until a majority of the controllers ({}) runs. Leaders and \

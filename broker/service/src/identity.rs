@@ -1,0 +1,51 @@
+//! Whether this node could create a second cluster at its address, or meets one.
+
+use crate::service::Service;
+
+/// A danger to the identity of the cluster.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct IdentityProblem {
+    /// Whether there are two clusters already. Otherwise a setting could lead to that.
+    pub is_split: bool,
+    /// What is wrong.
+    pub what: String,
+    /// What to do, in sentences.
+    pub help: String,
+}
+
+impl Service {
+    /// The most serious problem that this node knows of.
+    pub fn identity_problem(&self) -> Option<IdentityProblem> {
+        let (config, image) = (self.config.load(), self.metadata.load());
+        let (node, cluster, quorum) = (config.node_id, &image.cluster_id, &config.cluster.quorum);
+        if self.quorum.meets_other_cluster() {
+            return Some(IdentityProblem {
+                is_split: true,
+                what: format!("two clusters use one address: node {node} of cluster {cluster} is in contact with another cluster"),
+                help: "Clients may write to either. If a controller has lost its disk and created a new cluster, save its records, \
+                       stop it, list all controllers in its settings, and start it with empty data directories. If it was the only \
+                       controller, see millrace recover-quorum --help."
+                    .to_owned(),
+            });
+        }
+        if !quorum.is_only_voter() || config.existing_cluster_id().is_some() {
+            return None;
+        }
+        let help = if self.quorum.voters().keys.len() > 1 {
+            format!(
+                "List all controllers in its controller.quorum.bootstrap.servers (or controller.quorum.voters, if that is set), or \
+                 set existing.cluster.id={cluster}, and restart it."
+            )
+        } else if quorum.auto_join && image.brokers.values().any(|broker| broker.id != node) {
+            // The operator, which turns auto_join off, adds the id to the file of a running node.
+            format!("Set existing.cluster.id={cluster}, and restart it.")
+        } else {
+            return None;
+        };
+        let what = format!(
+            "node {node} names no other controller, so it creates a second cluster if it loses its disk"
+        );
+        Some(IdentityProblem { is_split: false, what, help })
+    }
+}
