@@ -82,7 +82,8 @@ rbac:
 # A BrokerCluster. If its spec has networkPolicy.clients, helm test needs access for pods with the labels
 # app.kubernetes.io/name: millrace-test and app.kubernetes.io/instance: RELEASE.
 cluster:
-  enabled: false
+  # Whether the release has a cluster (default: no). An upgrade with false deletes it. An upgrade that only omits the value is refused.
+  # enabled: true
   name: main
   # See kubectl explain brokercluster.spec.
   spec: {}

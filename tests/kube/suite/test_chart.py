@@ -191,6 +191,19 @@ def test_rollback_does_what_the_notes_warn_of(shell, release):
     assert shell.run(f"{millrace} consume kept --from-beginning --until-end") == "hello\n"
 
 
+def test_a_second_installation_keeps_the_cluster(shell, release):
+    [install] = [line for line in readme_commands("kubernetes").splitlines() if line.startswith("helm ")]
+    install = install.replace("--namespace millrace", f"--namespace {NAMESPACE}")
+    shell.run(f"{install} --set cluster.enabled=true", deadline_s=180)
+    uid = release.get("brokercluster main")["metadata"]["uid"]
+    shell.run(install)
+    refused = shell.try_run(install.replace("--reset-then-reuse-values", ""))
+    assert refused.code != 0 and "would delete the BrokerCluster main" in refused.err, str(refused)
+    assert release.get("brokercluster main")["metadata"]["uid"] == uid
+    shell.run(f"{install} --set cluster.enabled=false")
+    release.wait_for("brokercluster main", "is deleted", lambda cluster: cluster is None)
+
+
 def test_the_notes_of_a_release_without_a_cluster_work(shell, release):
     shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} --create-namespace {IMAGE_VALUES}")
     printed = follow_notes(shell)
