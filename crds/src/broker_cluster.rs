@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Condition, HttpSpec, InheritedSpec, Listener, ListenerStatus, MigrationSpec, MigrationStatus,
-    ObjectStorageSpec, PodTemplateSpec, PoolSpec, RebalanceSpec, Scalar, SecuritySpec, SecurityStatus,
+    ObjectStorageSpec, PodTemplateSpec, PoolSpec, PoolStatus, RebalanceSpec, Scalar, SecuritySpec,
+    SecurityStatus,
 };
 
 const NEEDS_SECURITY: &str = "without spec.security, connections are neither encrypted nor authenticated, so anyone who can \
@@ -42,6 +43,8 @@ const NEEDS_SECURITY: &str = "without spec.security, connections are neither enc
     // While an increase has not happened yet, the size can be reduced to status.volumeSize.
     validation = Rule::new("!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(oldSelf.status.volumeSize)) >= 0)")
         .message("volumes can grow, not shrink").field_path(".spec.storage.size"),
+    validation = Rule::new("!has(self.spec.pools) || !has(oldSelf.spec.pools) || self.spec.pools.all(one, !has(one.storage) || !isQuantity(one.storage.size) || oldSelf.spec.pools.all(old, old.name != one.name || !has(old.storage) || !isQuantity(old.storage.size) || quantity(one.storage.size).compareTo(quantity(old.storage.size)) >= 0) || (has(oldSelf.status) && has(oldSelf.status.pools) && oldSelf.status.pools.exists(old, old.name == one.name && quantity(one.storage.size).compareTo(quantity(old.volumeSize)) >= 0)))")
+        .message("volumes can grow, not shrink").field_path(".spec.pools"),
     // Brokers that have never joined have no data, so an increase can be taken back.
     validation = Rule::new("(has(self.spec.replicas) ? self.spec.replicas : 1) + (has(self.spec.pools) ? self.spec.pools.map(one, !has(one.roles) || 'Broker' in one.roles ? one.replicas : 0).sum() : 0) >= [3, (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) + (has(oldSelf.spec.pools) ? oldSelf.spec.pools.map(one, !has(one.roles) || 'Broker' in one.roles ? one.replicas : 0).sum() : 0), has(oldSelf.status) && has(oldSelf.status.joinedReplicas) ? oldSelf.status.joinedReplicas : 3].min()")
         .message("brokers can be removed only down to three, which the replicas of topics need").field_path(".spec.replicas"),
@@ -193,7 +196,8 @@ pub struct BrokerClusterSpec {
     pub resources: Option<ResourcesSpec>,
     /// Racks (zones) of the brokers (default for several brokers: topology.kubernetes.io/zone, if the nodes
     /// have this label). Brokers are distributed over racks. Since Kubernetes 1.35, they also get their rack
-    /// as broker.rack, so that the replicas of a partition are in different racks.
+    /// as broker.rack, so that the replicas of a partition are in different racks, and consumers with client.rack read
+    /// within their rack.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rack: Option<RackSpec>,
     /// How existing partitions move to other brokers.
@@ -222,6 +226,9 @@ pub struct BrokerClusterSpec {
 #[x_kube(validation = Rule::new(
     "has(oldSelf.className) == has(self.className) && (!has(self.className) || self.className == oldSelf.className)"
 ).message("the StorageClass cannot change; create a new BrokerCluster instead").field_path(".className"))]
+#[x_kube(validation = Rule::new(
+    "!has(self.maxSize) || !isQuantity(self.size) || (isQuantity(self.maxSize) && quantity(self.maxSize).compareTo(quantity(self.size)) >= 0)"
+).message("maxSize must be a quantity such as 100Gi, and at least size").field_path(".maxSize"))]
 pub struct StorageSpec {
     /// Size of each broker's volume, such as 10Gi. Can be increased if the StorageClass supports it, and
     /// reduced only while an increase has not happened yet.
@@ -229,6 +236,12 @@ pub struct StorageSpec {
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).isGreaterThan(quantity('0'))")
         .message("the size must be a quantity such as 10Gi"))]
     pub size: String,
+    /// Size up to which the volumes grow by themselves, such as 100Gi (default: they do not). When one is three quarters
+    /// full, all volumes of spec.replicas or of the pool grow by half. The StorageClass must allow expansion. Volumes
+    /// of nodes that are only controllers do not grow by themselves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 32))]
+    pub max_size: Option<String>,
     /// Name of the StorageClass (default: Kubernetes' default). Cannot change.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
@@ -324,7 +337,7 @@ pub struct BrokerClusterStatus {
     /// Number of partitions with replicas that are not in sync.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub under_replicated_partitions: Option<i32>,
-    /// Id of the Kafka cluster. It changes only if the data is lost or replaced.
+    /// Id of the Kafka cluster. It changes only after all volume claims were deleted, or without storage.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
     /// Bootstrap server for clients in Kubernetes (bootstrap.servers): port 9092, or 9093 if that is closed.
@@ -348,6 +361,14 @@ pub struct BrokerClusterStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
+    /// The volumes of pools that have their own storage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 16))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
+    pub pools: Vec<PoolStatus>,
+    /// Volume claims that remain of removed nodes and pools. They take storage until you delete them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unused_claims: Vec<String>,
     /// Listeners for clients outside Kubernetes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]

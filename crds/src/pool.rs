@@ -13,9 +13,7 @@ use crate::{ResourcesSpec, StorageSpec};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.firstId == oldSelf.firstId && (has(self.roles) ? self.roles : ['Broker']) == (has(oldSelf.roles) ? oldSelf.roles : ['Broker']) && (has(self.disks) ? self.disks : 1) == (has(oldSelf.disks) ? oldSelf.disks : 1) && has(self.storage) == has(oldSelf.storage)")
-    .message("firstId, roles and disks cannot change, and storage cannot be added or removed; add another pool, and remove this one"))]
-#[x_kube(validation = Rule::new("!has(self.storage) || !has(oldSelf.storage) || !isQuantity(self.storage.size) || !isQuantity(oldSelf.storage.size) || quantity(self.storage.size).compareTo(quantity(oldSelf.storage.size)) >= 0")
-    .message("volumes can grow, not shrink").field_path(".storage.size"))]
+    .message("firstId, roles and disks cannot change, and storage cannot be added or removed; add a pool with another name and other ids, and remove this one"))]
 pub struct PoolSpec {
     /// Name of the pool. Its pods are NAME-pool-POOL-ID.
     #[schemars(length(min = 1, max = 32), regex(pattern = r"^[a-z][a-z0-9]*(-[a-z0-9]+)*$"))]
@@ -77,6 +75,26 @@ impl PoolSpec {
     /// Whether the nodes have this role, also by default.
     pub fn has_role(&self, role: NodeRole) -> bool {
         self.roles.as_deref().unwrap_or(&[NodeRole::Broker]).contains(&role)
+    }
+}
+
+/// The observed volumes of a pool.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct PoolStatus {
+    /// Name of the pool.
+    #[schemars(length(max = 32))]
+    pub name: String,
+    /// Size of the smallest volume. The pool's storage.size can be reduced to it.
+    #[schemars(length(max = 32))]
+    pub volume_size: String,
+}
+
+impl PoolStatus {
+    /// The status of the pool with this name.
+    pub fn new(name: String, volume_size: String) -> Self {
+        Self { name, volume_size }
     }
 }
 

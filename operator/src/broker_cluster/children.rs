@@ -49,6 +49,10 @@ pub struct BrokerPod {
     pub problem: Option<String>,
 }
 
+/// The start of [`BrokerPod::problem`] for a deleted pod on a dead Kubernetes node.
+pub(super) const STUCK: &str = "the pod does not stop";
+const PODS_NAMED_MAX: usize = 3;
+
 /// A broker has to accept requests of this size, which is the default `batch.size` of Kafka's producer.
 pub const PROBE_BYTES: usize = 16 << 10;
 
@@ -189,6 +193,15 @@ impl Children {
     pub fn is_ready(&self, broker: i32) -> bool {
         let mut pods = self.pods.iter().map(|pod| &pod.state);
         pods.any(|pod| pod.broker == broker && pod.is_serving())
+    }
+
+    /// Describes the pods that only a user can remove.
+    pub(super) fn stuck_pods(&self) -> Option<String> {
+        let stuck = self.pods.iter().filter_map(|pod| {
+            let problem = pod.problem.as_ref().filter(|problem| problem.starts_with(STUCK))?;
+            Some(format!("broker {} ({}): {problem}", pod.state.broker, pod.name))
+        });
+        stuck.take(PODS_NAMED_MAX).reduce(|earlier, next| format!("{earlier}; {next}"))
     }
 
     pub(super) fn is_any_ready(&self) -> bool {

@@ -59,6 +59,15 @@ impl<'a> NodeSet<'a> {
         self.pool.and_then(|pool| pool.storage.as_ref()).or(self.cluster.storage.as_ref())
     }
 
+    /// The field of the spec that limits the size of the volumes, for messages.
+    pub(super) fn size_limit_field(self) -> Option<String> {
+        let field = if self.storage()?.max_size.is_some() { "maxSize" } else { "size" };
+        Some(match self.pool.filter(|pool| pool.storage.is_some()) {
+            Some(pool) => format!("storage.{field} of pool {}", pool.name),
+            None => format!("spec.storage.{field}"),
+        })
+    }
+
     /// The names of a pod's data volumes.
     pub fn disks(self) -> impl Iterator<Item = String> + use<> {
         let count = self.pool.and_then(|pool| pool.disks).unwrap_or(1);

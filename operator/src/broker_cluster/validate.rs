@@ -4,6 +4,7 @@
 mod object_storage;
 pub(super) mod pools;
 mod security;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +19,7 @@ use millrace_crds::{
 use millrace_metadata::config::{MIN_INSYNC_REPLICAS, UpdateMode, broker_def};
 
 pub use self::pools::Pool;
+pub use self::storage::bytes;
 use super::http::HttpApi;
 use super::migration::Migration;
 use super::names::{BROKERS_PORT, HTTP_PORT, KAFKA_PORT};
@@ -47,6 +49,7 @@ pub const RESERVED: &[&str] = &[
     "controller.quorum.auto.join.enable",
     "controller.quorum.bootstrap.servers",
     "controller.quorum.voters",
+    "existing.cluster.id",
     "follower.replication.throttled.rate",
     "http.api.listen",
     "http.api.listener.name",
@@ -144,10 +147,7 @@ pub fn validate_existing(
     }
     let (pools, replicas) = (pools::validate(&key.name, spec)?, spec.replicas.unwrap_or(1));
     let nodes = pools::node_count(spec);
-    if let Some(storage) = &spec.storage
-        && bytes(&storage.size).is_none_or(|bytes| bytes == 0)
-    {
-        let message = format!("storage.size {:?} is not a quantity such as 10Gi", storage.size);
+    if let Some(message) = spec.storage.as_ref().and_then(storage::why_invalid) {
         return Err(Problem::new("InvalidStorage", message));
     }
     if replicas > 1 && spec.storage.is_none() {
@@ -366,22 +366,6 @@ fn validate_container_ports(pod: &PodTemplateSpec, listeners: &[Listener]) -> Re
 /// Whether a config can be changed for all brokers at run time.
 pub fn is_dynamic(name: &str) -> bool {
     broker_def(name).is_some_and(|def| def.update == UpdateMode::ClusterWide)
-}
-
-/// The value of a Kubernetes quantity such as `10Gi`, `500M` or `1e9`; `None` if it is invalid or negative.
-pub fn bytes(quantity: &str) -> Option<u128> {
-    let suffixes = ["k", "M", "G", "T", "P", "E"].iter().zip(1..);
-    let scaled = suffixes.into_iter().find_map(|(suffix, power)| {
-        let decimal = || Some((quantity.strip_suffix(suffix)?, 1000_u128.pow(power)));
-        let binary = format!("{}i", suffix.to_uppercase());
-        quantity.strip_suffix(&binary).map(|number| (number, 1024_u128.pow(power))).or_else(decimal)
-    });
-    let (number, factor) = scaled.unwrap_or((quantity, 1));
-    if let Ok(whole) = number.parse::<u128>() {
-        return whole.checked_mul(factor);
-    }
-    let number = number.parse::<f64>().ok().filter(|number| number.is_finite() && *number >= 0.0)?;
-    Some((number * factor as f64).ceil() as u128)
 }
 
 /// The ports of all additional containers, each with its container.

@@ -63,6 +63,7 @@ INVALID = [
     cluster(http={"login": "Password"}), cluster(http={"login": "None"}, security={"plaintext": False}), cluster(http={"port": 9191}),
     topic(restoreFrom={"time": "yesterday"}),
     cluster(pools=[VOTERS]), cluster(storage=DISK, pools=[POOL]), cluster(replicas=0, storage=DISK, pools=[POOL]),
+    cluster(storage={"size": "2Gi", "maxSize": "1Gi"}), cluster(storage=DISK, pools=[{**VOTERS, "storage": {**DISK, "maxSize": "large"}}]),
     cluster(storage=DISK, pools=[POOL, {**VOTERS, "firstId": 102}]), cluster(replicas=3, storage=DISK, pools=[{**POOL, "firstId": 2}]),
     topic(partitions=0), topic(partitions="four"), topic(partitons=1), topic(topicName="__consumer_offsets"), topic(topicName=".."),
     topic(topicName="a b"), topic(topicName="n" * 250), topic(autoscaling={"maxPartitions": 8}),

@@ -20,7 +20,7 @@ pub(crate) fn add_removed(cluster: &mut ValidatedCluster, children: &Children) -
         match cluster.pools.iter().find(|pool| pool.spec.name == applied.name) {
             None => cluster.pools.push(Pool { spec: applied, replicas: 0, is_removed: true }),
             Some(pool) if shape(&pool.spec) != shape(&applied) => {
-                let reason = "firstId, roles, disks and className cannot change while its StatefulSet exists; use another name";
+                let reason = "firstId, roles, disks and className cannot change while its StatefulSet exists; take the change back, or use another name and other ids";
                 return Err(invalid(&applied.name, reason));
             }
             Some(_) => {}
@@ -31,8 +31,8 @@ pub(crate) fn add_removed(cluster: &mut ValidatedCluster, children: &Children) -
         let count = lower.replicas.max(children.pod_count_of(lower).unwrap_or(0));
         if lower.first_id() + count.max(lower.pool.is_some().into()) > pool.spec.first_id {
             let reason = format!(
-                "its ids overlap those of StatefulSet {}; choose another firstId for the pool that is new, because \
-                 a removed pool keeps its ids until it is drained",
+                "its ids overlap those of StatefulSet {}; take the change back, or give the new pool both another name \
+                 and another firstId, because removed nodes keep their ids until they are drained",
                 lower.name()
             );
             return Err(invalid(&pool.spec.name, reason));

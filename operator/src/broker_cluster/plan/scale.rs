@@ -125,6 +125,9 @@ fn removal(
     }
     let active = registered.iter().find(|broker| removed.contains(&broker.node.id) && !broker.is_fenced);
     if active.is_some() || is_stopping || is_shrinking {
+        if let Some(stuck) = children.stuck_pods() {
+            return Ok((None, Step::Blocked(stuck)));
+        }
         let reason = match active.filter(|_| has_kafka && !is_stopping) {
             Some(broker) => {
                 format!("broker {} is not in the spec; if it is Kafka's, delete its pool", broker.node.id)

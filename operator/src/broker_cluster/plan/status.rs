@@ -1,7 +1,9 @@
 //! Creates the status of a BrokerCluster. Has no side effects.
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use millrace_crds::{BrokerClusterStatus, BrokerStatus, Condition, ConditionStatus, ListenerStatus};
+use millrace_crds::{
+    BrokerClusterStatus, BrokerStatus, Condition, ConditionStatus, ListenerStatus, PoolStatus,
+};
 
 use super::backup;
 use super::roll::{Fault, Step, Upgrade};
@@ -122,12 +124,23 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
         image: Some(cluster.image.clone()),
         image_without_features: before.image_without_features.clone(),
         volume_size: smallest_size(&volumes),
+        pools: pools(input),
+        unused_claims: Vec::new(),
         listeners,
         security: input.security.status.clone(),
         migration: before.migration.clone(),
         brokers,
         conditions: set_conditions(&before.conditions, conditions, input.generation, now),
     }
+}
+
+fn pools(input: &StatusInput<'_>) -> Vec<PoolStatus> {
+    let pools = input.cluster.pools.iter().filter(|pool| !pool.is_removed && pool.spec.storage.is_some());
+    let sizes = pools.filter_map(|pool| {
+        let volumes = volumes::of(input.cluster.set_of(pool.spec.first_id), input.children);
+        Some(PoolStatus::new(pool.spec.name.clone(), smallest_size(&volumes)?))
+    });
+    sizes.collect()
 }
 
 /// The number of brokers up to the last one that has ever joined. `None` until an active controller has listed the voters, because
@@ -182,9 +195,13 @@ fn storage_writable(input: &StatusInput<'_>) -> Option<Condition> {
         let ids = disks.clone().filter(|(_, one)| **one == fault).map(|(broker, _)| broker.to_string());
         Some(Vec::from_iter(ids).join(", ")).filter(|ids| !ids.is_empty())
     };
-    let full = brokers(DiskFault::Full).map(|ids| {
-        format!("the disks of these brokers are full: {ids}. Raise spec.storage.size, or shorten the retention of topics")
-    });
+    let first_full = disks.clone().find(|(_, fault)| **fault == DiskFault::Full);
+    let remedy = match first_full.and_then(|(broker, _)| input.cluster.set_of(*broker).size_limit_field()) {
+        Some(field) => format!("Raise {field}, or shorten"),
+        None => "Shorten".to_owned(),
+    };
+    let full = brokers(DiskFault::Full)
+        .map(|ids| format!("the disks of these brokers are full: {ids}. {remedy} the retention of topics"));
     let failed = brokers(DiskFault::Failed)
         .map(|ids| format!("the disks of these brokers have failed: {ids}. Their logs contain the errors"));
     let reason = if failed.is_some() { DISK_FAILED } else { DISK_FULL };
@@ -236,9 +253,13 @@ fn replicated(replication: &ReplicationSummary) -> Condition {
 /// `rejection` is the error of the request to resize a volume.
 pub fn storage_resized(resizing: &[String], rejection: Option<&str>) -> Condition {
     match rejection {
-        Some(error) => {
-            is_false(STORAGE_RESIZED, "ResizeRejected", format!("the volumes cannot grow: {error}"))
-        }
+        Some(error) => is_false(
+            STORAGE_RESIZED,
+            "ResizeRejected",
+            format!(
+                "the volumes cannot grow: {error}. You can take the size back to the volumeSize in the status"
+            ),
+        ),
         None if resizing.is_empty() => {
             is_true(STORAGE_RESIZED, "Resized", "the volumes have at least the size of the spec")
         }
@@ -304,6 +325,9 @@ fn ready(
     if let Some((broker, problem)) = brokers.iter().find_map(|one| Some((one, one.message.as_ref()?))) {
         let message = format!("broker {} ({}): {problem}", broker.id, broker.pod);
         return is_false(READY, "BrokerFailing", message);
+    }
+    if let Some(stuck) = input.children.stuck_pods() {
+        return is_false(READY, "BrokerFailing", stuck);
     }
     let with_fault = |fault| input.children.pods.iter().find(|pod| pod.state.fault == Some(fault));
     let not_serving = |pod: &BrokerPod, fault: Fault| {

@@ -2,7 +2,7 @@
 
 use millrace_crds::{BrokerClusterSpec, NodeRole, PoolSpec};
 
-use super::{BROKERS_MAX, REPLICATED_BROKERS_MIN, VOTERS_MAX, bytes};
+use super::{BROKERS_MAX, REPLICATED_BROKERS_MIN, VOTERS_MAX, storage};
 use crate::broker_cluster::names;
 use crate::problem::Problem;
 
@@ -54,8 +54,8 @@ pub(super) fn validate(cluster: &str, spec: &BrokerClusterSpec) -> Result<Vec<Po
             format!("firstId must be at least {}, because {} has the lower ids", used.1, used.0)
         } else if !pool.has_role(NodeRole::Broker) && pool.replicas > VOTERS_MAX {
             format!("a pool of controllers can have at most {VOTERS_MAX} nodes")
-        } else if pool.storage.as_ref().is_some_and(|it| bytes(&it.size).is_none_or(|bytes| bytes == 0)) {
-            "storage.size is not a quantity such as 10Gi".to_owned()
+        } else if let Some(reason) = pool.storage.as_ref().and_then(storage::why_invalid) {
+            reason
         } else {
             used = (format!("pool {}", pool.name), pool.first_id.saturating_add(pool.replicas.max(1)));
             continue;
