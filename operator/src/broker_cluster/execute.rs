@@ -86,6 +86,9 @@ impl<C: Controller<Resource = BrokerCluster>> Executor<'_, '_, C> {
                 let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), &key.namespace);
                 ignore_not_found(claims.delete(&name, &DeleteParams::default()).await)?;
             }
+            Action::AnnotateClaim(claim) => {
+                ignore_not_found(volumes::patch(client, key, &claim.name, claim.patch()).await)?;
+            }
             Action::MarkClaim { name, is_secured } => {
                 let phase = is_secured.then_some(SecurityPhase::Secured);
                 let patch = json!({ "metadata": { "annotations": { PHASE_ANNOTATION: phase } } });

@@ -3,6 +3,7 @@
 
 pub mod build;
 mod children;
+mod claims;
 mod execute;
 mod http;
 mod listeners;

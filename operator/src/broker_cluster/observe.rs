@@ -20,7 +20,8 @@ use kube::{Api, Client, ResourceExt};
 
 use super::ValidatedCluster;
 pub use super::children::{BrokerPod, Children};
-use super::children::{PodState, Volume, is_unbound, ordinals};
+use super::children::{PodState, STUCK, Volume, is_unbound, ordinals};
+use super::claims::Claim;
 use super::names::{self, LISTENER_LABEL, POOL_LABEL, label_query};
 use super::plan::observed::{Read, Responses};
 use super::plan::rebalance_state::{self, State};
@@ -64,6 +65,10 @@ impl Observer<'_> {
                 probe::probe(cluster, &mut pods, self.monitor.tls()).await;
                 found.probed_pods = Some(pods);
             }
+            Read::ClusterIds(pods) => {
+                found.cluster_ids = Some(probe::cluster_ids(cluster, &pods, self.monitor.tls()).await)
+            }
+            Read::Disks => found.disks = Some(brokers::disks(admin).await),
             Read::PodRejection(set) => found.pod_rejection = Some(pod_rejection(client, &set).await?),
             Read::Budgets(pod) => found.budgets = Some(budgets_of(client, &cluster.key, &pod).await?),
             Read::RebalanceState => {
@@ -151,6 +156,13 @@ pub(super) async fn budgets_of(
 }
 
 pub async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Children, ReconcileError> {
+    Ok(with_claims(client, cluster).await?.0)
+}
+
+pub(super) async fn with_claims(
+    client: &Client,
+    cluster: &ValidatedCluster,
+) -> Result<(Children, Vec<Claim>), ReconcileError> {
     let (namespace, name) = (&cluster.key.namespace, &cluster.key.name);
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), namespace);
     let stateful_set = sets.get_opt(&names::broker(name)).await?;
@@ -192,7 +204,7 @@ pub async fn observe(client: &Client, cluster: &ValidatedCluster) -> Result<Chil
     children.unused_claims = unused.map(ResourceExt::name_any).collect();
     let secured = claims.iter().filter(|claim| claim.annotations().contains_key(PHASE_ANNOTATION));
     children.secured_volumes = secured.map(ResourceExt::name_any).collect();
-    Ok(children)
+    Ok((children, claims.iter().filter_map(Claim::new).collect()))
 }
 
 /// Why the pods of a StatefulSet cannot be created, such as a quota. Kubernetes reports that only in Events.
@@ -306,7 +318,11 @@ fn pod_problem(pod: &Pod, now: Timestamp) -> Option<String> {
         && now.duration_since(end.0) >= POD_GRACE
     {
         let node = pod.spec.as_ref()?.node_name.as_deref().unwrap_or_default();
-        return Some(format!("the pod does not stop, because node {node} does not respond"));
+        return Some(format!(
+            "{STUCK}, because node {node} does not respond. If the node is off for good, run kubectl -n {} delete pod {} --force",
+            pod.namespace().unwrap_or_default(),
+            pod.name_any()
+        ));
     }
     if let Some(unscheduled) = condition(pod, "PodScheduled", "False") {
         let lasts = since(unscheduled).is_none_or(|since| now.duration_since(since) >= POD_GRACE);

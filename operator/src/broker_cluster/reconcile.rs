@@ -15,6 +15,7 @@ use millrace_crds::{BrokerCluster, SecurityPhase};
 
 use super::ValidatedCluster;
 use super::children::Children;
+use super::claims::Claim;
 use super::execute::{Executor, volumes};
 use super::migration::{self, Migration};
 use super::names::{self, bootstrap};
@@ -102,10 +103,10 @@ impl Controller for BrokerClusterController {
         let (object, key) = (reconciler.object, reconciler.key.clone());
         let observed = reconciler.validate_and_observe().await;
         let phase = match &observed {
-            Ok((cluster, _)) => cluster.phase,
+            Ok((cluster, ..)) => cluster.phase,
             Err(_) => reconciler.resource().last_phase().unwrap_or_default(),
         };
-        let strimzi = observed.as_ref().ok().and_then(|(cluster, _)| cluster.migration.as_ref());
+        let strimzi = observed.as_ref().ok().and_then(|(cluster, ..)| cluster.migration.as_ref());
         let certificates = reconciler.keep_certificates(phase, strimzi.filter(|it| !it.has_joined())).await;
         if certificates.is_err() || matches!(observed, Err(ReconcileError::Rejected(_))) {
             reconciler.allow_evictions().await?;
@@ -116,14 +117,16 @@ impl Controller for BrokerClusterController {
             ClusterEntry { needs_certificate: phase > SecurityPhase::AcceptingTls, ..entry(&key, object) };
         let monitor = reconciler.context.monitors.get(&key, &entry)?;
         monitor.set_reassignment_limit(entry.reassignment_limit);
-        let (cluster, children) = observed?;
+        let (cluster, children, claims) = observed?;
         // Topics wait for the first response anyway.
         if monitor.set_min_insync_replicas(cluster.min_insync_replicas())
             && monitor.health() != Health::Unknown
         {
             reconciler.context.index.enqueue_dependents(&key);
         }
-        monitor.while_open(reconciler.run_stages(Pass::new(cluster, children, certificates), &monitor)).await
+        let mut pass = Pass::new(cluster, children, certificates);
+        pass.claims = claims;
+        monitor.while_open(reconciler.run_stages(pass, &monitor)).await
     }
 
     async fn pause(reconciler: &mut Reconciler<'_, Self>) -> Result<(), ReconcileError> {
@@ -218,18 +221,18 @@ impl Reconciler<'_, BrokerClusterController> {
         Ok(Action::requeue(pass.requeue))
     }
 
-    async fn validate_and_observe(&self) -> Result<(ValidatedCluster, Children), ReconcileError> {
+    async fn validate_and_observe(&self) -> Result<(ValidatedCluster, Children, Vec<Claim>), ReconcileError> {
         let (owner, spec) = (self.resource().owner(), &self.object.spec);
         phase::check_required(self.object.annotations(), spec.security.is_some())?;
         support::check_required(self.object)?;
         let mut cluster =
             validate_existing(self.key.clone(), owner, spec, &self.controller.image, &self.status.listeners)?;
-        let children = observe::observe(&self.context.client, &cluster).await?;
+        let (children, claims) = observe::with_claims(&self.context.client, &cluster).await?;
         pools::add_removed(&mut cluster, &children)?;
         observe::migration::load_state(&self.context.client, &mut cluster, &children, self.resource())
             .await?;
         cluster.phase = phase::current(&cluster, &children, self.resource().last_phase())?;
-        Ok((cluster, children))
+        Ok((cluster, children, claims))
     }
 
     /// `None` for a cluster without security. `strimzi` is the migration whose CAs replace the cluster's own.

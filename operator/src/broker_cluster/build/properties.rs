@@ -62,6 +62,11 @@ pub(super) fn data_mount(disk: &str) -> String {
     if disk == "data" { DATA_MOUNT.to_owned() } else { format!("{DATA_MOUNT}-{disk}") }
 }
 
+/// The entry of `log.dirs` on that volume.
+pub(crate) fn log_dir(disk: &str) -> String {
+    format!("{}/data", data_mount(disk))
+}
+
 /// A listener of a node.
 struct Endpoint {
     name: String,
@@ -184,7 +189,7 @@ fn restarting_properties(
         (false, true) => OPERATOR_LISTENER,
         (false, false) => PLAINTEXT_LISTENER,
     };
-    let directories = nodes.disks().map(|disk| format!("{}/data", data_mount(&disk)));
+    let directories = nodes.disks().map(|disk| log_dir(&disk));
     let mut properties = vec![
         ("node.id", broker.to_string()),
         ("listeners", bound(|Endpoint { name, port, .. }| format!("{name}://:{port}"))),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use millrace_client::{Admin, AlterConfigOp, AlterOp, BrokerNode, ClientError, Move, Sizes};
+use millrace_client::{Admin, AlterConfigOp, AlterOp, BrokerNode, ClientError, LogDir, Move, Sizes};
 use millrace_metadata::config::MIN_INSYNC_REPLICAS;
 use millrace_protocol::ErrorCode;
 
@@ -37,6 +37,14 @@ pub(crate) fn for_configs(admin: &Admin, are_all_running: bool) -> Admin {
 pub(super) async fn all_replicas(admin: &Admin) -> Result<Replicas, ClientError> {
     let reassignments = admin.list_partition_reassignments(None).await?;
     Ok(Replicas::new(replica_sets(admin).await?, &reassignments))
+}
+
+/// The data directories of the brokers that respond, by broker.
+pub(super) async fn disks(admin: &Admin) -> BTreeMap<i32, Vec<LogDir>> {
+    let described = admin.within(DEGRADED_TIMEOUT).describe_disks().await;
+    let described =
+        described.inspect_err(|error| tracing::warn!(%error, "cannot read the free space of the brokers"));
+    described.into_iter().flatten().filter_map(|(broker, dirs)| Some((broker, dirs.ok()?))).collect()
 }
 
 /// In another thread, because a plan for many partitions takes long.

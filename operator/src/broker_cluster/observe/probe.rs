@@ -1,6 +1,7 @@
 //! Checks whether brokers serve clients. A broker can be ready, registered and in sync although a config makes it reject their
 //! requests, so the operator sends one to each broker, as Strimzi's KafkaRoller does.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,10 +9,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use millrace_client::net::Tls;
 use millrace_client::{Backoff, Client, ClientConfig, ClientError, Target};
+use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use millrace_protocol::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 
 use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::children::{BrokerPod, Fault, PROBE_BYTES};
+use crate::broker_cluster::claims::is_cluster_id;
 use crate::broker_cluster::names::{KAFKA_PORT, OPERATOR_PORT};
 
 /// `ConfigResource.Type.BROKER`.
@@ -36,8 +39,7 @@ pub(super) async fn probe(cluster: &ValidatedCluster, pods: &mut [BrokerPod], tl
 }
 
 async fn fault(ip: Option<IpAddr>, tls: Option<Arc<Tls>>) -> Option<Fault> {
-    let port = if tls.is_some() { OPERATOR_PORT } else { KAFKA_PORT };
-    let address = SocketAddr::new(ip?, u16::try_from(port).ok()?);
+    let address = address(ip?, tls.is_some())?;
     // A broker that crashes also closes the connection, but it does not accept the next one.
     for _ in 0..2 {
         match request(address, tls.clone()).await.err()? {
@@ -51,20 +53,52 @@ async fn fault(ip: Option<IpAddr>, tls: Option<Arc<Tls>>) -> Option<Fault> {
 
 /// Sends one request on a new connection. It changes nothing, and the response contains no error.
 async fn request(address: SocketAddr, tls: Option<Arc<Tls>>) -> Result<(), ClientError> {
+    let resource = DescribeConfigsResource {
+        resource_type: BROKER_RESOURCE,
+        resource_name: String::new(),
+        configuration_keys: Some(vec!["x".repeat(PROBE_BYTES)]),
+    };
+    let client = connect(address, tls)?;
+    let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
+    let response = client.send(Target::Any, request).await;
+    client.close();
+    response.map(drop)
+}
+
+/// The cluster of each of these brokers that responds, by broker. The bootstrap Service could lead to any pod, and an open
+/// connection to a deleted one.
+pub(super) async fn cluster_ids(
+    cluster: &ValidatedCluster,
+    pods: &[BrokerPod],
+    tls: Option<&Tls>,
+) -> BTreeMap<i32, String> {
+    let mut ids = BTreeMap::new();
+    for pods in pods.chunks(CONCURRENCY) {
+        let requests = Vec::from_iter(pods.iter().map(|pod| cluster_id(cluster, pod, tls)));
+        ids.extend(join_all(requests).await.into_iter().flatten());
+    }
+    ids
+}
+
+async fn cluster_id(cluster: &ValidatedCluster, pod: &BrokerPod, tls: Option<&Tls>) -> Option<(i32, String)> {
+    let tls = tls.map(|tls| Arc::new(tls.for_host(cluster.host(pod.state.broker).into())));
+    let client = connect(address(pod.ip?, tls.is_some())?, tls).ok()?;
+    let response = client.send(Target::Any, DescribeClusterRequest::default()).await;
+    client.close();
+    let id = response.ok()?.cluster_id;
+    is_cluster_id(&id).then_some((pod.state.broker, id))
+}
+
+fn address(ip: IpAddr, has_tls: bool) -> Option<SocketAddr> {
+    Some(SocketAddr::new(ip, u16::try_from(if has_tls { OPERATOR_PORT } else { KAFKA_PORT }).ok()?))
+}
+
+fn connect(address: SocketAddr, tls: Option<Arc<Tls>>) -> Result<Client, ClientError> {
     let mut config = ClientConfig::new(&address.to_string());
     config.client_id = "millrace-operator".to_owned();
     config.security.tls = tls;
     (config.timeouts.request, config.timeouts.api) = (TIMEOUT, TIMEOUT);
     // No time is left for a retry.
     config.retry = Backoff { first: 2 * TIMEOUT, longest: 2 * TIMEOUT };
-    let resource = DescribeConfigsResource {
-        resource_type: BROKER_RESOURCE,
-        resource_name: String::new(),
-        configuration_keys: Some(vec!["x".repeat(PROBE_BYTES)]),
-    };
-    let client = Client::new(config)?;
-    let request = DescribeConfigsRequest { resources: vec![resource], ..DescribeConfigsRequest::default() };
-    let response = client.send(Target::Any, request).await;
-    client.close();
-    response.map(drop)
+    Client::new(config)
 }

@@ -45,11 +45,12 @@ fn an_unscheduled_pod_is_a_problem_after_a_minute() {
 #[test]
 fn a_pod_on_a_lost_node_is_a_problem() {
     let pod = json!({
-        "metadata": { "deletionTimestamp": "1970-01-01T00:00:00Z" },
+        "metadata": { "namespace": "shop", "deletionTimestamp": "1970-01-01T00:00:00Z" },
         "spec": { "containers": [], "nodeName": "node-2" },
     });
     assert_eq!(broker("{}", pod.clone(), 59).problem, None, "it may still stop");
-    let problem = "the pod does not stop, because node node-2 does not respond";
+    let problem = "the pod does not stop, because node node-2 does not respond. If the node is off for good, run \
+                   kubectl -n shop delete pod main-broker-0 --force";
     assert_eq!(broker("{}", pod, 60).problem.as_deref(), Some(problem));
 }
 

@@ -14,6 +14,7 @@ use super::roll::{Step, Upgrade};
 use super::secrets::{Certificates, Confidential};
 use super::volumes::UnboundClaims;
 use crate::api::error::ReconcileError;
+use crate::broker_cluster::claims::Claim;
 use crate::conditions::has_new_reason;
 use crate::problem::Problem;
 
@@ -50,6 +51,8 @@ pub(crate) enum Action {
     },
     DeleteUnboundClaims(UnboundClaims),
     DeleteClaim(String),
+    /// Stores the cluster id of the claim, and whether it is drained.
+    AnnotateClaim(Claim),
     MarkClaim {
         name: String,
         is_secured: bool,

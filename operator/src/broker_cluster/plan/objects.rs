@@ -16,6 +16,10 @@ use crate::broker_cluster::security::PHASE_ANNOTATION;
 use crate::broker_cluster::{ValidatedCluster, names};
 use crate::problem::Problem;
 
+/// On the StatefulSets of a cluster whose consumers may read from the replica in their rack.
+const RACK_READS_ANNOTATION: &str = "millrace.dev/rack-aware-reads";
+const REPLICA_SELECTOR: &str = "replica.selector.class";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     ServiceAccount,
@@ -147,6 +151,36 @@ pub fn brokers(
         changes.push(Change::Event("RemovingBrokers", format!("removing brokers: {}", removed.join(", "))));
     }
     changes
+}
+
+/// Adds a line to the file of each node. It restarts no node, and takes effect at the next start.
+pub(super) fn add_property(changes: &mut [Change], name: &str, value: &str) {
+    for change in changes {
+        let Change::Apply(Kind::ConfigMap, map) = change else { continue };
+        for file in map["data"].as_object_mut().into_iter().flat_map(|files| files.values_mut()) {
+            *file = json!(format!("{}{name}={value}\n", file.as_str().unwrap_or_default()));
+        }
+    }
+}
+
+/// Lets the consumers of a new cluster read within their rack (KIP-392). Those of an older cluster, or of one that was Kafka's,
+/// keep reading from the leaders.
+pub(super) fn read_within_racks(changes: &mut [Change], cluster: &ValidatedCluster, children: &Children) {
+    let is_on = match &children.stateful_set {
+        Some(set) => set.annotations().contains_key(RACK_READS_ANNOTATION),
+        None => cluster.migration.is_none(),
+    };
+    if !is_on {
+        return;
+    }
+    if cluster.rack_key.is_some() && !cluster.static_configs.contains_key(REPLICA_SELECTOR) {
+        add_property(changes, REPLICA_SELECTOR, "org.apache.kafka.common.replica.RackAwareReplicaSelector");
+    }
+    for change in changes {
+        if let Change::Apply(Kind::StatefulSet, set) = change {
+            set["metadata"]["annotations"][RACK_READS_ANNOTATION] = json!("true");
+        }
+    }
 }
 
 /// The number of pods that a StatefulSet gets now. A new pool grows from none, like any other set.
@@ -285,6 +319,18 @@ mod tests {
         assert_eq!(template(&five), template(&three), "the brokers restart");
         let without_provider = reconcile(&reconcile(&Children::default(), 3, 0), 5, 0);
         assert_eq!(without_provider.pod_count(), Some(5));
+    }
+
+    #[test]
+    fn only_new_clusters_read_within_racks() {
+        let apply = |spec: &str, children: &Children| {
+            let mut changes = plan(spec, children, 1, None);
+            read_within_racks(&mut changes, &cluster(spec), children);
+            (format!("{changes:?}").matches("RackAwareReplicaSelector").count(), after(&changes))
+        };
+        let (files, single) = apply(ONE, &Children::default());
+        assert_eq!((files, apply(THREE, &single).0), (0, 3));
+        assert_eq!(apply(THREE, &after(&plan(THREE, &Children::default(), 1, None))).0, 0);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use k8s_openapi::jiff::Timestamp;
 use kube::{Resource, ResourceExt};
-use millrace_client::{BrokerNode, ClientError, Feature, Move, RegisteredBroker, Sizes};
+use millrace_client::{BrokerNode, ClientError, Feature, LogDir, Move, RegisteredBroker, Sizes};
 use millrace_crds::{
     BrokerCluster, BrokerClusterStatus, Condition, ConditionStatus, MigrationPhase, REPLACE_CA_ANNOTATION,
     SecurityPhase,
@@ -110,6 +110,10 @@ pub(crate) enum Read {
     Children,
     /// These pods with their faults.
     ProbedPods(Vec<BrokerPod>),
+    /// The cluster that each of these brokers is in.
+    ClusterIds(Vec<BrokerPod>),
+    /// The size and the free space of the brokers' data directories.
+    Disks,
     /// Why Kubernetes does not create the pods.
     PodRejection(Box<StatefulSet>),
     /// The disruption budgets that select the pod with this name.
@@ -147,6 +151,8 @@ pub(crate) enum Read {
 pub(crate) struct Responses {
     pub(crate) children: Option<Children>,
     pub(crate) probed_pods: Option<Vec<BrokerPod>>,
+    pub(crate) cluster_ids: Option<BTreeMap<i32, String>>,
+    pub(crate) disks: Option<BTreeMap<i32, Vec<LogDir>>>,
     pub(crate) pod_rejection: Option<Option<String>>,
     pub(crate) budgets: Option<Vec<PodDisruptionBudget>>,
     pub(crate) rebalance_state: Option<State>,
@@ -191,6 +197,14 @@ impl Observed<'_> {
 
     pub(super) fn probed_pods(&self, pods: &[BrokerPod]) -> Result<&Vec<BrokerPod>, Read> {
         self.responses.probed_pods.as_ref().ok_or_else(|| Read::ProbedPods(pods.to_vec()))
+    }
+
+    pub(super) fn cluster_ids(&self, pods: Vec<BrokerPod>) -> Result<&BTreeMap<i32, String>, Read> {
+        self.responses.cluster_ids.as_ref().ok_or(Read::ClusterIds(pods))
+    }
+
+    pub(super) fn disks(&self) -> Result<&BTreeMap<i32, Vec<LogDir>>, Read> {
+        self.responses.disks.as_ref().ok_or(Read::Disks)
     }
 
     pub(super) fn pod_rejection(&self, set: &StatefulSet) -> Result<&Option<String>, Read> {

@@ -14,6 +14,7 @@ use super::security_status::SecurityReport;
 use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::build::properties::Advertised;
 use crate::broker_cluster::children::Children;
+use crate::broker_cluster::claims::Claim;
 use crate::certificates::Files;
 use crate::kafka::monitor::Health;
 use crate::problem::Problem;
@@ -28,6 +29,10 @@ pub(crate) struct Pass {
     /// Stages hold back its replicas, image and phase until the brokers can follow.
     pub(crate) cluster: ValidatedCluster,
     pub(super) children: Children,
+    /// Also those of removed nodes.
+    pub(crate) claims: Vec<Claim>,
+    pub(super) identity: Identity,
+    pub(super) resize: Resize,
     /// `None` without security.
     pub(super) certificates: Option<Certificates>,
     /// Before the objects were changed.
@@ -71,6 +76,22 @@ pub(crate) struct Pass {
 }
 
 #[derive(Default)]
+pub(super) struct Identity {
+    /// The only cluster that the nodes may be in; `None` if they may create one.
+    pub(super) cluster_id: Option<String>,
+    /// Why that cluster does not run. It replaces the condition Ready.
+    pub(super) problem: Option<Problem>,
+}
+
+#[derive(Default)]
+pub(super) struct Resize {
+    /// The claims that wait for the size that they have requested.
+    pub(super) pending: Vec<String>,
+    /// Why a volume that is filling up does not grow.
+    pub(super) problem: Option<Problem>,
+}
+
+#[derive(Default)]
 pub(super) struct MigrationReport {
     pub(super) status: Option<MigrationStatus>,
     /// The condition Migrated.
@@ -102,6 +123,9 @@ impl Pass {
             next_stage: 0,
             cluster,
             children,
+            claims: Vec::new(),
+            identity: Identity::default(),
+            resize: Resize::default(),
             certificates,
             health: Health::Unknown,
             is_restoring: false,

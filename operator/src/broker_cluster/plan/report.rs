@@ -5,52 +5,28 @@ use std::time::Duration;
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{BrokerClusterStatus, Condition, ConditionStatus};
 
-use super::action::{Action, Request};
+use super::action::Action;
 use super::observed::Observed;
 use super::pass::{Pass, Planned};
 use super::roll::Step;
-use super::status::{StatusInput, data_losses, runs_current_spec, status, storage_resized};
-use super::volumes::VolumePlan;
-use super::{backup, volumes};
+use super::status::{StatusInput, data_losses, runs_current_spec, status};
+use super::{backup, identity, resize};
 use crate::conditions::{
     BACKED_UP, CERTIFICATES_READY, INSECURE_LISTENERS, NAMESPACES_ISOLATED, PERSISTENT_STORAGE, PROGRESSING,
-    READY, RESTORED, RESTORING, ROUTES_ACCEPTED, STORAGE_WRITABLE, age, find, has, has_new_reason,
-    set_conditions,
+    READY, RESTORED, RESTORING, ROUTES_ACCEPTED, STORAGE_RESIZED, STORAGE_WRITABLE, age, find, has,
+    has_new_reason, set_conditions,
 };
-use crate::kafka::monitor::Health;
 
 /// How often a ready cluster is reconciled. No event reports a config that was changed by other clients.
 const READY_PERIOD: Duration = Duration::from_secs(60);
 const PROGRESSING_PERIOD: Duration = Duration::from_secs(3);
-
-/// The writes whose results only the status needs.
-pub(super) fn throttle_and_resize(pass: &mut Pass, _: &Observed<'_>) -> Planned {
-    let may_be_limited = pass.cluster.has_several_nodes() && pass.health == Health::Reachable;
-    let mut actions = Vec::from_iter(may_be_limited.then_some(Action::Brokers(Request::Throttle)));
-    for (size, plan) in volume_plans(pass) {
-        actions.extend(plan.resize.into_iter().map(|name| Action::ResizeClaim { name, size: size.clone() }));
-    }
-    Ok(actions)
-}
-
-/// For each set of nodes, with its size.
-fn volume_plans(pass: &Pass) -> impl Iterator<Item = (&String, VolumePlan)> {
-    pass.cluster.node_sets().filter_map(|nodes| {
-        let size = &nodes.storage()?.size;
-        Some((size, volumes::plan(size, &volumes::of(nodes, &pass.children))))
-    })
-}
 
 pub(super) fn write_status(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     let (before, outcome) = (seen.resource.status, &seen.outcome);
     let are_moving =
         pass.rebalance.condition.is_some() || outcome.is_throttled || matches!(pass.removal, Step::Wait(_));
     let is_waiting = pass.security.is_waiting() || pass.cluster.is_migrating();
-    let storage = pass.cluster.storage.as_ref().map(|_| {
-        let mut resizing = Vec::from_iter(volume_plans(pass).flat_map(|(_, plan)| plan.resizing));
-        resizing.extend_from_slice(&outcome.resized_claims);
-        storage_resized(&resizing, outcome.resize_rejection.as_deref())
-    });
+    let storage = pass.cluster.storage.as_ref().map(|_| resize::condition(pass, outcome));
     let input = StatusInput {
         cluster: &pass.cluster,
         generation: seen.resource.generation(),
@@ -77,11 +53,15 @@ pub(super) fn write_status(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
         BrokerClusterStatus { image_without_features, migration, ..status(before, &input, seen.now) };
     let migrated = Vec::from_iter(pass.migration.condition.take());
     status.conditions.extend(set_conditions(&before.conditions, migrated, input.generation, seen.now));
+    identity::report(pass, seen, &mut status);
     pass.requeue = match has(&status.conditions, READY, ConditionStatus::True) {
         _ if are_moving || is_waiting => PROGRESSING_PERIOD,
         true => READY_PERIOD,
         false => requeue_after(&status.conditions, seen.now),
     };
+    if resize::is_automatic(&pass.cluster) {
+        pass.requeue = pass.requeue.min(resize::PERIOD);
+    }
     let is_upgraded = find(&status.conditions, READY).is_some_and(runs_current_spec);
     let mut actions = events(before, &status);
     actions.push(Action::SetStatus(Box::new(status)));
@@ -113,6 +93,9 @@ fn events(before: &BrokerClusterStatus, status: &BrokerClusterStatus) -> Vec<Act
     let is_repeated = |ready: &&Condition| storage.is_some_and(|storage| storage.reason == ready.reason);
     let warning = |condition: Option<&Condition>| Action::warning_if_new(&before.conditions, condition);
     events.extend(warning(storage));
+    events.extend(warning(
+        find(&status.conditions, STORAGE_RESIZED).filter(|resized| resized.reason != "Growing"),
+    ));
     for type_ in [CERTIFICATES_READY, NAMESPACES_ISOLATED, ROUTES_ACCEPTED] {
         events.extend(warning(
             find(&status.conditions, type_).filter(|one| one.status == ConditionStatus::False),

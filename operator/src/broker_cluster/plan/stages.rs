@@ -15,8 +15,8 @@ use super::objects::{self, Change, Kind};
 use super::observed::{ClusterResource, Observed, Read};
 use super::pass::{Pass, Planned, Stage};
 use super::{
-    certificates, configs, features, migration, phase, rebalance, replace_ca, report, restart, routes, scale,
-    store_change, support, volumes,
+    certificates, configs, features, identity, migration, phase, rebalance, replace_ca, report, resize,
+    restart, routes, scale, store_change, support, volumes,
 };
 use crate::broker_cluster::build;
 use crate::broker_cluster::children::{BrokerPod, Children};
@@ -30,12 +30,16 @@ const STAGES: &[Stage] = &[
     probe_brokers,
     // Before all stages that can fail, so that the budget follows the replicas in any case.
     keep_disruption_budget,
+    |pass, seen| unless_migrating(identity::check_claims, pass, seen),
+    |pass, seen| unless_migrating(identity::annotate_members, pass, seen),
+    |pass, seen| unless_migrating(identity::pin, pass, seen),
     migration::advance,
     migration::report_upgrade,
     |pass, seen| unless_migrating(features::check_image, pass, seen),
     store_change::check,
     scale::remove_brokers,
     scale::change_voters,
+    identity::annotate_drained,
     restart::begin_upgrade,
     restart::record_upgrade,
     check_static_configs,
@@ -65,7 +69,7 @@ const STAGES: &[Stage] = &[
     |pass, seen| unless_migrating(rebalance::follow_request, pass, seen),
     |pass, seen| unless_migrating(rebalance::move_partitions, pass, seen),
     |pass, seen| unless_migrating(features::enable, pass, seen),
-    report::throttle_and_resize,
+    throttle_and_resize,
     report::write_status,
 ];
 
@@ -126,14 +130,6 @@ fn keep_disruption_budget(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     let Pass { cluster, children, .. } = &*pass;
     let mut actions = Vec::from_iter(volumes::unused_claims(children).map(Action::DeleteUnboundClaims));
     actions.extend(objects::check_volumes(cluster, children).err().map(Action::fail));
-    let mut forgotten =
-        children.claims_with_data.iter().filter(|claim| cluster.node_sets().all(|set| !set.has_claim(claim)));
-    if let Some(claim) = forgotten.next().filter(|_| children.stateful_set.is_none()) {
-        let note = format!(
-            "the spec has no pool for the volume claim {claim}, so its records are not part of the cluster"
-        );
-        actions.push(Action::warning("UnusedVolumes", note));
-    }
     let plan = |lagging: &BTreeSet<i32>| {
         evictions::plan_for(&children.nodes().collect(), &children.pod_states(), lagging)
     };
@@ -183,7 +179,11 @@ fn find_addresses(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
 fn apply_brokers(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
     let Pass { cluster, children, advertised, upgrade, .. } = &*pass;
     let generation = seen.resource.generation().unwrap_or_default();
-    let changes = objects::brokers(cluster, children, advertised, generation, upgrade.as_ref());
+    let mut changes = objects::brokers(cluster, children, advertised, generation, upgrade.as_ref());
+    objects::read_within_racks(&mut changes, cluster, children);
+    if let Some(id) = &pass.identity.cluster_id {
+        objects::add_property(&mut changes, identity::EXISTING_CLUSTER_ID, id);
+    }
     Ok(changes.into_iter().map(Action::Object).collect())
 }
 
@@ -228,6 +228,14 @@ fn after_config_error(pass: &mut Pass, error: &ClientError) -> Vec<Action> {
     // The status has to name the cause, which is not this error.
     pass.config = Some(is_unknown(CONFIG_APPLIED, BROKER_ERROR, error_text(error)));
     Vec::new()
+}
+
+/// The writes whose results only the status needs.
+fn throttle_and_resize(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
+    let may_be_limited = pass.cluster.has_several_nodes() && pass.health == Health::Reachable;
+    let mut actions = Vec::from_iter(may_be_limited.then_some(Action::Brokers(Request::Throttle)));
+    actions.extend(resize::request(pass, seen)?);
+    Ok(actions)
 }
 
 #[cfg(test)]

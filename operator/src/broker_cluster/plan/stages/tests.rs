@@ -1,5 +1,7 @@
 //! The order of the actions in whole passes.
 
+mod identity;
+
 use std::sync::Arc;
 
 use expect_test::expect;
