@@ -388,9 +388,11 @@ impl Segment {
     /// The time at which `retention.ms` starts: the largest timestamp, or else the file's modification time.
     pub(crate) fn retention_time_ms(&self) -> Result<i64, LogError> {
         let max = self.verified_max_timestamp()?;
-        if max.timestamp_ms >= 0 {
-            return Ok(max.timestamp_ms);
-        }
+        if max.timestamp_ms >= 0 { Ok(max.timestamp_ms) } else { self.modified_ms() }
+    }
+
+    /// When the records were last written.
+    pub(crate) fn modified_ms(&self) -> Result<i64, LogError> {
         let path = self.log.path();
         Ok(self.log.disk().stat(&path).map_err(LogError::storage("stat", &path))?.modified_ms)
     }

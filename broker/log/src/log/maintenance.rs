@@ -151,7 +151,14 @@ impl Log {
         // The remote records are older, so they expire first. The leader decides that with the manifest.
         let (mut retention, has_remote) = (config.retention.clone(), self.remote_range().is_some());
         retention.policy.delete &= !has_remote;
-        let count = self.count_deletable(&segments, end_offset, &retention, now_ms, is_disk_full);
+        let count = self.count_deletable(
+            &segments,
+            end_offset,
+            &retention,
+            now_ms,
+            is_disk_full,
+            Segment::retention_time_ms,
+        );
         let mut count = count.inspect_err(|error| _ = self.note_failed_read(error))?;
         if count == segments.len() && !self.roll_if_unchanged(end_offset, now_ms)? {
             count -= 1;
@@ -185,7 +192,7 @@ impl Log {
     }
 
     /// Number of segments at the start of the log that can be deleted. The last one ended at `end_offset` when the
-    /// segments were listed.
+    /// segments were listed. The age of a segment counts from its `time_ms`.
     pub(super) fn count_deletable(
         &self,
         segments: &[Arc<Segment>],
@@ -193,6 +200,7 @@ impl Log {
         retention: &RetentionConfig,
         now_ms: i64,
         is_disk_full: bool,
+        time_ms: impl Fn(&Segment) -> Result<i64, LogError>,
     ) -> Result<usize, LogError> {
         let (start_offset, high_watermark) = (self.start_offset(), self.high_watermark());
         let mut excess = match retention.bytes {
@@ -211,7 +219,7 @@ impl Log {
             }
             let is_below_start = (!is_active || is_disk_full) && next_base <= start_offset;
             let exceeds_size = is_committed && excess >= size && excess > 0;
-            let is_old = || segment.retention_time_ms().map(|ms| now_ms.saturating_sub(ms) > retention.ms);
+            let is_old = || time_ms(segment).map(|ms| now_ms.saturating_sub(ms) > retention.ms);
             let is_expired = retention.policy.delete
                 && retention.ms >= 0
                 && is_old()?

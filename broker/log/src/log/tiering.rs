@@ -343,7 +343,12 @@ impl Log {
             bytes: tiering.local_bytes,
             file_delete_delay_ms: 0,
         };
-        let count = self.count_deletable(&segments, end_offset, &retention, now_ms, false);
+        // A timestamp in the future must not keep this segment and all later ones on the disk (KAFKA-20609).
+        let time_ms = |segment: &Segment| match segment.retention_time_ms()? {
+            time_ms if time_ms > now_ms => segment.modified_ms(),
+            time_ms => Ok(time_ms),
+        };
+        let count = self.count_deletable(&segments, end_offset, &retention, now_ms, false, time_ms);
         let mut count = count.inspect_err(|error| _ = self.note_failed_read(error))?;
         if count == segments.len() && !self.roll_if_unchanged(end_offset, now_ms)? {
             count -= 1;
