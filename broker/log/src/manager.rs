@@ -9,9 +9,10 @@ mod partitions;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
 use millrace_protocol::Uuid;
 use parking_lot::{Condvar, Mutex};
@@ -155,6 +156,8 @@ pub struct LogManager {
     state_changed: Condvar,
     /// Directories of deleted partitions, and when to remove them.
     deleted_dirs: Mutex<Vec<(PathBuf, i64)>>,
+    /// The guards of [`LogManager::keep_readable`], by the current path of their directories.
+    kept_dirs: Mutex<HashMap<PathBuf, Weak<()>>>,
     maintenance: Mutex<Maintenance>,
     cleaner: Mutex<Cleaner>,
     moves: Moves,
@@ -230,6 +233,7 @@ impl LogManager {
             states: Mutex::new(states),
             state_changed: Condvar::new(),
             deleted_dirs: Mutex::new(deleted_dirs),
+            kept_dirs: Mutex::default(),
             maintenance: Mutex::new(Maintenance::new(config.intervals, now_ms)),
             cleaner: Mutex::default(),
             moves: Moves::default(),

@@ -160,11 +160,23 @@ impl LogManager {
         let renamed = self.rename_dir(dir_index, partition, DELETE_DIR_SUFFIX);
         if let (Some(log), Ok(dir)) = (&log, &renamed) {
             log.update_dir(&dir.as_path().into());
+            let mut kept = self.kept_dirs.lock();
+            if let Some(guard) = kept.remove(log.dir()) {
+                kept.insert(dir.clone(), guard);
+            }
         }
         self.set_state(partition, dir_index, renamed.is_err().then_some(LogState::Failed(dir_index)));
         let delay_ms = log.map_or(0, |log| log.config().retention.file_delete_delay_ms);
         self.deleted_dirs.lock().push((renamed?, now_ms.saturating_add(delay_ms)));
         Ok(())
+    }
+
+    /// Keeps the files of a log that is about to be deleted until the result is dropped, also beyond `file.delete.delay.ms`.
+    #[must_use]
+    pub fn keep_readable(&self, log: &Log) -> Arc<()> {
+        let guard = Arc::new(());
+        self.kept_dirs.lock().insert(log.dir().to_owned(), Arc::downgrade(&guard));
+        guard
     }
 
     /// Waits until the partition is not busy, and locks the states.
@@ -396,8 +408,14 @@ impl LogManager {
 
     /// Removes the directories of deleted partitions whose delay has passed.
     pub(super) fn remove_deleted_dirs(&self, now_ms: i64) {
-        let due: Vec<_> =
-            self.deleted_dirs.lock().extract_if(.., |(_, remove_at_ms)| *remove_at_ms <= now_ms).collect();
+        let due: Vec<_> = {
+            let mut kept = self.kept_dirs.lock();
+            kept.retain(|_, guard| guard.strong_count() > 0);
+            let mut deleted = self.deleted_dirs.lock();
+            deleted
+                .extract_if(.., |(dir, remove_at_ms)| *remove_at_ms <= now_ms && !kept.contains_key(dir))
+                .collect()
+        };
         for (dir, _) in due {
             let disk = self.pool.disk();
             let removed = match disk.list(&dir) {
