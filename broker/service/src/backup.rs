@@ -1,16 +1,25 @@
 //! What this node knows about the backup of its cluster, for metrics, the status page and DescribeBackup.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use millrace_protocol::Uuid;
 use millrace_storage::cluster::Cluster;
+pub use millrace_storage::owner::Note;
+use millrace_storage::tail::UPLOAD_MAX;
 use millrace_storage::{RequestCount, Store};
 use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const DELETIONS_MAX: usize = 10_000;
 
 /// The [`BackupState`] of this node. Reading it sends no request.
 #[derive(Debug)]
 pub struct BackupStatus {
     state: Mutex<BackupState>,
     stores: Vec<Store>,
+    /// Oldest first.
+    deletions: Mutex<VecDeque<(Instant, String, Uuid)>>,
 }
 
 /// The backup as this node has last seen it, and this node's part in it.
@@ -47,7 +56,25 @@ impl BackupStatus {
     /// It counts the requests to `stores`.
     #[must_use]
     pub fn new(stores: Vec<Store>) -> Self {
-        Self { state: Mutex::default(), stores }
+        Self { state: Mutex::default(), stores, deletions: Mutex::default() }
+    }
+
+    /// Notes that a topic has just been deleted.
+    pub fn note_deletion(&self, name: &str, id: Uuid) {
+        let mut deletions = self.deletions.lock();
+        while deletions.len() >= DELETIONS_MAX
+            || deletions.front().is_some_and(|(time, ..)| time.elapsed() >= UPLOAD_MAX)
+        {
+            deletions.pop_front();
+        }
+        deletions.push_back((Instant::now(), name.to_owned(), id));
+    }
+
+    /// The last deleted topic with this name, as long as its leaders may be uploading it. The store may not know it yet.
+    pub fn recent_deletion(&self, name: &str) -> Option<Uuid> {
+        let deletions = self.deletions.lock();
+        let (time, _, id) = deletions.iter().rfind(|(_, deleted, _)| deleted == name)?;
+        (time.elapsed() < UPLOAD_MAX).then_some(*id)
     }
 
     /// A copy of the state.
@@ -64,8 +91,8 @@ impl BackupStatus {
     pub fn observe(&self, cluster: &Cluster) {
         let mut state = self.state.lock();
         let known = state.cluster.as_ref();
-        if known.is_none_or(|known| known.created_ms != cluster.created_ms || known.version < cluster.version)
-        {
+        let rank = |cluster: &Cluster| (cluster.takeovers, cluster.version);
+        if known.is_none_or(|known| known.created_ms != cluster.created_ms || rank(known) < rank(cluster)) {
             state.cluster = Some(cluster.clone());
         }
     }

@@ -15,7 +15,7 @@ pub struct Cluster {
     pub created_ms: i64,
     /// A random text that the metadata of the owner has too. It changes in each interval.
     pub token: String,
-    /// How often `millrace backup take-over` has changed the owner.
+    /// Rises whenever the owner may have changed: with `millrace backup take-over`, and after a start from moved disks.
     pub takeovers: u32,
     /// The oldest restore point. All points from this one to `newest` exist, and no others count.
     pub oldest: Option<PointSummary>,

@@ -60,6 +60,19 @@ pub fn topic(topic_id: Uuid) -> String {
     format!("{TOPICS}/{topic_id}")
 }
 
+/// The directory that has the [`Verification`](crate::upload::Verification) of each partition of a topic.
+pub(crate) fn verified(topic_id: Uuid) -> String {
+    format!("verified/{topic_id}")
+}
+
+/// The topic id and the partition in the key or URL of a partition's object.
+#[must_use]
+pub fn partition_of(key: &str) -> Option<(Uuid, i32)> {
+    let mut parts = key.rsplit('/').skip(1);
+    let index = parts.next()?.parse().ok()?;
+    Some((parts.next()?.parse().ok()?, index))
+}
+
 /// The directory of a partition.
 #[must_use]
 pub fn partition(topic_id: Uuid, index: i32) -> String {

@@ -21,5 +21,6 @@ pub mod owner;
 mod pieces;
 pub mod point;
 pub mod remote;
+pub mod tail;
 pub mod tiering;
 pub mod upload;

@@ -65,8 +65,13 @@ impl Generation {
     /// Records before this offset were deleted from the partition, by retention or DeleteRecords.
     #[must_use]
     pub fn first_offset(&self) -> i64 {
+        self.log_start_offset.max(self.stored_from())
+    }
+
+    /// The store still has all records from this offset on, including deleted ones that restore points need.
+    pub(crate) fn stored_from(&self) -> i64 {
         let indexed_from = self.index.as_ref().map_or(0, |index| index.start_offset);
-        self.log_start_offset.max(self.start_offset).max(self.continuous_from).max(indexed_from)
+        self.start_offset.max(self.continuous_from).max(indexed_from)
     }
 
     /// The size of all data objects. It includes the expired ones of the first page.

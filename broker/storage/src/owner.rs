@@ -3,10 +3,12 @@
 //! Copies of a cluster's disks know the same backup. In each interval, the controller therefore commits a new token to its
 //! metadata and then writes it to the store. A copy that finds a token that its metadata lacks is not the owner.
 
+mod note;
 mod sweep;
 #[cfg(test)]
 mod tests;
 
+pub use note::Note;
 pub use sweep::sweep;
 
 use std::time::Duration;
@@ -18,6 +20,7 @@ use millrace_protocol::messages::metadata_records::ConfigRecord;
 
 use crate::cluster::{Cluster, Origin};
 use crate::point::{DeletedTopic, Point, PointPartition, PointSummary, PointTopic};
+use crate::tail::create_once;
 use crate::{ETag, ErrorKind, Store, StoreError, envelope, layout};
 
 /// The [`Ownership`] is stored as the settings of a logger with this name. No request reads or changes such settings, and
@@ -53,13 +56,7 @@ impl Ownership {
     #[must_use]
     pub fn records(&self) -> Vec<MetadataRecord> {
         let values = [&self.backup, &self.url, &self.token, &self.previous];
-        let records = KEYS.into_iter().zip(values).map(|(name, value)| ConfigRecord {
-            resource_type: ResourceType::BrokerLogger.wire_id(),
-            resource_name: RESOURCE.to_owned(),
-            name: name.to_owned(),
-            value: Some(value.clone()),
-        });
-        records.map(MetadataRecord::from).collect()
+        KEYS.into_iter().zip(values).map(|(name, value)| setting(name, Some(value.clone()))).collect()
     }
 
     /// Whether the cluster with this metadata has written `cluster`.
@@ -67,6 +64,43 @@ impl Ownership {
     pub fn owns(&self, cluster: &Cluster) -> bool {
         cluster.token == self.token || cluster.token == self.previous
     }
+
+    /// Whether the newest token has reached the store.
+    #[must_use]
+    pub fn has_renewed(&self, cluster: &Cluster) -> bool {
+        cluster.token == self.token
+    }
+
+    /// Gives `cluster` this token, and writes it in place of an object that is missing or damaged. Does nothing unless the store
+    /// has its newest restore point, because the store may be the wrong one. Returns whether it has written.
+    ///
+    /// # Errors
+    /// Those of the store.
+    pub async fn replace_lost(&self, root: &Store, cluster: Cluster) -> Result<bool, StoreError> {
+        let (store, Some(newest)) = (root.child(&self.backup), cluster.newest) else { return Ok(false) };
+        if read_point(&store, newest.number).await?.is_none() {
+            return Ok(false);
+        }
+        let bytes =
+            envelope::encode(&Cluster { version: cluster.version + 1, token: self.token.clone(), ..cluster });
+        let stored = match store.get(layout::CLUSTER).await {
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                return store.create(layout::CLUSTER, bytes).await.map(|_| true);
+            }
+            stored => stored?,
+        };
+        match store.read::<Cluster>(layout::CLUSTER).await {
+            Err(error) if error.kind == ErrorKind::Damaged => {
+                store.update(layout::CLUSTER, bytes, &stored.etag).await.map(|_| true)
+            }
+            read => read.map(|_| false),
+        }
+    }
+}
+
+fn setting(name: &str, value: Option<String>) -> MetadataRecord {
+    let (resource_type, resource_name) = (ResourceType::BrokerLogger.wire_id(), RESOURCE.to_owned());
+    ConfigRecord { resource_type, resource_name, name: name.to_owned(), value }.into()
 }
 
 /// Why the controller cannot write to the backup.
@@ -137,6 +171,19 @@ impl Owner {
         claim: Claim<'_>,
         commit: impl FnOnce(Ownership) -> F,
     ) -> Result<Self, OwnerError> {
+        Self::claim_with(claim, claim.takes_over, commit).await
+    }
+
+    /// As [`Owner::claim`]. If the cluster `may_be_copy` of the one that has written last, the claim counts as a take-over in the
+    /// manifests, so that the other one recognises them as foreign.
+    ///
+    /// # Errors
+    /// As [`Owner::claim`].
+    pub async fn claim_with<F: Future<Output = Result<(), OwnerError>>>(
+        claim: Claim<'_>,
+        may_be_copy: bool,
+        commit: impl FnOnce(Ownership) -> F,
+    ) -> Result<Self, OwnerError> {
         let Claim { root, image, now_ms, checks_store, takes_over } = claim;
         let (known, url) = (Ownership::of(image), root.url_of(""));
         let found = match &known {
@@ -181,7 +228,7 @@ impl Owner {
             ..Cluster::default()
         });
         (cluster.version, cluster.token) = (cluster.version + 1, token);
-        cluster.takeovers += u32::from(takes_over);
+        cluster.takeovers += u32::from(takes_over || may_be_copy);
         // A controller may have failed between the two writes that publish a point.
         if let Some(point) = read_point(&store, next_number(&cluster)).await? {
             add_point(&mut cluster, &point);
@@ -322,7 +369,7 @@ fn has_topic(point: &Point, topic: &PointTopic) -> bool {
 }
 
 /// Ensures that no partition has a lower generation than in the previous point, or a lower start in the same one. The
-/// cleanup relies on that, because it reads only the oldest point. A new leader's log can start a little earlier.
+/// cleanup relies on that, because it reads only the oldest point. A leader whose log starts earlier begins a new generation.
 fn follow(point: &mut Point, previous: &Point) {
     for topic in &mut point.topics {
         let Some(before) = previous.topic_named(&topic.name).filter(|it| it.id == topic.id) else { continue };
@@ -340,8 +387,5 @@ fn follow(point: &mut Point, previous: &Point) {
 }
 
 async fn note_deleted(store: &Store, deleted: &DeletedTopic) -> Result<(), StoreError> {
-    match store.create(&layout::deleted_topic(deleted.id), envelope::encode(deleted)).await {
-        Err(error) if error.kind != ErrorKind::Conflict => Err(error),
-        _ => Ok(()),
-    }
+    create_once(store, &layout::deleted_topic(deleted.id), deleted).await
 }

@@ -11,16 +11,15 @@ use millrace_log::{Log, RemoteRange, epoch_span};
 use millrace_runtime::blocking;
 
 use crate::backup::{covering, damaged, missing};
-use crate::data_object::last_trailer;
 use crate::layout::MANIFEST;
 use crate::manifest::{AbortedPage, Entry, Generation, Manifest, Page};
 use crate::upload::{UploadError, ends_with};
-use crate::{Document, ErrorKind, Store, StoreError, TRAILER_BYTES_MAX};
+use crate::{DataObject, Document, ErrorKind, Store, StoreError};
 
 /// The segments that are proved and deleted together.
 const SEGMENTS_PER_ROUND: usize = 16;
-/// How many objects of a partition are checked at the same time.
-const CHECKS_MAX: usize = 8;
+/// How many objects of a partition are in memory for their check.
+const CHECKS_MAX: usize = 2;
 
 impl Document for AbortedPage {
     const KIND: &'static str = "aborted";
@@ -47,15 +46,22 @@ impl Generation {
 }
 
 /// Confirms the remote range of a log, and removes from it what the manifest knows to be deleted. A replica misses a change of the
-/// start if it is elected before it has fetched again (KAFKA-15351).
-pub(crate) async fn follow_manifest(log: &Arc<Log>, manifest: &Manifest) -> Result<(), UploadError> {
+/// start if it is elected before it has fetched again (KAFKA-15351). A manifest with other `takeovers` may be from a copy of the
+/// cluster, whose deletions do not count here.
+pub(crate) async fn follow_manifest(
+    log: &Arc<Log>,
+    manifest: &Manifest,
+    takeovers: u32,
+) -> Result<(), UploadError> {
+    let is_own = manifest.takeovers == takeovers;
     let Some(remote) = log.remote_range() else { return Ok(()) };
     let (log, end_offset) = (Arc::clone(log), remote.end_offset);
     if remote.is_unconfirmed() {
         let found = manifest.generations.iter().rev().find_map(|generation| {
             let index = generation.index.as_ref().filter(|index| index.end_offset >= end_offset)?;
             let epochs = index.epochs.iter().copied().filter(|&(_, start)| start < end_offset).collect();
-            Some(RemoteRange { start_offset: generation.first_offset(), end_offset, epochs })
+            let start_offset = if is_own { generation.first_offset() } else { generation.stored_from() };
+            Some(RemoteRange { start_offset, end_offset, epochs })
         });
         let has_earlier = |it: &Generation| {
             it.index.as_ref().is_some_and(|index| !index.is_closed && it.first_offset() < index.end_offset)
@@ -72,28 +78,31 @@ pub(crate) async fn follow_manifest(log: &Arc<Log>, manifest: &Manifest) -> Resu
     let own = manifest.generations.iter().rfind(|it| it.ends_like(&remote));
     let start =
         current.into_iter().chain(own).map(Generation::first_offset).fold(0, i64::max).min(end_offset);
-    if start > remote.start_offset {
+    if is_own && start > remote.start_offset {
         blocking::run(move || log.advance_start_offset(start)).await?;
     }
     Ok(())
 }
 
-/// Checks with one small read that a data object exists, has at least its size, and ends with the trailer of these batches.
+/// Downloads a data object, and checks that all its bytes match the checksum that was computed from the log.
 pub(crate) async fn check_stored(directory: &Store, entry: &Entry) -> Result<(), StoreError> {
-    let tail = entry.bytes.saturating_sub(TRAILER_BYTES_MAX as u64)..entry.bytes;
-    let tail = match directory.get_range(&entry.name, tail).await {
-        Err(error) if error.kind == ErrorKind::NotFound => return Err(missing(directory, &entry.name)),
-        tail => tail?,
-    };
-    let (_, trailer) = last_trailer(&tail).map_err(|error| error.at(directory.url_of(&entry.name)))?;
-    if trailer.checksum != entry.checksum {
-        return Err(damaged(
-            directory,
-            &entry.name,
-            "it has other records than its manifest says".to_owned(),
-        ));
+    let mut repeats = 0;
+    loop {
+        let bytes = match directory.get(&entry.name).await {
+            Err(error) if error.kind == ErrorKind::NotFound => return Err(missing(directory, &entry.name)),
+            object => object?.bytes,
+        };
+        match blocking::run(move || DataObject::parse(bytes).map(|object| object.trailer().checksum)).await {
+            Ok(checksum) if checksum == entry.checksum => return Ok(()),
+            Ok(_) => {
+                let reason = "it has other records than its manifest says".to_owned();
+                return Err(damaged(directory, &entry.name, reason));
+            }
+            // The network may have changed the bytes.
+            Err(_) if repeats < 2 => repeats += 1,
+            Err(error) => return Err(error.at(directory.url_of(&entry.name))),
+        }
     }
-    Ok(())
 }
 
 /// One replica of a tiered partition, with the manifest as it has just been read.
@@ -109,13 +118,29 @@ impl<'a> Retention<'a> {
     /// # Errors
     /// Those of the store and the disk.
     pub async fn load(directory: Store, log: &'a Arc<Log>) -> Result<Self, UploadError> {
+        Self::load_for(directory, log, None).await
+    }
+
+    /// As [`Retention::load`]. With the `takeovers` of the cluster's lease, nothing that another owner has written moves the start.
+    ///
+    /// # Errors
+    /// Those of the store and the disk; [`UploadError::NotAllowed`] if a later owner has written the manifest.
+    pub async fn load_for(
+        directory: Store,
+        log: &'a Arc<Log>,
+        takeovers: Option<u32>,
+    ) -> Result<Self, UploadError> {
         let manifest = match directory.read::<Manifest>(MANIFEST).await? {
             Some((manifest, _)) => manifest,
             // Some stores report a missing bucket as a missing object. Version 0 would mean that the manifest may be lost.
             None if directory.list("").await?.is_empty() => Manifest { version: 1, ..Manifest::default() },
             None => return Err(missing(&directory, MANIFEST).into()),
         };
-        follow_manifest(log, &manifest).await?;
+        let takeovers = takeovers.unwrap_or(manifest.takeovers);
+        if manifest.takeovers > takeovers {
+            return Err(UploadError::NotAllowed);
+        }
+        follow_manifest(log, &manifest, takeovers).await?;
         Ok(Self { directory, log, manifest })
     }
 

@@ -7,6 +7,7 @@ mod read;
 #[cfg(test)]
 mod tests;
 mod tiered;
+mod verify;
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use tokio::sync::Semaphore;
 
 use self::read::NewObject;
 pub(crate) use self::read::ends_with;
+pub use self::verify::{Verification, Verifier};
 use crate::manifest::{Entry, Generation, LastBatch, Manifest, Page};
 use crate::point::PointPartition;
 use crate::{ETag, ErrorKind, Store, StoreError, envelope, layout, tiering};
@@ -286,7 +288,7 @@ impl Upload<'_> {
         if (stored.takeovers, stored.leader_epoch) > (self.takeovers, self.leader_epoch) {
             return Err(UploadError::Outranked);
         }
-        tiering::follow_manifest(self.log, &stored).await?;
+        tiering::follow_manifest(self.log, &stored, self.takeovers).await?;
         let is_tiered = self.log.is_tiered();
         let mut draft = Draft {
             manifest: stored.clone(),
@@ -296,6 +298,12 @@ impl Upload<'_> {
             has_lost_manifest: false,
             is_tiered,
         };
+        let is_new_leader =
+            (draft.stored.takeovers, draft.stored.leader_epoch) != (self.takeovers, self.leader_epoch);
+        if is_tiered && draft.etag.is_some() {
+            // Replicas delete no segments until the current owner has written the manifest.
+            draft.manifest.takeovers = self.takeovers;
+        }
         let start = self.partition_start();
         let has_records = self.is_enabled && start < self.log.high_watermark();
         let next = match draft.manifest.generations.last_mut() {
@@ -303,12 +311,16 @@ impl Upload<'_> {
                 let continues = self.has_batch(current.end_offset, current.last_batch).await?;
                 current.has_lost_records = !continues && current.end_offset > current.log_start_offset;
                 draft.has_diverged = current.has_lost_records;
+                // An earlier leader has deleted records that this one serves. Within a generation, the start never falls.
+                let starts_earlier = self.log.tiered_start_offset() < current.log_start_offset
+                    && (is_new_leader || current.bytes() > 0);
                 if !self.is_enabled
                     || start < current.continuous_from
+                    || starts_earlier && start < current.stored_from()
                     || is_tiered && self.predates_tiering(current)
                 {
                     Some(self.empty_generation())
-                } else if !continues || current.number < self.generation_min {
+                } else if !continues || starts_earlier || current.number < self.generation_min {
                     Some(self.common_prefix(current, i64::MAX).await?)
                 } else {
                     None

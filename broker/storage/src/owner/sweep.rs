@@ -1,5 +1,6 @@
 //! Removes what belongs to no partition of the cluster: expired restore points, their metadata, and deleted topics.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_metadata::image::ClusterImage;
@@ -9,6 +10,7 @@ use super::{OwnerError, note_deleted, read_point};
 use crate::cluster::Cluster;
 use crate::manifest::Manifest;
 use crate::point::DeletedTopic;
+use crate::tail::Tail;
 use crate::{ErrorKind, Store, layout};
 
 /// Cleans up the backup in `store`. `metadata` returns an image that was committed after the call, and `may_write` whether
@@ -23,6 +25,9 @@ pub async fn sweep<F: Future<Output = Result<Arc<ClusterImage>, OwnerError>>>(
 ) -> Result<(), OwnerError> {
     // Before the metadata is read, so that it has each listed topic that still exists.
     let topics = store.list_dirs(layout::TOPICS).await?;
+    let mut topics: BTreeSet<Uuid> = topics.iter().filter_map(|name| name.parse().ok()).collect();
+    let tails = Tail::ids(store).await?;
+    topics.extend(&tails);
     let image = metadata().await?;
     // After it, so that only the next point can have a topic that the image lacks.
     let Some((cluster, _)) = store.read::<Cluster>(layout::CLUSTER).await? else { return Ok(()) };
@@ -38,6 +43,13 @@ pub async fn sweep<F: Future<Output = Result<Arc<ClusterImage>, OwnerError>>>(
     }
     delete(store, expired, may_write).await?;
 
+    for id in tails {
+        // Another copy of the cluster had deleted the topic.
+        if image.topics.by_id(id).is_some() {
+            delete_all(store, &Tail::ends(id), may_write).await?;
+            delete(store, vec![Tail::key(id)], may_write).await?;
+        }
+    }
     let notes = store.list(layout::DELETED).await?;
     let mut noted: Vec<Uuid> = notes.iter().filter_map(|it| layout::name(&it.key).parse().ok()).collect();
     noted.sort_unstable();
@@ -50,8 +62,10 @@ pub async fn sweep<F: Future<Output = Result<Arc<ClusterImage>, OwnerError>>>(
         };
         match deleted.filter(|_| image.topics.by_id(id).is_none()) {
             Some(deleted) if deleted.kept_until_point < oldest.number && oldest.topic(id).is_none() => {
-                let objects = store.list(&layout::topic(id)).await?.into_iter().map(|it| it.key);
-                delete(store, objects.chain([key]).collect(), may_write).await?;
+                delete(store, vec![Tail::key(id)], may_write).await?;
+                delete_all(store, &layout::verified(id), may_write).await?;
+                delete_all(store, &layout::topic(id), may_write).await?;
+                delete(store, vec![key], may_write).await?;
             }
             Some(_) => {}
             // Another copy of the cluster had deleted the topic.
@@ -60,9 +74,10 @@ pub async fn sweep<F: Future<Output = Result<Arc<ClusterImage>, OwnerError>>>(
         }
     }
 
-    let ids = topics.iter().filter_map(|name| name.parse::<Uuid>().ok());
-    let unnoted: Vec<_> =
-        ids.filter(|id| image.topics.by_id(*id).is_none() && noted.binary_search(id).is_err()).collect();
+    let unnoted: Vec<_> = topics
+        .into_iter()
+        .filter(|id| image.topics.by_id(*id).is_none() && noted.binary_search(id).is_err())
+        .collect();
     let last = if unnoted.is_empty() { None } else { read_point(store, newest.number).await? };
     for id in unnoted {
         // The next point notes this one, and knows its settings.
@@ -74,7 +89,7 @@ pub async fn sweep<F: Future<Output = Result<Arc<ClusterImage>, OwnerError>>>(
             Some(manifest) => {
                 store.read::<Manifest>(&manifest.key).await?.map(|(manifest, _)| manifest.topic)
             }
-            None => None,
+            None => Tail::read(store, id).await.ok().flatten().map(|tail| tail.name),
         };
         let (time_ms, kept_until_point) = (newest.time_ms, newest.number + 2);
         let deleted =
@@ -83,6 +98,15 @@ pub async fn sweep<F: Future<Output = Result<Arc<ClusterImage>, OwnerError>>>(
         note_deleted(store, &deleted).await?;
     }
     Ok(())
+}
+
+async fn delete_all(
+    store: &Store,
+    dir: &str,
+    may_write: &(dyn Fn() -> bool + Sync),
+) -> Result<(), OwnerError> {
+    let keys = store.list(dir).await?.into_iter().map(|object| object.key).collect();
+    delete(store, keys, may_write).await
 }
 
 async fn delete(

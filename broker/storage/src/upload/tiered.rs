@@ -62,9 +62,11 @@ impl Upload<'_> {
         let start = generation.first_offset().max(self.log.tiered_start_offset()).min(generation.end_offset);
         let end = generation.end_offset.min(self.log.last_stable_offset());
         generation.index.take_if(|index| index.end_offset < start);
+        let stored_from = generation.stored_from().min(start);
         let empty = || TierIndex { start_offset: start, end_offset: start, ..TierIndex::default() };
         let index = generation.index.get_or_insert_with(empty);
-        index.forget_before(start);
+        // Deleted records stay indexed as long as their objects, because another copy of the cluster may still serve them.
+        index.forget_before(stored_from.max(index.start_offset));
         for _ in 0..SEGMENTS_PER_STEP_MAX {
             let (log, from) = (Arc::clone(self.log), index.end_offset);
             if from >= end {
@@ -121,7 +123,9 @@ impl Upload<'_> {
         let (Err(lacks), Some(remote)) = (self.check_remote(&draft.manifest), self.log.remote_range()) else {
             return Ok(());
         };
-        let old = draft.stored.generations.iter().rfind(|it| it.has_all(&remote)).ok_or(lacks)?;
+        let has_remote =
+            |old: &&Generation| old.ends_like(&remote) && old.stored_from() <= remote.start_offset;
+        let old = draft.stored.generations.iter().rfind(has_remote).ok_or(lacks)?;
         let end = remote.end_offset;
         let before =
             |entries: &[Entry]| Vec::from_iter(entries.iter().filter(|it| it.start_offset < end).cloned());

@@ -59,6 +59,15 @@ pub(super) static OBJECT_STORAGE: &[ConfigDef] = &[
         "Millrace only: how long restore points are kept, with the records and topics that were deleted after them.",
     ),
     broker(
+        "object.storage.verify.bytes.per.second",
+        Long,
+        Some("1048576"),
+        AtLeast(0),
+        "Millrace only: how fast each broker reads its part of the backup back to verify it. With 0, it only looks for \
+         missing objects.",
+    )
+    .dynamic(ClusterWide),
+    broker(
         "object.storage.read.cache.bytes",
         Long,
         Some("134217728"),
