@@ -177,7 +177,7 @@ for_each_api!(
     DescribeReplicas = 1000, describe_replicas::DescribeReplicasRequest;
     ResignReplicas = 1001, resign_replicas::ResignReplicasRequest;
     BackupStep = 1002, backup::BackupStepRequest;
-    DescribeBackup = 1003, backup::DescribeBackupRequest;
+    DescribeBackup = 1003, describe_backup_v1::DescribeBackupRequest;
     TakeOverBackup = 1004, backup::TakeOverBackupRequest;
     FetchLocalStart = 1005, fetch_local_start::FetchLocalStartRequest;
     AcquireJobs = 1010, jobs::AcquireJobsRequest;

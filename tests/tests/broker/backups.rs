@@ -227,7 +227,8 @@ fn files(directory: &Path) -> Vec<PathBuf> {
 #[test]
 fn a_damaged_missing_or_newer_object_is_named() {
     let store = ObjectStore::directory();
-    let mut node = Node::start(&store, &[]);
+    // The broker would otherwise find the changed bytes, and upload the object again.
+    let mut node = Node::start(&store, &["object.storage.verify.bytes.per.second=0"]);
     node.produce(0, 3000);
     node.ok("topics create other");
     node.next_point();

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use millrace_client::{ConfigResource, DescribeConfigsOptions, ResourceKind, Target};
+use millrace_protocol::messages::describe_backup_v1::DescribeBackupRequest;
 use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use serde_json::{Value, json};
 
@@ -63,6 +64,8 @@ struct Report {
     moving: Option<usize>,
     /// The time of the newest complete restore point.
     backup_ms: Option<i64>,
+    /// The time up to which the cluster has read its backup back.
+    verified_ms: Option<i64>,
     problems: Vec<(Health, String)>,
 }
 
@@ -139,8 +142,12 @@ async fn check_backup(session: &Session, report: &mut Report) {
         return;
     }
     // Apache Kafka and earlier versions have no backup.
-    let Ok(state) = session.failing_fast(RESPONSE_TIMEOUT).describe_backup().await else { return };
-    report.backup_ms = (state.complete_point >= 0).then_some(state.complete_point_ms);
+    let request = DescribeBackupRequest::default();
+    let Ok(state) = session.failing_fast(RESPONSE_TIMEOUT).describe_backup_with(&request).await else {
+        return;
+    };
+    report.backup_ms = (state.complete_point >= 0 && !state.is_fenced).then_some(state.complete_point_ms);
+    report.verified_ms = report.backup_ms.and(Some(state.verified_ms)).filter(|time_ms| *time_ms >= 0);
     if state.is_restoring {
         let problem = format!("the cluster is being restored from {}", state.restored_from);
         report.problems.push((Health::Unavailable, problem));
@@ -266,6 +273,7 @@ fn report(cluster: &Cluster, in_sync_min: &BTreeMap<String, usize>) -> Report {
             cluster.affected_partitions.iter().filter(|partition| partition.state == State::Moving).count(),
         ),
         backup_ms: None,
+        verified_ms: None,
         problems,
     }
 }
@@ -283,6 +291,7 @@ fn show(report: &Report, is_watching: bool, screen: &mut Screen<'_>) {
             "partitions": report.partitions,
             "moving": report.moving,
             "backup_time": report.backup_ms.map(units::rfc3339),
+            "backup_verified_time": report.verified_ms.map(units::rfc3339),
             "problems": report.problems.iter().map(problem).collect::<Value>(),
         });
         if is_watching { screen.json_line(&json) } else { screen.json(&json) }
@@ -301,6 +310,9 @@ fn show(report: &Report, is_watching: bool, screen: &mut Screen<'_>) {
         }
         if let Some(backup_ms) = report.backup_ms {
             line += &format!(", backed up {} ago", units::duration((now_ms - backup_ms).max(0)));
+        }
+        if let Some(verified_ms) = report.verified_ms {
+            line += &format!(", verified {} ago", units::duration((now_ms - verified_ms).max(0)));
         }
         screen.styled_line(line);
         report.problems.iter().for_each(|(_, problem)| screen.line(format!("  {problem}")));

@@ -4,6 +4,7 @@ use millrace_protocol::ApiKey;
 use millrace_protocol::messages::backup::{
     DescribeBackupRequest, DescribeBackupResponse, TakeOverBackupRequest,
 };
+use millrace_protocol::messages::describe_backup_v1 as v1;
 
 use super::Admin;
 use crate::client::Target;
@@ -21,6 +22,23 @@ impl Admin {
             Ok(response)
         };
         self.send(Target::Any, |_| DescribeBackupRequest {}, read).await
+    }
+
+    /// As [`Admin::describe_backup`], with the result of the cluster's own verification. The request can also ask for a restore
+    /// point, or for a check of some objects.
+    ///
+    /// # Errors
+    /// As [`Admin::describe_backup`]; the brokers are too old for a field of the request, or the client may not alter the cluster.
+    pub async fn describe_backup_with(
+        &self,
+        request: &v1::DescribeBackupRequest,
+    ) -> Result<v1::DescribeBackupResponse, ClientError> {
+        let read = |mut response: v1::DescribeBackupResponse| {
+            let message = response.error_message.take();
+            ClientError::check_with(ApiKey::DescribeBackup, response.error_code, message, "backup")
+                .map(|()| response)
+        };
+        self.send(Target::Any, |_| request.clone(), read).await
     }
 
     /// Makes this cluster the owner of its backup, so that any other copy of the cluster stops writing to it. If the backup is

@@ -32,6 +32,11 @@ impl BackupStepRequest {
     pub const RELEASE: i8 = 5;
     /// Uploads the partitions of the request, and reports after a short time how far the backup covers them.
     pub const UPLOAD: i8 = 6;
+    /// Waits a short time until the broker has stopped writing to the deleted topics of the request's partitions.
+    pub const AWAIT_DELETION: i8 = 7;
+    /// Checks the objects that the `error_message` of each partition names, in the background. The response has one entry: its
+    /// `end_offset` is the time up to which the broker has verified its partitions, and its `error_message` names a loss.
+    pub const VERIFY: i8 = 8;
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]

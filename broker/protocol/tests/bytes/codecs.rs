@@ -78,7 +78,7 @@ macro_rules! requests_and_responses {
                 ApiKey::SchemaRegistry => m::schema_registry::SchemaRegistryRequest::decode(&mut reader, version).map(drop),
                 ApiKey::ResignReplicas => m::resign_replicas::ResignReplicasRequest::decode(&mut reader, version).map(drop),
                 ApiKey::BackupStep => m::backup::BackupStepRequest::decode(&mut reader, version).map(drop),
-                ApiKey::DescribeBackup => m::backup::DescribeBackupRequest::decode(&mut reader, version).map(drop),
+                ApiKey::DescribeBackup => m::describe_backup_v1::DescribeBackupRequest::decode(&mut reader, version).map(drop),
                 ApiKey::TakeOverBackup => m::backup::TakeOverBackupRequest::decode(&mut reader, version).map(drop),
                 ApiKey::FetchLocalStart => m::fetch_local_start::FetchLocalStartRequest::decode(&mut reader, version).map(drop),
             }

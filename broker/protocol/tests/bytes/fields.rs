@@ -28,6 +28,7 @@ const WITHDRAWN: (&str, &str) = ("ShareFetchRequest", "partition_max_bytes");
 /// The files with messages that Kafka does not have.
 const OWN: [&str; 7] = [
     "backup.rs",
+    "describe_backup_v1.rs",
     "describe_replicas.rs",
     "fetch_local_start.rs",
     "group_topics.rs",

@@ -1,11 +1,13 @@
 //! A node writes to the backup only if it has recently read a token there that its own metadata has. A copy of the cluster's
-//! disks therefore stops writing, or never begins.
+//! disks has the token too, so a process must also have seen that its own controller has written one.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use millrace_runtime::blocking;
 use millrace_storage::cluster::Cluster;
-use millrace_storage::owner::Ownership;
+use millrace_storage::owner::{Note, Ownership};
 use millrace_storage::{Store, StoreError, layout};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -36,6 +38,8 @@ impl Lease {
 /// What a node has read in the store.
 enum Token {
     Own(Arc<Lease>),
+    /// The metadata has it, but may have been copied with it.
+    Inherited(Box<Cluster>),
     Foreign,
     /// The backup does not exist, or not yet.
     None,
@@ -52,16 +56,34 @@ impl BackupWriter {
         self.lease().is_some_and(|current| current.continues(lease))
     }
 
+    pub(super) fn is_confirmed(&self) -> bool {
+        self.is_confirmed.load(Ordering::Relaxed)
+    }
+
+    /// Notes that this node's cluster has renewed the token.
+    pub(super) async fn confirm(&self) {
+        if !self.is_confirmed.swap(true, Ordering::Relaxed)
+            && let Some(origin) = self.origin.clone()
+            && let Err(error) = blocking::run(move || origin.write()).await
+        {
+            tracing::debug!("the backup may pause after the next start: {error}");
+        }
+    }
+
+    pub(super) fn revoke_confirmation(&self) {
+        self.is_confirmed.store(false, Ordering::Relaxed);
+    }
+
     /// Runs until it is cancelled.
     pub(super) async fn renew_leases(self: Arc<Self>) {
         let (status, quorum) = (&self.service.backup, &self.service.quorum);
-        let mut foreign_since = None;
+        let (inherited, mut foreign_since) = (Ownership::of(&self.service.metadata.load()), None);
         loop {
-            let token = self.read_token().await;
+            let token = self.read_token(inherited.as_ref()).await;
             let url = self.root.url_of("");
             *self.lease_error.lock() = match &token {
                 Ok(Token::Own(_)) => None,
-                Ok(Token::Foreign) => {
+                Ok(Token::Foreign | Token::Inherited(_)) => {
                     Some(format!("{url}: cannot confirm that this cluster owns the backup"))
                 }
                 Ok(Token::None) => Some(format!("{url} lacks the backup; all nodes need the same store")),
@@ -75,6 +97,10 @@ impl BackupWriter {
                         Token::Own(lease) => {
                             status.observe(&lease.cluster);
                             Some(lease)
+                        }
+                        Token::Inherited(cluster) => {
+                            status.observe(&cluster);
+                            None
                         }
                         Token::Foreign | Token::None => None,
                     };
@@ -93,7 +119,8 @@ impl BackupWriter {
         }
     }
 
-    async fn read_token(&self) -> Result<Token, StoreError> {
+    /// `inherited` is what the metadata had when this process started.
+    async fn read_token(&self, inherited: Option<&Ownership>) -> Result<Token, StoreError> {
         let ownership = || Ownership::of(&self.service.metadata.load());
         let Some(before) = ownership() else { return Ok(Token::None) };
         // From before the request, because its response can be late.
@@ -103,7 +130,17 @@ impl BackupWriter {
             return Ok(Token::None);
         };
         let is_own = before.owns(&cluster) || ownership().is_some_and(|after| after.owns(&cluster));
-        Ok(if is_own {
+        // A cluster that starts anew has a new epoch. Earlier versions note none, but their tokens change too.
+        let image = self.service.metadata.load();
+        let is_from_this_epoch = Note::Epoch.of(&image) == Some(self.service.quorum.status().epoch);
+        if Ownership::of(&image)
+            .is_some_and(|now| now.has_renewed(&cluster) && (is_from_this_epoch || inherited != Some(&now)))
+        {
+            self.confirm().await;
+        }
+        Ok(if is_own && !self.is_confirmed() {
+            Token::Inherited(Box::new(cluster))
+        } else if is_own {
             Token::Own(Arc::new(Lease { backup: before.backup, store, cluster, ends }))
         } else {
             Token::Foreign

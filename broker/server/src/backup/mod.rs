@@ -3,13 +3,19 @@
 //! lease (`lease.rs`). No request of a producer or consumer, and no election, waits for any of these tasks. The
 //! replicas of a tiered topic delete segments that are in the backup (`tiering.rs`).
 
+mod claim;
+mod cut;
+mod deletions;
+mod health;
 mod lease;
+mod origin;
 mod points;
 mod steps;
 mod tiering;
 mod uploads;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -21,7 +27,9 @@ use millrace_storage::{Store, StoreConfig};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use self::deletions::Deletions;
 use self::lease::Lease;
+use self::origin::OriginFile;
 use self::uploads::Uploads;
 
 /// The object stores of a node.
@@ -31,6 +39,8 @@ pub(crate) struct Stores {
     pub(crate) own: Option<Store>,
     /// The one from which the cluster is restored.
     pub(crate) source: Option<Store>,
+    /// The data directories are then simulated too.
+    is_simulated: bool,
 }
 
 impl Stores {
@@ -42,6 +52,7 @@ impl Stores {
             None => Store::open(config, Arc::new(OsDisk)).context("cannot use the object store"),
         };
         Ok(Self {
+            is_simulated: simulated.is_some(),
             own: config.store.as_ref().map(open).transpose()?,
             source: config.restore.as_ref().map(|restore| open(&restore.store)).transpose()?,
         })
@@ -61,7 +72,17 @@ pub(crate) struct BackupWriter {
     /// Wakes the task that renews the lease.
     needs_lease: Notify,
     /// Wakes the task that takes restore points.
-    has_taken_over: Notify,
+    needs_point: Notify,
+    /// When the last attempt at a restore point began.
+    point_began_ms: AtomicI64,
+    /// Rises whenever a broker reports a loss to this controller.
+    losses_noted: AtomicU64,
+    /// Whether this process is known to belong to the cluster that has renewed the token, and not to a copy of its disks.
+    is_confirmed: AtomicBool,
+    origin: Option<OriginFile>,
+    /// Locked while this controller holds commits, because a second hold would end the first.
+    hold: tokio::sync::Mutex<()>,
+    deletions: Deletions,
     uploads: Uploads,
 }
 
@@ -71,6 +92,8 @@ impl BackupWriter {
         let config = &service.config.load().object_storage;
         let root = stores.own.clone().filter(|_| config.has_backup)?;
         service.partitions.remote_cache().enable(config.read_cache_bytes);
+        let origin =
+            (!stores.is_simulated).then(|| OriginFile::in_directory(&service.config.load().log.metadata.dir));
         Some(Arc::new(Self {
             root,
             service: Arc::clone(service),
@@ -79,7 +102,13 @@ impl BackupWriter {
             lease: Mutex::default(),
             lease_error: Mutex::default(),
             needs_lease: Notify::new(),
-            has_taken_over: Notify::new(),
+            needs_point: Notify::new(),
+            point_began_ms: AtomicI64::new(0),
+            losses_noted: AtomicU64::new(0),
+            is_confirmed: AtomicBool::new(origin.as_ref().is_some_and(OriginFile::is_original)),
+            origin,
+            hold: tokio::sync::Mutex::default(),
+            deletions: Deletions::default(),
             uploads: Uploads::default(),
         }))
     }
@@ -87,8 +116,10 @@ impl BackupWriter {
     pub(crate) fn spawn(self: &Arc<Self>, tasks: &Tasks) {
         tasks.spawn(Arc::clone(self).renew_leases());
         tasks.spawn(Arc::clone(self).take_points());
+        tasks.spawn(Arc::clone(self).upload_tails());
         if self.service.config.load().cluster.is_broker {
             tasks.spawn(Arc::clone(self).upload_partitions());
+            tasks.spawn(Arc::clone(self).verify_partitions());
             tasks.spawn(Arc::clone(self).tier_partitions());
             let (cache, writer) = (Arc::clone(self.service.partitions.remote_cache()), Arc::clone(self));
             tasks.spawn(cache.run(move || writer.directory()));

@@ -1,91 +1,36 @@
 //! The active controller takes a restore point in each interval. `broker/docs/internals/backup.md` explains why the order of
 //! the steps keeps transactions whole.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join4};
 use millrace_client::net::ConnectionKind;
 use millrace_metadata::MetadataRecord;
 use millrace_metadata::config::{may_be_secret, resolve, topic_defs};
 use millrace_metadata::controller::Decision;
-use millrace_metadata::image::{
-    ClusterImage, PartitionImage, ResourceType, TIERING_VERSION, TRANSACTION_STATE_TOPIC,
-};
-use millrace_protocol::Uuid;
-use millrace_protocol::messages::backup::{BackupStepPartition, BackupStepRequest, BackupStepResponse};
+use millrace_metadata::image::{ClusterImage, ResourceType, TIERING_VERSION, TRANSACTION_STATE_TOPIC};
+use millrace_protocol::messages::backup::{BackupStepPartition, BackupStepRequest};
 use millrace_runtime::blocking;
 use millrace_storage::encode_metadata;
-use millrace_storage::owner::{Claim, Owner, OwnerError, Ownership, sweep};
+use millrace_storage::owner::{Note, Owner, OwnerError, Ownership, sweep};
 use millrace_storage::point::{Point, PointPartition, PointTopic};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{debug, info, warn};
 
 use super::BackupWriter;
+use super::cut::Key;
 use super::uploads::UPLOAD_WAIT;
 
 /// How often the offsets are taken before a partial point is accepted.
 const ATTEMPTS: usize = 3;
-const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a new controller lets the brokers settle before its first point.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 /// Each question about uploads costs time for each pending partition, so the controller asks less often while they are many.
 const PAUSE_PER_PENDING: Duration = Duration::from_micros(400);
 const SWEEP_PERIOD_MAX: Duration = Duration::from_secs(3600);
-
-type Key = (Uuid, i32);
-
-/// The offsets of one attempt, and the metadata that was committed after them.
-struct Cut {
-    time_ms: i64,
-    image: ClusterImage,
-    /// By partition, with the broker that has reported it.
-    marks: BTreeMap<Key, (i32, BackupStepPartition)>,
-    /// The brokers that have failed in a step, with the reason.
-    failed: BTreeMap<i32, String>,
-    unheld: Option<String>,
-}
-
-impl Cut {
-    /// The report of a partition. It counts only if its broker still leads in the same epoch, because a leader that was
-    /// replaced without noticing reports an old high watermark.
-    fn mark(&self, key: Key, partition: &PartitionImage) -> Result<&BackupStepPartition, String> {
-        let leader = partition.leader;
-        match self.marks.get(&key) {
-            Some((broker, mark)) if (*broker, mark.leader_epoch) == (leader, partition.leader_epoch) => {
-                mark.error_message.clone().map_or(Ok(mark), Err)
-            }
-            _ if leader < 0 => Err("it has no leader".to_owned()),
-            _ => {
-                Err(self.failed.get(&leader).cloned().unwrap_or_else(|| "its leader has changed".to_owned()))
-            }
-        }
-    }
-
-    /// The topics of the point with each of their partitions.
-    fn partitions(&self) -> impl Iterator<Item = (&str, Key, &PartitionImage)> {
-        let topics = self.image.topics.iter().filter(|topic| !topic.is_restoring());
-        topics.flat_map(|topic| {
-            topic.partitions.iter().map(|(index, it)| (&*topic.name, (topic.id, *index), &**it))
-        })
-    }
-
-    fn is_complete(&self) -> bool {
-        self.unheld.is_none()
-            && self.partitions().all(|(_, key, partition)| self.mark(key, partition).is_ok())
-    }
-
-    /// Why the commits of some coordinator may not have been held.
-    fn unheld(&self) -> Option<String> {
-        let mut coordinators = self.partitions().filter(|(topic, ..)| *topic == TRANSACTION_STATE_TOPIC);
-        self.unheld.clone().or_else(|| {
-            coordinators.find_map(|(topic, key, it)| {
-                Some(format!("{topic}-{}: {}", key.1, self.mark(key, it).err()?))
-            })
-        })
-    }
-}
 
 fn is_backed_up(record: &MetadataRecord) -> bool {
     let MetadataRecord::Config(config) = record else { return true };
@@ -107,7 +52,7 @@ impl BackupWriter {
             tokio::select! {
                 biased;
                 _ = quorum.wait_for(|status| status.epoch != active.epoch || status.leader != id) => {}
-                _ = Box::pin(join(self.publish_points(), self.sweep_regularly())) => {}
+                _ = Box::pin(join4(self.publish_points(), self.sweep_regularly(), self.watch_verification(), self.watch_latest())) => {}
             }
         }
     }
@@ -120,7 +65,7 @@ impl BackupWriter {
         let is_tiering = |image: &ClusterImage| image.feature_level(TIERING_VERSION) > 0;
         metadata.wait_until(|| is_ready(&metadata.load()) || is_tiering(&metadata.load())).await;
         while !is_ready(&metadata.load()) {
-            let claimed = self.claim(self.lease().is_none(), false).await;
+            let claimed = self.claim(self.lease().is_none()).await;
             let pause = if claimed.is_ok() { self.interval } else { self.retry_pause() };
             self.report_point(claimed.map(|_| None));
             let _elapsed =
@@ -128,7 +73,8 @@ impl BackupWriter {
         }
         let (mut due, mut is_first) = (Instant::now() + self.interval.min(SETTLE_MAX), true);
         loop {
-            let result = match self.claim(is_first, false).await {
+            self.point_began_ms.store(self.service.partitions.clock().now_ms(), Ordering::Relaxed);
+            let result = match self.claim(is_first).await {
                 Ok(owner) => {
                     is_first = false;
                     sleep_until(due).await;
@@ -141,14 +87,14 @@ impl BackupWriter {
                 due = Instant::now() + self.retry_pause();
             }
             self.report_point(result);
-            if timeout_at(due, self.has_taken_over.notified()).await.is_ok() {
+            if timeout_at(due, self.needs_point.notified()).await.is_ok() {
                 due = Instant::now();
             }
         }
     }
 
     /// Notes the result of an interval: why its point is partial, if it is.
-    fn report_point(&self, result: Result<Option<String>, OwnerError>) {
+    pub(super) fn report_point(&self, result: Result<Option<String>, OwnerError>) {
         let is_fenced = matches!(result, Err(OwnerError::Fenced(_)));
         let error = match result {
             Ok(shortcoming) => shortcoming.map(|it| format!("the restore point is partial: {it}")),
@@ -165,47 +111,25 @@ impl BackupWriter {
         }
     }
 
-    /// Handles TakeOverBackup on the active controller. Returns the name of the backup.
-    pub(crate) async fn take_over(&self) -> Result<String, OwnerError> {
-        if self.service.metadata.load().is_restoring_cluster() {
-            return Err(OwnerError::Controller("the backup begins when the cluster is restored".to_owned()));
+    /// Takes a restore point soon, unless one has begun after this time, or the last attempt has failed and is repeated anyway.
+    pub(crate) fn request_point(&self, after_ms: i64) {
+        let now_ms = self.service.partitions.clock().now_ms();
+        // A point of the same millisecond would not count for the client, which asks again.
+        if after_ms < now_ms && self.point_began_ms.load(Ordering::Relaxed) <= after_ms {
+            self.needs_point.notify_one();
         }
-        let owner = self.claim(true, true).await?;
-        warn!("this cluster has taken over the backup {}", owner.store.url_of(""));
-        self.service.backup.update(|state| (state.is_fenced, state.last_error) = (false, None));
-        self.has_taken_over.notify_one();
-        Ok(owner.backup)
     }
 
-    async fn claim(&self, checks_store: bool, takes_over: bool) -> Result<Owner, OwnerError> {
-        let image = self.decide(|image| Decision::unchanged(image.clone())).await?;
-        let (known, now_ms) = (Ownership::of(&image), self.service.partitions.clock().now_ms());
-        let commit = |next: Ownership| async move {
-            let decide = |image: &ClusterImage| {
-                let is_unchanged = Ownership::of(image) == known;
-                Decision {
-                    records: if is_unchanged { next.records() } else { Vec::new() },
-                    reply: is_unchanged,
-                }
-            };
-            let changed = || OwnerError::Controller("the owner of the backup has just changed".to_owned());
-            self.decide(decide).await?.then_some(()).ok_or_else(changed)
-        };
-        let owner =
-            Owner::claim(Claim { root: &self.root, image: &image, now_ms, checks_store, takes_over }, commit)
-                .await?;
-        self.service.backup.observe(&owner.cluster);
-        self.needs_lease.notify_one();
-        Ok(owner)
-    }
-
-    async fn decide<T>(&self, decide: impl FnOnce(&ClusterImage) -> Decision<T>) -> Result<T, OwnerError> {
+    pub(super) async fn decide<T>(
+        &self,
+        decide: impl FnOnce(&ClusterImage) -> Decision<T>,
+    ) -> Result<T, OwnerError> {
         let decided = self.service.controller.local.decide(|image, _| decide(image)).await;
         decided.map(|(reply, _)| reply).map_err(|error| OwnerError::Controller(error.to_string()))
     }
 
     /// The metadata after this call. It commits records that change nothing, which proves that no other controller is active.
-    async fn confirmed_image(&self) -> Result<ClusterImage, OwnerError> {
+    pub(super) async fn confirmed_image(&self) -> Result<ClusterImage, OwnerError> {
         let records = |image: &ClusterImage| Ownership::of(image).map(|it| it.records()).unwrap_or_default();
         self.decide(|image| Decision { records: records(image), reply: image.clone() }).await
     }
@@ -213,6 +137,7 @@ impl BackupWriter {
     /// Takes the offsets, and publishes them when they are uploaded, or else at the `deadline`. Returns the first
     /// shortcoming of the point.
     async fn publish_point(&self, mut owner: Owner, deadline: Instant) -> Result<Option<String>, OwnerError> {
+        let had_losses = self.losses_noted.load(Ordering::Relaxed);
         let mut cut = self.cut(false).await?;
         for attempt in 2..=ATTEMPTS {
             if cut.is_complete() {
@@ -260,6 +185,12 @@ impl BackupWriter {
         });
         let snapshot = snapshot.await.map_err(|error| OwnerError::Controller(error.to_string()))?;
         owner.publish(point, snapshot, self.interval, self.window).await?;
+        // A leader that is new, or does not answer, reports no loss either. Only a complete point proves the repair.
+        if owner.cluster.newest_complete == owner.cluster.newest
+            && self.losses_noted.load(Ordering::Relaxed) == had_losses
+        {
+            self.note(Note::Damage, None).await;
+        }
         self.service.backup.observe(&owner.cluster);
         debug!(point = ?owner.cluster.newest, "restore point published");
         Ok(owner.previous.as_ref().and_then(|point| point.shortcomings().next()))
@@ -269,49 +200,6 @@ impl BackupWriter {
         let config = self.service.config.load();
         let layers = image.configs.broker_layers(&config.node_id.to_string(), &config.properties);
         topic_defs().filter_map(|def| Some((def.name.to_owned(), resolve(def, &layers).value?))).collect()
-    }
-
-    /// Takes all leaders through the steps. Each step ends everywhere before the next one begins. Unless this `is_last`
-    /// attempt, no commits are held while a broker does not answer.
-    async fn cut(&self, is_last: bool) -> Result<Cut, OwnerError> {
-        let (image, attempt) = (self.service.metadata.load(), fastrand::i64(..));
-        let partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
-        let mut leaders: BTreeSet<i32> = partitions.map(|it| it.leader).filter(|id| *id >= 0).collect();
-        let (mut marks, mut failed, mut unheld, mut time_ms) = (BTreeMap::new(), BTreeMap::new(), None, 0);
-        for step in BackupStepRequest::PREPARE..=BackupStepRequest::RELEASE {
-            if step <= BackupStepRequest::HOLD {
-                time_ms = self.service.partitions.clock().now_ms();
-            }
-            let request = BackupStepRequest { attempt, step, ..BackupStepRequest::default() };
-            let calls: Vec<_> = leaders.iter().map(|id| self.call(&image, *id, request.clone())).collect();
-            for (id, response) in join_all(calls).await {
-                match response {
-                    Ok(response) => {
-                        unheld = unheld.or(response.unheld.map(|reason| format!("broker {id}: {reason}")));
-                        for mark in response.partitions {
-                            let key = (mark.topic_id, mark.partition_index);
-                            let is_older =
-                                |(_, it): &(i32, BackupStepPartition)| it.leader_epoch < mark.leader_epoch;
-                            if marks.get(&key).is_none_or(is_older) {
-                                marks.insert(key, (id, mark));
-                            }
-                        }
-                    }
-                    Err(reason) => {
-                        // Its hold ends by itself, and it cannot confirm that the hold was unbroken.
-                        if step > BackupStepRequest::PREPARE {
-                            unheld.get_or_insert_with(|| reason.clone());
-                        }
-                        leaders.remove(&id);
-                        failed.insert(id, reason);
-                    }
-                }
-            }
-            if step == BackupStepRequest::PREPARE && !failed.is_empty() && !is_last {
-                break;
-            }
-        }
-        Ok(Cut { time_ms, image: self.confirmed_image().await?, marks, failed, unheld })
     }
 
     /// Asks the current leaders until the manifests cover the `pending` marks, or the `deadline` has passed. Returns what
@@ -346,6 +234,7 @@ impl BackupWriter {
                 self.call(
                     &image,
                     *id,
+                    ConnectionKind::Backup,
                     BackupStepRequest { step, backup, partitions, ..BackupStepRequest::default() },
                 )
             };
@@ -386,29 +275,6 @@ impl BackupWriter {
             }
             sleep_until(deadline.min(began + pause)).await;
         }
-    }
-
-    /// Sends a step to a broker. Returns its id with the response.
-    async fn call(
-        &self,
-        image: &ClusterImage,
-        id: i32,
-        request: BackupStepRequest,
-    ) -> (i32, Result<BackupStepResponse, String>) {
-        let (peers, controller_id) = (&self.service.peers, self.service.quorum.node_id());
-        let request = BackupStepRequest { controller_id, ..request };
-        let response = async {
-            if id == controller_id {
-                return Ok(self.step(request).await);
-            }
-            peers.call(&peers.known_address(image, id)?, ConnectionKind::Backup, request, STEP_TIMEOUT).await
-        };
-        let result = match response.await {
-            Ok(response) if response.error_code.is_ok() => Ok(response),
-            Ok(response) => Err(response.error_message.unwrap_or_else(|| response.error_code.to_string())),
-            Err(error) => Err(error.to_string()),
-        };
-        (id, result.map_err(|reason| format!("broker {id}: {reason}")))
     }
 
     /// Removes expired restore points and deleted topics.

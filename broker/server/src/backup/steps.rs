@@ -46,6 +46,12 @@ impl BackupWriter {
                 response.partitions = self.marks(request.step);
             }
             BackupStepRequest::UPLOAD => response.partitions = self.upload(&request).await,
+            BackupStepRequest::AWAIT_DELETION => {
+                response.error_code = self.await_deletion(&request.partitions).await
+            }
+            BackupStepRequest::VERIFY => {
+                response.partitions = vec![self.verification_report(&request.partitions)]
+            }
             _ => response.error_code = ErrorCode::INVALID_REQUEST,
         }
         response

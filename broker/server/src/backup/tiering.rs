@@ -11,7 +11,7 @@ use millrace_runtime::blocking;
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_storage::owner::Ownership;
 use millrace_storage::tiering::Retention;
-use millrace_storage::upload::{Upload, UploadError};
+use millrace_storage::upload::UploadError;
 use millrace_storage::{ErrorKind, Store, StoreError, layout};
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
@@ -20,8 +20,8 @@ use super::BackupWriter;
 
 /// How often the partitions are checked that cannot wait for `log.retention.check.interval.ms`.
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
-/// How many partitions are checked at the same time.
-const PARTITIONS_MAX: usize = 8;
+/// How many partitions are checked at the same time. Each downloads two objects at a time.
+const PARTITIONS_MAX: usize = 4;
 
 static FAILURES: RateLimited = RateLimited::new(Duration::from_secs(30));
 
@@ -57,12 +57,12 @@ impl BackupWriter {
 
     async fn check(&self, partition: Arc<Partition>) {
         let mut result = Box::pin(self.apply_retention(&partition)).await;
-        if is_lost(&result) {
+        if lost(&result).is_some() {
             // The leader may just have replaced a small object.
             result = Box::pin(self.apply_retention(&partition)).await;
         }
-        if is_lost(&result) {
-            self.request_cleanup(&partition);
+        if let Some(error) = lost(&result) {
+            Box::pin(self.upload_again(&partition, error)).await;
         }
         // The data directory and the lease report their own failures.
         let is_new =
@@ -71,6 +71,24 @@ impl BackupWriter {
         self.service.backup.update(|state| state.tiering_failures += 1);
         if let Some(suppressed) = FAILURES.admit() {
             warn!(partition = %partition.log().partition(), suppressed, "a tiered partition keeps its records for now: {error}");
+        }
+    }
+
+    /// Also on a follower, which may have records that the leader has deleted.
+    async fn upload_again(&self, partition: &Partition, error: &StoreError) {
+        let (name, Some(lease)) = (layout::name(&error.location), self.lease()) else { return };
+        let may_write = || self.may_write(&lease);
+        let upload = self.upload_of(
+            &lease,
+            partition.topic_id(),
+            partition.log(),
+            partition.leader_epoch(),
+            &may_write,
+        );
+        if upload.upload_again(name).await.unwrap_or(false) {
+            self.report_lost(std::slice::from_ref(error), true);
+        } else {
+            self.suspect((partition.topic_id(), partition.index()), name);
         }
     }
 
@@ -85,7 +103,7 @@ impl BackupWriter {
         // It also proves that this is the right store, so that a missing manifest means something.
         let (lease, start) = (self.lease().ok_or(UploadError::NotAllowed)?, partition.log_start_offset());
         let directory = lease.store.child(&layout::partition(partition.topic_id(), partition.index()));
-        let retention = Retention::load(directory, log).await?;
+        let retention = Retention::load_for(directory, log, Some(lease.cluster.takeovers)).await?;
         let Some(now_ms) = now_ms else { return Ok(()) };
         if is_leader && !partition.is_downloading() {
             let offset = retention.expired_offset(now_ms).await?;
@@ -130,19 +148,8 @@ impl BackupWriter {
             return Ok(());
         }
         let lease = self.lease().ok_or(UploadError::NotAllowed)?;
-        let upload = Upload {
-            store: &lease.store,
-            limits: &self.uploads.limits,
-            log,
-            topic_id: partition.topic_id(),
-            leader_epoch,
-            takeovers: lease.cluster.takeovers,
-            known_version: 0,
-            generation_min: 0,
-            point_start: None,
-            is_enabled: true,
-            may_write: &|| is_current() && self.may_write(&lease),
-        };
+        let may_write = || is_current() && self.may_write(&lease);
+        let upload = self.upload_of(&lease, partition.topic_id(), log, leader_epoch, &may_write);
         let mut before = None;
         loop {
             let progress = Box::pin(upload.step()).await?;
@@ -161,6 +168,9 @@ impl BackupWriter {
     }
 }
 
-fn is_lost(result: &Result<(), UploadError>) -> bool {
-    matches!(result, Err(UploadError::Store(error)) if error.kind == ErrorKind::Damaged)
+fn lost(result: &Result<(), UploadError>) -> Option<&StoreError> {
+    match result {
+        Err(UploadError::Store(error)) if error.kind == ErrorKind::Damaged => Some(error),
+        _ => None,
+    }
 }

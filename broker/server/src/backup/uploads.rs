@@ -1,6 +1,8 @@
 //! Decides when the partitions that this broker leads are uploaded and cleaned up. One task compares their high watermarks each
 //! second, so appends notify nothing. A partition has at most one job at a time, and jobs run in the order in which they were due.
 
+mod verification;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +23,9 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{debug, error, warn};
 
+use self::verification::Visits;
 use super::BackupWriter;
+use super::cut::Key;
 use super::lease::Lease;
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,7 +43,11 @@ pub(super) const UPLOAD_WAIT: Duration = Duration::from_millis(500);
 
 static FAILURES: RateLimited = RateLimited::new(Duration::from_secs(30));
 
-type Key = (Uuid, i32);
+/// False if the topic opts out of the backup.
+pub(super) fn is_uploaded(image: &ClusterImage, topic: &str) -> bool {
+    let setting = image.configs.of(ResourceType::Topic, topic).get(BACKUP_ENABLE);
+    setting.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false"))
+}
 
 /// The uploads of this broker.
 pub(super) struct Uploads {
@@ -48,7 +56,9 @@ pub(super) struct Uploads {
     urgent: Mutex<Vec<Key>>,
     /// Notified when a partition is added to `urgent`.
     requested: Notify,
-    pub(super) limits: Limits,
+    /// Wakes the verification.
+    has_suspects: Notify,
+    limits: Limits,
     permits: Semaphore,
     /// The oldest restore point with the name of its backup, while cleanups need it.
     oldest: tokio::sync::Mutex<Option<(String, Arc<Point>)>>,
@@ -60,6 +70,7 @@ impl Default for Uploads {
             slots: Mutex::default(),
             urgent: Mutex::default(),
             requested: Notify::new(),
+            has_suspects: Notify::new(),
             limits: Limits::default(),
             permits: Semaphore::new(UPLOADS_MAX),
             oldest: tokio::sync::Mutex::default(),
@@ -88,11 +99,10 @@ impl Term {
     fn of(partition: &Arc<Partition>, image: &ClusterImage, lease: &Arc<Lease>) -> Option<Self> {
         let leadership = Some(partition.leadership()).filter(|it| it.is_leader)?;
         let described = image.topics.by_id(partition.topic_id())?.partition(partition.index())?;
-        let setting = image.configs.of(ResourceType::Topic, partition.topic()).get(BACKUP_ENABLE);
         (!described.is_restoring() && partition.topic() != TRANSACTION_STATE_TOPIC).then(|| Self {
             partition: Arc::clone(partition),
             leader_epoch: leadership.leader_epoch,
-            is_enabled: setting.is_none_or(|value| !value.trim().eq_ignore_ascii_case("false")),
+            is_enabled: is_uploaded(image, partition.topic()),
             lease: Arc::clone(lease),
         })
     }
@@ -131,6 +141,7 @@ struct Slot {
     examined_at: Option<i64>,
     /// [`Slot::lag_bytes`] at the last examination.
     known_lag_bytes: u64,
+    visits: Visits,
 }
 
 impl Slot {
@@ -172,7 +183,10 @@ impl Slot {
             let covered = progress.cover(progress.log_start_offset, progress.end_offset);
             return (PointPartition { behind, ..covered }, false);
         }
-        (progress.cover(start, end), progress.is_behind(start.min(log.tiered_start_offset()), end))
+        // A point never starts later than the manifest, which is how the next leader notices that its log starts earlier.
+        let mut covered = progress.cover(start.min(progress.log_start_offset), end);
+        covered.behind = covered.behind.or_else(|| self.loss(covered.start));
+        (covered, progress.is_behind(start.min(log.tiered_start_offset()), end))
     }
 }
 
@@ -278,9 +292,11 @@ impl BackupWriter {
             log: Arc::clone(term.partition.log()),
             examined_at: None,
             known_lag_bytes: 0,
+            visits: Visits::default(),
         });
         if !slot.term.continues(&term) {
             (slot.progress, slot.failure, slot.examined_at) = (None, None, None);
+            slot.visits = Visits::default();
             slot.log = Arc::clone(term.partition.log());
         }
         if slot.term.lease.backup != term.lease.backup {
@@ -290,37 +306,70 @@ impl BackupWriter {
         slot
     }
 
+    fn is_current(&self, term: &Term) -> bool {
+        let current =
+            self.lease().and_then(|lease| Term::of(&term.partition, &self.service.metadata.load(), &lease));
+        current.is_some_and(|current| current.continues(term))
+    }
+
+    /// An upload for which no restore point waits.
+    pub(super) fn upload_of<'a>(
+        &'a self,
+        lease: &'a Lease,
+        topic_id: Uuid,
+        log: &'a Arc<Log>,
+        leader_epoch: i32,
+        may_write: &'a (dyn Fn() -> bool + Sync),
+    ) -> Upload<'a> {
+        Upload {
+            store: &lease.store,
+            limits: &self.uploads.limits,
+            log,
+            topic_id,
+            leader_epoch,
+            takeovers: lease.cluster.takeovers,
+            known_version: 0,
+            generation_min: 0,
+            point_start: None,
+            is_enabled: true,
+            may_write,
+        }
+    }
+
     async fn run_job(self: Arc<Self>, key: Key, job: Job) {
         let _permit = self.uploads.permits.acquire().await;
         let begun = self.uploads.slots.lock().get_mut(&key).map(|slot| {
             slot.is_requested &= job != Job::Upload;
-            (slot.term.clone(), slot.known_version, slot.generation_min, slot.point_start)
+            (
+                slot.term.clone(),
+                slot.known_version,
+                slot.generation_min,
+                slot.point_start,
+                slot.visits.known.is_none(),
+            )
         });
-        let Some((term, known_version, generation_min, point_start)) = begun else { return };
+        let Some((term, known_version, generation_min, point_start, is_unverified)) = begun else { return };
         let partition = &term.partition;
-        let may_write = || {
-            let current =
-                self.lease().and_then(|lease| Term::of(partition, &self.service.metadata.load(), &lease));
-            current.is_some_and(|current| current.continues(&term))
-        };
+        let may_write = || self.is_current(&term);
         let upload = Upload {
-            store: &term.lease.store,
-            limits: &self.uploads.limits,
-            log: partition.log(),
-            topic_id: key.0,
-            leader_epoch: term.leader_epoch,
-            takeovers: term.lease.cluster.takeovers,
             known_version,
             generation_min,
             point_start,
             is_enabled: term.is_enabled,
-            may_write: &may_write,
+            ..self.upload_of(&term.lease, key.0, partition.log(), term.leader_epoch, &may_write)
+        };
+        // Only a tiered partition can have lost records for good. No point of a new leader may hide that.
+        let verification = if is_unverified && partition.log().is_tiered() {
+            Box::pin(upload.verification()).await.map(|known| Some(Box::new(known)))
+        } else {
+            Ok(None)
         };
         // Boxed, because thousands of jobs can wait for a permit.
-        let result = match job {
+        let result = match (job, &verification) {
             _ if !may_write() => Err(UploadError::NotAllowed),
-            Job::Upload => Box::pin(upload.step()).await,
-            Job::Cleanup => Box::pin(self.clean(&upload, &term)).await,
+            (_, Err(error)) => Err(error.clone().into()),
+            (Job::Upload, _) => Box::pin(upload.step()).await,
+            (Job::Cleanup, _) => Box::pin(self.clean(&upload, &term)).await,
         };
         self.report(&term, &result, may_write());
 
@@ -333,6 +382,8 @@ impl BackupWriter {
         }
         if slot.term.continues(&term) {
             let before = slot.progress;
+            slot.visits.known = slot.visits.known.take().or(verification.ok().flatten());
+            slot.visits.is_manifest_unusable = result.as_ref().is_err_and(UploadError::is_manifest_unusable);
             match result {
                 Ok(progress) => {
                     partition.set_tiered_end_offset(progress.indexed_offset);
@@ -352,7 +403,7 @@ impl BackupWriter {
     }
 
     /// Lets the leader soon compare the store with the manifest, and upload again what the store has lost.
-    pub(super) fn request_cleanup(&self, partition: &Partition) {
+    fn request_cleanup(&self, partition: &Partition) {
         if let Some(slot) = self.uploads.slots.lock().get_mut(&(partition.topic_id(), partition.index())) {
             slot.next_cleanup = Instant::now();
         }
@@ -397,6 +448,7 @@ impl BackupWriter {
         let now_ms = self.service.partitions.clock().confirmed_ms();
         let (progress, lost) = upload.clean(oldest.as_ref(), now_ms).await?;
         if let Some(first) = lost.first() {
+            self.suspect((partition.topic_id(), partition.index()), first);
             self.service.backup.update(|state| state.lost_objects += lost.len() as u64);
             let partition = partition.log().partition();
             error!(%partition, count = lost.len(), "the store has lost objects of the backup, such as {first}");

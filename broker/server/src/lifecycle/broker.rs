@@ -26,7 +26,7 @@ use millrace_runtime::rate_limit::RateLimited;
 use millrace_runtime::{Tasks, blocking};
 use millrace_service::config::LiveConfig;
 use millrace_service::controller::{ControllerChannel, RETRY_PAUSE};
-use millrace_service::metadata::{MetadataLoader, MetadataView, PartitionPublisher};
+use millrace_service::metadata::{MetadataLoader, MetadataPublisher, MetadataView, PartitionPublisher};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
 use tracing::{info, warn};
@@ -115,13 +115,19 @@ impl BrokerLifecycle {
     ///
     /// # Errors
     /// The metadata log cannot be written.
-    pub(crate) async fn start(self: &Arc<Self>, tasks: &Tasks) -> Result<(), ControllerError> {
+    pub(crate) async fn start(
+        self: &Arc<Self>,
+        tasks: &Tasks,
+        before_partitions: Option<Arc<dyn MetadataPublisher>>,
+    ) -> Result<(), ControllerError> {
         // The log can grow faster than this node reads it, so the broker waits only for its own registration (KAFKA-13959).
         wait_for_majority(&self.quorum, QuorumStatus::follows_controller).await?;
         self.register().await?;
         // The settings come first, because topics inherit them.
-        let paused =
-            self.loader.install(vec![Arc::clone(&self.config) as _, Arc::clone(&self.partitions) as _]).await;
+        let publishers: [Option<Arc<dyn MetadataPublisher>>; 3] =
+            [Some(Arc::clone(&self.config) as _), before_partitions, Some(Arc::clone(&self.partitions) as _)];
+        let publishers = publishers.into_iter().flatten().collect();
+        let paused = self.loader.install(publishers).await;
         let incomplete = self.partitions.incomplete_replicas(&self.metadata.load());
         drop(paused);
         self.report_incomplete_replicas(incomplete).await?;

@@ -116,7 +116,7 @@ apis! {
     UpdateRaftVoter:              Controller, Never,    Debt,    Node,                      |s, c, r| H::pending(async move { voters::update_raft_voter(&s.quorum, &s.controller, &c, r).await });
 
     CreateTopics:                 All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::create_topics(&s.controller, &s.restorer(), &c, r).await });
-    DeleteTopics:                 All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::delete_topics(&s.controller, &s.metadata, &s.config, &c, r).await });
+    DeleteTopics:                 All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::delete_topics(&s.controller, &s.metadata, &s.config, s.backup_writer.as_deref(), &c, r).await });
     CreatePartitions:             All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::create_partitions(&s.controller, &c, r).await });
     ElectLeaders:                 All,        Required, Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { topics::elect_leaders(&s.controller, &c, &r).await });
     AlterPartitionReassignments:  All,        Required, Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { topics::alter_partition_reassignments(&s.controller, &c, &r).await });
@@ -131,7 +131,7 @@ apis! {
     IncrementalAlterConfigs:      All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { configs::incremental_alter_configs(&s, &s.controller, &s.config, &s.levels, &c, r).await });
 
     BackupStep:                   Broker,     Never,    Window,  Node,                      |s, _, r| H::pending(async move { backup::backup_step(s.backup_writer.as_deref(), r).await });
-    DescribeBackup:               All,        Allowed,  Debt,    Cluster(DESCRIBE),         |s, c, r| H::pending(async move { backup::describe_backup(&s.service, &c, &r).await });
+    DescribeBackup:               All,        Allowed,  Debt,    Cluster(DESCRIBE),         |s, c, r| H::pending(async move { backup::describe_backup(&s.service, s.backup_writer.as_deref(), &c, &r).await });
     TakeOverBackup:               All,        Required, Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { backup::take_over_backup(&s.service, s.backup_writer.as_deref(), &c, &r).await });
 
     FindCoordinator:              Broker,     Never,    Window,  PerResource,               |s, c, r| H::pending(async move { coordinators::find_coordinator(&s.groups, &s.transactions, &s.share_states, &s.metadata, &s.fetchers, &c, r).await });

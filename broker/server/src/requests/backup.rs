@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use millrace_client::net::ConnectionKind;
+use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::backup::{
-    BackupStepRequest, BackupStepResponse, DescribeBackupRequest, DescribeBackupResponse,
-    TakeOverBackupRequest, TakeOverBackupResponse,
+    BackupStepRequest, BackupStepResponse, TakeOverBackupRequest, TakeOverBackupResponse,
 };
+use millrace_protocol::messages::describe_backup_v1::{DescribeBackupRequest, DescribeBackupResponse};
 use millrace_service::Service;
-use millrace_storage::owner::Ownership;
+use millrace_storage::owner::{Note, Ownership};
 use millrace_storage::point::PointSummary;
 use tokio::time::timeout;
 
 use super::context::RequestContext;
+use super::permissions::Refusable as _;
 use crate::backup::BackupWriter;
 
 const NO_BACKUP: &str = "This node writes no backup. Set object.storage.url on all nodes.";
@@ -37,9 +39,21 @@ pub(super) async fn backup_step(
 /// The active controller describes the backup, and the broker that has received the request adds its own downloads.
 pub(super) async fn describe_backup(
     service: &Service,
+    writer: Option<&BackupWriter>,
     context: &RequestContext,
     request: &DescribeBackupRequest,
 ) -> DescribeBackupResponse {
+    if *request != DescribeBackupRequest::default()
+        && !context.access.allows(Operation::ALTER, Resource::CLUSTER)
+    {
+        return request.refuse(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, context.api_version);
+    }
+    if let Some(writer) = writer.filter(|_| service.quorum.is_active()) {
+        writer.request_point(request.point_after_ms);
+        if !request.suspect_objects.is_empty() {
+            writer.ask_leaders(&request.suspect_objects).await;
+        }
+    }
     let has_store = {
         let config = &service.config.load().object_storage;
         config.store.is_some() || config.restore.is_some()
@@ -70,7 +84,10 @@ fn describe(service: &Service) -> DescribeBackupResponse {
         |point: Option<PointSummary>| point.map_or((-1, -1), |it| (it.number.cast_signed(), it.time_ms));
     let (oldest_point, oldest_point_ms) = point(cluster.and_then(|it| it.oldest));
     let (newest_point, newest_point_ms) = point(cluster.and_then(|it| it.newest));
-    let (complete_point, complete_point_ms) = point(cluster.and_then(|it| it.newest_complete));
+    // A point that cannot be restored does not count, also for clients of version 0.
+    let damage = Note::Damage.of::<String>(&image).filter(|_| config.has_backup);
+    let (complete_point, complete_point_ms) =
+        point(cluster.and_then(|it| it.newest_complete).filter(|_| damage.is_none()));
     let (origin, is_restoring) = (image.cluster_restore(), image.is_restoring_cluster());
     let restored = image.restored_topics().filter_map(|id| image.topics.by_id(id));
     let restored: Vec<_> = restored.filter(|topic| is_restoring || topic.is_restoring()).collect();
@@ -92,7 +109,9 @@ fn describe(service: &Service) -> DescribeBackupResponse {
         complete_point_ms,
         now_ms: service.partitions.clock().now_ms(),
         is_fenced: state.is_fenced,
-        last_error: state.last_error.clone(),
+        last_error: state.last_error.clone().or(damage),
+        verified_ms: Note::VerifiedMs.of(&image).filter(|_| config.has_backup).unwrap_or(-1),
+        not_latest: Note::NotLatest.of(&image).filter(|_| config.has_backup),
         restored_point_ms: origin.as_ref().map_or(-1, |it| it.point_ms),
         restored_from: origin.map(|it| it.backup).unwrap_or_default(),
         is_restoring,

@@ -139,7 +139,7 @@ refusable! {
     m::alter_partition::AlterPartitionRequest,
     m::assign_replicas_to_dirs::AssignReplicasToDirsRequest,
     m::backup::BackupStepRequest: error_message,
-    m::backup::DescribeBackupRequest: error_message,
+    m::describe_backup_v1::DescribeBackupRequest: error_message,
     m::backup::TakeOverBackupRequest: error_message,
     m::begin_quorum_epoch::BeginQuorumEpochRequest,
     m::broker_heartbeat_v2::BrokerHeartbeatRequest,

@@ -36,6 +36,7 @@ use tracing::{error, info};
 use super::context::RequestContext;
 use super::mutations;
 use super::permissions::Refusable as _;
+use crate::backup::BackupWriter;
 use crate::restore::{Restorer, is_restore};
 
 /// The first version of DeleteTopics with TOPIC_DELETION_DISABLED.
@@ -159,6 +160,7 @@ pub(super) async fn delete_topics(
     controller: &ControllerChannel,
     metadata: &MetadataView,
     config: &LiveConfig,
+    backup: Option<&BackupWriter>,
     context: &RequestContext,
     mut request: DeleteTopicsRequest,
 ) -> DeleteTopicsResponse {
@@ -183,7 +185,11 @@ pub(super) async fn delete_topics(
     });
     let mut response = DeleteTopicsResponse::default();
     if refused.is_empty() || !request.topics.is_empty() {
-        let deleted = mutations::forward(controller, context, &request).await;
+        let delete = mutations::forward(controller, context, &request);
+        let deleted = match backup {
+            Some(backup) => Box::pin(backup.delete_topics(&request.topics, delete)).await,
+            None => delete.await,
+        };
         response = deleted
             .unwrap_or_else(|error| delete_topics_error(&request, error.code(), Some(error.to_string())));
     }

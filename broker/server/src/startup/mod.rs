@@ -497,7 +497,8 @@ fn open_services(
 /// Registers the broker with the controller, and opens its partitions.
 async fn open_partitions(services: &Services) -> anyhow::Result<()> {
     let dir = &services.config.load().log.metadata.dir.clone();
-    let opened = services.lifecycle.start(&services.metadata_tasks).await;
+    let deletions = services.backup_writer.as_ref().map(BackupWriter::deletion_publisher);
+    let opened = services.lifecycle.start(&services.metadata_tasks, deletions).await;
     opened.with_context(|| format!("cannot write the cluster's metadata in {}", dir.display()))?;
     let image = services.metadata.load();
     services.partitions.logs().rename_stray_logs_in(|topic| image.topics.by_name(topic).is_some());

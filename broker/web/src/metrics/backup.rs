@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use millrace_service::Service;
+use millrace_service::backup::Note;
 
 use super::exposition::{Exposition, Labels};
 
@@ -34,11 +35,18 @@ pub(super) fn write_metrics(exposition: &mut Exposition, service: &Service, now_
         return;
     }
     let state = service.backup.load();
+    let image = service.metadata.load();
+    let complete_ms = state.complete_point_ms().filter(|_| Note::Damage.of::<String>(&image).is_none());
     let created_ms = state.cluster.as_ref().map_or(service.metrics.started_ms, |cluster| cluster.created_ms);
     exposition.write_gauge(
         "millrace_backup_point_age_seconds",
         "Age of the newest complete restore point. While there is none, the age of the backup or of this process.",
-        (now_ms - state.complete_point_ms().unwrap_or(created_ms)).max(0) as f64 / 1000.0,
+        (now_ms - complete_ms.unwrap_or(created_ms)).max(0) as f64 / 1000.0,
+    );
+    exposition.write_gauge(
+        "millrace_backup_verified_age_seconds",
+        "The brokers have read back all records that were in the backup this long ago. Until then, the age of the backup.",
+        (now_ms - Note::VerifiedMs.of::<i64>(&image).unwrap_or(created_ms)).max(0) as f64 / 1000.0,
     );
     exposition.write_gauge(
         "millrace_backup_interval_seconds",
@@ -62,7 +70,7 @@ pub(super) fn write_metrics(exposition: &mut Exposition, service: &Service, now_
     );
     exposition.write_counter(
         "millrace_backup_lost_objects_total",
-        "Objects of the backup that were missing from the store, or had another size.",
+        "Objects of the backup that were missing from the store, or damaged.",
         state.lost_objects,
     );
     exposition.write_counter(

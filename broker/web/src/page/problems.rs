@@ -5,6 +5,7 @@ use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
+use millrace_service::backup::Note;
 use millrace_service::config::{OWN_CLUSTER, OWN_CLUSTER_HELP};
 use serde_json::{Value, json};
 
@@ -268,9 +269,17 @@ impl Problems {
         }
         let age_ms = now_ms() - state.complete_point_ms().unwrap_or(service.metrics.started_ms);
         let is_old = age_ms > 0 && age_ms as u128 > 3 * config.object_storage.interval.as_millis();
+        let image = service.metadata.load();
+        if let Some(cause) = Note::NotLatest.of::<String>(&image) {
+            let help = format!("Move the other backups away, or name this one in a restore. Cause: {cause}.");
+            self.add(WARNING, "this backup is not the latest at its location", &help);
+        }
         if state.is_fenced {
             let help = "This cluster writes no backup. If the other copy is gone for good, run millrace backup take-over.";
             self.add(WARNING, "another copy of this cluster owns the backup", help);
+        } else if let Some(cause) = Note::Damage.of::<String>(&image) {
+            let help = format!("Get the object back from the store's versions. Cause: {cause}.");
+            self.add(WARNING, "the backup is damaged", &help);
         } else if is_old || (state.complete_point_ms().is_none() && state.last_error.is_some()) {
             let cause = state.last_error.as_deref().unwrap_or("see millrace backup list");
             let help =

@@ -9,6 +9,7 @@ use millrace_metadata::image::{PartitionImage, TopicImage, is_internal_topic};
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
+use millrace_service::backup::Note;
 use millrace_service::lag::Lookup;
 use serde_json::{Value, json};
 
@@ -113,7 +114,8 @@ impl Status {
             "controller": problems::active_controller(service, &view),
             "brokers": brokers::rows(service, &view),
             "backup": service.config.load().object_storage.has_backup.then(|| {
-                json!({ "point_ms": service.backup.load().complete_point_ms() })
+                let is_intact = Note::Damage.of::<String>(&service.metadata.load()).is_none();
+                json!({ "point_ms": service.backup.load().complete_point_ms().filter(|_| is_intact) })
             }),
             "bytes_in": throughput.bytes_in.round(),
             "bytes_out": throughput.bytes_out.round(),

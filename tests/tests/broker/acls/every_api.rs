@@ -618,7 +618,7 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::AcquireJobs => c.send(CLUSTER, new!(jobs::AcquireJobsRequest {})),
         ApiKey::AcknowledgeJobs => c.send(CLUSTER, new!(jobs::AcknowledgeJobsRequest {})),
         ApiKey::BackupStep => c.send(CLUSTER, new!(backup::BackupStepRequest {})),
-        ApiKey::DescribeBackup => c.send(CLUSTER, new!(backup::DescribeBackupRequest {})),
+        ApiKey::DescribeBackup => c.send(CLUSTER, new!(describe_backup_v1::DescribeBackupRequest {})),
         ApiKey::TakeOverBackup => c.send(CLUSTER, new!(backup::TakeOverBackupRequest {})),
         ApiKey::FetchLocalStart => c.send(CLUSTER, new!(fetch_local_start::FetchLocalStartRequest {})),
         ApiKey::ResignReplicas => c.send(CLUSTER, new!(resign_replicas::ResignReplicasRequest {})),

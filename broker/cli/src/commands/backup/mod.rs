@@ -1,6 +1,7 @@
 //! `millrace backup`: lists and verifies backups, restores a topic, and takes a backup over.
 
 mod list;
+mod now;
 mod positions;
 mod restore;
 mod verify;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use clap::{Args, Subcommand};
 use millrace_client::ClientError;
 use millrace_log::disk::OsDisk;
-use millrace_protocol::messages::backup::DescribeBackupResponse;
+use millrace_protocol::messages::describe_backup_v1::{DescribeBackupRequest, DescribeBackupResponse};
 use millrace_storage::point::Point;
 use millrace_storage::{Backup, Credentials, LATEST, Store, StoreConfig, StoreError};
 use serde_json::json;
@@ -49,6 +50,9 @@ enum BackupCommand {
         "millrace backup restore orders --at 2027-01-05T09:00Z --as orders-old --offsets groups.csv",
     ])]
     Restore(restore::RestoreArgs),
+    /// Take a restore point now, and wait until it is in the store
+    #[command(after_help = examples!["millrace backup now"])]
+    Now(now::NowArgs),
     /// Continue a backup that another copy of this cluster has written last
     #[command(after_help = examples!["millrace backup take-over --yes"])]
     TakeOver {
@@ -107,6 +111,7 @@ pub(super) async fn run(session: &Session, args: BackupArgs, screen: &mut Screen
         BackupCommand::List(args) => list::run(session, &args, screen).await,
         BackupCommand::Verify(args) => verify::run(session, &args, screen).await,
         BackupCommand::Restore(args) => restore::run(session, &args, screen).await,
+        BackupCommand::Now(args) => now::run(session, &args, screen).await,
         BackupCommand::TakeOver { yes } => take_over(session, yes, screen).await,
     }
 }
@@ -138,7 +143,7 @@ async fn describe(session: &Session) -> Result<DescribeBackupResponse, Failure> 
         Failure::new("the cluster has no backup")
             .hint("set object.storage.url on all nodes, or read another cluster's backup with --url")
     };
-    match session.admin().describe_backup().await {
+    match session.admin().describe_backup_with(&DescribeBackupRequest::default()).await {
         Ok(state) if state.url.is_empty() => Err(without_backup()),
         Err(ClientError::Unsupported { .. }) => Err(without_backup()),
         state => Ok(state?),
@@ -216,7 +221,11 @@ pub(super) fn problems(state: &DescribeBackupResponse) -> Vec<String> {
     {
         let time = units::local_time(state.complete_point_ms);
         problems.push(format!("the backup has had no complete restore point since {time}{cause}"));
+    } else if state.newest_point == state.complete_point {
+        // A few partial points are usual during a restart, but here the cluster takes none at all.
+        problems.extend(state.last_error.clone());
     }
+    problems.extend(state.not_latest.clone());
     problems.extend(state.restore_error.iter().map(|error| format!("a restore makes no progress: {error}")));
     problems
 }

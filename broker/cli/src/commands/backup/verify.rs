@@ -1,6 +1,7 @@
 //! `millrace backup verify`: reads everything that a restore of one point reads, and reports each object that is unusable.
 
 use futures_util::{StreamExt as _, stream};
+use millrace_protocol::messages::describe_backup_v1::DescribeBackupRequest;
 use millrace_protocol::records::Batches;
 use millrace_storage::{Downloads, ErrorKind, PartitionBackup, StoreError};
 use serde_json::json;
@@ -13,6 +14,8 @@ use crate::commands::units;
 
 /// The number of partitions that are read at the same time.
 const PARTITIONS_MAX: usize = 16;
+/// The number of unusable objects that are reported to the cluster.
+const SUSPECTS_MAX: usize = 1000;
 
 pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let (backup, point) = args.find(session, screen).await?;
@@ -50,6 +53,9 @@ pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen
     bar.finish_and_clear();
 
     errors.sort();
+    if args.store.url.is_none() && args.from.is_none() {
+        tell_cluster(session, &backup.store.url_of(""), &errors, screen).await;
+    }
     if screen.is_json() {
         screen.json(&json!({
             "backup": backup.name,
@@ -77,6 +83,18 @@ pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen
         "get them back from the store's versions; or delete a damaged object whose records the brokers still have, so \
          that they upload these again within a day",
     ))
+}
+
+/// Lets the cluster check the objects below `url` that the errors name, so that it uploads them again or reports their loss.
+async fn tell_cluster(session: &Session, url: &str, errors: &[String], screen: &mut Screen<'_>) {
+    let key = |error: &String| Some(error.split_once(url)?.1.split_once(':')?.0.to_owned());
+    let suspect_objects = errors.iter().filter_map(key).take(SUSPECTS_MAX).collect();
+    let request = DescribeBackupRequest { suspect_objects, ..DescribeBackupRequest::default() };
+    if !request.suspect_objects.is_empty()
+        && let Err(error) = session.admin().describe_backup_with(&request).await
+    {
+        screen.warn(format!("cannot ask the cluster to check these objects: {error}"));
+    }
 }
 
 /// Returns the number of records, and the errors of single objects.
