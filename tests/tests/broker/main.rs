@@ -5,6 +5,7 @@
 mod acls;
 mod added_partitions;
 mod administration;
+mod backup_writing;
 mod backups;
 mod cluster;
 mod compatibility;

@@ -1,5 +1,7 @@
 //! Uploads and restore points of whole clusters. `broker/storage` tests the rules for a single partition and for the owner.
 
+mod deletions;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use millrace_protocol::records::{Batch, Batches, Record};
 use millrace_runtime::clock::now_ms;
 use millrace_storage::point::Point;
 use millrace_storage::sim::{Call, Fault, Faults, SimStore};
-use millrace_storage::{Backup, Downloads, StoreError};
+use millrace_storage::{Backup, Downloads, PartitionBackup, StoreError};
 use millrace_tests::jobs::configure;
 use millrace_tests::pipeline::{COPIES, Pipeline, list_offset};
 use millrace_tests::records::{batch, produce_request};
@@ -61,7 +63,10 @@ async fn download(
     index: usize,
 ) -> Result<Vec<Batch>, StoreError> {
     let Some(topic) = point.topic_named(topic) else { return Ok(Vec::new()) };
-    let partition = backup.partition(topic.id, index as i32, Some(&topic.partitions[index])).await?;
+    download_all(backup.partition(topic.id, index as i32, Some(&topic.partitions[index])).await?).await
+}
+
+async fn download_all(partition: PartitionBackup) -> Result<Vec<Batch>, StoreError> {
     let (mut download, mut batches) = (partition.download(&Downloads::new(1 << 24)), Vec::new());
     while let Some(bytes) = download.next().await {
         batches.extend(Batches::new(bytes?).map(Result::unwrap));

@@ -87,6 +87,20 @@ impl Cluster {
         cluster
     }
 
+    /// Empty machines like these on another network, with the same store and further `settings`.
+    pub(super) fn without_brokers(&mut self, settings: &[&str]) -> Self {
+        let mut other = Self {
+            store: self.store.clone(),
+            machines: self.machines.keys().map(|id| (*id, Machine::new())).collect(),
+            controllers: self.controllers.clone(),
+            lists_voters: self.lists_voters,
+            settings: self.settings.clone(),
+            ..Self::start(self.random.u64(..), 0, 0, &[])
+        };
+        other.configure(settings);
+        other
+    }
+
     pub(super) fn brokers(&self) -> Vec<HostId> {
         self.machines.keys().copied().collect()
     }

@@ -1,5 +1,7 @@
 //! Tiered topics in whole clusters. `broker/storage` tests the rules for a single partition.
 
+mod protection;
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -1,0 +1,88 @@
+//! The only copy of remote records: a second cluster from the same disks, and objects that the store damages.
+
+use std::path::Path;
+
+use millrace_protocol::messages::describe_backup_v1::{DescribeBackupRequest, DescribeBackupResponse};
+
+use super::*;
+
+async fn await_state(
+    admin: &Admin,
+    condition: impl Fn(&DescribeBackupResponse) -> bool,
+) -> DescribeBackupResponse {
+    within(RESTORE_MAX, async || match admin.describe_backup_with(&DescribeBackupRequest::default()).await {
+        Ok(state) if condition(&state) => Ok(state),
+        other => Err(format!("{other:?}")),
+    })
+    .await
+}
+
+/// The copy has a shorter interval, and starts right after a renewal of the token. It gets the backup only if production is down.
+#[test]
+fn a_fresh_copy_with_a_short_retention_takes_no_record_from_production() {
+    for is_down in [false, true] {
+        let settings = [STORE[0], STORE[3], "object.storage.upload.interval.ms=30000"];
+        scenario(Nodes::Three, &settings, async move |mut cluster| {
+            let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &TIERED).await;
+            topic.write(&mut cluster, seconds(1)).await;
+            let end = topic.offloaded(&cluster).await;
+            await_point(&topic.admin).await;
+            let mut staging = cluster.without_brokers(&[STORE[1]]);
+            for id in 1..=3 {
+                staging.restore(id, &cluster.backup(id, Path::new("/tmp")));
+                staging.start_broker(id);
+                if is_down {
+                    cluster.crash_broker(id, Crash::Kill);
+                }
+            }
+            let admin = Admin::new(Client::new(staging.client()).unwrap());
+            await_state(&admin, |state| state.is_known).await;
+            configure(&admin, ResourceKind::Topic, "t", &[("retention.ms", "1000")]).await;
+            if is_down {
+                await_point(&admin).await;
+                sleep(seconds(5)).await;
+                assert_eq!(list_offset(&admin, &topic.partition, OffsetSpec::Earliest).await, end);
+                (1..=3).for_each(|id| cluster.start_broker(id));
+                await_state(&topic.admin, |state| state.is_fenced).await;
+                topic.in_sync().await;
+                topic.check_from(&mut cluster, 0).await;
+                topic.admin.take_over_backup().await.unwrap();
+            }
+            await_state(&admin, |state| state.is_fenced).await;
+            staging.lose_power_everywhere();
+            topic.write(&mut cluster, seconds(1)).await;
+            topic.offloaded(&cluster).await;
+            await_point(&topic.admin).await;
+            topic.check_from(&mut cluster, 0).await;
+        });
+    }
+}
+
+#[test]
+fn changed_bytes_are_reported_across_an_election_until_a_follower_uploads_them_again() {
+    let settings = [&STORE[..], &["object.storage.verify.bytes.per.second=0"]].concat();
+    scenario(Nodes::Four, &settings, async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[ENABLE]).await;
+        topic.write(&mut cluster, seconds(1)).await;
+        cluster.stop_broker(4).await;
+        topic.try_configure(&TIERED).await.unwrap();
+        topic.offloaded(&cluster).await;
+        let key = data_objects(&cluster, &topic).remove(0);
+        let mut bytes = cluster.store.objects()[&key].to_vec();
+        bytes[70] ^= 1;
+        cluster.store.set(&key, bytes.into());
+        await_point(&topic.admin).await;
+        topic.configure(ResourceKind::Broker, "", "object.storage.verify.bytes.per.second=100000").await;
+        let state = await_state(&topic.admin, |state| state.complete_point < 0).await;
+        assert!(state.verified_ms < 0 && state.last_error.unwrap().contains("lost the offsets 0 to"));
+        topic.move_leader(3).await;
+        for _ in 0..20 {
+            sleep(Duration::from_millis(250)).await;
+            assert_eq!(topic.admin.describe_backup().await.unwrap().complete_point, -1);
+        }
+        cluster.start_broker(4);
+        await_state(&topic.admin, |state| state.complete_point > 0 && state.verified_ms > 0).await;
+        topic.offloaded(&cluster).await;
+        topic.check_from(&mut cluster, 0).await;
+    });
+}

@@ -1,0 +1,264 @@
+//! A running cluster keeps its backup restorable, and says when it cannot: copies of its disks, deleted topics, lost objects.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use millrace_protocol::records::{BatchBuilder, BatchOptions};
+use millrace_tests::records::produce_request;
+use millrace_tests::{Cluster, Millrace, ObjectStore, http_get, local_address, paths, until};
+use serde_json::Value;
+
+const FAST: &str = "object.storage.upload.interval.ms=500";
+const TIERED: [(&str, &str); 3] =
+    [("remote.storage.enable", "true"), ("local.retention.ms", "1"), ("file.delete.delay.ms", "0")];
+
+fn start_in(directory: &Path, store: &ObjectStore, more: &[&str]) -> Millrace {
+    let url = format!("object.storage.url={}", store.url);
+    Millrace::start_in(directory, &[&[&*url, "log.retention.check.interval.ms=200"], more].concat())
+}
+
+/// Standard output, or all output of a command that fails.
+fn run(broker: &Millrace, arguments: &str) -> Result<String, String> {
+    let arguments = format!("{arguments} -b {}", broker.address);
+    let output = Command::new(paths::millrace()).args(arguments.split(' ')).output().unwrap();
+    let out = String::from_utf8(output.stdout).unwrap();
+    if output.status.success() { Ok(out) } else { Err(out + &String::from_utf8_lossy(&output.stderr)) }
+}
+
+fn now_ms() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as i64
+}
+
+/// Writes one batch to `orders`.
+fn produce(broker: &Millrace, count: usize, timestamp_ms: i64) {
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    (0..count).for_each(|_| _ = batch.append(timestamp_ms, None, Some(&[b'x'; 500]), &[]));
+    let response =
+        broker.connect().request(&produce_request("orders", 0, -1, Some(batch.build().unwrap())), 12);
+    assert!(response.responses[0].partition_responses[0].error_code.is_ok(), "{response:?}");
+}
+
+fn count(broker: &Millrace, topic: &str) -> usize {
+    run(broker, &format!("consume {topic} --from-beginning --until-end --format %o\\n"))
+        .unwrap()
+        .lines()
+        .count()
+}
+
+fn next_point(broker: &Millrace) {
+    let after_ms = now_ms();
+    until("there is a new restore point", || {
+        let listed: Value = serde_json::from_str(&run(broker, "backup list -o json").ok()?).ok()?;
+        listed[0]["complete_point_ms"].as_i64().filter(|time_ms| *time_ms > after_ms)
+    });
+}
+
+fn health_with(broker: &Millrace, text: &str) -> String {
+    until(&format!("the health has {text}"), || {
+        run(broker, "cluster health").ok().filter(|out| out.contains(text))
+    })
+}
+
+fn await_offloaded(broker: &Millrace) {
+    let first = broker.data.join(format!("orders-0/{:020}.log", 0));
+    until("the records have left the disk", || (!first.exists()).then_some(()));
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+fn first_in(directory: &Path) -> PathBuf {
+    let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
+    entries
+        .filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'))
+        .map(|entry| entry.path())
+        .min()
+        .unwrap()
+}
+
+fn backup_directory(store: &ObjectStore) -> PathBuf {
+    first_in(Path::new(store.url.strip_prefix("file://").unwrap()))
+}
+
+/// The first data object of the only partition.
+fn data_object(store: &ObjectStore) -> PathBuf {
+    first_in(&first_in(&backup_directory(store).join("topics")).join("0"))
+}
+
+fn flip_bit(object: &Path) -> Vec<u8> {
+    let intact = fs::read(object).unwrap();
+    let mut damaged = intact.clone();
+    damaged[intact.len() / 2] ^= 1;
+    fs::write(object, damaged).unwrap();
+    intact
+}
+
+/// Production has the default interval, so the copy has its current token for five minutes.
+#[test]
+fn a_copy_of_the_disks_gets_the_backup_only_on_request_and_moves_no_start() {
+    let (store, [original, staging]) =
+        (ObjectStore::directory(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let mut production = start_in(original.path(), &store, &[]);
+    production.create_topic("orders", &TIERED);
+    produce(&production, 1000, now_ms());
+    await_offloaded(&production);
+    health_with(&production, "backed up");
+    production.process.signal(rustix::process::Signal::STOP);
+    copy(&production.data, staging.path());
+    production.process.signal(rustix::process::Signal::CONT);
+
+    let staging = start_in(staging.path(), &store, &[FAST]);
+    run(&staging, "config set topic orders retention.ms=1").unwrap();
+    health_with(&staging, "may have started from copied disks");
+    run(&production, "backup now").unwrap();
+    health_with(&staging, "another copy of this cluster owns the backup");
+    assert!(run(&staging, "backup now").unwrap_err().contains("another copy"));
+
+    run(&staging, "backup take-over --yes").unwrap();
+    until("the records of the copy expire", || (count(&staging, "orders") == 0).then_some(()));
+    next_point(&staging);
+    next_point(&staging);
+    assert_eq!(count(&production, "orders"), 1000);
+    drop(staging);
+    run(&production, "backup take-over --yes").unwrap();
+    run(&production, "backup now").unwrap();
+
+    // A restart is no copy, and does not wait.
+    production.process.kill();
+    production.restart();
+    run(&production, "backup now --wait 60s").unwrap();
+    assert_eq!(count(&production, "orders"), 1000);
+    assert!(run(&production, "backup verify -o json").unwrap().contains("\"records\": 1000"));
+}
+
+#[test]
+fn a_topic_that_no_point_has_comes_back_with_all_records() {
+    let store = ObjectStore::directory();
+    let cluster = Cluster::start_with(3, |_| store.settings());
+    let (broker, file) = (cluster.broker(1), tempfile::NamedTempFile::new().unwrap());
+    health_with(broker, "backed up");
+    run(broker, "topics create orders --partitions 6 --replicas 3 -c file.delete.delay.ms=0").unwrap();
+    fs::write(&file, String::from_iter((0..3000).map(|number| format!("Größe {number:04000}\n")))).unwrap();
+    run(broker, &format!("produce orders --file {}", file.path().display())).unwrap();
+    run(broker, "topics delete orders --yes").unwrap();
+    run(broker, "backup restore orders").unwrap();
+    assert_eq!(count(broker, "orders"), 3000);
+    for broker in &cluster.brokers {
+        assert!(run(broker, "backup now").unwrap().starts_with("Took restore point"));
+    }
+}
+
+#[test]
+fn objects_that_the_broker_still_has_are_uploaded_again() {
+    let (store, directory) = (ObjectStore::directory(), tempfile::tempdir().unwrap());
+    let broker = start_in(directory.path(), &store, &[FAST]);
+    broker.create_topic("orders", &[]);
+    produce(&broker, 1000, now_ms());
+    next_point(&broker);
+    let object = data_object(&store);
+    let intact = fs::read(&object).unwrap();
+    let is_back = || until("the object is back", || fs::read(&object).ok().filter(|bytes| *bytes == intact));
+    fs::remove_file(&object).unwrap();
+    is_back();
+    health_with(&broker, ", verified ");
+
+    // The next pass is not due yet, but the command tells the cluster what it has found.
+    flip_bit(&object);
+    run(&broker, "backup verify").unwrap_err();
+    is_back();
+    fs::remove_file(backup_directory(&store).join("cluster")).unwrap();
+    next_point(&broker);
+    run(&broker, "backup verify").unwrap();
+}
+
+#[test]
+fn all_views_agree_about_lost_remote_records() {
+    let (store, directory, page) = (ObjectStore::directory(), tempfile::tempdir().unwrap(), local_address());
+    let broker = start_in(directory.path(), &store, &[FAST, &format!("http.listen={page}")]);
+    broker.create_topic("orders", &TIERED);
+    produce(&broker, 1000, now_ms());
+    await_offloaded(&broker);
+    next_point(&broker);
+    let (object, aside) = (data_object(&store), directory.path().join("object"));
+    copy(&object, &aside);
+    fs::remove_file(&object).unwrap();
+    let health = health_with(&broker, "the backup has no complete restore point");
+    assert!(health.contains("lost the offsets 0 to 999") && !health.contains("backed up"), "{health}");
+    until("the page has it", || {
+        http_get(page, "/api/status").1.contains("the backup is damaged").then_some(())
+    });
+    assert!(run(&broker, "backup now").unwrap_err().contains("lost the offsets 0 to 999"));
+    run(&broker, "backup verify").unwrap_err();
+    copy(&aside, &object);
+    health_with(&broker, "backed up");
+}
+
+#[test]
+fn a_segment_leaves_the_disk_only_for_an_intact_object() {
+    let (store, directory) = (ObjectStore::directory(), tempfile::tempdir().unwrap());
+    let broker = start_in(directory.path(), &store, &[FAST]);
+    broker.create_topic("orders", &[TIERED[0]]);
+    produce(&broker, 1000, now_ms());
+    next_point(&broker);
+    let intact = flip_bit(&data_object(&store));
+    run(&broker, "config set topic orders local.retention.ms=1").unwrap();
+    await_offloaded(&broker);
+    assert!(fs::read(data_object(&store)).unwrap() == intact, "the only copy is damaged");
+    assert_eq!(count(&broker, "orders"), 1000);
+}
+
+#[test]
+fn a_timestamp_in_the_future_keeps_no_segment_on_the_disk() {
+    let (store, directory) = (ObjectStore::directory(), tempfile::tempdir().unwrap());
+    let broker = start_in(directory.path(), &store, &[FAST]);
+    broker.create_topic("orders", &[TIERED[0], TIERED[1], ("retention.ms", "1")]);
+    produce(&broker, 10, now_ms() + 3_000_000);
+    await_offloaded(&broker);
+    next_point(&broker);
+    assert_eq!(count(&broker, "orders"), 10);
+}
+
+/// The earlier files stand for a follower that has missed the deletion. The simulation has the election itself.
+#[test]
+fn a_point_has_the_records_that_only_an_earlier_leader_had_deleted() {
+    let (store, directory) = (ObjectStore::directory(), tempfile::tempdir().unwrap());
+    let mut broker = start_in(directory.path(), &store, &[FAST]);
+    broker.create_topic("orders", &[("segment.ms", "1000")]);
+    produce(&broker, 70, now_ms() - 86_400_000);
+    produce(&broker, 30, now_ms());
+    next_point(&broker);
+    copy(&broker.data.join("orders-0"), directory.path());
+    run(&broker, "config set topic orders retention.ms=3600000").unwrap();
+    await_offloaded(&broker);
+    next_point(&broker);
+    run(&broker, "config set topic orders retention.ms=-1").unwrap();
+    broker.process.kill();
+    fs::remove_dir_all(broker.data.join("orders-0")).unwrap();
+    fs::remove_file(broker.data.join("log-start-offset-checkpoint")).ok();
+    copy(&directory.path().join("orders-0"), &broker.data);
+    broker.restart();
+    next_point(&broker);
+    run(&broker, &format!("backup restore orders --as restored --at @{}", now_ms())).unwrap();
+    assert_eq!((count(&broker, "orders"), count(&broker, "restored")), (100, 100));
+}
+
+#[test]
+fn health_warns_while_latest_would_not_select_this_cluster() {
+    let (store, [first, second]) = (ObjectStore::directory(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let mut old = start_in(first.path(), &store, &[FAST]);
+    next_point(&old);
+    old.process.kill();
+    let old_backup = backup_directory(&store);
+    let new = start_in(second.path(), &store, &[FAST, "object.storage.restore.from=latest"]);
+    assert!(!health_with(&new, "backed up").contains("latest"));
+    old.restart();
+    for broker in [&old, &new] {
+        health_with(broker, "a restore from latest would not select this cluster's backup");
+    }
+    old.process.kill();
+    fs::remove_dir_all(old_backup).unwrap();
+    until("the warning ends", || run(&new, "cluster health").ok().filter(|out| !out.contains("latest")));
+}
