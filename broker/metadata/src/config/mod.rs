@@ -3,6 +3,7 @@
 
 mod def;
 mod group_config;
+mod hold;
 mod lookup;
 #[cfg(test)]
 mod reference;
@@ -20,6 +21,7 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 pub use def::{ConfigDef, ConfigType, Scope, Synonym, Unit, UpdateMode, Validator};
 pub use group_config::{EARLIEST_TOPICS, GROUP_KEYS, GroupConfig, GroupDefaults, GroupKey, earliest_topics};
+pub use hold::{HELD_PARTITIONS, Hold};
 pub use lookup::{
     BrokerKey, KEY_BYTES_MAX, broker_def, broker_defs, check_key_length, classify_broker_key, is_disabled,
     listener_key, misspelled_broker_key, nearest_name, own_topic_defs, topic_def, topic_defs,

@@ -15,6 +15,7 @@ mod create_topics;
 mod delete_topics;
 mod elections;
 mod features;
+mod holds;
 mod liveness;
 mod partition_change;
 mod placement;

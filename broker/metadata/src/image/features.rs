@@ -48,6 +48,10 @@ pub const STREAMS_VERSION: &str = "streams.version";
 /// ApiVersions lists it only from then on.
 pub const TIERING_VERSION: &str = "tiering.version";
 
+/// The feature that brokers register if they follow `held.partitions`. Only Millrace has it. Its level stays 0, because a hold
+/// changes no stored data.
+pub(crate) const HOLD_VERSION: &str = "hold.version";
+
 /// The features that brokers register and list in ApiVersions, with their lowest and highest supported levels. A controller
 /// of Apache Kafka rejects a broker unless these include all finalized levels above 0.
 pub const SUPPORTED_FEATURES: [(&str, i16, i16); 7] = [
@@ -66,9 +70,9 @@ pub fn supported_levels(feature: &str) -> Option<(i16, i16)> {
     registered_features().find(|(name, ..)| *name == feature).map(|(_, min, max)| (min, max))
 }
 
-/// [`SUPPORTED_FEATURES`] and [`TIERING_VERSION`].
+/// [`SUPPORTED_FEATURES`], and those that only Millrace has.
 pub fn registered_features() -> impl Iterator<Item = (&'static str, i16, i16)> {
-    SUPPORTED_FEATURES.into_iter().chain([(TIERING_VERSION, 0, 1)])
+    SUPPORTED_FEATURES.into_iter().chain([(TIERING_VERSION, 0, 1), (HOLD_VERSION, 0, 1)])
 }
 
 /// Whether a node that supports [`METADATA_VERSION`] from this level on is one of Millrace. All releases of Apache Kafka up to

@@ -22,6 +22,7 @@ use millrace_protocol::messages::metadata_records::RegisterControllerRecord;
 
 pub use self::brokers::{BrokerImage, EndpointImage, SupportedFeature};
 pub use self::configs::{ConfigsImage, ResourceType};
+pub(crate) use self::features::HOLD_VERSION;
 pub use self::features::{
     CORDONED_DIRS_LEVEL, ELR_LEVEL, ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION,
     METADATA_VERSION_LEVEL, METADATA_VERSION_MAX, METADATA_VERSION_MIN, SHARE_VERSION, STREAMS_VERSION,

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use millrace_metadata::image::{ClusterImage, KRAFT_VERSION, TIERING_VERSION, registered_features};
+use millrace_metadata::image::{ClusterImage, KRAFT_VERSION, SUPPORTED_FEATURES, registered_features};
 use millrace_protocol::messages::api_versions::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
@@ -39,7 +39,8 @@ pub(super) fn api_versions(
     context.session.state.is_java_client.store(is_java_client, Ordering::Relaxed);
     // Older clients reject a lowest level of 0 (KAFKA-17011).
     let supported = registered_features().filter(|(_, min, _)| *min > 0 || context.api_version >= 4);
-    let supported = supported.filter(|(name, ..)| *name != TIERING_VERSION || image.feature_level(name) > 0);
+    let supported = supported
+        .filter(|feature| SUPPORTED_FEATURES.contains(feature) || image.feature_level(feature.0) > 0);
     let supported = supported.map(|(name, min_version, max_version)| SupportedFeatureKey {
         name: name.to_owned(),
         min_version,
