@@ -291,10 +291,21 @@ impl Fetch {
         }
     }
 
+    /// Whether `held.partitions` keeps the records from this reader. Other brokers always get them.
+    fn is_held(&self, partition: &Partition) -> bool {
+        self.isolation() != FetchIsolation::LogEnd
+            && self.partitions.holds().get(partition.topic_id(), partition.index()).is_some()
+    }
+
+    /// The end of the records that this fetch may return.
+    fn upper_bound(&self, partition: &Partition) -> i64 {
+        if self.is_held(partition) { 0 } else { partition.upper_bound(self.isolation()) }
+    }
+
     /// Whether records were appended since the partition was read, or the topic was deleted or created again.
     fn has_changed(&self, result: &PartitionResult) -> bool {
         let Some(partition) = &result.partition else { return false };
-        partition.upper_bound(self.isolation()) != result.upper_bound
+        self.upper_bound(partition) != result.upper_bound
             || !self
                 .find(&result.topic, result.data.partition_index)
                 .is_ok_and(|current| Arc::ptr_eq(&current, partition))
@@ -395,7 +406,7 @@ impl Fetch {
         };
         match allowed.and_then(|()| self.find(&requested.topic, request.partition)) {
             Ok(partition) => {
-                result.upper_bound = partition.upper_bound(self.isolation());
+                result.upper_bound = self.upper_bound(&partition);
                 result.records = self.read_records(
                     &partition,
                     requested,
@@ -486,6 +497,9 @@ impl Fetch {
                 self.partitions.preferred_read_replica(partition, request.fetch_offset, rack)
         {
             data.preferred_read_replica = replica;
+            return None;
+        }
+        if self.is_held(partition) {
             return None;
         }
         let remaining_bytes = self.bytes_max.saturating_sub(bytes_before);

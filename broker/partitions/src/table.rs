@@ -9,6 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use imbl::{HashMap, HashSet, OrdMap};
 use millrace_log::{Log, LogConfig, LogDir, LogError, LogManager, LogSpec, Replication, TopicPartition};
+use millrace_metadata::config::Hold;
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::{ActiveBrokers, PartitionState};
 use millrace_runtime::clock::now_ms;
@@ -20,6 +21,7 @@ use tokio::sync::watch;
 use super::clock::ClusterClock;
 use super::data_dir::{DataDir, DiskError};
 use super::flushes::FlushSchedule;
+use super::holds::Holds;
 use super::isr::{IsrManager, Racks};
 use super::partition::{Leadership, Partition, Throttled};
 use super::waiters::FetchWaiter;
@@ -166,6 +168,7 @@ pub struct Partitions {
     /// The ids of the data directories that have failed or are full.
     offline_dirs: watch::Sender<Vec<Uuid>>,
     clock: ClusterClock,
+    holds: Holds,
     remote_cache: Arc<RemoteCache>,
 }
 
@@ -199,6 +202,7 @@ impl Partitions {
             has_disk_failures: AtomicBool::new(false),
             offline_dirs: watch::Sender::default(),
             clock: ClusterClock::default(),
+            holds: Holds::default(),
             remote_cache: Arc::default(),
         })
     }
@@ -279,6 +283,20 @@ impl Partitions {
     /// The time by which data expires.
     pub fn clock(&self) -> &ClusterClock {
         &self.clock
+    }
+
+    /// The partitions whose records consumers do not get yet.
+    pub fn holds(&self) -> &Holds {
+        &self.holds
+    }
+
+    /// Changes the hold of a topic, and wakes the fetches that may wait for its end.
+    pub fn update_hold(&self, topic_id: Uuid, hold: Option<Hold>) {
+        if self.holds.set(topic_id, hold) {
+            for partition in self.matching(|partition| partition.topic_id() == topic_id) {
+                partition.waiters().wake_all();
+            }
+        }
     }
 
     /// The objects that readers of tiered partitions need.

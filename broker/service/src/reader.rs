@@ -130,7 +130,8 @@ impl Reader<'_> {
     /// The batches from `offset` on: up to `bytes_max`, but at least one if there is any. They count for `consumer_byte_rate`.
     ///
     /// # Errors
-    /// The principal lacks READ on the topic, the log cannot be read, or the leader does not return the batches in time.
+    /// The principal lacks READ on the topic, the partition is held, the log cannot be read, or the leader does not return the
+    /// batches in time.
     pub async fn read(
         &mut self,
         (topic, index): (&str, i32),
@@ -138,6 +139,11 @@ impl Reader<'_> {
         bytes_max: usize,
     ) -> Result<Found, Failure> {
         self.principal.access.check_topic(Operation::READ, TopicRef::Name(topic))?;
+        let holds = self.service.partitions.holds();
+        if let Some(hold) = self.image.topics.by_name(topic).and_then(|topic| holds.get(topic.id, index)) {
+            // An empty result would mean that the records do not exist.
+            return Err(Failure::new(ErrorCode::OFFSET_NOT_AVAILABLE, hold.describe(topic)));
+        }
         let found = if let Some(replica) = self.replica(topic, index) {
             let (is_remote, deadline) = (replica.is_remote(offset), Instant::now() + self.time_left);
             let found = replica.read_before(deadline, move |it| read_replica(it, offset, bytes_max)).await;

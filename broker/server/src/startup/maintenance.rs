@@ -114,6 +114,7 @@ async fn apply_reloads(services: Arc<Services>) {
 async fn maintain_logs(services: Arc<Services>) {
     loop {
         tokio::time::sleep(LOG_INTERVAL).await;
+        end_overdue_holds(&services).await;
         let partitions = Arc::clone(&services.partitions);
         let can_reopen_partitions = blocking::run(move || {
             partitions.logs().maintenance_with_expiry(now_ms(), partitions.clock().confirmed_ms());
@@ -122,6 +123,20 @@ async fn maintain_logs(services: Arc<Services>) {
         if can_reopen_partitions.await {
             maintain(&services).await;
         }
+    }
+}
+
+/// Releases held partitions at their deadline, without the controller or the operator.
+async fn end_overdue_holds(services: &Services) {
+    let mut overdue = services.partitions.holds().all();
+    overdue.retain(|(_, hold)| hold.deadline_ms <= services.partitions.clock().now_ms());
+    for (topic_id, _) in &overdue {
+        if let Some(topic) = services.metadata.load().topics.by_id(*topic_id) {
+            warn!(topic = %topic.name, "the deadline of held.partitions has passed; consumers may get the records of a key out of order");
+        }
+    }
+    if !overdue.is_empty() {
+        services.loader.publish_configs().await;
     }
 }
 

@@ -11,10 +11,10 @@ use millrace_log::config::{
     RetentionConfig, SegmentConfig, TieringConfig,
 };
 use millrace_log::{LogConfig, LogDir, LogError, TopicPartition};
-use millrace_metadata::config::{CompressionType, Tiering, TimestampType, TopicConfig};
+use millrace_metadata::config::{CompressionType, Hold, Tiering, TimestampType, TopicConfig};
 use millrace_metadata::image::{
-    ClusterImage, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, ImageDelta, PartitionImage, TopicImage,
-    TopicsImage,
+    ClusterImage, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, ImageDelta, PartitionImage, ResourceType,
+    TopicImage, TopicsImage,
 };
 use millrace_partitions::{Leadership, Partition, Partitions, Racks, Replica, Throttled};
 use millrace_protocol::Uuid;
@@ -55,6 +55,7 @@ impl MetadataPublisher for PartitionPublisher {
         self.follow_config();
         self.partitions.set_active_brokers(active_brokers(image), racks(image));
         self.topics.lock().clone_from(&image.topics);
+        image.topics.iter().for_each(|topic| self.update_hold(image, topic));
         let replicas: Vec<_> =
             image.topics.iter().flat_map(|topic| self.replicas(image, topic, None)).collect();
         log_failures(self.partitions.apply(&replicas));
@@ -70,6 +71,7 @@ impl MetadataPublisher for PartitionPublisher {
         self.count_changes(image, delta);
         for topic in &delta.deleted_topics {
             log_failures(self.partitions.remove(topic.id));
+            self.partitions.update_hold(topic.id, None);
         }
         let is_configured =
             |topic: &TopicImage| delta.broker_configs || delta.topic_configs.contains(&*topic.name);
@@ -78,6 +80,7 @@ impl MetadataPublisher for PartitionPublisher {
         } else {
             delta.topic_configs.iter().filter_map(|name| image.topics.by_name(name)).collect()
         };
+        configured.iter().for_each(|topic| self.update_hold(image, topic));
         let mut replicas: Vec<_> =
             configured.iter().flat_map(|topic| self.replicas(image, topic, None)).collect();
         for (id, changed) in &delta.topics {
@@ -111,6 +114,13 @@ impl PartitionPublisher {
         let (config, logs) = (self.config.load(), self.partitions.logs());
         logs.reconfigure(config.log.recovery_threads_per_dir, config.log.cleaner.dedupe_bytes_max);
         logs.cordon(config.cordoned_log_dirs.clone());
+    }
+
+    /// Runs before the topic's new partitions are opened, so that they never serve a held record.
+    fn update_hold(&self, image: &ClusterImage, topic: &TopicImage) {
+        let hold = Hold::of(image.configs.of(ResourceType::Topic, &topic.name));
+        let is_in_effect = |hold: &Hold| self.partitions.clock().now_ms() < hold.deadline_ms;
+        self.partitions.update_hold(topic.id, hold.filter(is_in_effect));
     }
 
     /// The ids of the data directories in `cordoned.log.dirs`.
@@ -282,7 +292,11 @@ impl PartitionPublisher {
                 as_follower: !partition.isr.contains(&self.node_id)
                     && settings.follower_throttled.contains(*index, self.node_id),
             },
-            config: Arc::clone(&config),
+            config: if self.partitions.holds().get(topic.id, *index).is_some() {
+                Arc::new(without_expiry(&config))
+            } else {
+                Arc::clone(&config)
+            },
             dir: if settings.unclean_leader_election && self.has_lost_only_replica(image, partition) {
                 LogDir::Unassigned
             } else {
@@ -345,6 +359,13 @@ impl PartitionPublisher {
         }
         (resolved, Arc::new(logs))
     }
+}
+
+/// The settings of a held partition, whose records no consumer could read yet.
+fn without_expiry(config: &LogConfig) -> LogConfig {
+    let mut held = config.clone();
+    (held.retention.ms, held.retention.bytes, held.compaction.keeps_tombstones) = (-1, -1, true);
+    held
 }
 
 /// The epochs of the brokers that may join an ISR.

@@ -67,6 +67,13 @@ impl Service {
             let topic = self.topic(name)?;
             let leader =
                 topic.partition(index).ok_or_else(|| unknown_partition("partition", &topic, index))?.leader;
+            if self.partitions.holds().get(topic.id, index).is_some() {
+                let Some(left) = wait.checked_sub(started.elapsed()).filter(|left| !left.is_zero()) else {
+                    return Ok(RecordsAt { next_offset, ..RecordsAt::default() });
+                };
+                sleep(left.min(POLL_INTERVAL)).await;
+                continue;
+            }
             let found = if leader == self.config.load().node_id {
                 self.read_here(&topic, index, next_offset, (bytes_max, budget), started + wait).await
             } else {
