@@ -136,6 +136,7 @@ fn the_page_of_metrics_is_current() {
         "log.retention.check.interval.ms=1000".to_owned(),
     ];
     let secured = Millrace::start_at(plain, &settings.each_ref().map(String::as_str));
+    secured.create_partitions("growing", 2, &[("held.partitions", "1:4102444800000")]);
     std::io::Write::write_all(&mut std::net::TcpStream::connect(tls).unwrap(), b"plaintext").unwrap();
 
     // A group has lost one record, and the next one fills the topic.

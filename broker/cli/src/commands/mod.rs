@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `screen`, `table`, `units` | output |
 //! | `failure` | errors |
-//! | `session`, `replication` | requests to the cluster, and the state of partitions |
+//! | `session`, `replication`, `holds` | requests to the cluster, and the state of partitions |
 //! | `position`, `payload` | arguments and data formats |
 //! | `search`, `scan`, `target` | selecting records, reading them, and writing them to another topic |
 //!
@@ -27,6 +27,7 @@ mod drain;
 pub(crate) mod failure;
 pub(crate) mod groups;
 mod health;
+mod holds;
 mod logs;
 mod migrate;
 mod offsets;

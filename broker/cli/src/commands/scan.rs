@@ -8,6 +8,7 @@ use millrace_client::{
 };
 
 use super::failure::Failure;
+use super::holds::describe_holds;
 use super::screen::{Screen, Unit};
 use super::search::{Ranges, lookup};
 use super::session::Session;
@@ -35,6 +36,7 @@ impl<'a> Scan<'a> {
         isolation: IsolationLevel,
         screen: &Screen<'_>,
     ) -> Result<Self, Failure> {
+        refuse_held(session, &ranges).await?;
         let settings = [
             ("group.id", ""),
             ("enable.auto.commit", "false"),
@@ -121,6 +123,18 @@ impl<'a> Scan<'a> {
     pub(crate) fn finish(self) -> Result<(), Failure> {
         if self.gaps.is_empty() { Ok(()) } else { Err(Failure::new(self.gaps.join("; "))) }
     }
+}
+
+/// Fails if a range cannot be read to its end, because its partition is held.
+pub(crate) async fn refuse_held(session: &Session, ranges: &Ranges) -> Result<(), Failure> {
+    let needed = ranges.iter().filter(|(_, range)| !range.is_empty() && range.end != NO_END);
+    let partitions: Vec<_> = needed.map(|(partition, _)| partition.clone()).collect();
+    let holds = describe_holds(session, &partitions).await;
+    if holds.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(holds.join("; "))
+        .hint("run the command again when the hold has ended, or select other partitions"))
 }
 
 impl Drop for Scan<'_> {

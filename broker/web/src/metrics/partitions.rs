@@ -113,6 +113,19 @@ fn count(replicas: &[i32]) -> i64 {
     i64::try_from(replicas.len()).unwrap_or(i64::MAX)
 }
 
+fn holds(exposition: &mut Exposition, rows: &[Row<'_>], partitions: &Partitions) {
+    exposition.start_gauge(
+        "millrace_partition_held_until_seconds",
+        "Deadline of held.partitions in seconds since 1970, while consumers get no records of the partition.",
+    );
+    for row in rows {
+        if let Some(hold) = partitions.holds().get(row.partition.topic_id(), row.index) {
+            let labels = Labels::new(&[("topic", &row.topic), ("partition", &row.index)]);
+            exposition.write_sample(&labels, hold.deadline_ms / 1000);
+        }
+    }
+}
+
 /// Writes the metrics of brokers and topics, and returns those of partitions.
 pub(super) fn write_metrics(
     exposition: &mut Exposition,
@@ -130,6 +143,7 @@ pub(super) fn write_metrics(
         }
     }
     let rows = rows(image, partitions, settings);
+    holds(exposition, &rows, partitions);
     replicas(exposition, image, &rows, partitions, node_id);
     controller(exposition, image, partitions, node_id, is_controller);
     // Internal topics have many partitions, which would make up a large part of the series of a small cluster.

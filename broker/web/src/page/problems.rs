@@ -48,6 +48,7 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_controller(service, view);
     problems.of_votes(service, view);
     problems.of_partitions(view, topics);
+    problems.of_holds(service, view);
     problems.of_dead_letters(view);
     problems.of_groups(
         view,
@@ -187,6 +188,20 @@ impl Problems {
                             kafka-metadata-quorum add-controller, or remove the role controller from its process.roles.";
                 self.add(WARNING, &format!("controller {id} has no vote"), help);
             }
+        }
+    }
+
+    fn of_holds(&mut self, service: &Service, view: &View) {
+        for (topic_id, hold) in service.partitions.holds().all() {
+            let Some(topic) = view.image.topics.by_id(topic_id) else { continue };
+            let help =
+                "Their records count as lag. Consumers get them when the setting held.partitions is removed.";
+            self.0.push(Problem {
+                level: WARNING,
+                what: "consumers wait for added partitions".to_owned(),
+                help: help.to_owned(),
+                example: Some((topic.name.to_string(), format!(": {}", hold.describe(&topic.name)))),
+            });
         }
     }
 

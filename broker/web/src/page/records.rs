@@ -7,6 +7,7 @@ use millrace_client::dead_letter::DeadLetter;
 use millrace_client::escape;
 use millrace_log::TransactionMarker;
 use millrace_partitions::Failure;
+use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{Batch, BatchHeader, RecordRef};
 use millrace_schemas::Decoded;
 use millrace_service::{Principal, Reader, RecordDecoder, Service, Visibility};
@@ -71,7 +72,11 @@ pub(super) async fn last_records(
                 match fetch(&mut reader, (topic, index), &offsets, READ_BYTES_MAX, &mut local_bytes_left)
                     .await
                 {
-                    Err(failure) if failure.is_pending() => unavailable += 1,
+                    Err(failure)
+                        if failure.is_pending() || failure.code == ErrorCode::OFFSET_NOT_AVAILABLE =>
+                    {
+                        unavailable += 1
+                    }
                     batches => {
                         sources.push(Source { index, offsets, batches: batches?, decompressed_bytes_max })
                     }

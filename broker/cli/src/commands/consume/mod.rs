@@ -14,6 +14,7 @@ use millrace_client::{Consumer, ConsumerConfig, ConsumerRecord, TopicPartition};
 use super::codecs::{RecordDecoder, with_json};
 use super::completion;
 use super::failure::Failure;
+use super::holds::describe_holds;
 use super::position::{Position, Selection, partition_numbers, selected_partitions};
 use super::screen::Screen;
 use super::search::{FilterArgs, expand_patterns};
@@ -128,7 +129,7 @@ pub(super) async fn run(
     }
     let config = ConsumerConfig::from_properties(session.properties(&settings(&args)?))?;
     let mut consumer = Consumer::new(config).await?;
-    set_positions(session, &args, &mut consumer).await?;
+    set_positions(session, &args, &mut consumer, screen).await?;
     if args.from.is_none() && args.group.is_none() && screen.io().is_interactive {
         screen.note("waiting for new records; use --from-beginning to include existing records");
     }
@@ -174,9 +175,13 @@ async fn set_positions(
     session: &Session,
     args: &ConsumeArgs,
     consumer: &mut Consumer,
+    screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     // Fails for unknown topics and partitions.
     let partitions = selected_partitions(session, &args.topics).await?;
+    for hold in describe_holds(session, &partitions).await {
+        screen.note(hold);
+    }
     if args.group.is_some() {
         consumer.subscribe(args.topics.iter().map(|selection| selection.topic.as_str()))?;
         return Ok(());

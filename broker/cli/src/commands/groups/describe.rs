@@ -11,6 +11,7 @@ use super::lag::{GroupLag, PartitionLag, group_lag};
 use super::share::dead_letter_problems;
 use crate::commands::completion;
 use crate::commands::failure::Failure;
+use crate::commands::holds::describe_holds;
 use crate::commands::screen::{Screen, Tone};
 use crate::commands::session::Session;
 use crate::commands::table::{Cell, Table, left, right, shown_if};
@@ -60,6 +61,13 @@ pub(super) async fn run(
         let shares = groups.iter().flatten().filter(|lag| lag.is_share()).map(|lag| lag.group.group.clone());
         for problem in dead_letter_problems(newest.as_ref().unwrap_or(session), shares.collect()).await {
             screen.warn(problem);
+        }
+        let read_by_consumers =
+            groups.iter().flatten().filter(|lag| !lag.is_share()).flat_map(|lag| &lag.partitions);
+        let behind: Vec<_> =
+            read_by_consumers.filter(|partition| partition.lag > Some(0)).map(PartitionLag::name).collect();
+        for hold in describe_holds(newest.as_ref().unwrap_or(session), &behind).await {
+            screen.note(hold);
         }
         screen.io().flush();
         if !args.watch || screen.io().is_broken() {

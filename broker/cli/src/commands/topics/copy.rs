@@ -11,7 +11,7 @@ use super::writer::{Shape, WriteArgs, Writer, identity};
 use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::position::{Position, Selection};
-use crate::commands::scan::Scan;
+use crate::commands::scan::{Scan, refuse_held};
 use crate::commands::screen::Screen;
 use crate::commands::search::{FilterArgs, Ranges, lookup, matches, ranges, warn_of_open_transactions};
 use crate::commands::session::{ConnectionArgs, RetryLimit, Session};
@@ -65,6 +65,8 @@ impl SourceArgs {
         let topic = session.topic(&self.source.topic).await?;
         let ranges =
             ranges(session, &self.source.partitions(&topic)?, (self.from.0, self.to.0), ISOLATION).await?;
+        // Before a target or a file is created.
+        refuse_held(session, &ranges).await?;
         warn_of_open_transactions(session, &ranges, screen).await?;
         Ok(Source { shape: Shape::of(session, &topic, screen).await?, topic, ranges, filter })
     }

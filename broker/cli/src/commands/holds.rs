@@ -1,0 +1,29 @@
+//! Finds held partitions (`held.partitions`), so that a command can say why it gets no records of them.
+
+use std::collections::BTreeMap;
+
+use millrace_client::{ConfigResource, DescribeConfigsOptions, ResourceKind, TopicPartition};
+use millrace_metadata::config::{HELD_PARTITIONS, Hold};
+
+use super::session::Session;
+use super::units;
+
+/// One message for each topic in which one of `partitions` is held. Topics whose settings cannot be read have none.
+pub(crate) async fn describe_holds(session: &Session, partitions: &[TopicPartition]) -> Vec<String> {
+    let mut last_partitions = BTreeMap::new();
+    // The first partition of a topic is never held.
+    for added in partitions.iter().filter(|name| name.partition > 0) {
+        let last = last_partitions.entry(added.topic.to_string()).or_insert(0);
+        *last = added.partition.max(*last);
+    }
+    let topics =
+        last_partitions.keys().map(|name| ConfigResource { kind: ResourceKind::Topic, name: name.clone() });
+    let described =
+        session.admin().describe_configs(topics.collect(), DescribeConfigsOptions::default()).await;
+    let messages = described.into_iter().flatten().filter_map(|(topic, entries)| {
+        let entry = entries.ok()?.into_iter().find(|entry| entry.name == HELD_PARTITIONS)?;
+        let hold = Hold::parse(&entry.value?)?;
+        hold.covers(*last_partitions.get(&topic.name)?, units::now_ms()).then(|| hold.describe(&topic.name))
+    });
+    messages.collect()
+}
