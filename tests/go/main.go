@@ -1,7 +1,7 @@
 // Sarama in the client matrix. The output format is described in tests/README.md. With `apply-topic NAME`
 // it creates a topic like topicctl does. `continuous NAME TOPIC [GROUP]` starts a continuous client.
 // `login sarama` and `login kafka-go` connect with credentials. `franz-go` runs that client in the matrix.
-// `registry URL` uses a schema registry.
+// `registry URL` uses a schema registry. `service` is a service in the test of an application's life.
 package main
 
 import (
@@ -25,6 +25,10 @@ func main() {
 	}
 	if len(os.Args) == 2 && os.Args[1] == "franz-go" {
 		runFranzGo()
+		return
+	}
+	if len(os.Args) == 2 && os.Args[1] == "service" {
+		runService()
 		return
 	}
 	if len(os.Args) == 3 && os.Args[1] == "registry" {

@@ -28,6 +28,7 @@ from confluent_kafka import (
 from http_api.support import Api, records
 
 from .ledger import ABORTED, PARTITIONS, Ledger, value_of
+from .programs.librdkafka import log, retrying, tolerate, tolerate_failed_transaction
 
 NAME, BOOTSTRAP, CA, *HTTP_PORTS = sys.argv[1:]
 CONNECTION = {"bootstrap.servers": BOOTSTRAP, "security.protocol": "SSL", "ssl.ca.location": CA}
@@ -38,16 +39,6 @@ RECEIVERS = 2
 api = Api(list(map(int, HTTP_PORTS)), ssl.create_default_context(cafile=CA))
 ledger = Ledger()
 finishing = threading.Event()
-
-
-def log(error: object) -> None:
-    print(time.strftime("%T"), error, file=sys.stderr, flush=True)
-
-
-def tolerate(error: KafkaError) -> None:
-    """librdkafka recovers from all errors that are not fatal. The ledger notices if it skips a record."""
-    assert not error.fatal(), error
-    log(error)
 
 
 def ticks(per_second: int, wait: Callable[[float], object] = time.sleep) -> Iterator[int]:
@@ -74,16 +65,6 @@ def produce(bursts_per_second: int, burst: int) -> None:
     producer.flush()
 
 
-def retrying(call: Callable[[], None]) -> None:
-    while True:
-        try:
-            return call()
-        except KafkaException as exception:
-            if not exception.args[0].retriable():
-                raise
-            log(exception)
-
-
 def produce_transactions() -> None:
     """Each fifth transaction is aborted after its records are stored. A failed transaction is repeated with the same numbers, so
     its records would be duplicates if they became visible."""
@@ -100,10 +81,7 @@ def produce_transactions() -> None:
                 retrying(producer.commit_transaction)
                 return True
         except KafkaException as exception:
-            # `produce` reports a failed transaction as a wrong state.
-            if not exception.args[0].txn_requires_abort() and exception.args[0].code() != KafkaError._STATE:
-                raise
-            log(exception)
+            tolerate_failed_transaction(exception)
         retrying(producer.abort_transaction)
         ledger.aborted(len(values))
         return False
