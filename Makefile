@@ -14,7 +14,7 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour fuzz verify lint fix bench bench-kube setup
+.PHONY: help run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour life fuzz verify lint fix bench bench-kube setup
 
 help: ## list the targets
 	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -145,7 +145,12 @@ soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each wit
 
 soak-hour: SECONDS = 3600
 soak-hour: setup broker ## kill brokers under all kinds of clients, and check that memory, open files and latency stay flat (SECONDS=3600)
-	CI=true MILLRACE_BIN=$(BIN) MILLRACE_SOAK_SECONDS=$(SECONDS) tests/run --no-setup --jobs 0 -- -s soak
+	CI=true MILLRACE_BIN=$(BIN) MILLRACE_SOAK_SECONDS=$(SECONDS) tests/run --no-setup --jobs 0 -- -s soak/test_soak.py
+
+life: SECONDS = 1800
+life: setup broker ## an application with default clients under random operations and faults (SEED=n, SECONDS=1800, OPERATIONS=a,b)
+	CI=true MILLRACE_BIN=$(BIN) MILLRACE_LIFE_SEED=$(SEED) MILLRACE_LIFE_SECONDS=$(SECONDS) MILLRACE_LIFE_OPERATIONS=$(OPERATIONS) \
+		tests/run --no-setup --jobs 0 -- -s -m long soak/test_life.py
 
 fuzz: ## fuzz the parsers of requests, batches, segments, properties, certificates, logins and schemas (FUZZ_SECONDS=60 each)
 	tests/bin/fuzz
