@@ -61,6 +61,9 @@ use crate::{ClusterRef, Condition, DeletionPolicy, Scalar};
 ).message("type: Share needs topics"))]
 #[x_kube(validation = Rule::new("!has(self.deadLetterTopic) || (has(self.type) && self.type == 'Share')")
     .message("deadLetterTopic needs type: Share"))]
+#[x_kube(validation = Rule::new(
+    "!has(self.offsetReset) || !has(self.offsetReset.stopMembers) || !self.offsetReset.stopMembers || has(self.autoscaling)"
+).message("offsetReset.stopMembers needs autoscaling.targetRef"))]
 pub struct ConsumerGroupSpec {
     /// BrokerCluster that the group belongs to. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
@@ -149,11 +152,15 @@ pub struct OffsetReset {
     /// Target position: exactly one of position, timestamp, offset and shiftBy.
     pub to: OffsetTarget,
     /// Names of the topics to reset (default: spec.topics, or without it, all topics for which the group
-    /// committed offsets).
+    /// committed offsets). An entry such as "orders:3" resets only that partition.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 249)))]
+    #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 260)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub topics: Option<Vec<String>>,
+    /// Whether the operator scales autoscaling.targetRef to zero for the reset, and starts it again afterwards
+    /// (default: false). The Deployment stays at zero while the group has other members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stop_members: Option<bool>,
 }
 
 /// Target position of a reset: exactly one of the fields.

@@ -19,7 +19,7 @@ use super::scale::{replicas, set_replicas};
 use super::status::{
     DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
 };
-use super::validate::{ValidatedGroup, ValidatedReset, group_id, validate};
+use super::validate::{ValidatedGroup, ValidatedReset, group_id, stops_members, validate};
 use super::{config, initialize};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
@@ -27,7 +27,7 @@ use crate::conditions::{CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_R
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
-use crate::kafka::groups::{self, GroupObservation};
+use crate::kafka::groups::{self, GroupObservation, GroupQuery};
 use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_deleted};
@@ -87,7 +87,10 @@ impl EntityResource for ConsumerGroup {
         reconciler.check_scope(false)?;
         if group.is_share {
             // The brokers write dead letters without asking for permissions.
-            reconciler.check_topics_in_scope(group.named_topics())?;
+            let GroupQuery { topics, reset_topics, dead_letter_topic, .. } = group.query();
+            reconciler.check_topics_in_scope(
+                topics.iter().flatten().chain(&reset_topics).chain(&dead_letter_topic),
+            )?;
         }
         reconciler.take_over().await?;
         let mut query = group.query();
@@ -343,6 +346,14 @@ impl EntityReconciler<'_, ConsumerGroup> {
         {
             desired = desired.min(current);
         }
+        let stop = group.reset.as_ref().filter(|spec| {
+            stops_members(&self.object.spec)
+                && matches!(reset, Some(ResetState::WaitingForMembers(_)))
+                && reset::needs_only_stop(spec, observation)
+        });
+        if stop.is_some() {
+            desired = 0;
+        }
         if desired == current {
             return Ok((Some(desired), None));
         }
@@ -351,12 +362,12 @@ impl EntityReconciler<'_, ConsumerGroup> {
             Err(ReconcileError::Rejected(problem)) => return Ok((Some(desired), Some(problem))),
             Err(error) => return Err(error),
         }
-        let note = format!(
-            "Deployment {} was scaled from {current} to {desired}: {} records wait in {} partitions",
-            deployment.name,
-            observation.unread_records(),
-            observation.counted().count(),
-        );
+        let (records, partitions) = (observation.unread_records(), observation.counted().count());
+        let cause = match stop {
+            Some(reset) => format!("the members stop for the reset {}", reset.id),
+            None => format!("{records} records wait in {partitions} partitions"),
+        };
+        let note = format!("Deployment {} was scaled from {current} to {desired}: {cause}", deployment.name);
         self.event("Scaled", note).await;
         Ok((Some(desired), None))
     }

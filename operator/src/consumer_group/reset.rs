@@ -53,6 +53,14 @@ pub fn state(reset: &ValidatedReset, status: &ConsumerGroupStatus, group: &Group
     if committed > 0 {
         return ResetState::Committed(committed);
     }
+    let is_absent = |&(topic, number): &(&str, i32)| {
+        !group.errors.contains_key(topic)
+            && !group.positions.contains_key(&TopicPartition::new(topic, number))
+    };
+    let mut named = reset.entries().filter_map(|(topic, number)| Some((topic, number?)));
+    if let Some((topic, number)) = named.find(is_absent) {
+        return ResetState::WaitingForPartitions(format!("the group has no partition {topic}:{number}"));
+    }
     if started.is_none() && group.members > 0 {
         return ResetState::WaitingForMembers(group.members);
     }
@@ -66,6 +74,11 @@ pub fn state(reset: &ValidatedReset, status: &ConsumerGroupStatus, group: &Group
         return ResetState::NothingToReset;
     }
     ResetState::Ready(partitions.into_iter().map(|(partition, _)| partition.clone()).collect())
+}
+
+/// Whether the reset could be applied if the group had no members. Otherwise, stopping them would only cause an outage.
+pub(super) fn needs_only_stop(reset: &ValidatedReset, group: &GroupObservation) -> bool {
+    positions(reset, group).next().is_some() && !group.errors.keys().any(|topic| reset.includes(topic))
 }
 
 /// Whether a reset with this id was applied or interrupted.
@@ -86,7 +99,7 @@ fn positions<'a>(
     reset: &'a ValidatedReset,
     group: &'a GroupObservation,
 ) -> impl Iterator<Item = (&'a TopicPartition, &'a Position)> {
-    group.positions.iter().filter(|(partition, _)| reset.includes(&partition.topic))
+    group.positions.iter().filter(|(partition, _)| reset.includes_partition(partition))
 }
 
 /// A checksum of the committed offsets.

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::jiff::Timestamp;
+use millrace_client::TopicPartition;
 use millrace_crds::{
     ConsumerGroupSpec, GroupAutoscaling, GroupType, LagLimits, OffsetPosition, OffsetReset, OffsetTarget,
 };
@@ -31,7 +32,7 @@ pub struct ValidatedGroup {
 pub struct ValidatedReset {
     pub id: String,
     pub to: ResetTarget,
-    /// `None` for all topics whose lag counts.
+    /// Each entry is `TOPIC` or `TOPIC:PARTITION`; `None` for all topics whose lag counts.
     pub topics: Option<BTreeSet<String>>,
 }
 
@@ -47,15 +48,35 @@ pub enum ResetTarget {
 
 impl ValidatedReset {
     pub fn includes(&self, topic: &str) -> bool {
-        self.topics.as_ref().is_none_or(|topics| topics.contains(topic))
+        self.topics.is_none() || self.entries().any(|(name, _)| name == topic)
     }
+
+    pub(crate) fn includes_partition(&self, partition: &TopicPartition) -> bool {
+        let is_match = |(topic, number): (&str, Option<i32>)| {
+            topic == &*partition.topic && number.is_none_or(|number| number == partition.partition)
+        };
+        self.topics.is_none() || self.entries().any(is_match)
+    }
+
+    /// The named topics, each with its partition if the entry has one.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, Option<i32>)> {
+        self.topics.iter().flatten().filter_map(|entry| parse_entry(entry))
+    }
+}
+
+fn parse_entry(entry: &str) -> Option<(&str, Option<i32>)> {
+    let Some((topic, number)) = entry.split_once(':') else { return Some((entry, None)) };
+    let number: i32 = number.parse().ok()?;
+    (number >= 0 && !topic.is_empty()).then_some((topic, Some(number)))
 }
 
 impl ValidatedGroup {
     pub fn query(&self) -> GroupQuery {
-        let reset_topics = self.reset.iter().filter_map(|reset| reset.topics.as_ref()).flatten();
+        let reset_topics = self.reset.iter().flat_map(ValidatedReset::entries).map(|(topic, _)| topic);
         let reset_topics = match &self.topics {
-            Some(topics) => reset_topics.filter(|topic| !topics.contains(*topic)).cloned().collect(),
+            Some(topics) => {
+                reset_topics.filter(|topic| !topics.contains(*topic)).map(str::to_owned).collect()
+            }
             None => BTreeSet::new(),
         };
         GroupQuery {
@@ -68,7 +89,7 @@ impl ValidatedGroup {
         }
     }
 
-    /// All topics that the spec names.
+    /// All topics that the spec names. Those of the reset can end with `:PARTITION`.
     pub fn named_topics(&self) -> impl Iterator<Item = &String> {
         let reset = self.reset.iter().flat_map(|reset| reset.topics.iter().flatten());
         self.topics.iter().flatten().chain(reset).chain(&self.dead_letter_topic)
@@ -78,6 +99,10 @@ impl ValidatedGroup {
 /// The group's id in Kafka.
 pub fn group_id<'a>(object_name: &'a str, spec: &'a ConsumerGroupSpec) -> &'a str {
     spec.group_id.as_deref().unwrap_or(object_name)
+}
+
+pub(super) fn stops_members(spec: &ConsumerGroupSpec) -> bool {
+    spec.offset_reset.as_ref().is_some_and(|reset| reset.stop_members == Some(true))
 }
 
 pub fn validate(object_name: &str, spec: &ConsumerGroupSpec) -> Result<ValidatedGroup, Problem> {
@@ -91,6 +116,12 @@ pub fn validate(object_name: &str, spec: &ConsumerGroupSpec) -> Result<Validated
             let message = "autoscaling needs 0 <= minReplicas <= maxReplicas and a positive lagPerReplica";
             return Err(Problem::new("InvalidAutoscaling", message));
         }
+    }
+    if stops_members(spec) && spec.autoscaling.is_none() {
+        return Err(Problem::new(
+            "InvalidOffsetReset",
+            "offsetReset.stopMembers needs autoscaling.targetRef",
+        ));
     }
     let (is_share, topics) =
         (spec.type_ == Some(GroupType::Share), spec.topics.as_deref().unwrap_or_default());
@@ -145,6 +176,12 @@ fn configs(spec: &ConsumerGroupSpec, is_share: bool) -> Result<BTreeMap<String, 
 
 fn reset(spec: &OffsetReset) -> Result<ValidatedReset, Problem> {
     let to = target(&spec.to).map_err(|message| Problem::new("InvalidOffsetReset", message))?;
+    if let Some(entry) = spec.topics.iter().flatten().find(|entry| parse_entry(entry).is_none()) {
+        let message = format!(
+            "offsetReset.topics: {entry:?} is neither a topic nor one partition, such as \"orders:3\""
+        );
+        return Err(Problem::new("InvalidOffsetReset", message));
+    }
     let topics = spec.topics.as_ref().map(|topics| topics.iter().cloned().collect());
     Ok(ValidatedReset { id: spec.id.clone(), to, topics })
 }
