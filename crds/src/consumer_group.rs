@@ -266,7 +266,7 @@ pub struct ConsumerGroupStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub assignor: Option<String>,
     /// Approximate number of records between the committed offsets and the ends of the partitions; exact
-    /// when it does not change. A partition in which only markers of transactions and aborted records follow has no lag.
+    /// when it does not change. A partition without a committed offset counts from its first record. A partition in which only markers of transactions and aborted records follow has no lag.
     /// In a share group, the records that are not finished yet, including those that members work on.
     /// Exact values are in the metrics.
     #[serde(skip_serializing_if = "Option::is_none")]

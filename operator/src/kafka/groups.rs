@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use millrace_client::{
-    Admin, ClientError, CommittedOffset, GroupDescription, GroupOffsets, IsolationLevel, OffsetSpec,
-    TopicPartition,
+    Admin, ClientError, CommittedOffset, GroupDescription, GroupOffsets, GroupTopic, IsolationLevel,
+    OffsetSpec, TopicPartition,
 };
 use millrace_protocol::ErrorCode;
 
@@ -36,7 +36,8 @@ pub async fn observe(
         let ids = ids(queries, |query| !query.is_share);
         tokio::try_join!(
             describe(admin, ids.clone()),
-            admin.list_offsets_of_groups(ids),
+            admin.list_offsets_of_groups(ids.clone()),
+            admin.list_group_topics(ids),
             partition_counts(admin, queries.iter().flat_map(GroupQuery::named_topics).cloned().collect())
         )
     };
@@ -45,8 +46,10 @@ pub async fn observe(
         ShareGroups::read(admin, queries),
         configs(admin, ids(queries, |query| query.has_configs))
     );
-    let (groups, offsets, mut counts) = match responses {
-        Ok((groups, offsets, counts)) => (groups, BTreeMap::from_iter(offsets), counts),
+    let (groups, offsets, topics, mut counts) = match responses {
+        Ok((groups, offsets, topics, counts)) => {
+            (groups, BTreeMap::from_iter(offsets), BTreeMap::from_iter(topics), counts)
+        }
         Err(error) => return queries.iter().map(|_| Err(error.clone())).collect(),
     };
     let mut read_topics = BTreeSet::new();
@@ -67,7 +70,10 @@ pub async fn observe(
                 match result_of(&groups, &query.group)? {
                     // Brokers may refuse to return its offsets.
                     Found::OtherType => observation(query, Found::OtherType, GroupOffsets::new(), &counts),
-                    group => observation(query, group, result_of(&offsets, &query.group)?, &counts),
+                    group => {
+                        let seen = observation(query, group, result_of(&offsets, &query.group)?, &counts);
+                        with_topics(seen, query, result_of(&topics, &query.group)?)
+                    }
                 }
             };
             // Brokers without share groups may have no configs of groups either.
@@ -218,6 +224,21 @@ fn observation(
     seen
 }
 
+/// Adds the coordinator's topics. If the query names no topics, only they show which partitions without a commit count.
+fn with_topics(
+    mut seen: GroupObservation,
+    query: &GroupQuery,
+    topics: Option<Vec<GroupTopic>>,
+) -> GroupObservation {
+    for topic in topics.iter().flatten().filter(|_| query.topics.is_none()) {
+        let name: Arc<str> = Arc::from(topic.name.as_str());
+        for number in topic.from_start.iter().chain(&topic.start_unknown) {
+            seen.positions.entry(TopicPartition::new(Arc::clone(&name), *number)).or_default();
+        }
+    }
+    GroupObservation { topics, ..seen }
+}
+
 /// Adds the first and last offsets of all partitions. Removes partitions that no longer exist.
 async fn add_log_offsets(admin: &Admin, observations: &mut [Result<GroupObservation, ClientError>]) {
     let partitions: BTreeSet<TopicPartition> =
@@ -301,11 +322,7 @@ async fn add_next_records(
     for (partition, position) in observations.iter_mut().flatten().flat_map(|group| &mut group.positions) {
         let Some(offset) = position.next_offset() else { continue };
         let next = searched.get(&(partition.clone(), offset)).copied();
-        let next = next.unwrap_or_else(|| times.get(partition, offset));
-        // Without a committed offset, a group has no lag in seconds.
-        if position.committed.is_some() || next == NextRecord::OnlyMarkers {
-            position.next = next;
-        }
+        position.next = next.unwrap_or_else(|| times.get(partition, offset));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_client::{ClientError, TopicPartition};
+use millrace_client::{ClientError, GroupTopic, TopicPartition};
 use millrace_protocol::groups::{Progress, lag, record_age_ms};
 
 use crate::kafka::configs::Configs;
@@ -32,7 +32,7 @@ impl GroupQuery {
         self.topics.iter().flatten().chain(&self.reset_topics)
     }
 
-    pub(super) fn includes(&self, topic: &str) -> bool {
+    pub(crate) fn includes(&self, topic: &str) -> bool {
         self.topics.as_ref().is_none_or(|topics| topics.contains(topic)) || self.reset_topics.contains(topic)
     }
 }
@@ -60,6 +60,8 @@ pub struct GroupObservation {
     pub configs: Configs,
     /// `Some` for the query of a share group.
     pub share: Option<ShareSupport>,
+    /// What the coordinator of a consumer group knows about its topics; `None` from Kafka and earlier versions.
+    pub topics: Option<Vec<GroupTopic>>,
 }
 
 /// What the cluster allows a share group.
@@ -116,7 +118,7 @@ pub struct Position {
 /// The next record that a group reads in a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum NextRecord {
-    /// The group has read everything, or committed nothing.
+    /// The group has read everything.
     #[default]
     None,
     /// The record's timestamp in milliseconds since 1970.
@@ -136,7 +138,7 @@ impl Position {
     }
 
     /// Records that a member would read: the lag, or the whole partition if nothing was committed.
-    fn unread(&self) -> i64 {
+    pub(crate) fn unread(&self) -> i64 {
         match (self.share, self.committed) {
             (Some(ShareState::Missing), _) => 0,
             // Only a member can determine the start offset, and it would skip the records before.
@@ -155,7 +157,7 @@ impl Position {
     }
 
     /// The offset of the next record, if there is one.
-    pub(super) fn next_offset(&self) -> Option<i64> {
+    pub(crate) fn next_offset(&self) -> Option<i64> {
         let next = self.committed.unwrap_or(self.start).max(self.start);
         (next < self.end && self.share != Some(ShareState::Exists(Some(0)))).then_some(next)
     }
@@ -172,27 +174,47 @@ impl GroupObservation {
         self.positions.iter().filter(|(_, position)| !position.is_reset_only)
     }
 
+    /// The topics in which the coordinator starts the group at the first record (`consumer.earliest.topics`).
+    pub(crate) fn listed_topics(&self) -> impl Iterator<Item = &str> {
+        self.topics.iter().flatten().filter(|topic| topic.is_listed).map(|topic| topic.name.as_str())
+    }
+
+    /// Whether the coordinator starts the group at the first record of a partition without a commit.
+    pub(crate) fn starts_at_beginning(&self, partition: &TopicPartition) -> bool {
+        let topic = self.topics.iter().flatten().find(|topic| *topic.name == *partition.topic);
+        topic.is_some_and(|topic| topic.is_listed || topic.from_start.contains(&partition.partition))
+    }
+
+    /// The partitions that have a lag. Without a commit, all records count, unless the group does not exist and its start is
+    /// unknown.
+    fn lags(&self) -> impl Iterator<Item = (&TopicPartition, &Position, i64)> {
+        let exists = self.exists();
+        self.counted().filter_map(move |(partition, position)| {
+            let counts = position.committed.is_some()
+                || position.share.is_none() && (exists || self.starts_at_beginning(partition));
+            counts.then(|| (partition, position, position.unread()))
+        })
+    }
+
     /// Whether all partitions were observed.
     pub fn is_complete(&self) -> bool {
         self.errors.is_empty()
     }
 
-    /// The lag in records; `None` if nothing was committed or not all partitions were observed.
+    /// The lag in records; `None` if no partition has a lag, or not all partitions were observed.
     pub fn lag_records(&self) -> Option<i64> {
         self.lag_records_min().filter(|_| self.is_complete())
     }
 
     /// The lag in the observed partitions.
     pub fn lag_records_min(&self) -> Option<i64> {
-        self.counted().filter_map(|(_, position)| position.lag()).reduce(|sum, lag| sum + lag)
+        self.lags().map(|(_, _, lag)| lag).reduce(|sum, lag| sum + lag)
     }
 
     pub fn lag_by_topic(&self) -> BTreeMap<&Arc<str>, i64> {
         let mut lags = BTreeMap::new();
-        for (partition, position) in self.counted() {
-            if let Some(lag) = position.lag() {
-                *lags.entry(&partition.topic).or_default() += lag;
-            }
+        for (partition, _, lag) in self.lags() {
+            *lags.entry(&partition.topic).or_default() += lag;
         }
         lags
     }
@@ -211,7 +233,7 @@ impl GroupObservation {
     /// known.
     pub fn is_age_unknown(&self) -> bool {
         let has =
-            |wanted: fn(&NextRecord) -> bool| self.counted().any(|(_, position)| wanted(&position.next));
+            |wanted: fn(&NextRecord) -> bool| self.lags().any(|(_, position, _)| wanted(&position.next));
         let is_pending = has(|next| *next == NextRecord::Pending);
         has(|next| *next == NextRecord::Failed)
             || (is_pending && !has(|next| matches!(next, NextRecord::Timestamp(_))))
@@ -225,7 +247,7 @@ impl GroupObservation {
     /// The age of the oldest unread record with a known timestamp.
     pub fn lag_ms_min(&self, now_ms: i64) -> Option<i64> {
         self.lag_records_min()?;
-        let ages = self.counted().filter_map(|(_, position)| match position.next {
+        let ages = self.lags().filter_map(|(_, position, _)| match position.next {
             NextRecord::Timestamp(time_ms) => record_age_ms(time_ms, now_ms),
             _ => None,
         });
@@ -234,7 +256,7 @@ impl GroupObservation {
 
     /// The partition with the largest lag, if there is any.
     pub fn worst(&self) -> Option<(&TopicPartition, i64)> {
-        let lags = self.counted().filter_map(|(partition, position)| Some((partition, position.lag()?)));
+        let lags = self.lags().map(|(partition, _, lag)| (partition, lag));
         lags.filter(|(_, lag)| *lag > 0).max_by_key(|(_, lag)| *lag)
     }
 }
@@ -257,15 +279,19 @@ mod tests {
     }
 
     #[test]
-    fn lag_is_counted_as_kafka_counts_it() {
+    fn all_unread_records_are_lag() {
         let group = group(vec![
             position(Some(90), 0, 100, NextRecord::Timestamp(5_000)),
             position(Some(40), 0, 40, NextRecord::None),
             position(None, 10, 25, NextRecord::None),
             position(Some(5), 20, 30, NextRecord::Timestamp(9_000)),
         ]);
-        assert_eq!(group.lag_by_topic(), BTreeMap::from([(&Arc::from("t"), 35)]));
-        assert_eq!(group.lag_records(), Some(10 + 25), "records that retention deleted count, as in Kafka");
+        assert_eq!(group.lag_by_topic(), BTreeMap::from([(&Arc::from("t"), 50)]));
+        assert_eq!(
+            group.lag_records(),
+            Some(10 + 15 + 25),
+            "records that retention deleted count, as in Kafka"
+        );
         assert_eq!(group.unread_records(), 10 + 15 + 25, "without a committed offset all records count");
         assert_eq!((group.lag_ms(10_000), worst(&group)), (Some(5_000), Some((3, 25))));
     }
@@ -303,8 +329,10 @@ mod tests {
     }
 
     #[test]
-    fn the_lag_is_unknown_without_commits_and_zero_at_the_end() {
-        assert_eq!(group(vec![position(None, 0, 10, NextRecord::None)]).lag_records(), None);
+    fn the_lag_is_unknown_without_a_group_and_zero_at_the_end() {
+        let joined = group(vec![position(None, 0, 10, NextRecord::None)]);
+        assert_eq!(joined.lag_records(), Some(10));
+        assert_eq!(GroupObservation { state: DEAD.into(), ..joined }.lag_records(), None);
         let done = group(vec![position(Some(10), 0, 10, NextRecord::None)]);
         assert_eq!((done.lag_records(), done.lag_ms(99), done.worst()), (Some(0), Some(0), None));
         let emptied = group(vec![position(Some(3), 10, 10, NextRecord::None)]);
