@@ -80,7 +80,9 @@ pub struct ConsumerGroupSpec {
     pub type_: Option<GroupType>,
     /// Names of the topics that the group is expected to read (default: all topics for which it committed
     /// offsets). Only these topics count for the lag. If the members do not read all of them, the group is
-    /// reported as not Ready.
+    /// reported as not Ready. A consumer group reads all new records of these topics, whatever its
+    /// auto.offset.reset is; see the condition StartKnown. For consumers that never commit, turn that off with
+    /// the config consumer.earliest.topics: "".
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 256), inner(length(min = 1, max = 249), regex(pattern = r"^[a-zA-Z0-9._-]+$")))]
     #[x_kube(merge_strategy = ListMerge::Set)]
@@ -206,8 +208,8 @@ pub struct GroupAutoscaling {
     /// manifest, and do not use it with a HorizontalPodAutoscaler. If several ConsumerGroups have the same
     /// target, the oldest one scales it.
     pub target_ref: ScaleTarget,
-    /// Minimum number of members (default: 1). 0 allows scaling to zero when there is no lag; then set
-    /// spec.topics, because records in partitions without committed offsets do not count otherwise.
+    /// Minimum number of members (default: 1). 0 allows scaling to zero when there is no lag. One member
+    /// remains while the condition StartKnown is False.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 10_000))]
     pub min_replicas: Option<i32>,
@@ -291,6 +293,7 @@ pub struct ConsumerGroupStatus {
     pub desired_replicas: Option<i32>,
     /// Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds
     /// spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader.
+    /// StartKnown: partitions without a commit are read from their first record.
     /// DeadLettersReady: the brokers can write to spec.deadLetterTopic.
     /// ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group.
     /// OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops

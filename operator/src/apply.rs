@@ -18,7 +18,7 @@ use crate::check::{Checker, Finding, Resource, is_ours, notes, partition_limit_e
 use crate::conditions::{LAGGING, READY, RESTORED, find};
 use crate::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::consumer_group::status::unmanageable;
-use crate::consumer_group::{self, ValidatedGroup, config, initialize};
+use crate::consumer_group::{self, ValidatedGroup, config, initialize, start};
 use crate::entity::EntityResource;
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
 use crate::kafka::monitor::ClusterMonitor;
@@ -303,6 +303,14 @@ impl Applier<'_> {
                 };
             }
         }
+        let mut outcome = start::StartOutcome::default();
+        if start::is_managed(group, &ConsumerGroupStatus::default(), &observation) {
+            outcome = start::protect(self.monitor, group, &mut observation, self.dry_run).await?;
+        }
+        if let Some(change) = outcome.change {
+            has_changes = true;
+            (self.show)(&diff::group_configs(&group.id, &[change], self.color));
+        }
         let input = consumer_group::status::StatusInput {
             group,
             generation: None,
@@ -330,6 +338,10 @@ impl Applier<'_> {
             if !is_good && !detail.contains(&condition.message) {
                 let _ = write!(detail, "; {}", condition.message);
             }
+        }
+        let unknown_start = outcome.condition.filter(|start| start.status != ConditionStatus::True);
+        for warning in unknown_start.into_iter() {
+            let _ = write!(detail, "; {}", warning.message);
         }
         if reset.is_some() && !self.reset_offsets {
             detail.push_str("; offsets are only reset with --reset-offsets");

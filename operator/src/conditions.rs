@@ -36,6 +36,7 @@ pub const BACKED_UP: &str = "BackedUp";
 pub const RESTORED: &str = "Restored";
 pub const MIGRATED: &str = "Migrated";
 pub const CONSUMER_REFUSED: &str = "ConsumerRefused";
+pub(crate) const START_KNOWN: &str = "StartKnown";
 
 // Reasons that several modules use.
 pub const BROKER_ERROR: &str = "BrokerError";
@@ -107,6 +108,19 @@ pub fn merge_conditions(
     let others = before.iter().filter(|old| old.type_ != PAUSED && find(&after, &old.type_).is_none());
     after.extend(Vec::from_iter(others.cloned()));
     after
+}
+
+/// Replaces, appends or removes one condition, and keeps the order of the others. `before` has its last transition.
+pub(crate) fn replace_condition(
+    conditions: &mut Vec<Condition>,
+    before: &[Condition],
+    type_: &str,
+    new: Option<Condition>,
+    generation: Option<i64>,
+) {
+    let index = conditions.iter().position(|condition| condition.type_ == type_);
+    let range = index.map_or(conditions.len()..conditions.len(), |index| index..index + 1);
+    conditions.splice(range, set_conditions(before, Vec::from_iter(new), generation, Timestamp::now()));
 }
 
 /// Replaces some conditions of a status, as [`merge_conditions`].

@@ -7,6 +7,7 @@ pub mod initialize;
 pub mod reconcile;
 pub mod reset;
 pub mod scale;
+pub(crate) mod start;
 pub mod status;
 pub mod validate;
 

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use super::autoscale::Recommendations;
 use super::reset::{self, ResetState};
 use super::scale::{replicas, set_replicas};
+use super::start::{self, START_UNKNOWN};
 use super::status::{
     DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
 };
@@ -23,7 +24,9 @@ use super::validate::{ValidatedGroup, ValidatedReset, group_id, stops_members, v
 use super::{config, initialize};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
-use crate::conditions::{CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, find};
+use crate::conditions::{
+    CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, START_KNOWN, find, replace_condition,
+};
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
@@ -118,9 +121,12 @@ impl EntityResource for ConsumerGroup {
             let (state, rejection) = reconciler.reset_offsets(monitor, group, spec, &mut observation).await?;
             (reset, problem) = (Some(state), problem.or(rejection));
         }
+        let start = reconciler.protect_start(monitor, group, &mut observation).await?;
+        // Records that arrive before the first member could be skipped.
+        let needs_member = start.as_ref().is_some_and(|start| start.status != ConditionStatus::True);
         // The status shows the lag even if the Deployment cannot be scaled.
         let (mut desired_replicas, mut failure) = (reconciler.status.desired_replicas, None);
-        match reconciler.scale(group, &observation, reset.as_ref()).await {
+        match reconciler.scale(group, &observation, reset.as_ref(), needs_member).await {
             Ok((desired, rejection)) => (desired_replicas, problem) = (desired, problem.or(rejection)),
             Err(error) => failure = Some(error),
         }
@@ -134,7 +140,14 @@ impl EntityResource for ConsumerGroup {
             has_refused_consumer: monitor.has_refused_consumer(&group.id),
             problem: problem.as_ref(),
         };
-        let status = status(&reconciler.status, &input, Timestamp::now());
+        let mut status = status(&reconciler.status, &input, Timestamp::now());
+        replace_condition(
+            &mut status.conditions,
+            &reconciler.status.conditions,
+            START_KNOWN,
+            start,
+            input.generation,
+        );
         reconciler.publish_events(group, &status, &observation, reset.as_ref()).await;
         reconciler.update_status(status).await?;
         failure.map_or_else(|| Ok(Action::requeue(requeue_after(group, &observation, now_ms()))), Err)
@@ -238,6 +251,23 @@ impl EntityReconciler<'_, ConsumerGroup> {
         self.update_status(ConsumerGroupStatus { managed_config, ..self.status.clone() }).await
     }
 
+    /// Updates the observation, and returns the condition StartKnown.
+    async fn protect_start(
+        &self,
+        monitor: &ClusterMonitor,
+        group: &ValidatedGroup,
+        observation: &mut Arc<GroupObservation>,
+    ) -> Result<Option<Condition>, ReconcileError> {
+        if !start::is_managed(group, &self.status, observation) {
+            return Ok(None);
+        }
+        let outcome = start::protect(monitor, group, observation, false).await?;
+        // A topic that was just created has no leaders yet.
+        let is_due = |start: &&Condition| start.reason == START_UNKNOWN && observation.is_complete();
+        self.warn_if_new(outcome.condition.as_ref().filter(is_due)).await;
+        Ok(outcome.condition)
+    }
+
     /// Sets the missing start offsets of a share group. Updates the observation, and returns the problem if the brokers
     /// reject them.
     async fn initialize(
@@ -316,6 +346,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
         group: &ValidatedGroup,
         observation: &GroupObservation,
         reset: Option<&ResetState>,
+        needs_member: bool,
     ) -> Result<(Option<i32>, Option<Problem>), ReconcileError> {
         let Some(spec) = &group.autoscaling else { return Ok((None, None)) };
         let deployment = ObjectKey::new(&self.key.namespace, &spec.target_ref.name);
@@ -337,7 +368,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
         let mut desired = {
             let mut scaling = self.controller.scaling.lock();
             let recommendations = scaling.entry(self.key.clone()).or_default();
-            recommendations.update(spec, observation, current, Instant::now())
+            recommendations.update(spec, observation, current, Instant::now()).max(i32::from(needs_member))
         };
         // New members would delay a reset that waits until all members have stopped.
         if let Some(
