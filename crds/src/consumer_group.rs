@@ -103,6 +103,11 @@ pub struct ConsumerGroupSpec {
     /// Event.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag: Option<LagLimits>,
+    /// Seconds for which the members of a consumer group may leave a partition with unread records without a
+    /// new commit, before the condition Stalled appears (default: 120). 0 turns the condition off.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 604_800))]
+    pub stalled_after_seconds: Option<i32>,
     /// Reset of the committed offsets, or of the start offsets of a share group. It is applied once for each
     /// id, when the group has no members. Until then, the condition OffsetsReset contains the reason, and autoscaling adds no members.
     /// In a cluster that was restored from a backup, a new resource for an existing group does not apply its first id.
@@ -279,6 +284,12 @@ pub struct ConsumerGroupStatus {
     /// Partition with the largest lag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worst_partition: Option<WorstPartition>,
+    /// Partition that the condition Stalled names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalled_partition: Option<StalledPartition>,
+    /// Number of records that were deleted before the group had committed them; absent if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lost_records: Option<i64>,
     /// Names of the group configs that the operator has set.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub managed_config: Vec<String>,
@@ -294,6 +305,9 @@ pub struct ConsumerGroupStatus {
     /// Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds
     /// spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader.
     /// StartKnown: partitions without a commit are read from their first record.
+    /// Stalled: exists while a partition does not advance. RecordsAtRisk: exists while retention is about to
+    /// delete unread records. RecordsLost: exists for a day after it has. RecordsHeld: exists while a Topic's
+    /// keepKeyOrder holds partitions back.
     /// DeadLettersReady: the brokers can write to spec.deadLetterTopic.
     /// ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group.
     /// OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops
@@ -313,6 +327,22 @@ pub struct WorstPartition {
     pub partition: i32,
     /// Lag in records.
     pub lag_records: i64,
+}
+
+/// A partition that does not advance.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct StalledPartition {
+    /// Name of the topic.
+    pub topic: String,
+    /// Number of the partition.
+    pub partition: i32,
+    /// Offset of the first record that the group has not committed.
+    pub offset: i64,
+    /// Client id and address of the last member that had the partition.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub client: Option<String>,
 }
 
 /// A completed reset of offsets.

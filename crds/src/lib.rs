@@ -34,7 +34,7 @@ pub use condition::{Condition, ConditionStatus};
 pub use consumer_group::{
     ConsumerGroup, ConsumerGroupSpec, ConsumerGroupStatus, GroupAutoscaling, GroupType, LagLimits,
     OffsetPosition, OffsetReset, OffsetResetHistory, OffsetResetStart, OffsetResetStatus, OffsetTarget,
-    ScaleTarget, ScaleTargetKind, WorstPartition,
+    ScaleTarget, ScaleTargetKind, StalledPartition, WorstPartition,
 };
 pub use container::*;
 pub use http::*;

@@ -18,7 +18,7 @@ use crate::check::{Checker, Finding, Resource, is_ours, notes, partition_limit_e
 use crate::conditions::{LAGGING, READY, RESTORED, find};
 use crate::consumer_group::reset::{self, ResetState, target_offsets};
 use crate::consumer_group::status::unmanageable;
-use crate::consumer_group::{self, ValidatedGroup, config, initialize, start};
+use crate::consumer_group::{self, ValidatedGroup, config, initialize, start, warnings};
 use crate::entity::EntityResource;
 use crate::kafka::groups::{DeadLetterTopic, GroupObservation};
 use crate::kafka::monitor::ClusterMonitor;
@@ -340,7 +340,7 @@ impl Applier<'_> {
             }
         }
         let unknown_start = outcome.condition.filter(|start| start.status != ConditionStatus::True);
-        for warning in unknown_start.into_iter() {
+        for warning in unknown_start.into_iter().chain(warnings::retention(group, &observation)) {
             let _ = write!(detail, "; {}", warning.message);
         }
         if reset.is_some() && !self.reset_offsets {

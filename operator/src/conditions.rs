@@ -37,6 +37,10 @@ pub const RESTORED: &str = "Restored";
 pub const MIGRATED: &str = "Migrated";
 pub const CONSUMER_REFUSED: &str = "ConsumerRefused";
 pub(crate) const START_KNOWN: &str = "StartKnown";
+pub(crate) const STALLED: &str = "Stalled";
+pub(crate) const RECORDS_AT_RISK: &str = "RecordsAtRisk";
+pub(crate) const RECORDS_LOST: &str = "RecordsLost";
+pub(crate) const RECORDS_HELD: &str = "RecordsHeld";
 
 // Reasons that several modules use.
 pub const BROKER_ERROR: &str = "BrokerError";

@@ -10,5 +10,6 @@ pub mod scale;
 pub(crate) mod start;
 pub mod status;
 pub mod validate;
+pub(crate) mod warnings;
 
 pub use validate::ValidatedGroup;

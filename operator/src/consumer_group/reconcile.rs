@@ -21,11 +21,12 @@ use super::status::{
     DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
 };
 use super::validate::{ValidatedGroup, ValidatedReset, group_id, stops_members, validate};
-use super::{config, initialize};
+use super::{config, initialize, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
-    CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, START_KNOWN, find, replace_condition,
+    CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, RECORDS_AT_RISK, RECORDS_LOST,
+    STALLED, START_KNOWN, find, replace_condition,
 };
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
@@ -36,6 +37,7 @@ use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_deleted};
 
 const AUTOSCALING_PERIOD: Duration = Duration::from_secs(10);
+const STALL_CHECK_MIN: Duration = Duration::from_secs(5);
 
 impl EntityResource for ConsumerGroup {
     type Validated = ValidatedGroup;
@@ -126,7 +128,7 @@ impl EntityResource for ConsumerGroup {
         let needs_member = start.as_ref().is_some_and(|start| start.status != ConditionStatus::True);
         // The status shows the lag even if the Deployment cannot be scaled.
         let (mut desired_replicas, mut failure) = (reconciler.status.desired_replicas, None);
-        match reconciler.scale(group, &observation, reset.as_ref(), needs_member).await {
+        match reconciler.scale(group, &monitor.readable(&observation), reset.as_ref(), needs_member).await {
             Ok((desired, rejection)) => (desired_replicas, problem) = (desired, problem.or(rejection)),
             Err(error) => failure = Some(error),
         }
@@ -148,9 +150,20 @@ impl EntityResource for ConsumerGroup {
             start,
             input.generation,
         );
+        let stalled_after = warnings::stalled_after(&reconciler.object.spec).filter(|_| !group.is_share);
+        warnings::add(&mut status, &reconciler.status, monitor, group, &observation, stalled_after).await;
+        // The monitor reports changes, and a partition that stalls has none.
+        let may_stall =
+            observation.members > 0 && observation.unread_records() > 0 && status.stalled_partition.is_none();
+        let stall_check = stalled_after
+            .filter(|_| may_stall)
+            .map_or(RESYNC_PERIOD, |limit| (limit / 4).max(STALL_CHECK_MIN));
         reconciler.publish_events(group, &status, &observation, reset.as_ref()).await;
         reconciler.update_status(status).await?;
-        failure.map_or_else(|| Ok(Action::requeue(requeue_after(group, &observation, now_ms()))), Err)
+        failure.map_or_else(
+            || Ok(Action::requeue(requeue_after(group, &observation, now_ms()).min(stall_check))),
+            Err,
+        )
     }
 
     fn deletes_entity(&self, _: &ConsumerGroupStatus) -> bool {
@@ -425,10 +438,12 @@ impl EntityReconciler<'_, ConsumerGroup> {
         if is_lagging(&self.status) && find(&status.conditions, LAGGING).is_some_and(is_within) {
             self.event("CaughtUp", format!("the group is {lag} records behind")).await;
         }
-        if let Some(refused) = find(&status.conditions, CONSUMER_REFUSED)
-            && find(&self.status.conditions, CONSUMER_REFUSED).is_none()
-        {
-            self.warn(CONSUMER_REFUSED, refused.message.clone()).await;
+        for type_ in [CONSUMER_REFUSED, STALLED, RECORDS_AT_RISK, RECORDS_LOST] {
+            if let Some(warning) = find(&status.conditions, type_)
+                && find(&self.status.conditions, type_).is_none()
+            {
+                self.warn(type_, warning.message.clone()).await;
+            }
         }
         let reset = find(&status.conditions, OFFSETS_RESET);
         self.warn_if_new(reset.filter(|reset| reset.reason == INTERRUPTED)).await;

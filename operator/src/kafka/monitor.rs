@@ -1,12 +1,14 @@
 //! Polls one cluster: its brokers, and all topics and groups that resources describe. Polling costs the same
 //! number of requests however many there are. Changes are reported to a listener.
 
-use std::collections::{BTreeSet, HashMap};
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_client::{Admin, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic};
+use millrace_metadata::config::Hold;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -24,10 +26,12 @@ use super::topics::{self, Observed};
 mod faults;
 mod group;
 mod poll;
+mod progress;
 mod topic;
 
 pub use faults::{BrokerFaults, DiskFault};
 use group::MonitoredGroup;
+pub(crate) use progress::GroupProgress;
 use topic::MonitoredTopic;
 pub use topic::{DisplayedStats, TopicStats};
 
@@ -287,6 +291,8 @@ impl ClusterMonitor {
             let mut group =
                 MonitoredGroup::new(query, observed.as_ref().ok().cloned(), consumption, Instant::now());
             group.awaited_topics.extend(before.into_iter().flat_map(|before| before.awaited_topics.clone()));
+            group.progress =
+                state.groups.remove(&group.query.group).map(|before| before.progress).unwrap_or_default();
             state.groups.insert(group.query.group.clone(), group);
         }
         observed
@@ -300,6 +306,20 @@ impl ClusterMonitor {
     /// Whether a monitored share group has recently refused a Kafka consumer; `None` until that is known.
     pub fn has_refused_consumer(&self, group: &str) -> Option<bool> {
         self.state.lock().refusals.get(group).copied()
+    }
+
+    pub(crate) fn progress(&self, group: &str) -> GroupProgress {
+        self.state.lock().groups.get(group).map(|group| group.progress.clone()).unwrap_or_default()
+    }
+
+    /// The holds that apply to a group now, by topic.
+    pub(crate) fn holds(&self, group: &GroupObservation) -> BTreeMap<Arc<str>, Hold> {
+        self.state.lock().holds(group)
+    }
+
+    /// The observation without the partitions that are held back from the members.
+    pub(crate) fn readable<'a>(&self, group: &'a GroupObservation) -> Cow<'a, GroupObservation> {
+        self.state.lock().readable(group)
     }
 
     /// Whether the lag of a group was the same in the last two polls.
@@ -341,6 +361,25 @@ impl ClusterMonitor {
 }
 
 impl State {
+    fn holds(&self, group: &GroupObservation) -> BTreeMap<Arc<str>, Hold> {
+        let holds = group.counted().filter(|_| group.share.is_none()).filter_map(|(partition, _)| {
+            let hold = self.topics.get(&*partition.topic)?.observation.as_ref()?.hold()?;
+            hold.covers(partition.partition, now_ms()).then(|| (Arc::clone(&partition.topic), hold))
+        });
+        holds.collect()
+    }
+
+    fn readable<'a>(&self, group: &'a GroupObservation) -> Cow<'a, GroupObservation> {
+        let mut readable = Cow::Borrowed(group);
+        for (topic, hold) in self.holds(group) {
+            let positions = &mut readable.to_mut().positions;
+            positions.retain(|partition, _| {
+                partition.topic != topic || partition.partition < hold.first_partition
+            });
+        }
+        readable
+    }
+
     /// Topics whose leaders the next poll needs.
     fn used_topics(&self) -> BTreeSet<&str> {
         let read = self.groups.values().filter_map(MonitoredGroup::observation);

@@ -7,6 +7,7 @@ use millrace_client::{
     Admin, AlterConfigOp, ClientError, ConfigResource, ConfigSource, CreatedTopic, DescribeConfigsOptions,
     NewPartitions, NewTopic, Reassignment, ResourceKind, ResultsByKey, TopicPartition, TopicScope, TopicView,
 };
+use millrace_metadata::config::{HELD_PARTITIONS, Hold};
 use millrace_protocol::ErrorCode;
 
 use super::configs::{Configs, set_at};
@@ -60,6 +61,11 @@ impl TopicObservation {
 
     pub fn partition_count(&self) -> i32 {
         count(self.partitions.len())
+    }
+
+    /// The config `held.partitions`, even if its deadline has passed.
+    pub(crate) fn hold(&self) -> Option<Hold> {
+        Hold::parse(self.configs.get(HELD_PARTITIONS)?.value.as_ref()?)
     }
 
     /// Replicas of the partition with the fewest.

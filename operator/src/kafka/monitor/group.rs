@@ -8,13 +8,14 @@ use millrace_client::{ClientError, TopicPartition};
 
 use super::super::groups::{GroupObservation, GroupQuery};
 use super::super::rates::Rate;
-use super::{FAILURE_GRACE, GroupLag};
+use super::{FAILURE_GRACE, GroupLag, GroupProgress};
 
 #[derive(Debug)]
 pub(super) struct MonitoredGroup {
     pub(super) query: GroupQuery,
     observation: Option<Arc<GroupObservation>>,
     pub(super) consumption: Consumption,
+    pub(super) progress: GroupProgress,
     /// The topics of the query that have been missing at some time.
     pub(super) awaited_topics: BTreeSet<String>,
     /// The lag was the same in the last two polls.
@@ -70,6 +71,7 @@ impl MonitoredGroup {
             awaited_topics: observation.iter().flat_map(|group| group.missing_topics.clone()).collect(),
             observation,
             consumption,
+            progress: GroupProgress::default(),
             is_lag_constant: false,
             reported_lag_ms: 0,
             failing_since: is_failing.then_some(now),

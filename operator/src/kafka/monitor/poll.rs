@@ -335,7 +335,11 @@ impl Poller {
                     tracing::debug!(%error, group = query.group, "cannot observe the group");
                 }
                 let mut state = self.state.lock();
-                let group = state.groups.get_mut(&query.group).filter(|group| group.query == query);
+                let readable = result.as_ref().ok().map(|seen| state.readable(seen));
+                let mut group = state.groups.get_mut(&query.group).filter(|group| group.query == query);
+                if let (Some(group), Some(readable)) = (&mut group, readable) {
+                    group.progress.sample(&readable, Instant::now());
+                }
                 let changed = group.is_some_and(|group| group.polled(result, Instant::now(), now_ms()));
                 drop(state);
                 if changed {

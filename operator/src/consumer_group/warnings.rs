@@ -1,0 +1,145 @@
+//! The conditions that a consumer group has only while records do not reach it: Stalled, RecordsAtRisk, RecordsLost and
+//! RecordsHeld. Their messages contain nothing that changes at each poll.
+
+use std::time::Duration;
+
+use k8s_openapi::jiff::Timestamp;
+use millrace_client::{GroupTopic, TopicPartition};
+use millrace_crds::{Condition, ConsumerGroupSpec, ConsumerGroupStatus, StalledPartition};
+
+use super::ValidatedGroup;
+use crate::conditions::{
+    RECORDS_AT_RISK, RECORDS_HELD, RECORDS_LOST, STALLED, is_true, rfc3339, set_conditions,
+};
+use crate::kafka::groups::GroupObservation;
+use crate::kafka::monitor::{ClusterMonitor, now_ms};
+use crate::kafka::topics::single_result;
+
+const STALLED_AFTER_SECONDS: i32 = 120;
+/// For finding the client of a stalled partition.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// `None` if the condition is turned off.
+pub(super) fn stalled_after(spec: &ConsumerGroupSpec) -> Option<Duration> {
+    let seconds = spec.stalled_after_seconds.unwrap_or(STALLED_AFTER_SECONDS);
+    (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs().into()))
+}
+
+/// Adds the warnings to a status that has none. `before` is the previous status.
+pub(super) async fn add(
+    status: &mut ConsumerGroupStatus,
+    before: &ConsumerGroupStatus,
+    monitor: &ClusterMonitor,
+    group: &ValidatedGroup,
+    seen: &GroupObservation,
+    stalled_after: Option<Duration>,
+) {
+    status.stalled_partition =
+        stalled_after.and_then(|limit| stalled_partition(before, monitor, &group.id, seen, limit));
+    if let Some(stalled) = status.stalled_partition.as_mut().filter(|_| seen.members > 0) {
+        let partition = TopicPartition::new(stalled.topic.as_str(), stalled.partition);
+        stalled.client = client_of(monitor, &group.id, &partition).await.or(stalled.client.take());
+    }
+    let lost: i64 = topics(group, seen).map(|topic| topic.lost_records).sum();
+    status.lost_records = (lost > 0).then_some(lost);
+    let mut warnings = Vec::from_iter(status.stalled_partition.as_ref().map(stalled));
+    warnings.extend(retention(group, seen).chain(held(monitor, seen)));
+    status.conditions.extend(set_conditions(
+        &before.conditions,
+        warnings,
+        status.observed_generation,
+        Timestamp::now(),
+    ));
+}
+
+/// A partition stays stalled until its offset changes, even if its member has left or the operator has restarted.
+fn stalled_partition(
+    before: &ConsumerGroupStatus,
+    monitor: &ClusterMonitor,
+    group: &str,
+    seen: &GroupObservation,
+    limit: Duration,
+) -> Option<StalledPartition> {
+    let behind = || seen.counted().filter(|(_, position)| position.unread() > 0);
+    if let Some(known) = &before.stalled_partition {
+        let name = TopicPartition::new(known.topic.as_str(), known.partition);
+        let is_unobserved = seen.errors.contains_key(&name.topic) && !seen.positions.contains_key(&name);
+        if is_unobserved
+            || behind().any(|(partition, position)| {
+                *partition == name && position.next_offset() == Some(known.offset)
+            })
+        {
+            return Some(known.clone());
+        }
+    }
+    // A member that hangs stops all its partitions. The one that has waited longest is most likely the cause.
+    let progress = monitor.progress(group);
+    let waiting = behind()
+        .map(|(partition, position)| (progress.waited(partition, position.committed), partition, position));
+    let (_, partition, position) =
+        waiting.filter(|(waited, ..)| *waited >= limit).max_by_key(|(waited, ..)| *waited)?;
+    let mut stalled = StalledPartition::default();
+    (stalled.topic, stalled.partition, stalled.offset) =
+        (partition.topic.to_string(), partition.partition, position.next_offset()?);
+    Some(stalled)
+}
+
+async fn client_of(monitor: &ClusterMonitor, group: &str, partition: &TopicPartition) -> Option<String> {
+    let described = monitor.admin().within(DESCRIBE_TIMEOUT).describe_groups(vec![group.to_owned()]).await;
+    let members = described.and_then(single_result).ok()?.members;
+    let member = members.iter().find(|member| member.assignment.contains(partition))?;
+    Some(format!("{:.200} at {}", member.client_id, member.host.trim_start_matches('/')))
+}
+
+fn stalled(stalled: &StalledPartition) -> Condition {
+    let StalledPartition { topic, partition, offset, .. } = stalled;
+    let owner = match &stalled.client {
+        Some(client) => format!("read the log of client {client}"),
+        None => "no member has the partition".to_owned(),
+    };
+    let message =
+        format!("partition {topic}:{partition} has unread records, but stays at offset {offset}; {owner}");
+    is_true(STALLED, "NoProgress", message)
+}
+
+fn topics<'a>(group: &'a ValidatedGroup, seen: &'a GroupObservation) -> impl Iterator<Item = &'a GroupTopic> {
+    seen.topics
+        .iter()
+        .flatten()
+        .filter(|topic| group.topics.as_ref().is_none_or(|named| named.contains(&topic.name)))
+}
+
+/// RecordsAtRisk and RecordsLost.
+pub(crate) fn retention(group: &ValidatedGroup, seen: &GroupObservation) -> impl Iterator<Item = Condition> {
+    let at_risk =
+        topics(group, seen).filter(|topic| !topic.at_risk.is_empty()).map(|topic| topic.name.clone());
+    let at_risk = listed(at_risk).map(|topics| {
+        let message = format!("retention will soon delete unread records of {topics}; raise the retention, or let the group catch up");
+        is_true(RECORDS_AT_RISK, "RetentionNear", message)
+    });
+    let lost = topics(group, seen).filter(|topic| topic.has_recent_loss(now_ms()));
+    let lost = listed(lost.map(|topic| format!("{} records of {}", topic.lost_records, topic.name))).map(
+        |records| {
+            is_true(
+                RECORDS_LOST,
+                "DeletedUnread",
+                format!("{records} were deleted before the group had committed them"),
+            )
+        },
+    );
+    at_risk.into_iter().chain(lost)
+}
+
+fn held(monitor: &ClusterMonitor, seen: &GroupObservation) -> Option<Condition> {
+    let holds = monitor.holds(seen).into_iter().map(|(topic, hold)| {
+        let until = rfc3339(Timestamp::from_millisecond(hold.deadline_ms).unwrap_or(Timestamp::MAX));
+        format!("{topic} from partition {} until {until} at the latest", hold.first_partition)
+    });
+    let message =
+        format!("the lag includes records that are held to keep the order of keys: {}", listed(holds)?);
+    Some(is_true(RECORDS_HELD, "TopicGrowing", message))
+}
+
+fn listed(items: impl Iterator<Item = String>) -> Option<String> {
+    items.reduce(|list, item| format!("{list}, {item}"))
+}
