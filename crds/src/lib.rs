@@ -47,7 +47,10 @@ pub use rebalance::*;
 pub use scalar::Scalar;
 pub use security::*;
 pub use subject::{Compatibility, Schema, SchemaReference, SchemaSpec, SchemaStatus, SchemaType};
-pub use topic::{DeletionPolicy, Topic, TopicAutoscaling, TopicOrigin, TopicSpec, TopicStatus};
+pub use topic::{
+    DeletionPolicy, KeepKeyOrder, KeyOrderStatus, Topic, TopicAutoscaling, TopicOrigin, TopicSpec,
+    TopicStatus,
+};
 pub use user::*;
 pub use volume::*;
 pub use yaml::{CrdError, all, to_json, to_yaml};

@@ -107,9 +107,15 @@ pub struct TopicSpec {
     pub deletion_policy: Option<DeletionPolicy>,
     /// Limits for adding partitions automatically (default: disabled). Partitions are never removed. Note
     /// that new partitions move records with a key to other partitions, so that consumers may read the
-    /// records of a key out of order.
+    /// records of a key out of order; see keepKeyOrder. Compacted topics do not grow automatically.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub autoscaling: Option<TopicAutoscaling>,
+    /// Keeps the order of each key when the operator adds partitions (default: disabled). The topic then grows
+    /// only to a multiple of its partitions. Consumers get no records from the new partitions until all
+    /// ConsumerGroups of the topic have committed the earlier records. The order holds for each producer
+    /// that chooses partitions by the hash of the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_key_order: Option<KeepKeyOrder>,
     /// Restores the topic from the cluster's backup instead of creating it empty; `restoreFrom: {}` brings a
     /// deleted topic back. It acts only while the topic is missing, and only for a Topic in the cluster's
     /// namespace. The restored topic counts as adopted (see status.origin), so it keeps its old configs.
@@ -142,7 +148,8 @@ pub struct TopicAutoscaling {
     pub bytes_in_per_partition: Option<i64>,
     /// Records of lag for each partition before partitions are added. The lag is that of the group that is
     /// furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do
-    /// not count, because they need no more partitions to grow.
+    /// not count, because they need no more partitions to grow. The group must have a member for each
+    /// partition, lag in most partitions, and advance in them. One step at most doubles the partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub lag_per_partition: Option<i64>,
@@ -150,6 +157,43 @@ pub struct TopicAutoscaling {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 10, max = 86_400))]
     pub stabilization_seconds: Option<i32>,
+}
+
+/// How long added partitions are held.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct KeepKeyOrder {
+    /// Seconds after which all producers use the new partitions: their metadata.max.age.ms plus their
+    /// delivery.timeout.ms. That is 420 with the defaults of Java, and 600 with those of librdkafka.
+    #[schemars(range(min = 1, max = 86_400))]
+    pub producer_refresh_seconds: i32,
+    /// Seconds to wait for the groups after producerRefreshSeconds (default: 3600). The brokers then deliver
+    /// the held records, even out of order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 86_400))]
+    pub timeout_seconds: Option<i32>,
+}
+
+/// A growth that keeps the order of keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct KeyOrderStatus {
+    /// Number of the first added partition.
+    pub first_held_partition: i32,
+    /// Time when the operator first saw the added partitions.
+    #[schemars(extend("format" = "date-time"))]
+    pub grown_at: String,
+    /// Time when the brokers release the added partitions at the latest.
+    #[schemars(extend("format" = "date-time"))]
+    pub held_until: String,
+    /// Offset that the groups have to reach in each earlier partition; absent during producerRefreshSeconds.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub end_offsets: Vec<i64>,
+    /// Ids of up to 10 groups that have not reached these offsets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub waiting_for: Vec<String>,
 }
 
 /// The observed topic.
@@ -191,7 +235,12 @@ pub struct TopicStatus {
     /// Approximate size in bytes on the disks of the partitions' leaders.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size_bytes: Option<i64>,
+    /// Last growth with spec.keepKeyOrder.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_order: Option<KeyOrderStatus>,
     /// Conditions. Ready: the topic matches the spec, and each partition has a leader and min.insync.replicas.
+    /// AutoscalingBlocked: exists while more partitions would not help or not be safe, and says why.
+    /// KeyOrderKept: the result of the last growth with spec.keepKeyOrder; Unknown while partitions are held.
     /// FaultTolerant: False if the topic has several replicas,
     /// but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does
     /// not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with

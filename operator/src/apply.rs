@@ -40,6 +40,7 @@ pub const WOULD_CHANGE: &str = "WouldChange";
 pub const PAUSED: &str = "Paused";
 const USER_SKIPPED: &str =
     "skipped: its Secret needs Kubernetes; use millrace users create and millrace users grant instead";
+const NO_KEY_ORDER: &str = "the topic is left alone, because keepKeyOrder needs Kubernetes; remove it to add partitions without keeping the order";
 const NO_AUTOSCALING: &str = "; autoscaling needs Kubernetes";
 
 /// The resources of one cluster, in the order of their manifests.
@@ -183,7 +184,13 @@ impl Applier<'_> {
         let current = self.monitor.topic(&topic.name).await?;
         // Without Kubernetes, it is unknown who created the topic.
         let origin = if current.is_some() { TopicOrigin::Adopted } else { TopicOrigin::Created };
-        let plan = plan(topic, current.as_deref(), origin, None, &self.monitor.brokers().await?);
+        let mut plan = plan(topic, current.as_deref(), origin, None, &self.monitor.brokers().await?);
+        let is_refused = topic.keeps_key_order()
+            && plan.changes.iter().any(|change| matches!(change, TopicChange::AddPartitions { .. }));
+        if is_refused {
+            plan.changes.clear();
+            plan.problems.push(Problem::new("NeedsKubernetes", NO_KEY_ORDER));
+        }
         (self.show)(&diff::topic(&topic.name, current.as_deref(), &plan.changes, self.color));
         // The brokers' error does not name their limit.
         let limit = plan.changes.iter().find_map(|change| partition_limit_error(added_partitions(change)?));
@@ -206,7 +213,7 @@ impl Applier<'_> {
                 None => row(false, WOULD_CHANGE, String::new()),
             });
         }
-        let mut outcome = match self.dry_run {
+        let mut outcome = match self.dry_run || is_refused {
             true => {
                 ApplyOutcome { topic: current, problems: plan.problems.clone(), ..ApplyOutcome::default() }
             }

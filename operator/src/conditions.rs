@@ -41,6 +41,8 @@ pub(crate) const STALLED: &str = "Stalled";
 pub(crate) const RECORDS_AT_RISK: &str = "RecordsAtRisk";
 pub(crate) const RECORDS_LOST: &str = "RecordsLost";
 pub(crate) const RECORDS_HELD: &str = "RecordsHeld";
+pub(crate) const AUTOSCALING_BLOCKED: &str = "AutoscalingBlocked";
+pub(crate) const KEY_ORDER_KEPT: &str = "KeyOrderKept";
 
 // Reasons that several modules use.
 pub const BROKER_ERROR: &str = "BrokerError";

@@ -206,6 +206,11 @@ impl<T: Clone + Eq + Hash> Claims<T> {
         self.inner.lock().by_target.contains_key(target)
     }
 
+    /// All claimed targets.
+    pub(crate) fn targets(&self) -> Vec<T> {
+        self.inner.lock().by_target.keys().cloned().collect()
+    }
+
     /// The objects in a namespace whose target is selected.
     fn in_namespace(&self, namespace: &str, is_selected: impl Fn(&T) -> bool) -> Vec<ObjectKey> {
         let inner = self.inner.lock();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
-use millrace_client::{Admin, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic};
+use millrace_client::{Admin, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic, TopicPartition};
 use millrace_metadata::config::Hold;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore};
@@ -31,7 +31,7 @@ mod topic;
 
 pub use faults::{BrokerFaults, DiskFault};
 use group::MonitoredGroup;
-pub(crate) use progress::GroupProgress;
+pub(crate) use progress::{GroupProgress, PartitionProgress};
 use topic::MonitoredTopic;
 pub use topic::{DisplayedStats, TopicStats};
 
@@ -73,6 +73,17 @@ pub enum Health {
 pub struct GroupLag {
     pub group: String,
     pub records: i64,
+}
+
+/// A consumer group in one of its topics.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Subscriber {
+    pub(crate) group: String,
+    pub(crate) members: i32,
+    /// Whether its coordinator starts it at the first record of an added partition.
+    pub(crate) reads_added_partitions: bool,
+    /// By number.
+    pub(crate) partitions: Vec<(i32, PartitionProgress)>,
 }
 
 #[derive(Debug)]
@@ -310,6 +321,32 @@ impl ClusterMonitor {
 
     pub(crate) fn progress(&self, group: &str) -> GroupProgress {
         self.state.lock().groups.get(group).map(|group| group.progress.clone()).unwrap_or_default()
+    }
+
+    /// The query with which a group is monitored.
+    pub(crate) fn query(&self, group: &str) -> Option<GroupQuery> {
+        self.state.lock().groups.get(group).map(|group| group.query.clone())
+    }
+
+    /// The monitored consumer groups that read a topic, sorted by id.
+    pub(crate) fn subscribers(&self, topic: &str) -> Vec<Subscriber> {
+        let range = TopicPartition::new(topic, 0)..=TopicPartition::new(topic, i32::MAX);
+        let state = self.state.lock();
+        let mut subscribers = Vec::from_iter(state.groups.iter().filter_map(|(id, group)| {
+            let seen = group.observation().filter(|seen| seen.share.is_none() && !seen.has_other_type)?;
+            seen.positions.range(range.clone()).next()?;
+            let partitions = group.progress.partitions.range(range.clone());
+            Some(Subscriber {
+                group: id.clone(),
+                members: seen.members,
+                reads_added_partitions: seen.topics.is_some(),
+                partitions: partitions
+                    .map(|(partition, progress)| (partition.partition, *progress))
+                    .collect(),
+            })
+        }));
+        subscribers.sort_by(|one, other| one.group.cmp(&other.group));
+        subscribers
     }
 
     /// The holds that apply to a group now, by topic.

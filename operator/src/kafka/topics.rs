@@ -169,6 +169,17 @@ pub async fn configs(
     configs
 }
 
+/// The value of a topic's config, which may be the brokers' default.
+pub(crate) async fn effective_config(
+    admin: &Admin,
+    topic: &str,
+    name: &str,
+) -> Result<Option<String>, ClientError> {
+    let described =
+        admin.describe_configs(vec![topic_resource(topic)], DescribeConfigsOptions::default()).await?;
+    Ok(single_result(described)?.into_iter().find(|entry| entry.name == name).and_then(|entry| entry.value))
+}
+
 /// The sorted names of the topics with `remote.storage.enable=true`.
 pub async fn tiered(admin: &Admin) -> Result<Vec<String>, ClientError> {
     let view = admin.client().metadata(TopicScope::All).await?;

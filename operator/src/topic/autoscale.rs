@@ -6,7 +6,7 @@ use millrace_crds::TopicAutoscaling;
 
 use crate::kafka::monitor::GroupLag;
 
-const STABILIZATION_SECONDS: i32 = 300;
+pub(super) const STABILIZATION_SECONDS: i32 = 300;
 /// If the throughput is unknown for longer, the load counts as over.
 const UNKNOWN_MAX: Duration = Duration::from_secs(30);
 
@@ -69,7 +69,7 @@ impl Demand {
     }
 }
 
-fn by_bytes(spec: &TopicAutoscaling, load: &Load) -> i32 {
+pub(super) fn by_bytes(spec: &TopicAutoscaling, load: &Load) -> i32 {
     match (spec.bytes_in_per_partition, load.bytes_in_per_second) {
         (Some(limit), Some(rate)) => (rate / limit as f64).ceil() as i32,
         _ => 0,

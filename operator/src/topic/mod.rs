@@ -4,6 +4,9 @@
 pub mod apply;
 pub mod autoscale;
 pub mod creators;
+mod growth;
+mod guards;
+mod key_order;
 pub mod plan;
 pub mod reconcile;
 pub mod status;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_client::{Assignment, BrokerNode, NewTopic, Placement, TopicPartition};
 use millrace_crds::TopicOrigin;
-use millrace_metadata::config::{CREATOR_NAMESPACE, RESTORE_FROM};
+use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM};
 
 use super::ValidatedTopic;
 use crate::kafka::configs::{ConfigChange, diff};
@@ -43,7 +43,7 @@ pub struct TopicPlan {
 ///
 /// A config that the spec does not name returns to its default if the operator created the topic. If the
 /// topic was adopted, the config keeps its value: without `cleanup.policy=compact`, for example, the topic
-/// would lose records. It also keeps additional replicas. The throttles of a reassignment remain as well.
+/// would lose records. It also keeps additional replicas. The throttles of a reassignment and a hold remain as well.
 pub fn plan(
     topic: &ValidatedTopic,
     current: Option<&TopicObservation>,
@@ -84,9 +84,11 @@ pub fn plan(
     }
     let configs =
         diff(&topic.configs, &current.configs).into_iter().filter(|change| change.name != CREATOR_NAMESPACE);
-    let is_throttle = |change: &ConfigChange| throttle::REPLICAS.contains(&change.name.as_str());
+    let is_temporary = |change: &ConfigChange| {
+        change.name == HELD_PARTITIONS || throttle::REPLICAS.contains(&change.name.as_str())
+    };
     let configs = configs
-        .filter(|change| change.to.is_some() || origin == TopicOrigin::Created && !is_throttle(change));
+        .filter(|change| change.to.is_some() || origin == TopicOrigin::Created && !is_temporary(change));
     plan.changes.extend(configs.map(TopicChange::Config));
     plan
 }

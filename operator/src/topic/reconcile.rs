@@ -1,6 +1,6 @@
 //! Reconciles Topics.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
@@ -11,8 +11,9 @@ use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
 use super::apply::{ApplyOutcome, Creation, apply};
-use super::autoscale::{Demand, Expansion, Load};
+use super::autoscale::{Demand, Expansion};
 use super::creators;
+use super::growth::Growth;
 use super::plan::{TOO_FEW_BROKERS, TopicChange};
 use super::status::{
     REASSIGNING, StatusInput, TOPIC_EXISTS, before_creation, creator, origin_of_existing,
@@ -22,7 +23,8 @@ use super::status::{
 use super::validate::{ValidatedTopic, topic_name, validate};
 use crate::api::error::ReconcileError;
 use crate::conditions::{
-    FAULT_TOLERANT, HANGING_TRANSACTION, READY, RESTORED, RESTORING, find, has_new_reason,
+    AUTOSCALING_BLOCKED, FAULT_TOLERANT, HANGING_TRANSACTION, READY, RESTORED, RESTORING, find,
+    has_new_reason, is_true, replace_condition,
 };
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
@@ -34,6 +36,8 @@ use crate::resource::{ObjectKey, is_deleted};
 use crate::user::scope::NOT_ALLOWED;
 
 const AUTOSCALING_PERIOD: Duration = Duration::from_secs(10);
+/// Requeue delay while partitions are held, or wait for a hold.
+const HOLD_PERIOD: Duration = Duration::from_secs(3);
 /// Requeue delay while the cluster has too few brokers. No event reports a new one.
 const BROKERS_PERIOD: Duration = Duration::from_secs(15);
 /// How long to wait until a change is visible in the brokers' metadata.
@@ -120,9 +124,19 @@ impl EntityResource for Topic {
             status.origin.take_if(|_| origin == TopicOrigin::Adopted);
             reconciler.update_status(status).await?;
         }
-        let expansion = reconciler.expansion(monitor, topic, current.as_deref());
+        let Growth { expansion, blocked, refused } =
+            reconciler.prepare_growth(monitor, topic, current.as_deref()).await?;
+        let allowed =
+            ValidatedTopic { partitions: topic.partitions.filter(|_| refused.is_none()), ..topic.clone() };
         let demanded = expansion.as_ref().map(|expansion| expansion.partitions);
-        let outcome = apply(monitor, topic, current, origin, demanded, VISIBLE_TIMEOUT).await;
+        let mut outcome = apply(monitor, &allowed, current, origin, demanded, VISIBLE_TIMEOUT).await;
+        let is_held = refused.is_some()
+            || outcome.topic.as_ref().is_some_and(|topic| topic.hold().is_some())
+            || topic.keeps_key_order() && !outcome.applied.is_empty();
+        outcome.problems.extend(refused);
+        if let Some(observed) = &outcome.topic {
+            reconciler.advance_hold(monitor, &topic.name, observed).await?;
+        }
         let (generation, stats) = (reconciler.generation(), monitor.topic_stats(&topic.name));
         let input = StatusInput { name: &topic.name, generation, stats, outcome: &outcome };
         let mut status = status(&reconciler.status, &input, Timestamp::now());
@@ -141,6 +155,14 @@ impl EntityResource for Topic {
             &outcome,
             Timestamp::now(),
         );
+        let blocked = blocked.map(|problem| is_true(AUTOSCALING_BLOCKED, problem.reason, problem.message));
+        replace_condition(
+            &mut status.conditions,
+            &reconciler.status.conditions,
+            AUTOSCALING_BLOCKED,
+            blocked,
+            generation,
+        );
         // The monitor does not report the end of a transaction that only an earlier operator has seen.
         let is_unconfirmed = hanging.is_none() && find(&status.conditions, HANGING_TRANSACTION).is_some();
         reconciler.publish_events(&topic.name, &outcome, expansion.as_ref(), &status).await;
@@ -155,6 +177,7 @@ impl EntityResource for Topic {
         }
         Ok(Action::requeue(match outcome.topic {
             None if outcome.problems.is_empty() => CREATING_PERIOD,
+            _ if is_held => HOLD_PERIOD,
             _ if is_unconfirmed || outcome.problems.iter().any(needs_brokers) => BROKERS_PERIOD,
             _ if topic.autoscaling.is_some() => AUTOSCALING_PERIOD,
             _ => RESYNC_PERIOD,
@@ -265,25 +288,6 @@ impl EntityReconciler<'_, Topic> {
                 format!("cannot update the record of the namespace that has created the topic: {error}");
             self.warn("CreatorNotRecorded", note).await;
         }
-    }
-
-    fn expansion(
-        &self,
-        monitor: &ClusterMonitor,
-        topic: &ValidatedTopic,
-        current: Option<&TopicObservation>,
-    ) -> Option<Expansion> {
-        let mut scaling = self.controller.scaling.lock();
-        let (Some(spec), Some(current)) = (&topic.autoscaling, current) else {
-            scaling.remove(&self.key);
-            return None;
-        };
-        let load = Load {
-            bytes_in_per_second: monitor.topic_stats(&topic.name).bytes_in_per_second,
-            lag: monitor.largest_lag(&topic.name),
-        };
-        let demand = scaling.entry(self.key.clone()).or_default();
-        demand.update(spec, current.partition_count(), &load, Instant::now())
     }
 
     async fn publish_events(

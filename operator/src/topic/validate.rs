@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{TopicAutoscaling, TopicRestore, TopicSpec};
-use millrace_metadata::config::{CREATOR_NAMESPACE, RESTORE_FROM};
+use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM};
 use millrace_metadata::controller::validate_topic_name;
 
 use crate::problem::Problem;
@@ -26,6 +26,13 @@ pub struct ValidatedTopic {
     pub autoscaling: Option<TopicAutoscaling>,
     /// The value of [`RESTORE_FROM`] with which a missing topic is created.
     pub restore_from: Option<String>,
+}
+
+impl ValidatedTopic {
+    /// Whether the spec has `keepKeyOrder`, which reserves the config of the hold.
+    pub(crate) fn keeps_key_order(&self) -> bool {
+        self.configs.contains_key(HELD_PARTITIONS)
+    }
 }
 
 /// The topic's name in Kafka.
@@ -93,6 +100,15 @@ fn configs(spec: &TopicSpec) -> Result<BTreeMap<String, Option<String>>, Problem
             let message = format!("{name} has a value in config and is listed in unmanagedConfig");
             return Err(Problem::new("InvalidConfig", message));
         }
+    }
+    if configs.contains_key(HELD_PARTITIONS) {
+        return Err(Problem::new(
+            "InvalidConfig",
+            format!("config: use keepKeyOrder instead of {HELD_PARTITIONS}"),
+        ));
+    }
+    if spec.keep_key_order.is_some() {
+        configs.insert(HELD_PARTITIONS.to_owned(), None);
     }
     Ok(configs)
 }

@@ -12,7 +12,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct PartitionProgress {
-    committed: Option<i64>,
+    pub(crate) committed: Option<i64>,
     pub(crate) lag: i64,
     /// When the committed offset was last seen to grow.
     pub(crate) advanced_at: Option<Instant>,
