@@ -127,6 +127,11 @@ const OLDEST_RECONCILE: Gauge = (
     &["kind"],
 );
 const READY: Gauge = ("millrace_resource_ready", "1 if the resource is Ready.", RESOURCE);
+const WARNING: Gauge = (
+    "millrace_resource_warning",
+    "1 while the resource has the condition Stalled, RecordsAtRisk, RecordsLost or AutoscalingBlocked, or while its StartKnown or KeyOrderKept is not True; absent otherwise.",
+    &["kind", "namespace", "name", "condition", "reason"],
+);
 const LAST_SUCCESS: Gauge = (
     "millrace_resource_last_success_timestamp_seconds",
     "Last successful reconcile of the resource, in seconds since 1970.",
@@ -210,6 +215,9 @@ impl Gauges {
     pub fn set_object(&mut self, kind: &str, key: &ObjectKey, state: &ObjectState) -> Result<(), Error> {
         let labels = [kind, &key.namespace, &key.name];
         self.set(READY, &labels, state.is_ready.map(f64::from))?;
+        for (condition, reason) in &state.warnings {
+            self.set(WARNING, &[kind, &key.namespace, &key.name, condition, reason], 1.0)?;
+        }
         self.set(USER_CERTIFICATE_EXPIRY, &labels[1..], state.certificate_expiry)?;
         self.set(CLAIM_DELETED, &labels[1..], state.has_deleted_claim.then_some(1.0))?;
         self.set(LAST_SUCCESS, &labels, state.last_success)

@@ -8,13 +8,26 @@ use millrace_client::Backoff;
 use millrace_crds::{Condition, ConditionStatus};
 use parking_lot::Mutex;
 
-use crate::conditions::{CLAIM_DELETED, LAGGING, PERSISTENT_STORAGE, READY, find, has};
+use crate::conditions::{
+    AUTOSCALING_BLOCKED, CLAIM_DELETED, KEY_ORDER_KEPT, LAGGING, PERSISTENT_STORAGE, READY, RECORDS_AT_RISK,
+    RECORDS_LOST, STALLED, START_KNOWN, find, has,
+};
 use crate::resource::{ManagedResource, ObjectKey};
 
 /// Limits of the back-off after failures, in milliseconds.
 const RETRY_MS: (u64, u64) = (1_000, 300_000);
 /// Kubernetes deletes Events after an hour.
 const REPEAT_WARNING_AFTER: Duration = Duration::from_secs(55 * 60);
+
+/// The conditions that need attention although the resource is Ready, each with its good status.
+const WARNINGS: [(&str, ConditionStatus); 6] = [
+    (AUTOSCALING_BLOCKED, ConditionStatus::False),
+    (KEY_ORDER_KEPT, ConditionStatus::True),
+    (RECORDS_AT_RISK, ConditionStatus::False),
+    (RECORDS_LOST, ConditionStatus::False),
+    (STALLED, ConditionStatus::False),
+    (START_KNOWN, ConditionStatus::True),
+];
 
 /// By kind and key.
 #[derive(Debug, Default)]
@@ -28,6 +41,8 @@ pub struct ObjectState {
     /// returned it yet.
     written: Option<(u64, String)>,
     warning: Option<(String, Instant)>,
+    /// The type and reason of each condition that needs attention.
+    pub(crate) warnings: Vec<(&'static str, String)>,
     /// Whether the resource is Ready.
     pub is_ready: Option<bool>,
     /// Whether the group is behind its `maxLag`; `None` without a limit.
@@ -55,6 +70,13 @@ impl ObjectState {
         let is_true = |type_| has(conditions, type_, ConditionStatus::True);
         self.is_ready = Some(is_true(READY));
         self.is_lagging = find(conditions, LAGGING).map(|_| is_true(LAGGING));
+        let warnings = WARNINGS.into_iter().filter_map(|(type_, good)| {
+            Some((
+                type_,
+                find(conditions, type_).filter(|condition| condition.status != good)?.reason.clone(),
+            ))
+        });
+        self.warnings = warnings.collect();
         self.has_deleted_claim =
             find(conditions, PERSISTENT_STORAGE).is_some_and(|it| it.reason == CLAIM_DELETED);
     }

@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use millrace_client::{Admin, Client, ClientConfig, CommittedOffset, TopicPartition};
+use millrace_operator::conditions::is_true;
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::kafka::groups::{
     self, DeadLetterTopic, GroupObservation, GroupQuery, Position, ShareSupport,
@@ -92,7 +93,7 @@ fn metrics_of_the_operator() -> String {
     let mut state = ObjectState::default();
     state.succeeded(1.0);
     state.certificate_expiry = Some(1.0);
-    state.set_conditions(&[]);
+    state.set_conditions(&[is_true("Stalled", "NoProgress", "")]);
     state.has_deleted_claim = true;
     let topic = TopicStats {
         records_in_per_second: Some(1.0),
@@ -239,6 +240,7 @@ fn all_panels_select_a_cluster() {
             "millrace_certificate_",
             "millrace_connections_",
             "millrace_disk_",
+            "millrace_group_",
             "millrace_open_transaction_",
             "millrace_transactions_",
             "millrace_throttle",
