@@ -12,7 +12,8 @@ data:
       ListenerPending = true, Restoring = true, CaMissing = true, CertificateMissing = true,
       ClusterNotFound = true, ClusterNotReady = true, ClusterRestoring = true, Creating = true,
       Reassigning = true, BrokerError = true, NotAllowed = true, PasswordMissing = true, TopicNotFound = true,
-      ReferenceNotFound = true, ScaleTargetNotFound = true, DeadLettersNotReady = true
+      ReferenceNotFound = true, ScaleTargetNotFound = true, DeadLettersNotReady = true,
+      PartitionsHeld = true, NoConsumerGroup = true
     }
     local status, conditions = obj.status or {}, {}
     for _, condition in ipairs(status.conditions or {}) do

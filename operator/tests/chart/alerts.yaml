@@ -380,6 +380,61 @@ tests:
               summary: group free of a/main is 16m 40s behind
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
 
+  - name: Stalled groups, unread records and the order of keys
+    interval: 1m
+    input_series:
+      - series: millrace_resource_warning{kind="ConsumerGroup", namespace="a", name="orders", condition="Stalled", reason="NoProgress"}
+        values: 1x20
+      - series: millrace_resource_warning{kind="Topic", namespace="a", name="orders", condition="KeyOrderKept", reason="TimedOut"}
+        values: 1x90
+      - series: millrace_resource_warning{kind="Topic", namespace="a", name="held", condition="KeyOrderKept", reason="WaitingForGroups"}
+        values: 1x90
+      - series: millrace_group_partitions_at_risk{namespace="a", app_kubernetes_io_instance="main", consumergroup="slow", topic="orders"}
+        values: 2x20
+      - series: millrace_group_last_loss_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", consumergroup="slow", topic="orders"}
+        values: _x5 300x85
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MillraceConsumerGroupStalled
+        exp_alerts:
+          - exp_labels: { namespace: a, name: orders, severity: warning }
+            exp_annotations:
+              summary: a partition of ConsumerGroup a/orders does not advance
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupstalled
+      - eval_time: 80m
+        alertname: MillraceConsumerGroupStalled
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MillraceUnreadRecordsAtRisk
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, consumergroup: slow, topic: orders, severity: warning }
+            exp_annotations:
+              summary: retention will soon delete records of orders that group slow of a/main has not read
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsatrisk
+      - eval_time: 80m
+        alertname: MillraceUnreadRecordsAtRisk
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MillraceUnreadRecordsDeleted
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, consumergroup: slow, topic: orders, severity: critical }
+            exp_annotations:
+              summary: records of orders were deleted before group slow of a/main had read them
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsdeleted
+      - eval_time: 80m
+        alertname: MillraceUnreadRecordsDeleted
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MillraceKeyOrderNotKept
+        exp_alerts:
+          - exp_labels: { namespace: a, name: orders, severity: warning }
+            exp_annotations:
+              summary: keys of Topic a/orders may have arrived out of order
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracekeyordernotkept
+      - eval_time: 80m
+        alertname: MillraceKeyOrderNotKept
+        exp_alerts: []
+
   - name: A queue with an old record is behind, unless it has its own limit
     interval: 1m
     input_series:

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from harness.dashboards import BACKUP_PANELS, PUBLIC_QUERIES, QUEUE_PANELS, SECURITY_PANELS, filled, has_value, queries
+from harness.dashboards import BACKUP_PANELS, PUBLIC_QUERIES, QUEUE_PANELS, SECURITY_PANELS, WARNING_PANELS, filled, has_value, queries
 from harness.paths import python_of
 from harness.waiting import until
 from support.kafka import group, kafka_namespace, topic
@@ -91,7 +91,7 @@ def test_dashboards_show_throughput_and_lag(kafka, prometheus, remaining_lag):
         until(f"{series} has a value", lambda series=series: has_value(prometheus.query(series)), 30, 0.5)
 
     # The clusters of other tests would make the health unknown.
-    without_data = ONLY_IN_TROUBLE | SECURITY_PANELS | QUEUE_PANELS | BACKUP_PANELS
+    without_data = ONLY_IN_TROUBLE | SECURITY_PANELS | QUEUE_PANELS | BACKUP_PANELS | WARNING_PANELS
     queries_to_check = [filled(query, namespace="metrics") for title, query in queries() if title not in without_data]
     queries_to_check += PUBLIC_QUERIES
     without = lambda: [query for query in queries_to_check if not has_value(prometheus.query(query))]

@@ -14,6 +14,8 @@ SECURITY_PANELS = {"Time until certificates expire", "Failed logins", "Refused c
 QUEUE_PANELS = {"Unfinished records", "Oldest unfinished record", "Members of queues", "Records in progress", "Waiting dead letters"}
 # Panels without data in a cluster without an object store. `tests/python/monitoring/test_monitoring.py` tests them.
 BACKUP_PANELS = {"Age of the backup", "Waiting for upload", "Left to restore"}
+# Panels without data while all groups keep up.
+WARNING_PANELS = {"Warnings of topics and groups", "Unread partitions near retention", "Records deleted unread"}
 
 # Grafana 7589 (kafka_exporter), 11285 (Strimzi's exporter) and Strimzi's Kafka dashboard, for the topic `orders` and the
 # group `billing` of the cluster `main` in the namespace `metrics`.

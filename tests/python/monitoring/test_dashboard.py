@@ -11,6 +11,7 @@ from harness.dashboards import (
     BACKUP_PANELS,
     QUEUE_PANELS,
     SECURITY_PANELS,
+    WARNING_PANELS,
     filled,
     has_value,
     legend,
@@ -159,7 +160,7 @@ def test_a_healthy_cluster(cluster, dashboard):
     targets = [(title, target) for title, panel in without_operator.items() for target in panel["targets"]]
     empty = lambda: {title for title, target in targets if not has_value(dashboard.samples(target, __rate_interval="2m"))}
     expected = {"Resources not ready", "Firing alerts", "Failed requests by error", *SECURITY_PANELS, *QUEUE_PANELS, *BACKUP_PANELS}
-    until(lambda: f"all panels show data, except for {empty()}", lambda: empty() <= expected, DEADLINE_S, 1)
+    until(lambda: f"all panels show data, except for {empty()}", lambda: empty() <= expected | WARNING_PANELS, DEADLINE_S, 1)
     assert stat(dashboard.prometheus, PANELS["Resources not ready"]) == UNKNOWN
     millrace(cluster, "topics", "delete", "clicks", "--yes")
 

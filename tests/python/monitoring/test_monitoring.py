@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from harness.dashboards import BACKUP_PANELS, PUBLIC_QUERIES, QUEUE_PANELS, SECURITY_PANELS, filled, has_value, queries
+from harness.dashboards import BACKUP_PANELS, PUBLIC_QUERIES, QUEUE_PANELS, SECURITY_PANELS, WARNING_PANELS, filled, has_value, queries
 from harness.paths import MILLRACE, require
 from harness.prometheus import Prometheus, alert_rules
 from harness.waiting import until
@@ -99,7 +99,7 @@ def test_a_full_disk(broker, prometheus):
     millrace(broker, "topics", "create", "further", "--partitions", "300")
     prometheus.wait_firing(full)
     shown = [(title, filled(query, __rate_interval="20s")) for title, query in queries() if not is_of_operator(query)]
-    shown = [(title, query) for title, query in shown if title not in SECURITY_PANELS | QUEUE_PANELS | BACKUP_PANELS]
+    shown = [(title, query) for title, query in shown if title not in SECURITY_PANELS | QUEUE_PANELS | BACKUP_PANELS | WARNING_PANELS]
     shown += [("public dashboards", query) for query in PUBLIC_QUERIES]
     empty = lambda: [(title, query) for title, query in shown if not has_value(prometheus.query(query))]
     # The lag is unknown while partitions are offline.
