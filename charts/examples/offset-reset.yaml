@@ -14,6 +14,8 @@ spec:
   offsetReset:
     # Each id is applied once. For another reset, choose a new id.
     id: replay-1
+    # Only one partition.
+    # topics: ["orders:3"]
     # Exactly one of these fields.
     to:
       position: Earliest

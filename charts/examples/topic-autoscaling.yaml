@@ -1,5 +1,5 @@
 # A topic that gets more partitions under load, in the cluster of production.yaml.
-# Partitions are never removed. New ones move keys to other partitions, so do not use this if the order of a key matters.
+# Partitions are never removed. New ones move keys to other partitions, so add keepKeyOrder if the order of a key matters.
 apiVersion: millrace.dev/v1alpha1
 kind: Topic
 metadata:
@@ -13,7 +13,7 @@ spec:
     maxPartitions: 12
     # Add partitions if producers write more than 1 MB per second to each one,
     bytesInPerPartition: 1000000
-    # or if a ConsumerGroup with members is more than 100,000 records behind in each one,
+    # or if a ConsumerGroup with a member for each one is more than 100,000 records behind in each one,
     lagPerPartition: 100000
     # for five minutes.
     stabilizationSeconds: 300
