@@ -12,6 +12,7 @@ mod monitor;
 mod proxy;
 mod queues;
 mod restore;
+mod scaling;
 mod schemas;
 mod throttle;
 mod transactions;
@@ -48,6 +49,9 @@ const SCENARIOS: &[fn(&Fixture)] = &[
     monitor::record_times_are_read_after_a_poll_has_dropped_the_metadata,
     queues::a_queue_starts_before_its_first_member,
     queues::a_group_of_another_type_is_left_alone,
+    scaling::a_reset_can_name_one_partition,
+    scaling::partitions_without_a_commit_count_as_lag,
+    scaling::a_topic_that_keeps_key_order_does_not_grow_without_kubernetes,
     transactions::markers_and_aborted_records_are_no_lag,
     transactions::a_group_with_the_consumer_protocol_is_observed_and_reset,
 ];

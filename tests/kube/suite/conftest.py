@@ -20,7 +20,7 @@ LONG = [
     "test_demo.py::test_the_demo_", "test_availability.py::test_clients_", "test_examples.py::test_autoscaling",
     "test_gitops.py", "test_incidents.py", "test_ipv6.py", "test_leader.py", "test_listeners.py", "test_metrics.py::test_lag_",
     "test_operator.py::test_a_thousand_", "test_pods.py", "test_pools.py", "test_rebalance.py", "test_recovery.py",
-    "test_takeover.py", "test_upgrade.py",
+    "test_scaling.py", "test_takeover.py", "test_upgrade.py",
 ]  # fmt: skip
 SHELL = pytest.StashKey()
 FAILED = pytest.StashKey()

@@ -244,18 +244,20 @@ def test_partitions_are_added_under_sustained_load(kafka, python):
 def test_partitions_are_added_once_for_a_backlog(kafka, operator, python):
     """Existing records do not move to new partitions, so the same backlog must not count twice, even after an
     operator restart."""
-    scaling = {"maxPartitions": 8, "lagPerPartition": 100, "stabilizationSeconds": 10}
+    scaling = {"maxPartitions": 8, "lagPerPartition": 5000, "stabilizationSeconds": 10}
     kafka.apply(topic("behind", partitions=1, autoscaling=scaling))
     kafka.wait_ready("topic/behind")
-    kafka.produce("behind", *(json.dumps({"level": "INFO", "message": "m", "number": number}) for number in range(250)))
+    kafka.produce("behind", *(json.dumps({"level": "INFO", "message": "m", "number": number}) for number in range(20_000)))
     kafka.tool("kafka-console-consumer --topic behind --group sleepers --from-beginning --max-messages 1")
     kafka.apply(group("sleepers", topics=["behind"]))
-    kafka.wait_for("consumergroup sleepers", "is behind", lambda one: one.get("status", {}).get("lagRecords") == 249)
+    kafka.wait_for("consumergroup sleepers", "is behind", lambda one: one.get("status", {}).get("lagRecords") == 19_999)
     # A group without members does not cause growth, a slow member does.
-    python("parse", kafka.bootstrap, "--topic", "behind", "--group", "sleepers", "--delay", "5")
-    kafka.wait_for("topic behind", "has a partition for each 100 records", lambda one: one["status"]["partitions"] == 3, 90)
+    python("parse", kafka.bootstrap, "--topic", "behind", "--group", "sleepers", "--delay", "0.02")
+    kafka.wait_for("topic behind", "has twice the partitions", lambda one: one["status"]["partitions"] == 2, 90)
     notes = lambda: [note for reason, note in kafka.events("behind") if reason == "Autoscaled"]
-    until(notes, lambda: "group sleepers is" in " ".join(notes()) and "more than 100 records" in " ".join(notes()))
+    until(notes, lambda: "group sleepers is" in " ".join(notes()) and "more than 5000 records" in " ".join(notes()))
+    kafka.wait_condition("topic behind", "AutoscalingBlocked", "True", "TooFewMembers")
+    python("parse", kafka.bootstrap, "--topic", "behind", "--group", "sleepers", "--delay", "0.02")
     crashed = crash(operator)
     until("another operator leads", lambda: leader(operator) not in (None, crashed), 60)
     # Long enough for a restarted operator to measure the backlog again.
@@ -263,4 +265,5 @@ def test_partitions_are_added_once_for_a_backlog(kafka, operator, python):
     series = r'^millrace_resource_last_success_timestamp_seconds\{kind="Topic",name="behind",namespace="topics"\} (\S+)$'
     reconciled_at = lambda: float((re.search(series, metrics(operator), re.M) or [0, 0])[1])
     until(lambda: f"the topic was reconciled after {enough}: {reconciled_at()}", lambda: reconciled_at() > enough, 60, 1)
-    assert kafka.partitions("behind") == 3, "the same backlog was counted twice"
+    kafka.wait_condition("topic behind", "AutoscalingBlocked", "True", "UnevenLag")
+    assert kafka.partitions("behind") == 2, "the same backlog was counted twice"

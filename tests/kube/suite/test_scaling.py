@@ -1,0 +1,219 @@
+"""What applications with default consumers receive while topics grow and groups scale, on three brokers."""
+
+import json
+import os
+import re
+import signal
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness.paths import REPOSITORY
+from harness.waiting import until
+from support.kafka import CLUSTER, KafkaNamespace, group, kafka_namespace, topic
+from support.operator import crash, metrics
+from support.shell import Namespace, Shell
+
+DEADLINE_S = 180
+# It commits each record, and hangs on the message -1.
+FRAGILE = """
+import json, time
+from kafka import KafkaConsumer
+
+consumer = KafkaConsumer("logss", bootstrap_servers="localhost:9092", group_id="parse-logs", client_id="fragile",
+                         enable_auto_commit=False, max_poll_records=1)
+for record in consumer:
+    number = json.loads(record.value)["message"]
+    while number == -1:
+        time.sleep(1)
+    print("INFO", number)
+    consumer.commit()
+"""
+
+
+@pytest.fixture(scope="module")
+def kafka(operator: Namespace, shell: Shell, local_node: object) -> Iterator[KafkaNamespace]:
+    cluster = CLUSTER.replace("config: {", "config: {log.retention.check.interval.ms: 1000, ") + "  replicas: 3\n"
+    with kafka_namespace(shell, "scaling", cluster) as kafka:
+        yield kafka
+
+
+def tutorial_consumer() -> str:
+    """The tutorial's parse.py. It gets the default auto_offset_reset, with which Kafka skips records."""
+    program = (REPOSITORY / "broker/docs/tutorial.md").read_text().split("# parse.py\n")[1].split("```")[0]
+    program = re.sub(r'auto_offset_reset="earliest",?', "", program)
+    assert "auto_offset_reset" not in program
+    return program
+
+
+def deploy(kafka: KafkaNamespace, name: str, topic_name: str, replicas: int, program: str) -> None:
+    """Creates a Deployment of members of the group `name`."""
+    program = program.replace("localhost:9092", kafka.bootstrap).replace("parse-logs", name).replace("logss", topic_name)
+    container = {"name": "app", "image": "millrace-clients:1", "imagePullPolicy": "IfNotPresent", "command": ["python3", "-c", program]}
+    pod = {"metadata": {"labels": {"app": name}}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}}
+    spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": pod}
+    kafka.apply(json.dumps({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}))
+
+
+def scaled(name: str) -> dict[str, Any]:
+    return {"targetRef": {"name": name}, "minReplicas": 0, "maxReplicas": 1, "lagPerReplica": 10}
+
+
+def millrace(kafka: KafkaNamespace, line: str, stdin: str = "", broker: int = 0) -> str:
+    return str(kafka.kubectl(f"exec -i main-broker-{broker} -- millrace {line}", stdin=stdin))
+
+
+def produce(kafka: KafkaNamespace, target: str, numbers: Iterable[int], broker: int = 0) -> None:
+    """Writes log lines with 40 keys."""
+    records = ({"key": f"key-{number % 40}", "value": json.dumps({"level": "INFO", "message": number})} for number in numbers)
+    millrace(kafka, f"produce {target} --format json", "".join(json.dumps(record) + "\n" for record in records), broker)
+
+
+def received(kafka: KafkaNamespace, name: str) -> list[int]:
+    log = kafka.shell.try_run(f"kubectl -n {kafka.name} logs --selector app={name} --tail=-1").out
+    return [int(number) for number in re.findall(r"INFO (\d+)$", log, re.M)]
+
+
+def wait_received(kafka: KafkaNamespace, name: str, numbers: Iterable[int]) -> None:
+    missing = set(numbers)
+
+    def has_all() -> bool:
+        missing.difference_update(received(kafka, name))
+        return not missing
+
+    until(lambda: f"{name} has all records, but lacks {len(missing)}: {sorted(missing)[:20]}", has_all, DEADLINE_S, 1)
+
+
+def wait_status(kafka: KafkaNamespace, what: str, **expected: object) -> None:
+    kafka.wait_for(what, f"has {expected}", lambda found: expected.items() <= found.get("status", {}).items(), DEADLINE_S)
+
+
+def kill_broker(kafka: KafkaNamespace, broker: int) -> None:
+    pod = kafka.get(f"pod main-broker-{broker}")
+    container = pod["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2]
+    for cgroups in Path("/proc").glob("[0-9]*/cgroup"):
+        try:
+            if container in cgroups.read_text():
+                return os.kill(int(cgroups.parent.name), signal.SIGKILL)
+        except OSError:
+            continue
+    raise AssertionError(f"broker {broker} has no process")
+
+
+def test_growth_and_scaling_from_zero_deliver_every_record_despite_crashes(kafka: KafkaNamespace, operator: Namespace) -> None:
+    deploy(kafka, "sleeping", "logss", 0, tutorial_consumer())
+    kafka.apply(topic("logss", partitions=1) + group("sleeping", topics=["logss"], autoscaling=scaled("sleeping")))
+    kafka.wait_ready("topic/logss", "consumergroup/sleeping", deadline_s=DEADLINE_S)
+    # This group has no ConsumerGroup.
+    deploy(kafka, "running", "logss", 1, tutorial_consumer())
+
+    def describe() -> str:
+        return str(kafka.shell.try_run(f"kubectl -n {kafka.name} exec main-broker-0 -- millrace groups describe running").out)
+
+    until(lambda: f"the member has committed: {describe()}", lambda: re.search(r"^logss +0 +0 ", describe(), re.M), DEADLINE_S, 1)
+    coordinator = int(re.findall(r"^coordinator +(\d+)", describe(), re.M)[0])
+    other = (coordinator + 1) % 3
+    assert kafka.get("deployment sleeping")["spec"]["replicas"] == 0
+
+    kafka.apply(topic("logss", partitions=4))
+    crash(operator)
+    wait_status(kafka, "topic logss", partitions=4)
+    kill_broker(kafka, coordinator)
+    produce(kafka, "logss", range(3000), other)
+    crash(operator)
+    for name in ["running", "sleeping"]:
+        wait_received(kafka, name, range(3000))
+    wait_status(kafka, "consumergroup sleeping", lagRecords=0)
+    assert kafka.get(f"pod main-broker-{coordinator}")["status"]["containerStatuses"][0]["restartCount"] > 0
+    kafka.kubectl("delete consumergroup/sleeping deployment/sleeping deployment/running")
+    kafka.wait_ready("brokercluster/main", deadline_s=DEADLINE_S)
+
+
+def test_a_stalled_partition_is_named_and_only_its_record_is_skipped(kafka: KafkaNamespace, operator: Namespace) -> None:
+    deploy(kafka, "fragile", "jobs", 0, FRAGILE)
+    spec = {"topics": ["jobs"], "autoscaling": scaled("fragile"), "stalledAfterSeconds": 20}
+    kafka.apply(topic("jobs", partitions=2) + group("fragile", **spec))
+    kafka.wait_ready("topic/jobs", "consumergroup/fragile", deadline_s=DEADLINE_S)
+    produce(kafka, "jobs --partition 1", [-1, *range(50)])
+    kafka.wait_condition("consumergroup fragile", "Stalled", "True", "NoProgress", DEADLINE_S)
+    address = kafka.kubectl("get pods --selector app=fragile -o jsonpath='{.items[0].status.podIP}'")
+    stalled = {"topic": "jobs", "partition": 1, "offset": 0, "client": f"fragile at {address}"}
+    wait_status(kafka, "consumergroup fragile", stalledPartition=stalled, lagRecords=51)
+    crash(operator)
+    produce(kafka, "jobs --partition 0", range(50, 100))
+    wait_status(kafka, "consumergroup fragile", stalledPartition=stalled, lagRecords=101)
+    assert 'millrace_resource_warning{condition="Stalled",kind="ConsumerGroup",name="fragile"' in metrics(operator)
+
+    skip = {"id": "skip", "to": {"shiftBy": 1}, "stopMembers": True}
+    kafka.apply(group("fragile", **spec, offsetReset={**skip, "topics": ["jobs:7"]}))
+    assert "no partition jobs:7" in kafka.wait_condition("consumergroup fragile", "OffsetsReset", "False", "PartitionsUnknown")["message"]
+    assert kafka.get("deployment fragile")["spec"]["replicas"] == 1
+    kafka.apply(group("fragile", **spec, offsetReset={**skip, "topics": ["jobs:1"]}))
+    wait_received(kafka, "fragile", range(100))
+    wait_status(kafka, "consumergroup fragile", lagRecords=0)
+    assert kafka.condition("consumergroup fragile", "Stalled") == {}
+    kafka.kubectl("delete consumergroup/fragile deployment/fragile")
+
+
+def test_keys_keep_their_order_or_the_late_group_is_named(kafka: KafkaNamespace, operator: Namespace) -> None:
+    order = {"producerRefreshSeconds": 2}
+    kafka.apply(topic("accounts", partitions=2, keepKeyOrder=order))
+    kafka.wait_ready("topic/accounts", deadline_s=DEADLINE_S)
+    kafka.apply(group("ledger", topics=["accounts"]))
+    kafka.wait_ready("consumergroup/ledger", deadline_s=DEADLINE_S)
+    produce(kafka, "accounts", range(3000))
+    kafka.apply(topic("accounts", partitions=3, keepKeyOrder=order))
+    kafka.wait_condition("topic accounts", "Ready", "False", "NotAMultiple")
+    kafka.apply(topic("accounts", partitions=4, keepKeyOrder=order))
+    assert "group ledger" in kafka.wait_condition("topic accounts", "KeyOrderKept", "Unknown", "WaitingForGroups")["message"]
+    produce(kafka, "accounts", range(3000, 4000))
+    wait_status(kafka, "consumergroup ledger", lagRecords=4000)
+    assert "accounts from partition 2 until 20" in kafka.condition("consumergroup ledger", "RecordsHeld")["message"]
+    # A new operator does not monitor a paused group, but must wait for it.
+    kafka.kubectl("annotate consumergroup ledger millrace.dev/pause=true")
+    crash(operator)
+    kafka.apply(topic("accounts", partitions=4, keepKeyOrder=order, config={"retention.ms": 86_400_000}))
+    wait_status(kafka, "topic accounts", observedGeneration=kafka.get("topic accounts")["metadata"]["generation"])
+    assert "held.partitions" in kafka.settings("accounts")
+
+    deploy(kafka, "ledger", "accounts", 1, tutorial_consumer())
+    wait_received(kafka, "ledger", range(4000))
+    numbers = list(dict.fromkeys(received(kafka, "ledger")))
+    assert [key for key in range(40) if [number for number in numbers if number % 40 == key] != list(range(key, 4000, 40))] == []
+    kafka.wait_condition("topic accounts", "KeyOrderKept", "True", "Released")
+
+    kafka.kubectl("delete deployment ledger --cascade=foreground")
+    produce(kafka, "accounts", range(40))
+    kafka.apply(topic("accounts", partitions=8, keepKeyOrder={**order, "timeoutSeconds": 15}))
+    assert "group ledger" in kafka.wait_condition("topic accounts", "KeyOrderKept", "False", "TimedOut")["message"]
+    until("the hold is removed", lambda: "held.partitions" not in kafka.settings("accounts"), DEADLINE_S, 1)
+
+
+def test_retention_of_unread_records_is_reported_before_and_after(kafka: KafkaNamespace) -> None:
+    kafka.apply(topic("brief", partitions=1))
+    kafka.wait_ready("topic/brief", deadline_s=DEADLINE_S)
+    produce(kafka, "brief", range(100))
+    kafka.apply(group("late", topics=["brief"]))
+    kafka.wait_condition("consumergroup late", "StartKnown", "False", "StartUnknown")
+    kafka.apply(group("late", topics=["brief"], offsetReset={"id": "start", "to": {"offset": 10}}))
+    kafka.wait_condition("consumergroup late", "StartKnown", "True", "FirstRecord")
+    kafka.apply(topic("brief", partitions=1, config={"retention.bytes": 100}))
+    kafka.wait_condition("consumergroup late", "RecordsAtRisk", "True", "RetentionNear", DEADLINE_S)
+    kafka.apply(topic("brief", partitions=1, config={"retention.ms": 1}))
+    kafka.wait_condition("consumergroup late", "RecordsLost", "True", "DeletedUnread", DEADLINE_S)
+    wait_status(kafka, "consumergroup late", lostRecords=90)
+    until("both have an Event", lambda: {"RecordsAtRisk", "RecordsLost"} <= set(dict(kafka.events("late"))))
+
+
+def test_a_compacted_topic_does_not_grow_by_itself(kafka: KafkaNamespace) -> None:
+    millrace(kafka, "topics create table --partitions 1 --config cleanup.policy=compact")
+    kafka.apply(topic("table", autoscaling={"maxPartitions": 4, "bytesInPerPartition": 1, "stabilizationSeconds": 10}))
+
+    def is_blocked() -> bool:
+        produce(kafka, "table", range(10))
+        return bool(kafka.condition("topic table", "AutoscalingBlocked").get("reason") == "Compacted")
+
+    until("the status says why", is_blocked, DEADLINE_S, 3)
+    assert kafka.partitions("table") == 1
