@@ -312,7 +312,7 @@ impl Applier<'_> {
         }
         let mut outcome = start::StartOutcome::default();
         if start::is_managed(group, &ConsumerGroupStatus::default(), &observation) {
-            outcome = start::protect(self.monitor, group, &mut observation, self.dry_run).await?;
+            outcome = start::protect(self.monitor, group, &mut observation, None, self.dry_run).await?;
         }
         if let Some(change) = outcome.change {
             has_changes = true;

@@ -274,10 +274,10 @@ impl EntityReconciler<'_, ConsumerGroup> {
         if !start::is_managed(group, &self.status, observation) {
             return Ok(None);
         }
-        let outcome = start::protect(monitor, group, observation, false).await?;
-        // A topic that was just created has no leaders yet.
-        let is_due = |start: &&Condition| start.reason == START_UNKNOWN && observation.is_complete();
-        self.warn_if_new(outcome.condition.as_ref().filter(is_due)).await;
+        let created = self.object.creation_timestamp().filter(|_| self.status.group_id.is_none());
+        let created_ms = created.map(|created| created.0.as_millisecond());
+        let outcome = start::protect(monitor, group, observation, created_ms, false).await?;
+        self.warn_if_new(outcome.condition.as_ref().filter(|start| start.reason == START_UNKNOWN)).await;
         Ok(outcome.condition)
     }
 

@@ -12,10 +12,10 @@ use millrace_crds::{Condition, ConsumerGroupStatus};
 use millrace_metadata::config::EARLIEST_TOPICS;
 
 use super::ValidatedGroup;
-use crate::conditions::{START_KNOWN, find, is_false, is_true};
+use crate::conditions::{START_KNOWN, find, is_false, is_true, is_unknown};
 use crate::kafka::configs::{ConfigChange, diff};
 use crate::kafka::connect::error_text;
-use crate::kafka::groups::{self, GroupObservation};
+use crate::kafka::groups::{self, GroupObservation, NextRecord};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::problem::Problem;
 
@@ -49,10 +49,12 @@ pub(crate) fn is_managed(
 }
 
 /// Lists the topics that can be listed, and returns when the coordinator knows them. Updates the observation.
+/// `created_ms` is the creation time of a new resource. Later records are no history, even if they precede the first reconcile.
 pub(crate) async fn protect(
     monitor: &ClusterMonitor,
     group: &ValidatedGroup,
     observation: &mut Arc<GroupObservation>,
+    created_ms: Option<i64>,
     dry_run: bool,
 ) -> Result<StartOutcome, ClientError> {
     let unprotected = |reason, cause: &str| {
@@ -70,7 +72,7 @@ pub(crate) async fn protect(
             unprotected("BrokersTooOld", &cause)
         });
     }
-    let (wanted, unknown) = classify(group, observation);
+    let (wanted, unknown) = classify(group, observation, created_ms);
     let mut change = None;
     if BTreeSet::from_iter(observation.listed_topics().map(str::to_owned)) != wanted {
         change = match set_config(monitor, &group.id, &wanted, dry_run).await {
@@ -92,14 +94,20 @@ pub(crate) async fn protect(
         tokio::time::sleep(POLL_PERIOD).await;
         *observation = monitor.group(group.query(), true).await?;
     }
-    Ok(StartOutcome { change, condition: Some(condition(&wanted, &unknown)) })
+    Ok(StartOutcome { change, condition: Some(condition(&wanted, &unknown, observation)) })
 }
 
 /// The topics to list, and those whose start is unknown. A missing topic has no history, so it is listed before its first record.
-fn classify(group: &ValidatedGroup, seen: &GroupObservation) -> (BTreeSet<String>, BTreeSet<String>) {
+fn classify(
+    group: &ValidatedGroup,
+    seen: &GroupObservation,
+    created_ms: Option<i64>,
+) -> (BTreeSet<String>, BTreeSet<String>) {
     let read = || seen.topics.iter().flatten().map(|topic| topic.name.clone()).collect();
-    let with_history =
-        seen.counted().filter(|(_, position)| position.committed.is_none() && position.unread() > 0);
+    let is_new = |next| matches!((next, created_ms), (NextRecord::Timestamp(time_ms), Some(created_ms)) if time_ms > created_ms);
+    let with_history = seen.counted().filter(|(_, position)| {
+        position.committed.is_none() && position.unread() > 0 && !is_new(position.next)
+    });
     let with_history =
         with_history.map(|(partition, _)| partition).filter(|partition| !seen.starts_at_beginning(partition));
     let unknown = BTreeSet::from_iter(
@@ -132,7 +140,14 @@ async fn set_config(
     Ok(change)
 }
 
-fn condition(listed: &BTreeSet<String>, unknown: &BTreeSet<String>) -> Condition {
+fn condition(listed: &BTreeSet<String>, unknown: &BTreeSet<String>, seen: &GroupObservation) -> Condition {
+    if let Some(topic) = unknown.iter().find(|topic| seen.errors.contains_key(topic.as_str())) {
+        return is_unknown(
+            START_KNOWN,
+            "PartitionsUnknown",
+            format!("cannot read the offsets of all partitions of {topic}"),
+        );
+    }
     if !unknown.is_empty() {
         let message = format!(
             "{} has records in partitions without a commit, and the consumers' auto.offset.reset decides whether they are \

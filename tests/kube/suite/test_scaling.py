@@ -4,6 +4,7 @@ import json
 import os
 import re
 import signal
+import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any
@@ -12,7 +13,7 @@ import pytest
 
 from harness.paths import REPOSITORY
 from harness.waiting import until
-from support.kafka import CLUSTER, KafkaNamespace, group, kafka_namespace, topic
+from support.kafka import CLUSTER, KafkaNamespace, group, kafka_namespace, resource, topic
 from support.operator import crash, metrics
 from support.shell import Namespace, Shell
 
@@ -194,7 +195,12 @@ def test_keys_keep_their_order_or_the_late_group_is_named(kafka: KafkaNamespace,
 def test_retention_of_unread_records_is_reported_before_and_after(kafka: KafkaNamespace) -> None:
     kafka.apply(topic("brief", partitions=1))
     kafka.wait_ready("topic/brief", deadline_s=DEADLINE_S)
+    kafka.apply(resource("ConsumerGroup", "early", {"topics": ["brief"]}, annotations={"millrace.dev/pause": "true"}))
     produce(kafka, "brief", range(100))
+    produced = time.time()
+    kafka.kubectl("annotate consumergroup early millrace.dev/pause-")
+    kafka.wait_condition("consumergroup early", "StartKnown", "True", "FirstRecord")
+    until("a new resource is younger than the records in whole seconds", lambda: time.time() > produced + 1)
     kafka.apply(group("late", topics=["brief"]))
     kafka.wait_condition("consumergroup late", "StartKnown", "False", "StartUnknown")
     kafka.apply(group("late", topics=["brief"], offsetReset={"id": "start", "to": {"offset": 10}}))
