@@ -36,7 +36,7 @@ for record in consumer:
 
 @pytest.fixture(scope="module")
 def kafka(operator: Namespace, shell: Shell, local_node: object) -> Iterator[KafkaNamespace]:
-    cluster = CLUSTER.replace("config: {", "config: {log.retention.check.interval.ms: 1000, ") + "  replicas: 3\n"
+    cluster = CLUSTER.replace("config: {", "config: {log.retention.check.interval.ms: 1000, ") + "  replicas: 3\n  storage: {size: 1Gi}\n"
     with kafka_namespace(shell, "scaling", cluster) as kafka:
         yield kafka
 
