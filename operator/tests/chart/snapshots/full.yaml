@@ -715,6 +715,38 @@ spec:
           annotations:
             summary: '1 % of the writes to {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} take longer than {{ $value | humanizeDuration }}'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceproduceslow
+        - alert: MillraceConsumerGroupStalled
+          expr: max by (namespace, name) (millrace_resource_warning{condition="Stalled"})
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'a partition of ConsumerGroup {{ $labels.namespace }}/{{ $labels.name }} does not advance'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupstalled
+        - alert: MillraceUnreadRecordsAtRisk
+          expr: max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (millrace_group_partitions_at_risk) > 0
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'retention will soon delete records of {{ $labels.topic }} that group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} has not read'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsatrisk
+        - alert: MillraceUnreadRecordsDeleted
+          expr: time() - max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (millrace_group_last_loss_timestamp_seconds) < 3600
+          labels:
+            severity: critical
+          annotations:
+            summary: 'records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had read them'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsdeleted
+        - alert: MillraceKeyOrderNotKept
+          expr: >-
+            max by (namespace, name) (millrace_resource_warning{condition="KeyOrderKept", reason=~"TimedOut|HoldRemoved"})
+            unless max by (namespace, name) (millrace_resource_warning{condition="KeyOrderKept", reason=~"TimedOut|HoldRemoved"} offset 1h)
+          labels:
+            severity: warning
+          annotations:
+            summary: 'keys of Topic {{ $labels.namespace }}/{{ $labels.name }} may have arrived out of order'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracekeyordernotkept
         - alert: MillraceConsumerGroupLagging
           expr: millrace_consumer_group_lagging == 1
           for: 5m
