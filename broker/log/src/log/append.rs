@@ -165,6 +165,12 @@ impl Log {
         mut batch: ValidatedBatch,
         options: &AppendOptions,
     ) -> Result<AppendInfo, LogError> {
+        // Only new batches have this limit. One that was stored before the limit was lowered gets a segment of its own on a
+        // follower or in a restore, which could otherwise never get past it.
+        let (size_bytes, segment_bytes) = (batch.header.size_bytes(), self.config().segment.bytes as usize);
+        if size_bytes > segment_bytes {
+            return Err(LogError::RecordListTooLarge { size_bytes, segment_bytes });
+        }
         batch.header.base_offset = writer.end_offset;
         batch.header.leader_epoch = options.leader_epoch;
         self.write(writer, &[batch], options.now_ms)
@@ -339,9 +345,6 @@ impl Log {
     ) -> Result<(), LogError> {
         let size_bytes = batches.iter().map(|batch| batch.header.size_bytes()).sum::<usize>();
         let segment_bytes = config.segment.bytes as usize;
-        if size_bytes > segment_bytes {
-            return Err(LogError::RecordListTooLarge { size_bytes, segment_bytes });
-        }
         let last_offset = batches[batches.len() - 1].header.last_offset();
         let max_timestamp_ms = batches.iter().map(|batch| batch.header.max_timestamp).max().unwrap_or(-1);
         let active = &writer.active;
