@@ -118,7 +118,8 @@ pub struct CompactionConfig {
     pub min_lag_ms: i64,
     /// `max.compaction.lag.ms`: age at which a record is compacted, whatever the dirty ratio.
     pub max_lag_ms: i64,
-    /// Whether tombstones and markers stay even after `delete.retention.ms`.
+    /// Whether tombstones and markers stay even after `delete.retention.ms`, as they do for a while after a restore.
+    /// `retention.bytes` then waits for the cleaner.
     pub keeps_tombstones: bool,
 }
 

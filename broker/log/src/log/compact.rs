@@ -28,7 +28,7 @@ pub struct CleanableRange {
     pub end: i64,
     /// Size of the dirty part relative to everything below `end`, in millionths.
     pub dirty_ratio_ppm: u32,
-    /// `max.compaction.lag.ms` has passed, so the log is compacted regardless of `min.cleanable.dirty.ratio`.
+    /// `max.compaction.lag.ms` has passed or retention waits, so the log is compacted regardless of `min.cleanable.dirty.ratio`.
     pub overdue: bool,
 }
 
@@ -80,6 +80,22 @@ impl Log {
         self.maintenance.first_dirty_offset()
     }
 
+    /// Whether `retention.bytes` waits for the cleaner. A backup has values that compaction had removed, so a restored log can
+    /// exceed a limit that the original kept, and would lose live keys.
+    pub(super) fn awaits_cleaning(&self, config: &LogConfig) -> bool {
+        let restored_end = if config.compaction.keeps_tombstones {
+            i64::MAX
+        } else {
+            self.maintenance.restored_end.load(Ordering::Acquire)
+        };
+        let retention = &config.retention;
+        retention.policy.compact
+            && retention.policy.delete
+            && self.first_dirty_offset().max(self.start_offset())
+                < restored_end.min(self.active_segment_offset())
+            && u64::try_from(retention.bytes).is_ok_and(|limit| self.size_bytes() > limit)
+    }
+
     /// The part of the log that can be compacted, if any (Kafka's `LogCleanerManager.cleanableOffsets`).
     ///
     /// # Errors
@@ -101,7 +117,7 @@ impl Log {
         let last_stable_offset = self.last_stable_offset();
         let lag = &config.compaction;
         let (mut clean_bytes, mut dirty_bytes) = (0, 0);
-        let (mut end, mut overdue) = (first_dirty_offset, false);
+        let (mut end, mut overdue) = (first_dirty_offset, self.awaits_cleaning(&config));
         for pair in segments.windows(2) {
             let (segment, next_base) = (&pair[0], pair[1].base_offset());
             if next_base <= first_dirty_offset {

@@ -28,6 +28,8 @@ pub(super) struct MaintenanceLock {
     first_dirty_offset: AtomicI64,
     /// End of the log at the last call of [`Log::release_idle_memory`].
     last_end_offset: AtomicI64,
+    /// Where the active segment began when the pause after a restore ended.
+    pub(super) restored_end: AtomicI64,
 }
 
 impl MaintenanceLock {
@@ -38,6 +40,7 @@ impl MaintenanceLock {
             pauses: AtomicUsize::new(0),
             first_dirty_offset: AtomicI64::new(first_dirty_offset),
             last_end_offset: AtomicI64::new(-1),
+            restored_end: AtomicI64::new(-1),
         }
     }
 
@@ -151,6 +154,9 @@ impl Log {
         // The remote records are older, so they expire first. The leader decides that with the manifest.
         let (mut retention, has_remote) = (config.retention.clone(), self.remote_range().is_some());
         retention.policy.delete &= !has_remote;
+        if self.awaits_cleaning(&config) {
+            retention.bytes = -1;
+        }
         let count = self.count_deletable(
             &segments,
             end_offset,

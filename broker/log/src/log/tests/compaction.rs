@@ -44,6 +44,29 @@ fn offsets(log: &Log) -> Vec<i64> {
 }
 
 #[test]
+fn size_retention_of_a_restored_log_applies_only_after_a_cleaning() {
+    for is_paused in [true, false] {
+        let fixture = Fixture::with(|config| {
+            compacted(config);
+            (config.retention.policy.delete, config.retention.bytes) = (true, 1000);
+            config.compaction.keeps_tombstones = true;
+        });
+        let log = fixture.open();
+        for key in 0..60 {
+            log.append(keyed_batch(NOW_MS, &[(&key.to_string(), Some("value"))]), &CLIENT).unwrap();
+        }
+        log.set_high_watermark(log.end_offset());
+        let mut config = LogConfig::clone(&log.config());
+        config.compaction.keeps_tombstones = is_paused;
+        log.update_config(Arc::new(config));
+        assert_eq!(log.apply_retention(NOW_MS).unwrap(), 0);
+        assert!(log.cleanable(NOW_MS).unwrap().unwrap().overdue);
+        compact_at(&log, NOW_MS).unwrap();
+        assert!(log.apply_retention(NOW_MS).unwrap() > 0);
+    }
+}
+
+#[test]
 fn only_the_last_record_of_each_key_is_kept() {
     let fixture = Fixture::with(compacted);
     let log = fixture.open();
