@@ -26,6 +26,14 @@ use super::{Backend, ETag, Failure, Listed, Object};
 use crate::pieces::PIECE_BYTES;
 use crate::{ErrorKind, StoreError};
 
+/// The error codes of Google's Bucket Lock and of Azure's immutable storage.
+const LOCKED: [&str; 4] = [
+    "RetentionPolicyNotMet",
+    "ObjectUnderActiveHold",
+    "BlobImmutableDueToPolicy",
+    "BlobImmutableDueToLegalHold",
+];
+
 /// The environment variables of a provider. The crate gets no others, because some make it ask a metadata service, run a
 /// program, or give up conditional writes.
 struct Variables {
@@ -50,6 +58,7 @@ impl Provider {
                     "AWS_REGION",
                     "AWS_DEFAULT_REGION",
                     "AWS_ENDPOINT_URL",
+                    "AWS_ENDPOINT_URL_STS",
                     "AWS_ROLE_SESSION_NAME",
                     "AWS_VIRTUAL_HOSTED_STYLE_REQUEST",
                     "AWS_SERVER_SIDE_ENCRYPTION",
@@ -89,7 +98,7 @@ pub(super) fn variables(provider: Provider, config: &StoreConfig) -> Result<BTre
         };
         // The crate puts these values into URLs and headers, and may panic if they do not fit.
         let is_valid = match name {
-            "AWS_ENDPOINT_URL" | "AZURE_AUTHORITY_HOST" => is_endpoint(value),
+            "AWS_ENDPOINT_URL" | "AWS_ENDPOINT_URL_STS" | "AZURE_AUTHORITY_HOST" => is_endpoint(value),
             "AWS_REGION" | "AWS_DEFAULT_REGION" | "AZURE_STORAGE_ACCOUNT_NAME" => is_plain(value),
             "GOOGLE_SERVICE_ACCOUNT_KEY" => true,
             _ => !value.contains(char::is_control) && (value.is_ascii() || !name.contains("_KEY")),
@@ -225,6 +234,11 @@ fn failure(error: object_store::Error) -> Failure {
         (_, _, Some("ConditionalRequestConflict" | "RequestTimeout")) => {
             failed(ErrorKind::Unavailable, "try again")
         }
+        (_, _, Some(code)) if LOCKED.iter().any(|locked| code.eq_ignore_ascii_case(locked)) => failed(
+            ErrorKind::Unusable,
+            "a retention policy or hold of the bucket forbids replacing objects, which a backup needs; use a bucket with \
+             versioning instead",
+        ),
         (Error::NotFound { .. }, ..) => Failure::not_found(),
         (Error::AlreadyExists { .. } | Error::Precondition { .. }, ..) => Failure::conflict(),
         (_, Some(StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN), _) => {

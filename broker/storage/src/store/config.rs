@@ -76,12 +76,22 @@ pub(super) enum Provider {
 impl StoreConfig {
     /// The defaults, with the variables of this process.
     pub fn new(url: &str) -> Self {
-        let variables = std::env::vars_os().filter_map(|(name, value)| {
-            let name = name.into_string().ok()?;
-            let is_used = ["AWS_", "AZURE_", "GOOGLE_"].iter().any(|prefix| name.starts_with(prefix));
-            is_used.then_some((name, value.into_string().ok()?))
-        });
-        let (url, variables) = (url.to_owned(), variables.collect());
+        Self::with_prefix(url, "")
+    }
+
+    /// As [`StoreConfig::new`], for a second store. If the process has variables such as `{prefix}AWS_ACCESS_KEY_ID`, the store
+    /// gets only those, so that the keys of two accounts never mix.
+    pub fn with_prefix(url: &str, prefix: &str) -> Self {
+        let read = |prefix: &str| {
+            BTreeMap::from_iter(std::env::vars_os().filter_map(|(name, value)| {
+                let name = name.to_str()?.strip_prefix(prefix)?.to_owned();
+                let is_used = ["AWS_", "AZURE_", "GOOGLE_"].iter().any(|provider| name.starts_with(provider));
+                is_used.then_some((name, value.into_string().ok()?))
+            }))
+        };
+        let variables =
+            Some(read(prefix)).filter(|variables| !variables.is_empty()).unwrap_or_else(|| read(""));
+        let url = url.to_owned();
         Self { url, endpoint: None, region: None, credentials: Credentials::default(), variables }
     }
 

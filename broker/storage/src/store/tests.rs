@@ -307,6 +307,25 @@ async fn the_simulated_store_delivers_late_writes_and_repeats_with_its_seed() {
     assert_ne!(trace(1).await, trace(2).await);
 }
 
+#[tokio::test]
+async fn a_locked_bucket_is_named() {
+    for (status, body) in [
+        ("403 Forbidden", "<Error><Code>RetentionPolicyNotMet</Code></Error>"),
+        ("409 Conflict", "<Error><Code>BlobImmutableDueToPolicy</Code></Error>"),
+    ] {
+        let error = answering(status, body).await.update("a", "2".into(), &ETag::of(b"1")).await.unwrap_err();
+        assert!(error.reason.contains("forbids replacing objects"), "{error}");
+    }
+}
+
+#[test]
+fn the_endpoint_of_the_token_service_is_passed_on() {
+    let variables = [KEYS[0], KEYS[1], ("AWS_ENDPOINT_URL_STS", "https://127.0.0.1:1")];
+    let amazon = config("s3://b", &variables);
+    assert_eq!(cloud::variables(Provider::Amazon, &amazon).unwrap(), variables.into());
+    open(&amazon);
+}
+
 /// Opening a store sends no request.
 #[test]
 fn only_the_setting_allows_a_metadata_service() {
