@@ -1,11 +1,16 @@
-//! Reads backups: finds them at a location, selects a restore point, and loads its metadata. Nothing here writes.
+//! Reads backups: finds them at a location, selects a restore point, and loads its metadata. Only `copy.rs` writes, and
+//! only to another store.
 
+mod copy;
 mod partition;
+mod points;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 pub(crate) use partition::covering;
-pub use partition::{Download, Downloads, PartitionBackup};
+pub use partition::{Download, Downloads, Gap, PartitionBackup};
+pub use topics::StoredTopic;
 
 use std::ops::RangeInclusive;
 
@@ -91,20 +96,26 @@ impl Backup {
         Ok(names)
     }
 
-    /// Opens the backup with this name.
+    /// Opens the backup with this name, also if it [lacks its object `cluster`](Backup::lacks_cluster_object).
     ///
     /// # Errors
     /// [`ErrorKind::NotFound`], and those of [`Store::read`].
     pub async fn open(root: &Store, name: &str) -> Result<Self, StoreError> {
         let store = root.child(name);
-        let Some((cluster, _)) = store.read(layout::CLUSTER).await? else {
-            return Err(if store.list(layout::POINTS).await?.is_empty() {
-                StoreError::new(ErrorKind::NotFound, store.url_of(""), "there is no such backup")
-            } else {
-                missing(&store, layout::CLUSTER)
-            });
+        let error = match store.read(layout::CLUSTER).await {
+            Ok(Some((cluster, _))) => return Ok(Self { name: name.to_owned(), store, cluster }),
+            Ok(None) if store.list(layout::POINTS).await?.is_empty() => {
+                return Err(StoreError::new(
+                    ErrorKind::NotFound,
+                    store.url_of(""),
+                    "there is no such backup",
+                ));
+            }
+            Ok(None) => missing(&store, layout::CLUSTER),
+            Err(error) if error.kind == ErrorKind::Damaged => error,
+            Err(error) => return Err(error),
         };
-        Ok(Self { name: name.to_owned(), store, cluster })
+        Box::pin(Self::from_points(name, &store)).await?.ok_or(error)
     }
 
     /// Selects a backup by [`LATEST`], a cluster id or its name. Returns `None` only for `latest`, and only if all backups
@@ -139,7 +150,8 @@ impl Backup {
         }
     }
 
-    /// The backup at `root` of the last cluster that has replaced this one's, directly or after further restores.
+    /// The backup at `root` of the last cluster that was restored from this one, directly or after further restores. This
+    /// one's cluster may have run on afterwards.
     ///
     /// # Errors
     /// A backup at `root` cannot be read.
@@ -148,7 +160,7 @@ impl Backup {
         backups.sort_by_key(|backup| backup.cluster.created_ms);
         let mut chain = vec![self];
         for backup in &backups {
-            if chain.iter().any(|earlier| backup.continues(earlier)) {
+            if chain.iter().any(|earlier| backup.is_restored_from(earlier)) {
                 chain.push(backup);
             }
         }
@@ -170,8 +182,12 @@ impl Backup {
 
     /// Whether this backup's cluster has replaced that of `earlier`. If that cluster went on, this one is only a copy.
     fn continues(&self, earlier: &Self) -> bool {
-        self.cluster.restored_from.as_ref().is_some_and(|origin| origin.backup == earlier.name)
+        self.is_restored_from(earlier)
             && earlier.cluster.newest.is_some_and(|newest| newest.time_ms <= self.cluster.created_ms)
+    }
+
+    fn is_restored_from(&self, earlier: &Self) -> bool {
+        self.cluster.restored_from.as_ref().is_some_and(|origin| origin.backup == earlier.name)
     }
 
     /// The numbers of the restore points, if there are any.
@@ -195,7 +211,7 @@ impl Backup {
                 }
                 // It may have expired since the backup was opened.
                 None => {
-                    let now = self.store.read::<Cluster>(layout::CLUSTER).await?;
+                    let now = points::intact(self.store.read::<Cluster>(layout::CLUSTER).await)?.flatten();
                     if now.is_none_or(|(cluster, _)| has_point(&Self { cluster, ..self.clone() })) {
                         return Err(missing(&self.store, &key));
                     }
@@ -203,35 +219,6 @@ impl Backup {
             }
         }
         Err(self.not_found(format!("restore point {number} has expired or does not exist")))
-    }
-
-    /// The last restore point at or before a time in milliseconds since 1970, or else the newest. It may be partial.
-    ///
-    /// # Errors
-    /// [`ErrorKind::NotFound`] if there is none, and those of [`Backup::point`].
-    pub async fn point_at(&self, time_ms: Option<i64>) -> Result<Point, StoreError> {
-        let (Some(oldest), Some(newest)) = (self.cluster.oldest, self.cluster.newest) else {
-            return Err(self.not_found("the backup has no restore point yet".to_owned()));
-        };
-        let Some(time_ms) = time_ms.filter(|&time_ms| time_ms < newest.time_ms) else {
-            return self.point(newest.number).await;
-        };
-        if time_ms < oldest.time_ms {
-            let (wanted, oldest) = (format_time(time_ms), format_time(oldest.time_ms));
-            return Err(
-                self.not_found(format!("there is no restore point by {wanted}; the oldest is from {oldest}"))
-            );
-        }
-        let (mut early_enough, mut too_late) = (oldest.number, newest.number);
-        while early_enough + 1 < too_late {
-            let middle = early_enough.midpoint(too_late);
-            if self.point(middle).await?.time_ms <= time_ms {
-                early_enough = middle;
-            } else {
-                too_late = middle;
-            }
-        }
-        self.point(early_enough).await
     }
 
     /// The records of a point's snapshot of the metadata.
@@ -318,7 +305,29 @@ impl Backup {
         index: i32,
         in_point: Option<&PointPartition>,
     ) -> Result<PartitionBackup, StoreError> {
-        PartitionBackup::open(self.store.child(&layout::partition(topic_id, index)), in_point, None).await
+        PartitionBackup::open(self.store.child(&layout::partition(topic_id, index)), in_point, None, false)
+            .await
+    }
+
+    /// As [`Backup::partition`], or with a `loss` as [`Backup::partition_before_loss`]. An unusable page or manifest is one of the
+    /// [`PartitionBackup::gaps`] instead of an error, if its offsets are known.
+    ///
+    /// # Errors
+    /// All others of [`Backup::partition`].
+    pub async fn partition_with_gaps(
+        &self,
+        topic_id: Uuid,
+        index: i32,
+        in_point: Option<&PointPartition>,
+        loss: Option<usize>,
+    ) -> Result<PartitionBackup, StoreError> {
+        let store = self.store.child(&layout::partition(topic_id, index));
+        match (PartitionBackup::open(store.clone(), in_point, loss, true).await, in_point) {
+            (Err(error), Some(range)) if error.kind == ErrorKind::Damaged => {
+                Ok(PartitionBackup::unusable(store, range, error))
+            }
+            (opened, _) => opened,
+        }
     }
 
     /// The records that a partition had before it lost some: at its last loss if `loss` is 1, or at an earlier one. Of a
@@ -332,7 +341,8 @@ impl Backup {
         index: i32,
         loss: usize,
     ) -> Result<PartitionBackup, StoreError> {
-        PartitionBackup::open(self.store.child(&layout::partition(topic_id, index)), None, Some(loss)).await
+        PartitionBackup::open(self.store.child(&layout::partition(topic_id, index)), None, Some(loss), false)
+            .await
     }
 
     /// Whether any partition of a topic has the `loss` of [`Backup::partition_before_loss`].

@@ -6,7 +6,7 @@ pub mod envelope;
 mod error;
 mod store;
 
-pub use backup::{Backup, Download, Downloads, LATEST, PartitionBackup, encode_metadata};
+pub use backup::{Backup, Download, Downloads, Gap, LATEST, PartitionBackup, StoredTopic, encode_metadata};
 pub use data_object::{DataObject, TRAILER_BYTES_MAX, Trailer};
 pub use envelope::Document;
 pub use error::{ErrorKind, FormatError, StoreError};

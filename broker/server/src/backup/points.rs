@@ -35,8 +35,10 @@ const SWEEP_PERIOD_MAX: Duration = Duration::from_secs(3600);
 fn is_backed_up(record: &MetadataRecord) -> bool {
     let MetadataRecord::Config(config) = record else { return true };
     match ResourceType::from_wire(config.resource_type) {
-        // These settings belong to this cluster's own backup and restores.
-        Some(ResourceType::BrokerLogger) => false,
+        // These settings belong to this cluster's own backup and restores. Its origin is needed if `cluster` is lost.
+        Some(ResourceType::BrokerLogger) => {
+            config.resource_name == "object.storage.restore" && config.name.starts_with("origin.")
+        }
         // The metadata has passwords in plain text. No restore uses the settings of single brokers.
         Some(ResourceType::Broker) => config.resource_name.is_empty() && !may_be_secret(&config.name),
         _ => true,

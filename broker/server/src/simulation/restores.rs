@@ -721,10 +721,6 @@ fn a_restore_that_fails_names_the_cause_and_can_be_repeated() {
         }
         store.set(&root, envelope::seal("cluster", 2, b"{}"));
         fails(&mut cluster, "newer").await;
-        store.remove(&root);
-        fails(&mut cluster, "missing").await;
-        store.set(&root, source[&root].slice(1..));
-        fails(&mut cluster, "damaged").await;
         store.set(&root, source[&root].clone());
         store.remove(&data);
         fails(&mut cluster, &data).await;

@@ -1,10 +1,12 @@
 //! The records of one partition in a backup, and their download.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use millrace_metadata::config::Tiering;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -29,7 +31,27 @@ pub struct PartitionBackup {
     /// The directory of the partition.
     store: Store,
     generation: u32,
-    objects: Arc<[Entry]>,
+    pub(super) objects: Arc<[Entry]>,
+    /// Why pages or the manifest are unusable, by their names. Each has an entry in `objects` with its offsets.
+    unusable: Arc<BTreeMap<String, StoreError>>,
+}
+
+/// Offsets that cannot be restored, because an object is missing or damaged.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gap {
+    /// They are never empty.
+    pub offsets: Range<i64>,
+    /// The leader epoch of the last of them.
+    pub leader_epoch: i32,
+    /// It names the object.
+    pub cause: StoreError,
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the offsets {} to {}: {}", self.offsets.start, self.offsets.end - 1, self.cause)
+    }
 }
 
 impl PartitionBackup {
@@ -37,6 +59,7 @@ impl PartitionBackup {
         store: Store,
         in_point: Option<&PointPartition>,
         loss: Option<usize>,
+        allows_gaps: bool,
     ) -> Result<Self, StoreError> {
         let empty = |store, offset| Self {
             start_offset: offset,
@@ -44,6 +67,7 @@ impl PartitionBackup {
             store,
             generation: 0,
             objects: Arc::default(),
+            unusable: Arc::default(),
         };
         if let Some(wanted) = in_point.filter(|wanted| wanted.start == wanted.end) {
             return Ok(empty(store, wanted.end));
@@ -70,14 +94,36 @@ impl PartitionBackup {
                     .ok_or_else(|| StoreError::new(ErrorKind::NotFound, store.url_of(""), reason))?
             }
         };
-        let objects = covering(&store, generation, offsets.clone()).await?.into();
+        let mut unusable = BTreeMap::new();
+        let objects =
+            entries(&store, generation, offsets.clone(), allows_gaps.then_some(&mut unusable)).await?.into();
         Ok(Self {
             start_offset: offsets.start,
             end_offset: offsets.end,
             store,
             generation: generation.number,
             objects,
+            unusable: Arc::new(unusable),
         })
+    }
+
+    /// A partition whose whole range is one gap.
+    pub(super) fn unusable(store: Store, range: &PointPartition, cause: StoreError) -> Self {
+        let (start_offset, end_offset) = (range.start, range.end);
+        let objects =
+            [Entry { name: MANIFEST.to_owned(), start_offset, end_offset, ..Entry::default() }].into();
+        let unusable = Arc::new(BTreeMap::from([(MANIFEST.to_owned(), cause)]));
+        Self { start_offset, end_offset, store, generation: range.generation, objects, unusable }
+    }
+
+    /// About how much of [`PartitionBackup::size_bytes`] stays on the disk of a replica.
+    pub fn local_bytes(&self, tiering: Option<Tiering>, now_ms: i64) -> u64 {
+        let Some(Tiering { local_ms, local_bytes }) = tiering else { return self.size_bytes() };
+        let is_recent = |entry: &&Entry| {
+            local_ms < 0 || (0..=local_ms).contains(&now_ms.saturating_sub(entry.max_timestamp_ms))
+        };
+        let recent_bytes: u64 = self.objects.iter().filter(is_recent).map(|entry| entry.bytes).sum();
+        recent_bytes.min(u64::try_from(local_bytes).unwrap_or(u64::MAX))
     }
 
     /// The size of the data objects. The first and the last one may also have records outside the range.
@@ -90,23 +136,43 @@ impl PartitionBackup {
     /// # Errors
     /// One of them does not, or the store fails.
     pub async fn check(&self) -> Result<(), StoreError> {
+        self.gaps().await?.into_iter().next().map_or(Ok(()), |gap| Err(gap.cause))
+    }
+
+    /// Finds without a download the objects that do not exist with their sizes.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn gaps(&self) -> Result<Vec<Gap>, StoreError> {
+        let mut gaps = Vec::new();
         if self.objects.is_empty() {
-            return Ok(());
+            return Ok(gaps);
         }
         let listed = self.store.list("").await?;
         let sizes: BTreeMap<_, _> = listed.into_iter().map(|entry| (entry.key, entry.size_bytes)).collect();
         for entry in self.objects.iter() {
-            match sizes.get(&entry.name) {
+            match sizes.get(&entry.name).filter(|_| !self.unusable.contains_key(&entry.name)) {
                 Some(&size) if size == entry.bytes => {}
                 Some(size) => {
                     let reason = format!("it has {size} bytes instead of {}", entry.bytes);
-                    return Err(damaged(&self.store, &entry.name, reason));
+                    gaps.push(self.gap(entry, damaged(&self.store, &entry.name, reason)));
                 }
                 // This finds an object that has replaced it.
-                None => drop(self.read(entry).await?),
+                None => match self.read(entry).await {
+                    Err(error) if error.kind == ErrorKind::Damaged => gaps.push(self.gap(entry, error)),
+                    read => drop(read?),
+                },
             }
         }
-        Ok(())
+        Ok(gaps)
+    }
+
+    fn gap(&self, entry: &Entry, cause: StoreError) -> Gap {
+        Gap { offsets: self.offsets_of(entry), leader_epoch: entry.last_batch.leader_epoch, cause }
+    }
+
+    fn offsets_of(&self, entry: &Entry) -> Range<i64> {
+        self.start_offset.max(entry.start_offset)..self.end_offset.min(entry.end_offset)
     }
 
     /// Prepares the download, which starts with the first call of [`Download::next`].
@@ -123,12 +189,23 @@ impl PartitionBackup {
 
     /// The verified batches of `entry` that are in the range.
     async fn read(&self, entry: &Entry) -> Result<Bytes, StoreError> {
-        let offsets = self.start_offset.max(entry.start_offset)..self.end_offset.min(entry.end_offset);
+        self.read_object(entry).await.map(|(.., records)| records)
+    }
+
+    /// The entry, the object and the batches in the range: those of `entry`, or of a longer object that has replaced it.
+    pub(super) async fn read_object(&self, entry: &Entry) -> Result<(Entry, DataObject, Bytes), StoreError> {
+        if let Some(cause) = self.unusable.get(&entry.name) {
+            return Err(cause.clone());
+        }
+        let offsets = self.offsets_of(entry);
         let mut current = entry.clone();
         for _ in 0..REPLACEMENTS_MAX {
-            let parse = |bytes| cut(&DataObject::parse(bytes)?, &current, &offsets);
-            if let Some((records, _)) = self.store.read_with(&current.name, parse).await? {
-                return Ok(records);
+            let parse = |bytes| {
+                let object = DataObject::parse(bytes)?;
+                cut(&object, &current, &offsets).map(|records| (object, records))
+            };
+            if let Some(((object, records), _)) = self.store.read_with(&current.name, parse).await? {
+                return Ok((current, object, records));
             }
             let Some((manifest, _)) = self.store.read::<Manifest>(MANIFEST).await? else { break };
             let Some(generation) = manifest.generation(self.generation) else { break };
@@ -167,13 +244,28 @@ pub(crate) async fn covering(
     generation: &Generation,
     offsets: Range<i64>,
 ) -> Result<Vec<Entry>, StoreError> {
+    entries(store, generation, offsets, None).await
+}
+
+/// As [`covering`]. With `unusable`, a page that is missing or damaged is noted there, and takes the place of its objects.
+async fn entries(
+    store: &Store,
+    generation: &Generation,
+    offsets: Range<i64>,
+    mut unusable: Option<&mut BTreeMap<String, StoreError>>,
+) -> Result<Vec<Entry>, StoreError> {
     let overlaps = |entry: &Entry| entry.start_offset.max(offsets.start) < entry.end_offset.min(offsets.end);
     let mut objects = Vec::new();
     for page in &generation.pages {
         if overlaps(page) {
-            let (page, _) =
-                store.read::<Page>(&page.name).await?.ok_or_else(|| missing(store, &page.name))?;
-            objects.extend(page.objects);
+            let read = store.read::<Page>(&page.name).await;
+            match (read.and_then(|read| read.ok_or_else(|| missing(store, &page.name))), &mut unusable) {
+                (Err(error), Some(unusable)) if error.kind == ErrorKind::Damaged => {
+                    unusable.insert(page.name.clone(), error);
+                    objects.push(Entry { bytes: 0, ..page.clone() });
+                }
+                (read, _) => objects.extend(read?.0.objects),
+            }
         }
     }
     objects.extend_from_slice(&generation.objects);
@@ -272,6 +364,12 @@ impl Download {
                 error.to_string(),
             ))
         }))
+    }
+
+    /// The offsets of the object for which [`Download::next`] has just returned `error`. `None` if the store itself has failed.
+    pub fn gap(&self, error: &StoreError) -> Option<Gap> {
+        let entry = self.partition.objects.get(self.started.checked_sub(self.running.len() + 1)?)?;
+        (error.kind == ErrorKind::Damaged).then(|| self.partition.gap(entry, error.clone()))
     }
 
     /// Frees all memory, and makes the data object that [`Download::next`] has returned last the next one.

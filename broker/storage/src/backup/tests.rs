@@ -55,6 +55,7 @@ fn write_cluster(bucket: &SimStore, name: &str, times: Range<i64>, origin: Optio
     let summary =
         |time_ms: i64| (!times.is_empty()).then_some(PointSummary { number: time_ms as u64 / 10, time_ms });
     let cluster = Cluster {
+        version: 1,
         created_ms: times.start,
         oldest: summary(times.start),
         newest: summary(times.end),
@@ -121,7 +122,7 @@ async fn a_time_selects_the_last_point_by_then_and_exactly_its_batches() {
 #[tokio::test]
 async fn each_missing_damaged_or_newer_object_is_an_error_that_names_it() {
     let objects = bucket().objects();
-    let is_read = |key: &&String| !key.contains("/points/") || key.ends_with('9');
+    let is_read = |key: &&String| !key.contains("/points/") && !key.ends_with("/cluster");
     for key in objects.keys().filter(is_read) {
         let original = &objects[key];
         // In a data object, this is a leader epoch, which the checksum of its batch does not cover.
@@ -146,6 +147,70 @@ async fn each_missing_damaged_or_newer_object_is_an_error_that_names_it() {
     let swapped = bucket();
     swapped.set(&key("30-40"), object(30..40, b"other").bytes().clone());
     assert!(restore(&swapped, None).await.unwrap_err().reason.contains("other records"));
+}
+
+#[tokio::test]
+async fn an_unusable_point_or_cluster_object_leaves_the_other_points_usable() {
+    for lost in 2..=9 {
+        let (bucket, keys) = (bucket(), [layout::point(lost), "cluster".to_owned()]);
+        for key in keys.map(|key| format!("{NAME}/{key}")) {
+            if lost.is_multiple_of(2) {
+                bucket.set(&key, "damaged".into())
+            } else {
+                assert!(bucket.remove(&key))
+            }
+            let backup = Backup::open(&bucket.store(), NAME).await.unwrap();
+            for number in 1..=9 {
+                let time_ms = Some(number as i64 * 10);
+                let point = backup.point_at(time_ms).await.unwrap();
+                assert_eq!(point.number, number - u64::from(number == lost));
+                let is_silent = backup.warnings(&point, time_ms).await.is_empty();
+                assert_eq!(is_silent, number != lost && key.contains("points"));
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_lost_object_page_or_manifest_is_a_gap_with_its_offsets() {
+    for (name, offsets) in [("50-60", 50..60), ("90-100", 90..94), ("page", 3..20), ("manifest", 3..94)] {
+        let bucket = bucket();
+        bucket.remove(&key(name));
+        let backup = Backup::open(&bucket.store(), NAME).await.unwrap();
+        let range = &backup.point(9).await.unwrap().topics[0].partitions[0];
+        let partition = backup.partition_with_gaps(TOPIC, 0, Some(range), None).await.unwrap();
+        let (mut download, mut gaps) = (partition.download(&Downloads::new(64 << 20)), Vec::new());
+        while let Some(batches) = download.next().await {
+            gaps.extend(batches.err().and_then(|error| download.gap(&error)));
+        }
+        assert_eq!((gaps.len(), &gaps[0].offsets), (1, &offsets));
+        assert_eq!(partition.gaps().await.unwrap(), gaps);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_or_interrupted_copy_always_has_a_whole_point() {
+    let (source, target) = (bucket(), SimStore::new(2));
+    let backup = Backup::open(&source.store(), NAME).await.unwrap();
+    let copy = async |number| backup.copy_point(&backup.point(number).await?, &target.store(), &|_| ()).await;
+    copy(3).await.unwrap();
+    for key in ["50-60", "manifest", "points", "cluster"] {
+        target.inject(Call::Put, key, Fault::Deny, 1);
+        assert_eq!(copy(7).await.unwrap_err().kind, ErrorKind::Denied);
+        assert_eq!(restore(&target, None).await.unwrap(), even(2..34), "{key}");
+    }
+    // The leader replaces its last object while the copy writes the one before it.
+    let second = std::time::Duration::from_secs(1);
+    target.inject(Call::Put, "80-90", Fault::Pause(2 * second), 1);
+    let replace = async {
+        tokio::time::sleep(second).await;
+        write_manifest(&source, vec![upload(&source, 20..90), upload(&source, 90..120)]);
+        source.remove(&key("90-100"));
+    };
+    tokio::join!(copy(9), replace).0.unwrap();
+    assert!(target.objects().contains_key(&key("90-120")));
+    assert_eq!(restore(&target, None).await.unwrap(), even(2..94));
+    assert!(copy(8).await.unwrap_err().reason.contains("has a newer restore point"));
 }
 
 #[tokio::test]
