@@ -63,6 +63,20 @@ impl Admin {
         topics: Vec<NewTopic>,
         validate_only: bool,
     ) -> Result<ResultsByKey<String, CreatedTopic>, ClientError> {
+        let results = self.create_topics_with_warnings(topics, validate_only).await?;
+        Ok(results.into_iter().map(|(name, result)| (name, result.map(|(created, _)| created))).collect())
+    }
+
+    /// As [`Admin::create_topics`], and returns the controller's warnings about each topic, such as the records that a restore
+    /// from the backup lacks.
+    ///
+    /// # Errors
+    /// As [`Admin::create_topics`].
+    pub async fn create_topics_with_warnings(
+        &self,
+        topics: Vec<NewTopic>,
+        validate_only: bool,
+    ) -> Result<ResultsByKey<String, (CreatedTopic, Vec<String>)>, ClientError> {
         let admin = self.with_deadline();
         admin.retry_throttled(topics, |topics| admin.create_topics_once(topics, validate_only)).await
     }
@@ -71,7 +85,7 @@ impl Admin {
         &self,
         topics: Vec<NewTopic>,
         validate_only: bool,
-    ) -> Result<ResultsByKey<String, CreatedTopic>, ClientError> {
+    ) -> Result<ResultsByKey<String, (CreatedTopic, Vec<String>)>, ClientError> {
         let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
         let request = CreateTopicsRequest {
             topics: topics.into_iter().map(creatable).collect(),
@@ -84,13 +98,15 @@ impl Admin {
             |response| {
                 let created = response.topics.into_iter().map(|topic| {
                     let (code, message) = (topic.error_code, topic.error_message);
+                    let warnings =
+                        Vec::from_iter(message.iter().flat_map(|text| text.lines()).map(str::to_owned));
                     let checked = ClientError::check_with(ApiKey::CreateTopics, code, message, &*topic.name);
                     let created = CreatedTopic {
                         id: topic.topic_id,
                         num_partitions: topic.num_partitions,
                         replication_factor: topic.replication_factor,
                     };
-                    (topic.name, checked.map(|()| created))
+                    (topic.name, checked.map(|()| (created, warnings)))
                 });
                 check_and_sort(names.clone(), created)
             },

@@ -31,7 +31,7 @@ pub use share_config::{
     DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, SHARE_GROUP_KEYS, ShareGroupConfig,
     ShareGroupDefaults, ShareOffsetReset, accepts_dead_letters, group_def, group_defs,
 };
-pub use table::{BACKUP_ENABLE, CREATOR_NAMESPACE, RESTORE_FROM, sasl_key};
+pub use table::{BACKUP_ENABLE, CREATOR_NAMESPACE, RESTORE_FROM, RESTORE_SKIP_DAMAGED, sasl_key};
 pub use tiering::Tiering;
 pub use topic_config::{
     CleanupConfig, CompressionType, FlushConfig, MessageConfig, RetentionConfig, SegmentConfig,

@@ -25,6 +25,7 @@ mod reassignments;
 mod recovery;
 mod resignations;
 mod restore;
+mod restore_checks;
 mod tiering;
 mod topic_name;
 mod users;
@@ -97,8 +98,11 @@ pub use self::reassignments::{alter_partition_reassignments, list_partition_reas
 pub use self::recovery::{LogEnd, Recovery, ReplicaLog, needs_recovery, recover_partition};
 pub use self::resignations::resign_replicas;
 pub use self::restore::{
-    check_restored_retention, finish_restores, intended_replicas, restorable_topics, restore_cluster,
-    restore_topic, restore_topics, usable_brokers,
+    finish_restores, intended_replicas, restorable_topics, restore_cluster, restore_topic, restore_topics,
+    skips_damaged, usable_brokers,
+};
+pub use self::restore_checks::{
+    check_restored_retention, check_restoring_broker, restore_requirements, shortened_defaults,
 };
 pub use self::topic_name::{TOPIC_NAME_LENGTH_MAX, validate_topic_name};
 pub use self::users::describe_user_scram_credentials;

@@ -17,10 +17,10 @@ use super::counters::{SKIPPED_EPOCHS, SKIPPED_PRODUCER_IDS};
 use super::create_topics::{create_topics, failed};
 use super::placement::ReplicaPlacer;
 use super::{ApiError, ControllerSettings, Decision, PARTITIONS_PER_REQUEST_MAX};
-use crate::config::{ConfigLayers, ConfigMap, RESTORE_FROM, resolve, topic_def};
+use crate::config::{RESTORE_FROM, RESTORE_SKIP_DAMAGED, topic_def};
 use crate::image::restores::{
     BACKUP, CREATING_TOPICS, DOWNLOADING, FILLING_TOPICS, FINISHED_MS, LOSS, POINT, POINT_MS, RESOURCE,
-    RUNNING, TOPIC, note, resource_of,
+    RUNNING, SKIPS_DAMAGED, TOPIC, note, resource_of,
 };
 use crate::image::{
     ClusterImage, ClusterRestore, ResourceType, TRANSACTION_STATE_TOPIC, TopicImage, TopicRestore,
@@ -57,49 +57,6 @@ pub fn restore_cluster(old: &ClusterImage, origin: &ClusterRestore) -> Vec<Metad
         note(RESOURCE, RUNNING, Some(CREATING_TOPICS.to_owned())),
     ]);
     records
-}
-
-/// Checks that the defaults of the new nodes would not delete restored records that the old nodes kept. `old_default` returns
-/// the old default of a topic setting.
-///
-/// # Errors
-/// A sentence that names the setting and a topic that relies on it.
-pub fn check_restored_retention<'a>(
-    old: &ClusterImage,
-    old_default: impl Fn(&str) -> Option<&'a str>,
-    settings: &ControllerSettings<'_>,
-) -> Result<(), String> {
-    let none = ConfigMap::new();
-    let default_broker = old.configs.of(ResourceType::Broker, "");
-    let layers =
-        ConfigLayers { topic: None, broker: &none, default_broker, static_configs: settings.static_configs };
-    let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
-    let keys = [
-        ("retention.ms", "log.retention.ms"),
-        ("retention.bytes", "log.retention.bytes"),
-        ("cleanup.policy", "log.cleanup.policy"),
-    ];
-    for (key, broker_key) in keys {
-        let new = topic_def(key).and_then(|def| resolve(def, &layers).value);
-        let (Some(before), Some(new)) = (old_default(key), new) else { continue };
-        let deletes_more = if key == "cleanup.policy" {
-            new.split(',').map(str::trim).any(|policy| !before.contains(policy))
-        } else {
-            limit(&new) < limit(before)
-        };
-        let inherits = |topic: &&TopicImage| {
-            !is_internal_topic(&topic.name)
-                && !old.configs.of(ResourceType::Topic, &topic.name).contains_key(key)
-        };
-        if deletes_more && let Some(topic) = restorable_topics(old).find(inherits) {
-            return Err(format!(
-                "the default of {key} is {new} on this node, but was {before} in the backup, so topics such as {} would \
-                 lose records; set {broker_key}={before} on all nodes",
-                topic.name
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// The topics that the restore of a cluster creates. Coordinators delete the positions of groups in unknown topics, so their own
@@ -184,7 +141,7 @@ pub fn restore_topic(
         return refuse(ErrorCode::INVALID_REQUEST, message.to_owned());
     }
     let mut new = requested.clone();
-    new.configs.retain(|config| config.name != RESTORE_FROM);
+    new.configs.retain(|config| config.name != RESTORE_FROM && config.name != RESTORE_SKIP_DAMAGED);
     // A topic from Apache Kafka can have settings that no longer exist, and with which no topic can be created.
     let is_inherited =
         |key: &String| topic_def(key).is_some() && requested.configs.iter().all(|config| config.name != *key);
@@ -217,7 +174,28 @@ pub fn restore_topic(
         }
     }
     records.extend(topic_notes(reply.topic_id, source));
+    if skips_damaged(requested) {
+        records.push(note(&resource_of(reply.topic_id), SKIPS_DAMAGED, Some(true.to_string())));
+    }
+    // A pause of 0 has ended those of earlier restores. This restore gets its own.
+    for broker in image.configs.resources(ResourceType::Broker) {
+        let pause = image.configs.of(ResourceType::Broker, broker).get(RETENTION_PAUSE);
+        if pause.is_some_and(|pause| pause.trim().parse() == Ok(0_i64)) {
+            let (resource_type, resource_name) = (ResourceType::Broker.wire_id(), broker.to_owned());
+            let name = RETENTION_PAUSE.to_owned();
+            records.push(r::ConfigRecord { resource_type, resource_name, name, value: None }.into());
+        }
+    }
     Decision { records, reply }
+}
+
+/// Whether the request for a restore has [`RESTORE_SKIP_DAMAGED`].
+#[must_use]
+pub fn skips_damaged(requested: &CreatableTopic) -> bool {
+    let config = requested.configs.iter().rfind(|config| config.name == RESTORE_SKIP_DAMAGED);
+    config
+        .and_then(|config| config.value.as_deref())
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// Notes which restores have finished, and removes the notes of deleted topics and those that are older than `pause_ms`.

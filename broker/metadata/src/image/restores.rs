@@ -20,6 +20,9 @@ pub(crate) const POINT: &str = "origin.point";
 pub(crate) const POINT_MS: &str = "origin.point.ms";
 pub(crate) const TOPIC: &str = "origin.topic";
 pub(crate) const LOSS: &str = "origin.loss";
+pub(crate) const SKIPS_DAMAGED: &str = "skips.damaged";
+/// The disk space that the restore of the cluster needs on each broker.
+pub(crate) const BROKER_BYTES: &str = "broker.bytes";
 /// Its value is [`CREATING_TOPICS`] or [`FILLING_TOPICS`].
 pub(crate) const RUNNING: &str = "running";
 pub(crate) const CREATING_TOPICS: &str = "topics";
@@ -115,6 +118,12 @@ impl ClusterImage {
             point: self.restore_note(&resource, POINT).map(str::parse).transpose().ok()?,
             loss: self.restore_note(&resource, LOSS).map(str::parse).transpose().ok()?,
         })
+    }
+
+    /// Whether the request for the restore of a topic has asked to leave out the records of unusable objects.
+    #[must_use]
+    pub fn restore_skips_damaged(&self, topic_id: Uuid) -> bool {
+        self.restore_note(&resource_of(topic_id), SKIPS_DAMAGED).is_some()
     }
 
     /// Whether a restore is running, or still keeps records or offsets from expiring.

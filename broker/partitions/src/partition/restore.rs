@@ -11,7 +11,7 @@ use millrace_runtime::clock::now_ms;
 use super::{Leadership, Partition};
 use crate::Failure;
 
-/// The most that is appended at once, unless one batch is larger. An append must fit into a segment.
+/// The most that is appended at once, unless one batch is larger.
 const APPEND_BYTES_MAX: usize = 1 << 20;
 
 impl Partition {
@@ -31,7 +31,7 @@ impl Partition {
     /// Appends the next whole batches of the backup. They keep their offsets and leader epochs.
     ///
     /// # Errors
-    /// As [`Partition::begin_restore`]; the batches are invalid, out of order, or larger than a segment.
+    /// As [`Partition::begin_restore`]; the batches are invalid or out of order.
     pub fn append_restored(&self, leader_epoch: i32, mut records: Bytes) -> Result<(), Failure> {
         let bytes_max = APPEND_BYTES_MAX.min(self.log.config().segment.bytes as usize);
         while !records.is_empty() {
@@ -55,6 +55,54 @@ impl Partition {
             })?;
         }
         Ok(())
+    }
+
+    /// Fills the offsets up to `end_offset`, whose batches are lost and ended in `last_epoch`, with batches without records. It
+    /// aborts the open transactions, because their markers may be lost too, and a later commit would expose aborted records.
+    /// Returns their number.
+    ///
+    /// # Errors
+    /// As [`Partition::begin_restore`]; the gap has fewer offsets than there are open transactions.
+    pub fn skip_restored(
+        &self,
+        leader_epoch: i32,
+        end_offset: i64,
+        last_epoch: i32,
+    ) -> Result<usize, Failure> {
+        let (log, now_ms, aborts) = (&self.log, now_ms(), self.open_transactions());
+        let options = AppendOptions { origin: AppendOrigin::Coordinator, leader_epoch: last_epoch, now_ms };
+        self.restore(leader_epoch, || {
+            if log.end_offset() + aborts.len() as i64 > end_offset {
+                let reason =
+                    "the gap is too short to abort the open transactions; delete the next object too";
+                return Err(LogError::InvalidRecord(reason.to_owned()));
+            }
+            aborts.iter().try_for_each(|abort| log.append_marker(abort, &options).map(drop))?;
+            while log.end_offset() < end_offset {
+                let base_offset = log.end_offset();
+                let empty = BatchOptions { base_offset, leader_epoch: last_epoch, ..BatchOptions::default() };
+                let mut header = BatchHeader::parse(&BatchBuilder::new(empty).build()?)?;
+                header.last_offset_delta = (end_offset - base_offset - 1).min(1 << 30) as i32;
+                log.append_as_follower(Bytes::copy_from_slice(&header.with_crc(&[]).to_bytes()), now_ms)?;
+            }
+            Ok(())
+        })?;
+        Ok(aborts.len())
+    }
+
+    /// An abort marker for each open transaction.
+    fn open_transactions(&self) -> Vec<EndTransaction> {
+        let open = self.log.producers().into_iter().filter(|producer| producer.current_txn_start_offset >= 0);
+        let aborts = open.map(|producer| EndTransaction {
+            producer_id: producer.producer_id,
+            producer_epoch: producer.epoch,
+            marker: TransactionMarker {
+                is_commit: false,
+                coordinator_epoch: producer.coordinator_epoch.max(0),
+            },
+            transaction_version: 0,
+        });
+        aborts.collect()
     }
 
     /// Lets the batches so far count as committed, as they were in the backup, so that a tiered partition can upload them.
@@ -88,16 +136,9 @@ impl Partition {
                     BatchOptions { base_offset: offsets.end - 1, leader_epoch, ..BatchOptions::default() };
                 log.append_as_follower(BatchBuilder::new(empty).build()?, now_ms)?;
             }
-            for producer in log.producers().iter().filter(|it| it.current_txn_start_offset >= 0) {
-                let coordinator_epoch = producer.coordinator_epoch.max(0);
-                let abort = EndTransaction {
-                    producer_id: producer.producer_id,
-                    producer_epoch: producer.epoch,
-                    marker: TransactionMarker { is_commit: false, coordinator_epoch },
-                    transaction_version: 0,
-                };
-                log.append_marker(&abort, &options)?;
-            }
+            self.open_transactions()
+                .iter()
+                .try_for_each(|abort| log.append_marker(abort, &options).map(drop))?;
             for (key, value) in corrections {
                 let mut batch = BatchBuilder::new(BatchOptions::default());
                 batch.append(now_ms, Some(key), value.as_deref(), &[]);

@@ -70,6 +70,7 @@ pub(super) async fn create_topics(
             *topic = CreatableTopicResult {
                 name: std::mem::take(&mut topic.name),
                 topic_id: topic.topic_id,
+                error_message: topic.error_message.take(),
                 topic_config_error_code: ErrorCode::TOPIC_AUTHORIZATION_FAILED,
                 configs: Some(Vec::new()),
                 ..CreatableTopicResult::default()

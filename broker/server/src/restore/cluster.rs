@@ -8,7 +8,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use millrace_metadata::MetadataRecord;
 use millrace_metadata::controller::{
     Decision, check_restored_retention, finish_restores, intended_replicas, restorable_topics,
-    restore_cluster, restore_topics, usable_brokers,
+    restore_cluster, restore_requirements, restore_topics, usable_brokers,
 };
 use millrace_metadata::image::{ClusterImage, ClusterRestore, TopicImage, Unsupported};
 use millrace_quorum::ControllerError;
@@ -17,11 +17,12 @@ use millrace_service::Service;
 use millrace_service::config::RestoreConfig;
 use millrace_service::restores::RestoreTask;
 use millrace_storage::point::Point;
-use millrace_storage::{Backup, ErrorKind, Store};
+use millrace_storage::{Backup, Store};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::Restorer;
+use super::survey::range_in;
 use crate::lifecycle::wait_until_caught_up;
 
 /// The shortest and the longest time between two checks of a restore.
@@ -50,8 +51,12 @@ impl Restorer {
         let Some(restore) = config.load().object_storage.restore.clone() else { return Ok(()) };
         loop {
             wait_until_caught_up(quorum, metadata).await?;
-            if !metadata.load().features.is_empty() {
-                return Ok(());
+            let image = metadata.load();
+            if !image.features.is_empty() {
+                let checked = self.check_was_restored(&image, &restore.from).await;
+                return checked
+                    .and_then(|()| self.check_broker(&image))
+                    .context("cannot restore the cluster");
             }
             // A new leader may not have applied the records of its predecessor yet.
             if quorum.is_active() && metadata.end_offset() >= quorum.status().high_watermark {
@@ -108,21 +113,49 @@ impl Restorer {
         let old_default = |key: &str| point.topic_defaults.get(key).map(String::as_str);
         check_restored_retention(&old, old_default, &config.controller_settings())
             .map_err(|it| anyhow!(it))?;
-        match backup.check(&point).await {
-            Err(error) if error.kind == ErrorKind::Damaged && restore.allows_damaged => {
-                warn!("some partitions will stay unavailable: {error}");
-            }
-            Err(error) if error.kind == ErrorKind::Damaged => bail!(
-                "{error}; millrace backup verify lists the damaged partitions; to restore the others, set \
-                 object.storage.restore.allow.damaged=true"
-            ),
-            checked => _ = checked?,
-        }
+        let broker_bytes = self.check_objects(&backup, &point, &old, restore).await?;
         let (name, time) = (&backup.name, show_time(point.time_ms));
         info!("restoring the cluster from restore point {} of backup {name}, taken at {time}", point.number);
         point.shortcomings().for_each(|shortcoming| warn!("the restore point is partial: {shortcoming}"));
         let origin = ClusterRestore { backup: name.clone(), point: point.number, point_ms: point.time_ms };
-        Ok(Some(restore_cluster(&old, &origin)))
+        let mut records = restore_cluster(&old, &origin);
+        records.extend(restore_requirements(&old, old_default, broker_bytes));
+        self.check_broker(&ClusterImage::new(&cluster_id).apply(&records)?.0)?;
+        Ok(Some(records))
+    }
+
+    /// Checks that the objects of a point exist, and returns the disk space that each broker needs for them.
+    async fn check_objects(
+        &self,
+        backup: &Backup,
+        point: &Point,
+        old: &ClusterImage,
+        restore: &RestoreConfig,
+    ) -> anyhow::Result<u64> {
+        let topics = restorable_topics(old).collect();
+        let partitions = self.survey(backup, (old, topics), Some(point), None).await?;
+        for gap in partitions.iter().flat_map(|partition| &partition.gaps) {
+            ensure!(
+                restore.allows_damaged || self.skips_damaged(),
+                "{gap}; millrace backup verify lists all damage; to restore all other records, set \
+                 object.storage.restore.skip.damaged=true; to keep such partitions unavailable until their objects are \
+                 back, set object.storage.restore.allow.damaged=true"
+            );
+            warn!("{gap}");
+        }
+        let brokers = self.known_broker_count().unwrap_or(old.brokers.len()).max(1);
+        let sizes = partitions.iter().map(|partition| {
+            let replicas = old.topics.by_id(partition.topic_id).map_or(1, |topic| intended_replicas(topic));
+            partition.local_bytes * replicas.min(brokers) as u64
+        });
+        Ok(sizes.sum::<u64>() / brokers as u64)
+    }
+
+    /// The number of brokers of the new cluster, if the settings tell it. No other node can join without a listener for that.
+    fn known_broker_count(&self) -> Option<usize> {
+        let config = self.service.config.load();
+        let is_alone = config.listeners.iter().all(|listener| !listener.is_for_controller);
+        config.object_storage.restore.as_ref().and_then(|restore| restore.brokers).or(is_alone.then_some(1))
     }
 
     /// The store to which this cluster will write its backup, as the earlier ones with the same settings have.
@@ -130,16 +163,29 @@ impl Restorer {
         self.own.as_ref().filter(|_| self.service.config.load().object_storage.has_backup)
     }
 
-    /// Settings that remain from an earlier restore would bring back the cluster before the last one. A time confirms that.
+    /// Settings that remain from an earlier restore would bring back the cluster before the last one. A time confirms that,
+    /// and a rehearsal only warns.
     async fn check_is_current(
         &self,
         backup: &Backup,
         point: &Point,
         restore: &RestoreConfig,
     ) -> anyhow::Result<()> {
-        let (Some(own), name) = (self.written_store(), &backup.name) else { return Ok(()) };
+        let (Some(own), name) = (self.written_store().or(self.source.as_ref()), &backup.name) else {
+            return Ok(());
+        };
         let problem = match backup.successor(own).await {
             Ok(None) => return Ok(()),
+            Ok(Some(other))
+                if backup.cluster.newest.is_some_and(|last| last.time_ms > other.cluster.created_ms) =>
+            {
+                format!(
+                    "a cluster was restored from backup {name} at {}, and both clusters have run since, so each may have records \
+                 that the other lacks; for the restored cluster's, set object.storage.restore.from={} instead",
+                    show_time(other.cluster.created_ms),
+                    other.name
+                )
+            }
             Ok(Some(Backup { name: newer, .. })) => format!(
                 "backup {name} is outdated, because a cluster was restored from it and has continued; for the newer \
                  records, set object.storage.restore.from={newer} and remove any object.storage.restore.url"
@@ -147,7 +193,7 @@ impl Restorer {
             Err(error) => format!("cannot check whether a newer backup continues {name}: {error}"),
         };
         ensure!(
-            restore.time_ms.is_some(),
+            restore.time_ms.is_some() || self.written_store().is_none(),
             "{problem}; set object.storage.restore.time={} to restore {name} nevertheless",
             show_time(point.time_ms)
         );
@@ -223,12 +269,8 @@ impl Restorer {
             *brokers = (usable, Instant::now());
         }
         let replicas = restorable_topics(old).map(intended_replicas).max().unwrap_or(1);
-        let config = Arc::clone(&self.service.config.load());
-        let configured = config.object_storage.restore.as_ref().and_then(|restore| restore.brokers);
-        let awaited = match configured {
+        let awaited = match self.known_broker_count() {
             Some(count) => count,
-            // No other node can join.
-            None if config.listeners.iter().all(|listener| !listener.is_for_controller) => 1,
             None if brokers.1.elapsed() >= LATE_BROKER_MAX => replicas,
             None => replicas.max(old.brokers.len()),
         };
@@ -238,10 +280,7 @@ impl Restorer {
                  object.storage.restore.brokers on the controllers"
             )));
         }
-        let is_empty = |topic: &TopicImage, index: i32| {
-            let found = point.topic(topic.id).and_then(|it| it.partitions.get(usize::try_from(index).ok()?));
-            found.is_none_or(|partition| partition.end == 0)
-        };
+        let is_empty = |topic: &TopicImage, index: i32| range_in(point, topic.id, index).end == 0;
         let decided = self.controller.local.decide(|image, _| {
             // A broker may have been fenced meanwhile.
             let created = (usable_brokers(image) >= awaited)
@@ -301,7 +340,11 @@ impl Restorer {
 /// the loss of more than a few intervals.
 async fn choose_point(backup: &Backup, time_ms: Option<i64>) -> anyhow::Result<Point> {
     let point = backup.point_at(time_ms).await?;
-    if time_ms.is_some() || point.is_complete() {
+    backup.warnings(&point, time_ms).await.iter().for_each(|warning| warn!("{warning}"));
+    // An earlier point would lack the same lost objects.
+    let is_consistent =
+        point.unheld.is_none() && point.topics.iter().all(|topic| topic.lagging_partition().is_none());
+    if time_ms.is_some() || is_consistent {
         return Ok(point);
     }
     let reason = point.shortcomings().next().unwrap_or_default();

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
+use millrace_metadata::config::RESTORE_SKIP_DAMAGED;
 use millrace_metadata::image::{COPYING, ClusterImage, TopicRestore, is_internal_topic};
-use millrace_partitions::Failure;
+use millrace_partitions::{Failure, Partition};
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::alter_partition::{
     AlterPartitionRequest, AlterPartitionRequestPartition, AlterPartitionRequestTopic, BrokerState,
@@ -18,14 +19,15 @@ use millrace_runtime::blocking;
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_service::restores::RestoreTask;
 use millrace_storage::point::Point;
-use millrace_storage::{Backup, Downloads};
+use millrace_storage::{Backup, Downloads, Gap};
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
-use tracing::{debug, error, info};
+use tracing::{debug, error, info, warn};
 
 use super::Restorer;
 use super::positions::Positions;
+use super::survey::range_in;
 
 /// How many partitions are downloaded at the same time, and how many manifests are read.
 const PARTITIONS_MAX: usize = 16;
@@ -157,20 +159,29 @@ impl Downloader {
         let is_of_cluster = origin.topic_id == topic_id;
         let source = self.source(&origin, is_of_cluster).await?;
         let (backup, point) = &*source;
-        let range = point.as_ref().map(|point| {
-            let found =
-                point.topic(origin.topic_id).and_then(|it| it.partitions.get(usize::try_from(index).ok()?));
-            found.cloned().unwrap_or_default()
-        });
+        let range = point.as_ref().map(|point| range_in(point, origin.topic_id, index));
+        let skips_damaged = if is_of_cluster {
+            self.restorer.skips_damaged()
+        } else {
+            service.metadata.load().restore_skips_damaged(topic_id)
+        };
         let stored = {
             let _permit = self.manifests.acquire().await?;
             match origin.loss {
+                loss if skips_damaged => {
+                    backup.partition_with_gaps(origin.topic_id, index, range.as_ref(), loss).await?
+                }
                 Some(loss) => backup.partition_before_loss(origin.topic_id, index, loss).await?,
                 None => backup.partition(origin.topic_id, index, range.as_ref()).await?,
             }
         };
         let offsets = stored.start_offset..stored.end_offset;
         service.restores.set_remaining_bytes(task, stored.size_bytes());
+        // The user learns of a topic's gaps from the controller, which finds only these. A cluster's are in the log.
+        let announced = if skips_damaged && !is_of_cluster { stored.gaps().await? } else { Vec::new() };
+        let is_skipped = |gap: &Gap| {
+            skips_damaged && (is_of_cluster || announced.iter().any(|known| known.offsets == gap.offsets))
+        };
 
         let mut permit = self.partitions.acquire().await?;
         let partition = service.partitions.replica(topic_id, index);
@@ -183,10 +194,24 @@ impl Downloader {
             let batches = match batches {
                 Ok(batches) => batches,
                 Err(error) => {
+                    let error = match download.gap(&error) {
+                        Some(gap) if is_skipped(&gap) => {
+                            skip(Arc::clone(&partition), leader_epoch, gap).await?;
+                            positions.abort_transactions();
+                            continue;
+                        }
+                        Some(gap) if is_of_cluster => {
+                            anyhow!("it lacks {gap}; {RESTORE_SKIP_DAMAGED}=true skips them")
+                        }
+                        Some(gap) => anyhow!(
+                            "it lacks {gap}; to skip them, delete the object and this topic, and restore with --skip-damaged"
+                        ),
+                        None => error.into(),
+                    };
                     // Other partitions continue meanwhile.
                     download.repeat();
                     drop(permit);
-                    self.back_off(assignment, task, error.into(), &mut pause).await;
+                    self.back_off(assignment, task, error, &mut pause).await;
                     permit = self.partitions.acquire().await?;
                     continue;
                 }
@@ -255,6 +280,15 @@ impl Downloader {
         debug!(?response, "reported a download");
         Some(())
     }
+}
+
+async fn skip(partition: Arc<Partition>, leader_epoch: i32, gap: Gap) -> anyhow::Result<()> {
+    let (name, end_offset, last_epoch) =
+        (partition.log().partition().clone(), gap.offsets.end, gap.leader_epoch);
+    let skipped = blocking::run(move || partition.skip_restored(leader_epoch, end_offset, last_epoch)).await;
+    let aborted_transactions = skipped.map_err(describe)?;
+    warn!(partition = %name, aborted_transactions, "the restore has skipped {gap}");
+    Ok(())
 }
 
 /// Gives batches the ids of producers that do not exist. The real ones may still run, and begin with sequence number 0 in the new

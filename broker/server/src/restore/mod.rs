@@ -4,12 +4,16 @@
 
 mod cluster;
 mod download;
+mod node;
 mod positions;
+mod selection;
+mod survey;
 mod topic;
 
 use std::sync::Arc;
 
 use anyhow::Context as _;
+use millrace_metadata::config::RESTORE_SKIP_DAMAGED;
 use millrace_runtime::Tasks;
 use millrace_service::Service;
 use millrace_service::controller::ControllerChannel;
@@ -41,6 +45,15 @@ impl Restorer {
         if config.cluster.is_broker {
             tasks.spawn(download::run(self.clone()));
         }
+    }
+
+    /// Whether the restore of the cluster leaves out the records of unusable objects.
+    fn skips_damaged(&self) -> bool {
+        let config = self.service.config.load();
+        config
+            .properties
+            .get(RESTORE_SKIP_DAMAGED)
+            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
     /// Opens the backup from which the whole cluster is restored, or else this cluster's own.

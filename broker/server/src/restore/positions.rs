@@ -51,6 +51,13 @@ impl Positions {
         Batches::new(batches).try_for_each(|batch| self.replay_batch(&batch?))
     }
 
+    /// Forgets the commits in open transactions, which a gap has aborted.
+    pub(super) fn abort_transactions(&mut self) {
+        if let Self::Offsets { pending, .. } = self {
+            pending.clear();
+        }
+    }
+
     fn replay_batch(&mut self, batch: &Batch) -> Result<(), RecordsError> {
         let (attributes, producer) = (batch.header.attributes, batch.header.producer_id);
         if attributes.is_control() {

@@ -1,36 +1,34 @@
 //! Restores one topic from this cluster's own backup, for a CreateTopics request with the setting `object.storage.restore.from`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use millrace_client::net::ConnectionKind;
-use millrace_metadata::config::{BACKUP_ENABLE, RESTORE_FROM};
-use millrace_metadata::controller::{ApiError, restore_topic, validate_topic_name};
+use millrace_metadata::MetadataRecord;
+use millrace_metadata::config::{BACKUP_ENABLE, RESTORE_FROM, RESTORE_SKIP_DAMAGED};
+use millrace_metadata::controller::{ApiError, Decision, restore_topic, shortened_defaults, skips_damaged};
 use millrace_metadata::image::{ClusterImage, ResourceType, TopicRestore};
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
-use millrace_protocol::messages::create_topics::{CreatableTopic, CreatableTopicResult};
+use millrace_protocol::messages::create_topics::{
+    CreatableTopic, CreatableTopicConfig, CreatableTopicResult,
+};
+use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use millrace_protocol::{ApiKey, ErrorCode};
+use millrace_storage::Backup;
 use millrace_storage::owner::Ownership;
-use millrace_storage::{Backup, StoreError};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use super::Restorer;
 use super::cluster::show_time;
+use super::selection::{Selection, Wanted, invalid, unreadable};
+use super::survey::Surveyed;
 
 /// The time for the search in the backup. A broker that has forwarded the request waits a little longer.
 const SEARCH_MAX: Duration = Duration::from_secs(15);
-
-/// Which records of a topic are restored.
-#[derive(Clone, Copy)]
-enum Records {
-    /// All that were uploaded.
-    All,
-    /// Those of the last restore point up to a time in milliseconds since 1970.
-    At(i64),
-    /// See [`TopicRestore::loss`].
-    Lost(usize),
-}
+/// The most warnings in a response, and the most partitions in a warning. Old versions limit a message to 32 KiB.
+const SHOWN_MAX: usize = 20;
 
 /// Whether the request for a topic asks for a restore.
 pub(crate) fn is_restore(topic: &CreatableTopic) -> bool {
@@ -58,34 +56,110 @@ impl Restorer {
         validate_only: bool,
     ) -> Result<CreatableTopicResult, ApiError> {
         let value = topic.configs.iter().rfind(|config| config.name == RESTORE_FROM);
-        let (name, records) = parse(value.and_then(|config| config.value.as_deref()).unwrap_or_default())?;
-        let image = self.service.metadata.load();
+        let wanted = Wanted::parse(value.and_then(|config| config.value.as_deref()).unwrap_or_default())?;
+        let (name, image, deadline) =
+            (wanted.name, self.service.metadata.load(), Instant::now() + SEARCH_MAX);
         let search = async {
             self.check_brokers(&image).await?;
-            self.find_topic(&image, name, records).await
+            Ok::<_, ApiError>((self.free_space(&image).await, self.find_topic(&image, &wanted).await?))
         };
         let timed_out = |_| ApiError::new(ErrorCode::REQUEST_TIMED_OUT, "The object store does not answer.");
-        let (old, source) = timeout(SEARCH_MAX, search).await.map_err(timed_out)??;
+        let (free, (backup, selection)) =
+            timeout_at(deadline, Box::pin(search)).await.map_err(timed_out)??;
+        let Selection { topic_id, loss, ref old, .. } = selection;
+        let point = selection.point.as_ref().filter(|_| selection.ends_at_point);
+
+        let topics = Vec::from_iter(old.topics.by_id(topic_id).map(|topic| &**topic));
+        let mut warnings = Vec::new();
+        let partitions = match timeout_at(deadline, self.survey(&backup, (old, topics), point, loss)).await {
+            Ok(partitions) => partitions.map_err(unreadable)?,
+            // A very large topic must stay restorable, and its download names any damage.
+            Err(_) if !validate_only => {
+                warnings
+                    .push("there was no time to check the objects and the disk space in advance".to_owned());
+                Vec::new()
+            }
+            Err(elapsed) => return Err(timed_out(elapsed)),
+        };
+        warnings.extend(describe_shortfall(&selection, name, &partitions));
+        let topic = &self.with_old_defaults(topic, name, &selection, &mut warnings);
+        warnings.extend_from_slice(&selection.warnings);
+        warnings.extend(check_gaps(topic, &partitions)?);
+
+        let source =
+            TopicRestore { backup: backup.name, topic_id, point: point.map(|point| point.number), loss };
         let decided = self.controller.local.decide(|image, _| {
             let config = self.service.config.load();
             let settings = config.controller_settings();
-            let mut decision =
-                restore_topic(image, topic, (&old, &source), &settings, &mut fastrand::Rng::new());
-            if validate_only {
-                decision.records.clear();
+            let Decision { records, reply } =
+                restore_topic(image, topic, (old, &source), &settings, &mut fastrand::Rng::new());
+            match check_space(&records, &partitions, &free) {
+                Ok(()) if !validate_only => Decision { records, reply: Ok(reply) },
+                checked => Decision::unchanged(checked.map(|()| reply)),
             }
-            decision
         });
         let (result, has_changed) =
             decided.await.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
+        let mut result = result?;
         if has_changed {
             info!(
                 point = source.point,
                 "restoring topic {name} of backup {} as {}", source.backup, topic.name
             );
+            warnings.iter().for_each(|warning| warn!(topic = topic.name, "{warning}"));
             self.controller.local.wait_for_brokers().await;
         }
+        if result.error_code.is_ok() && !warnings.is_empty() {
+            // Kafka's clients ignore the message of a result without an error.
+            result.error_message = Some(abridge(warnings).join("\n"));
+        }
         Ok(result)
+    }
+
+    /// Adds the old defaults on which the topic relied to its request, where today's would delete more records.
+    fn with_old_defaults(
+        &self,
+        requested: &CreatableTopic,
+        name: &str,
+        selection: &Selection,
+        warnings: &mut Vec<String>,
+    ) -> CreatableTopic {
+        let (mut topic, config) = (requested.clone(), self.service.config.load());
+        let old_default = |key: &str| selection.point.as_ref()?.topic_defaults.get(key).map(String::as_str);
+        let own = selection.old.configs.of(ResourceType::Topic, name);
+        for (key, value) in
+            shortened_defaults(&self.service.metadata.load(), old_default, &config.controller_settings())
+        {
+            if !own.contains_key(key) && topic.configs.iter().all(|config| config.name != key) {
+                warnings.push(format!(
+                    "the topic gets {key}={value}, because today's default would delete records"
+                ));
+                topic
+                    .configs
+                    .push(CreatableTopicConfig { name: key.to_owned(), value: Some(value.to_owned()) });
+            }
+        }
+        topic
+    }
+
+    /// The free disk space of each broker that reports it.
+    async fn free_space(&self, image: &ClusterImage) -> BTreeMap<i32, u64> {
+        let peers = &self.service.peers;
+        let ask = |id: i32| async move {
+            if id == self.service.quorum.node_id() {
+                return Some((id, self.usable_bytes()?));
+            }
+            let (address, request) =
+                (peers.address(image, id)?, DescribeLogDirsRequest { topics: Some(Vec::new()) });
+            let response =
+                peers.call(&address, ConnectionKind::Shared, request, SEARCH_MAX / 5).await.ok()?;
+            let sizes =
+                response.results.iter().filter_map(|directory| u64::try_from(directory.usable_bytes).ok());
+            Some((id, sizes.reduce(u64::saturating_add)?))
+        };
+        let active = image.brokers.values().filter(|broker| broker.is_active());
+        let requests: Vec<_> = active.map(|broker| ask(broker.id)).collect();
+        join_all(requests).await.into_iter().flatten().collect()
     }
 
     /// Apache Kafka and earlier versions would serve the topic without its records.
@@ -116,9 +190,8 @@ impl Restorer {
     async fn find_topic(
         &self,
         image: &ClusterImage,
-        name: &str,
-        records: Records,
-    ) -> Result<(ClusterImage, TopicRestore), ApiError> {
+        wanted: &Wanted<'_>,
+    ) -> Result<(Backup, Selection), ApiError> {
         let (Some(store), Some(ownership)) = (&self.own, Ownership::of(image)) else {
             return Err(invalid(
                 "This cluster has written no backup, and a topic is restored only from its own one."
@@ -126,75 +199,78 @@ impl Restorer {
             ));
         };
         let backup = Backup::open(store, &ownership.backup).await.map_err(unreadable)?;
-        let (time_ms, loss) = match records {
-            Records::All => (None, None),
-            Records::At(time_ms) => (Some(time_ms), None),
-            Records::Lost(loss) => (None, Some(loss)),
-        };
-        // Lost records are those of the current topic, not of a deleted one with its name.
-        let exists = |id| loss.is_none() && image.topics.by_id(id).is_some();
-        let (point, topic) = backup.find_topic(name, time_ms, exists).await.map_err(unreadable)?;
-        let old = backup.image(&point).await.map_err(unreadable)?;
-        let is_uploaded = old.configs.of(ResourceType::Topic, name).get(BACKUP_ENABLE);
+        let (name, selection) = (wanted.name, self.select(&backup, image, wanted).await?);
+        let is_uploaded = selection.old.configs.of(ResourceType::Topic, name).get(BACKUP_ENABLE);
         if is_uploaded.is_some_and(|value| value.trim().eq_ignore_ascii_case("false")) {
             return Err(invalid(format!(
                 "The backup has no records of {name}, which had {BACKUP_ENABLE}=false."
             )));
         }
-        if let Some(loss) = loss
-            && !backup.has_loss(&topic, loss).await.map_err(unreadable)?
-        {
-            let earlier = if loss > 1 { " that many losses ago" } else { "" };
-            return Err(invalid(format!("The backup has no records that {name} has lost{earlier}.")));
-        }
-        if let Some(time_ms) = time_ms {
-            let behind =
-                (0..).zip(&topic.partitions).find_map(|(index, it)| Some((index, it.behind.as_ref()?)));
-            if let Some((index, reason)) = behind.filter(|_| time_ms != point.time_ms) {
-                return Err(invalid(format!(
-                    "In the last restore point by that time, {name}-{index} may lack records: {reason}. Choose another \
-                     time, or the point's exact time {} to restore it nevertheless.",
-                    show_time(point.time_ms)
-                )));
-            }
-            point.shortcomings().for_each(|shortcoming| warn!("the restore point is partial: {shortcoming}"));
-        }
-        let point = time_ms.map(|_| point.number);
-        Ok((old, TopicRestore { backup: ownership.backup, topic_id: topic.id, point, loss }))
+        Ok((backup, selection))
     }
 }
 
-/// Parses `TOPIC`, `TOPIC@lost`, `TOPIC@lost-2` or `TOPIC@TIME`, where the time is in milliseconds since 1970 or like
-/// `2027-01-05T09:00Z`.
-fn parse(value: &str) -> Result<(&str, Records), ApiError> {
-    let malformed = || {
-        invalid(format!(
-            "{RESTORE_FROM} must be a topic's name, optionally with a time or lost: orders@2027-01-05T09:00Z, orders@lost."
-        ))
+/// Says from which offsets on the records of the original topic are missing, if it may have had any there.
+fn describe_shortfall(selection: &Selection, name: &str, partitions: &[Surveyed]) -> Option<String> {
+    let reason = selection.shortfall.as_ref()?;
+    let state = match selection.point.as_ref().filter(|_| selection.ends_at_point) {
+        Some(point) => format!("its last complete restore point, from {}", show_time(point.time_ms)),
+        None => "what was uploaded".to_owned(),
     };
-    let (name, time) = value.split_once('@').map_or((value, None), |(name, time)| (name, Some(time)));
-    validate_topic_name(name).map_err(|_| malformed())?;
-    let records = match time {
-        None => Some(Records::All),
-        Some("lost") => Some(Records::Lost(1)),
-        Some(time) => match time.strip_prefix("lost-") {
-            Some(loss) => loss.parse().ok().filter(|loss| *loss > 0).map(Records::Lost),
-            None => time
-                .parse()
-                .or_else(|_| time.parse().map(jiff::Timestamp::as_millisecond))
-                .ok()
-                .map(Records::At),
-        },
-    };
-    Ok((name, records.ok_or_else(malformed)?))
+    let ends = partitions
+        .iter()
+        .enumerate()
+        .map(|(index, partition)| format!("{name}-{index} from offset {}", partition.end_offset));
+    Some(format!(
+        "{reason}, so this is {state}; any later records are missing: {}",
+        abridge(ends.collect()).join(", ")
+    ))
 }
 
-fn invalid(message: String) -> ApiError {
-    ApiError::new(ErrorCode::INVALID_CONFIG, message)
+/// Returns the warnings about gaps, if the request accepts them.
+fn check_gaps(requested: &CreatableTopic, partitions: &[Surveyed]) -> Result<Vec<String>, ApiError> {
+    let mut gaps = Vec::from_iter(partitions.iter().flat_map(|partition| partition.gaps.iter().cloned()));
+    if gaps.is_empty() {
+        return Ok(gaps);
+    }
+    if !skips_damaged(requested) {
+        return Err(invalid(format!(
+            "In the backup, {}. To restore all other records, use --skip-damaged or {RESTORE_SKIP_DAMAGED}=true.",
+            abridge(gaps).join("; ")
+        )));
+    }
+    gaps.insert(0, "a transaction that is open where a gap begins is aborted in that partition".to_owned());
+    Ok(gaps)
 }
 
-fn unreadable(error: StoreError) -> ApiError {
-    let is_missing = error.kind == millrace_storage::ErrorKind::NotFound;
-    let code = if is_missing { ErrorCode::INVALID_CONFIG } else { ErrorCode::KAFKA_STORAGE_ERROR };
-    ApiError::new(code, format!("Cannot read the backup: {error}"))
+/// Checks that each broker has space for the replicas that `records` give it. A full disk would stop its other topics too.
+fn check_space(
+    records: &[MetadataRecord],
+    partitions: &[Surveyed],
+    free: &BTreeMap<i32, u64>,
+) -> Result<(), ApiError> {
+    for (broker, &free) in free {
+        let replicas = records.iter().filter_map(|record| match record {
+            MetadataRecord::Partition(record) if record.replicas.contains(broker) => {
+                partitions.get(usize::try_from(record.partition_id).ok()?)
+            }
+            _ => None,
+        });
+        let needed: u64 = replicas.map(|partition| partition.local_bytes).sum();
+        if needed > free {
+            let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
+            return Err(invalid(format!(
+                "Broker {broker} needs about {needed} MiB for the restored records, but has {free} MiB free."
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn abridge(mut items: Vec<String>) -> Vec<String> {
+    if let more @ 1.. = items.len().saturating_sub(SHOWN_MAX) {
+        items.truncate(SHOWN_MAX);
+        items.push(format!("and {more} more"));
+    }
+    items
 }

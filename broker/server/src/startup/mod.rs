@@ -244,6 +244,8 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
         .spawn(lifecycle::report_unsupported(metadata.clone(), settings.authorizer.is_some()));
     if settings.cluster.is_broker {
         open_partitions(services).await?;
+        // A broker without `object.storage.restore.from` learns of a restore only now.
+        restorer.check_broker(&metadata.load()).context("cannot restore the cluster")?;
         services.metadata_tasks.spawn(lifecycle::report_disabled_features(metadata.clone()));
         services.share_states.load();
         services.groups.load();

@@ -10,6 +10,8 @@ use super::server::{InvalidSetting, Values};
 const URL: &str = "object.storage.url";
 const CREDENTIALS: &str = "object.storage.credentials";
 const RESTORE_URL: &str = "object.storage.restore.url";
+const RESTORE_ENDPOINT: &str = "object.storage.restore.endpoint";
+const RESTORE_REGION: &str = "object.storage.restore.region";
 const RESTORE_TIME: &str = "object.storage.restore.time";
 
 /// The `object.storage.*` settings.
@@ -60,6 +62,7 @@ impl ObjectStorageConfig {
                 let store = source.or_else(|| store.clone());
                 let store =
                     store.ok_or_else(|| (RESTORE_FROM, format!("it needs {URL} or {RESTORE_URL}")))?;
+                let store = for_restore(values, store)?;
                 let brokers = values.number("object.storage.restore.brokers").ok();
                 let allows_damaged = values.bool("object.storage.restore.allow.damaged")?;
                 Some(RestoreConfig { from, time_ms, brokers, allows_damaged, store })
@@ -67,7 +70,12 @@ impl ObjectStorageConfig {
             // The cluster would start empty although a restore was meant.
             None if time_ms.is_some() => return Err((RESTORE_TIME, format!("it needs {RESTORE_FROM}"))),
             None if source.is_some() => return Err((RESTORE_URL, format!("it needs {RESTORE_FROM}"))),
-            None => None,
+            None => {
+                match [RESTORE_ENDPOINT, RESTORE_REGION].into_iter().find(|key| values.text(key).is_some()) {
+                    Some(key) => return Err((key, format!("it needs {RESTORE_FROM}"))),
+                    None => None,
+                }
+            }
         };
         Ok(Self {
             has_backup: store.is_some() && values.bool("object.storage.backup.enable")?,
@@ -91,4 +99,14 @@ fn store(values: &Values<'_>, key: &'static str) -> Result<Option<StoreConfig>, 
         credentials.map_err(|_| (CREDENTIALS, "is not environment or instance".to_owned()))?;
     config.check().map_err(|error| (key, error.reason))?;
     Ok(Some(config))
+}
+
+/// Gives the store of a restore its own endpoint, region and variables, as far as it has any.
+fn for_restore(values: &Values<'_>, mut config: StoreConfig) -> Result<StoreConfig, InvalidSetting> {
+    config.variables = StoreConfig::with_prefix(&config.url, "RESTORE_").variables;
+    config.endpoint = values.text(RESTORE_ENDPOINT).or(config.endpoint);
+    config.check().map_err(|error| (RESTORE_ENDPOINT, error.reason))?;
+    config.region = values.text(RESTORE_REGION).or(config.region);
+    config.check().map_err(|error| (RESTORE_REGION, error.reason))?;
+    Ok(config)
 }

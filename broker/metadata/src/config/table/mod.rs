@@ -20,7 +20,7 @@ use super::def::ConfigDef;
 
 pub(super) use self::ignored::{IGNORED, ONLY_DEFAULT, REFUSED};
 pub(super) use self::object_storage::OF_TOPICS;
-pub use self::object_storage::{BACKUP_ENABLE, CREATOR_NAMESPACE, RESTORE_FROM};
+pub use self::object_storage::{BACKUP_ENABLE, CREATOR_NAMESPACE, RESTORE_FROM, RESTORE_SKIP_DAMAGED};
 pub use self::sasl::sasl_key;
 pub(super) use self::tls::TLS;
 pub(super) use self::topic::TOPIC;

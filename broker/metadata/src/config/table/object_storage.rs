@@ -11,6 +11,8 @@ pub const BACKUP_ENABLE: &str = "object.storage.backup.enable";
 pub const CREATOR_NAMESPACE: &str = "creator.namespace";
 /// The setting of brokers that restores a cluster, and the one in CreateTopics that restores a topic.
 pub const RESTORE_FROM: &str = "object.storage.restore.from";
+/// The setting of brokers, and in CreateTopics, with which a restore leaves out the offsets of unusable objects.
+pub const RESTORE_SKIP_DAMAGED: &str = "object.storage.restore.skip.damaged";
 
 pub(super) static OBJECT_STORAGE: &[ConfigDef] = &[
     broker(
@@ -97,6 +99,20 @@ pub(super) static OBJECT_STORAGE: &[ConfigDef] = &[
         "Millrace only: where the backup to restore is, if not at object.storage.url.",
     ),
     broker(
+        "object.storage.restore.endpoint",
+        String,
+        None,
+        Any,
+        "Millrace only: the service that has the backup to restore, if it is not object.storage.endpoint.",
+    ),
+    broker(
+        "object.storage.restore.region",
+        String,
+        None,
+        Any,
+        "Millrace only: the region of the backup to restore, if it is not object.storage.region.",
+    ),
+    broker(
         "object.storage.restore.brokers",
         Int,
         None,
@@ -110,6 +126,13 @@ pub(super) static OBJECT_STORAGE: &[ConfigDef] = &[
         Any,
         "Millrace only: restores a cluster although objects of some partitions are missing or damaged. These partitions \
          stay unavailable until the objects are back, or you delete their topics.",
+    ),
+    broker(
+        RESTORE_SKIP_DAMAGED,
+        Boolean,
+        Some("false"),
+        Any,
+        "Millrace only: restores a cluster without the records of missing or damaged objects. The brokers log their offsets.",
     ),
     broker(
         "object.storage.restore.retention.pause.ms",
