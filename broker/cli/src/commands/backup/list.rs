@@ -1,7 +1,7 @@
 //! `millrace backup list`: backups with their restore points, or the topics of one point.
 
 use clap::Args;
-use millrace_storage::point::PointSummary;
+use millrace_storage::point::{PointSummary, PointTopic};
 use millrace_storage::{Backup, ErrorKind};
 use serde::Serialize;
 
@@ -38,6 +38,7 @@ struct TopicRow {
     /// The number of offsets. Compaction and transactions make it larger than the number of records.
     offsets: i64,
     deleted_ms: Option<i64>,
+    id: String,
 }
 
 pub(super) async fn run(session: &Session, args: &ListArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
@@ -84,6 +85,9 @@ async fn list_location(session: &Session, args: &PointArgs, screen: &mut Screen<
     for name in Backup::names(&store).await? {
         match Backup::open(&store, &name).await {
             Ok(backup) => {
+                if backup.lacks_cluster_object() {
+                    screen.warn(format!("the object `cluster` of {name} is missing or damaged"));
+                }
                 let time = |point: Option<PointSummary>| point.map(|point| point.time_ms);
                 rows.push(BackupRow {
                     points: backup
@@ -135,27 +139,37 @@ fn time_cell(time_ms: Option<i64>) -> Cell {
 
 async fn list_topics(session: &Session, args: &PointArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let (backup, point) = args.find(session, screen).await?;
-    let deleted = backup.deleted_topics().await?;
-    let mut topics = point.topics.clone();
-    let earlier = backup.cluster.oldest.map_or(0, |oldest| oldest.number)..point.number;
-    for topic in &deleted {
-        if let Some(number) = topic.last_point.filter(|number| earlier.contains(number)) {
-            topics.extend(backup.point(number).await?.topic(topic.id).cloned());
-        }
-    }
-    let rows = topics.into_iter().map(|topic| TopicRow {
+    let stored = backup.stored_topics().await?;
+    let deleted = Vec::from_iter(stored.iter().filter(|topic| topic.deleted_ms.is_some()));
+    let row = |topic: &PointTopic| TopicRow {
+        topic: topic.name.clone(),
         partitions: topic.partitions.len(),
         offsets: topic.partitions.iter().map(|partition| partition.end - partition.start).sum(),
-        deleted_ms: deleted.iter().find(|it| it.id == topic.id).map(|it| it.time_ms),
-        topic: topic.name,
-    });
+        deleted_ms: deleted
+            .iter()
+            .find(|deleted| deleted.id == topic.id)
+            .and_then(|deleted| deleted.deleted_ms),
+        id: topic.id.to_string(),
+    };
+    let mut rows = Vec::from_iter(point.topics.iter().map(row));
+    for topic in &deleted {
+        if let Some(tail) = topic.tail.as_ref().filter(|_| args.at.is_none()) {
+            let (id, offsets) = (topic.id.to_string(), backup.uploaded_offsets(topic.id).await?);
+            let (partitions, deleted_ms) = (tail.partitions.unsigned_abs() as usize, topic.deleted_ms);
+            rows.retain(|row| row.id != id);
+            rows.push(TopicRow { topic: topic.name.clone(), partitions, offsets, deleted_ms, id });
+        } else if topic.last_point.is_some_and(|number| number < point.number) {
+            rows.extend(backup.last_point(topic).await?.and_then(|last| last.topic(topic.id).map(row)));
+        }
+    }
     let columns = [
         left("TOPIC", |row: &TopicRow| Cell::name(&row.topic)),
         right("PARTITIONS", |row: &TopicRow| row.partitions.into()),
         right("OFFSETS", |row: &TopicRow| row.offsets.into()),
         left("DELETED", |row: &TopicRow| time_cell(row.deleted_ms)),
+        left("ID", |row: &TopicRow| row.id.clone().into()),
     ];
     screen.note(format!("Topics up to {}:", point_name(&backup, &point)));
-    screen.show(&rows.collect::<Vec<_>>(), |rows| Table::new(rows, &columns));
+    screen.show(&rows, |rows| Table::new(rows, &columns));
     Ok(())
 }

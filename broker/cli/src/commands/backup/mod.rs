@@ -1,7 +1,9 @@
 //! `millrace backup`: lists and verifies backups, restores a topic, and takes a backup over.
 
+mod copy;
 mod list;
 mod now;
+mod points;
 mod positions;
 mod restore;
 mod verify;
@@ -41,6 +43,12 @@ enum BackupCommand {
         "millrace backup list --url s3://backups/orders",
     ])]
     List(list::ListArgs),
+    /// List the restore points of a backup
+    #[command(after_help = examples!["millrace backup points", "millrace backup points --url s3://backups/orders --at 1d"])]
+    Points(points::PointsArgs),
+    /// Copy a restore point to another store, where it replaces the one that was copied before
+    #[command(after_help = examples!["millrace backup copy --to s3://off-site/orders --to-region eu-north-1"])]
+    Copy(copy::CopyArgs),
     /// Download all objects of a restore point, and check them
     #[command(after_help = examples!["millrace backup verify", "millrace backup verify --url s3://backups/orders --at 1d"])]
     Verify(PointArgs),
@@ -96,7 +104,10 @@ impl BackupArgs {
     /// With `--url`, reading a backup needs no cluster.
     pub(super) fn retry_limit(&self) -> RetryLimit {
         match &self.command {
-            BackupCommand::List(list::ListArgs { point, .. }) | BackupCommand::Verify(point)
+            BackupCommand::List(list::ListArgs { point, .. })
+            | BackupCommand::Points(points::PointsArgs { point, .. })
+            | BackupCommand::Copy(copy::CopyArgs { point, .. })
+            | BackupCommand::Verify(point)
                 if point.store.url.is_some() =>
             {
                 RetryLimit::Never
@@ -109,6 +120,8 @@ impl BackupArgs {
 pub(super) async fn run(session: &Session, args: BackupArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match args.command {
         BackupCommand::List(args) => list::run(session, &args, screen).await,
+        BackupCommand::Points(args) => points::run(session, &args, screen).await,
+        BackupCommand::Copy(args) => copy::run(session, &args, screen).await,
         BackupCommand::Verify(args) => verify::run(session, &args, screen).await,
         BackupCommand::Restore(args) => restore::run(session, &args, screen).await,
         BackupCommand::Now(args) => now::run(session, &args, screen).await,
@@ -191,6 +204,7 @@ impl PointArgs {
     async fn find(&self, session: &Session, screen: &mut Screen<'_>) -> Result<(Backup, Point), Failure> {
         let backup = self.store.find(session, self.from.as_deref()).await?;
         let point = backup.point_at(self.at).await?;
+        backup.warnings(&point, self.at).await.into_iter().for_each(|warning| screen.warn(warning));
         for shortcoming in point.shortcomings().take(SHORTCOMINGS_SHOWN) {
             screen.warn(format!("the restore point is partial: {shortcoming}"));
         }
@@ -199,6 +213,12 @@ impl PointArgs {
         }
         Ok((backup, point))
     }
+}
+
+fn check_complete(backup: &Backup, point: &Point) -> Result<(), Failure> {
+    let Some(reason) = point.shortcomings().next() else { return Ok(()) };
+    Err(Failure::new(format!("{} is partial: {reason}", point_name(backup, point)))
+        .hint("`millrace backup points` lists the complete points, and --at selects one"))
 }
 
 /// Such as `restore point 12 (2027-01-05 09:00:00) of NAME`.

@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use millrace_client::{NewTopic, Target, TopicPartition};
-use millrace_metadata::config::RESTORE_FROM;
+use millrace_client::{CreatedTopic, NewTopic, Target, TopicPartition};
+use millrace_metadata::config::{RESTORE_FROM, RESTORE_SKIP_DAMAGED};
 use millrace_protocol::messages::backup::DescribeBackupRequest;
 use millrace_protocol::{ErrorCode, Uuid};
+use millrace_storage::tail::UPLOAD_MAX;
 use serde_json::json;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{StoreArgs, describe, point_name, positions};
 use crate::commands::failure::Failure;
@@ -26,13 +27,22 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct RestoreArgs {
     /// Name of the topic in the backup
     topic: String,
-    /// Use the last restore point by this time, such as 2027-01-05T09:00Z or 2h (ago), and not all uploaded records
+    /// Use the last restore point by this time, such as 2027-01-05T09:00Z or 2h (ago), and not the newest records
     #[arg(long, value_name = "TIME", value_parser = units::parse_time)]
     at: Option<i64>,
     /// Restore the records that partitions have lost, as in an unclean election; --lost=2 takes the loss before the last
     #[arg(long, value_name = "N", num_args = 0..=1, require_equals = true, default_missing_value = "1")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["at", "offsets"])]
     lost: Option<u32>,
+    /// Id of the topic, if several had its name; `backup list --topics` shows it
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["at", "lost"])]
+    id: Option<Uuid>,
+    /// Restore all uploaded records, even if that tears the last transactions
+    #[arg(long, conflicts_with_all = ["at", "lost"])]
+    uploaded: bool,
+    /// Leave out the records of objects that the store has lost, and name their offsets
+    #[arg(long)]
+    skip_damaged: bool,
     /// Name of the new topic, which must not exist (default: the old name)
     #[arg(long = "as", value_name = "TOPIC")]
     new_name: Option<String>,
@@ -66,10 +76,12 @@ pub(super) async fn run(
     let (name, backup) = (args.new_name(), describe(session).await?.backup);
     if let Some(path) = &args.offsets {
         // Nothing is created unless the file can be written, and no file is written for a request that fails.
-        create(session, args, true).await?;
+        create(session, args, true, screen).await?;
         write_offsets(session, args, &backup, path, screen).await?;
     }
-    let (id, partitions) = create(session, args, args.dry_run).await?;
+    let (CreatedTopic { id, num_partitions: partitions, .. }, warnings) =
+        create(session, args, args.dry_run, screen).await?;
+    warnings.iter().for_each(|warning| screen.warn(warning));
     let offsets = if args.dry_run { None } else { Some(wait(session, name, id, screen).await?) };
     let counted = units::plural(partitions.into(), "partition");
     if screen.is_json() {
@@ -79,6 +91,7 @@ pub(super) async fn run(
             "partitions": partitions,
             "offsets": offsets,
             "dry_run": args.dry_run,
+            "warnings": warnings,
         }));
     } else if let Some(offsets) = offsets {
         screen.line(format!(
@@ -91,22 +104,37 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Returns the id of the new topic and its number of partitions.
-async fn create(session: &Session, args: &RestoreArgs, validate_only: bool) -> Result<(Uuid, i32), Failure> {
+/// Returns the new topic, and the controller's warnings about it.
+async fn create(
+    session: &Session,
+    args: &RestoreArgs,
+    validate_only: bool,
+    screen: &mut Screen<'_>,
+) -> Result<(CreatedTopic, Vec<String>), Failure> {
+    let source = args.id.map_or_else(|| args.topic.clone(), |id| format!("{}/{id}", args.topic));
     let source = match (args.at, args.lost) {
-        (Some(time_ms), _) => format!("{}@{time_ms}", args.topic),
-        (None, Some(loss)) => format!("{}@lost-{loss}", args.topic),
-        (None, None) => args.topic.clone(),
+        (Some(time_ms), _) => format!("{source}@{time_ms}"),
+        (None, Some(loss)) => format!("{source}@lost-{loss}"),
+        (None, None) if args.uploaded => format!("{source}@uploaded"),
+        (None, None) => source,
     };
-    let topic = NewTopic {
-        name: args.new_name().to_owned(),
-        num_partitions: None,
-        replication_factor: None,
-        assignments: Vec::new(),
-        configs: vec![(RESTORE_FROM.to_owned(), source)],
+    let mut configs = vec![(RESTORE_FROM.to_owned(), source)];
+    configs.extend(args.skip_damaged.then(|| (RESTORE_SKIP_DAMAGED.to_owned(), true.to_string())));
+    let topic = NewTopic { name: args.new_name().to_owned(), configs, ..NewTopic::default() };
+    let deadline = Instant::now() + 2 * UPLOAD_MAX;
+    let result = loop {
+        match session.admin().create_topics_with_warnings(vec![topic.clone()], validate_only).await?.pop() {
+            Some((_, Err(error)))
+                if error.code() == Some(ErrorCode::REPLICA_NOT_AVAILABLE) && Instant::now() < deadline =>
+            {
+                screen.note(format!("Waiting for the upload of the last records of '{}'.", args.topic));
+                sleep(CHECK_INTERVAL).await;
+            }
+            result => break result,
+        }
     };
-    match session.admin().create_topics(vec![topic], validate_only).await?.pop() {
-        Some((_, Ok(created))) => Ok((created.id, created.num_partitions)),
+    match result {
+        Some((_, Ok(created))) => Ok(created),
         Some((name, Err(error))) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
             Err(Failure::new(format!("topic '{name}' exists, and a restore never replaces a topic"))
                 .hint("choose another name with --as"))
@@ -128,7 +156,21 @@ async fn write_offsets(
     let backup = args.store.find(session, Some(backup)).await?;
     let existing = session.admin().list_topics().await?;
     let exists = |id| existing.iter().any(|topic| topic.id == id);
-    let (point, topic) = backup.find_topic(&args.topic, args.at, exists).await?;
+    let (point, topic) = if args.at.is_some() {
+        backup.find_topic(&args.topic, args.at, exists).await?
+    } else {
+        // No restore has fewer records than the last complete point, so no group skips any.
+        let (topic, _) = backup.choose_topic(&args.topic, args.id, exists).await?;
+        let point = match backup.last_complete_point(&topic).await? {
+            None => backup.last_point(&topic).await?,
+            complete => complete,
+        };
+        let topic = point.as_ref().and_then(|point| point.topic(topic.id).cloned());
+        point.zip(topic).ok_or_else(|| {
+            Failure::new(format!("no restore point has '{}' and the offsets of its groups", args.topic))
+                .hint("restore it without --offsets")
+        })?
+    };
     let positions = positions::read(&backup, &point, &topic).await?;
     let rows = positions.iter().map(|((group, partition), &offset)| {
         format_row(Some(group.as_str()), &TopicPartition::new(args.new_name(), *partition), offset) + "\n"

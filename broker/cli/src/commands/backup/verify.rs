@@ -6,7 +6,7 @@ use millrace_protocol::records::Batches;
 use millrace_storage::{Downloads, ErrorKind, PartitionBackup, StoreError};
 use serde_json::json;
 
-use super::{DOWNLOAD_BYTES_MAX, PointArgs, point_name};
+use super::{DOWNLOAD_BYTES_MAX, PointArgs, check_complete, point_name};
 use crate::commands::failure::Failure;
 use crate::commands::screen::{Screen, Unit};
 use crate::commands::session::Session;
@@ -67,7 +67,7 @@ pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen
             "bytes": bytes,
             "errors": errors,
         }));
-    } else if errors.is_empty() {
+    } else if errors.is_empty() && point.is_complete() {
         let (partitions, records) =
             (units::plural(partitions.len() as i64, "partition"), units::plural(records, "record"));
         let size = units::size(bytes as i64);
@@ -76,12 +76,12 @@ pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen
         errors.iter().for_each(|error| screen.line(error));
     }
     if errors.is_empty() {
-        return Ok(());
+        return check_complete(backup, &point);
     }
     let count = units::plural(errors.len() as i64, "unusable object");
     Err(Failure::new(format!("{} has {count}", point_name(backup, &point))).hint(
         "get them back from the store's versions; or delete a damaged object whose records the brokers still have, so \
-         that they upload these again within a day",
+         that they upload these again; a restore can also skip damaged objects",
     ))
 }
 
@@ -114,7 +114,12 @@ async fn read(
                     headers.filter(|it| !it.attributes.is_control()).map(|it| i64::from(it.record_count));
                 records += counts.sum::<i64>();
             }
-            Err(error) => errors.push(format!("{name}: {}", about_object(error)?)),
+            Err(error) => errors.push(match download.gap(&error) {
+                Some(gap) => {
+                    format!("{name}: {error} (offsets {} to {})", gap.offsets.start, gap.offsets.end - 1)
+                }
+                None => format!("{name}: {}", about_object(error)?),
+            }),
         }
         advance(remaining - download.remaining_bytes());
         remaining = download.remaining_bytes();
