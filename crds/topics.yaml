@@ -146,7 +146,7 @@ spec:
                 description: 'Restores the topic from the cluster''s backup instead of creating it empty; `restoreFrom: {}` brings a deleted topic back. It acts only while the topic is missing, and only for a Topic in the cluster''s namespace. The restored topic counts as adopted (see status.origin), so it keeps its old configs.'
                 properties:
                   time:
-                    description: 'Restores the last restore point up to this time, such as 2027-01-05T09:00:00Z (default: all records that were uploaded).'
+                    description: 'Restores the last restore point up to this time, such as 2027-01-05T09:00:00Z (default: the newest records with whole transactions).'
                     format: date-time
                     maxLength: 64
                     type: string

@@ -13,7 +13,8 @@ const STORE_URL: &str = r"^((s3|gs|az)://[^/\s@?]|file:///)[^\s@?]*$";
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("!has(self.backup) || self.backup || has(self.restore)")
     .message("with backup: false and without restore, the store is not used; remove objectStorage").field_path(".backup"))]
-#[x_kube(validation = Rule::new("!has(self.caSecret) || (has(self.endpoint) && self.endpoint.startsWith('https://'))")
+#[x_kube(validation = Rule::new("!has(self.caSecret) || (has(self.endpoint) && self.endpoint.startsWith('https://')) \
+    || (has(self.restore) && has(self.restore.endpoint) && self.restore.endpoint.startsWith('https://'))")
     .message("caSecret requires an endpoint that starts with https://").field_path(".caSecret"))]
 pub struct ObjectStorageSpec {
     /// Location of the backups: s3://BUCKET/PATH, gs://BUCKET/PATH, az://CONTAINER/PATH, or file:///PATH on a
@@ -62,15 +63,29 @@ pub struct ObjectStorageSpec {
 
 /// The backup from which a new cluster is restored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct ClusterRestore {
     /// Id of the cluster that wrote the backup, or latest for the most recent cluster at the location. With latest,
     /// the cluster starts empty only if the location has no backup.
     #[schemars(length(min = 1, max = 128), regex(pattern = r"^[a-zA-Z0-9_-]+$"))]
     pub from: String,
-    /// Location of that backup in the same store (default: objectStorage.url). The restore only reads there.
+    /// Location of that backup (default: objectStorage.url). The restore only reads there.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 1024), regex(pattern = STORE_URL))]
     pub url: Option<String>,
+    /// URL of the service that has that backup (default: objectStorage.endpoint).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 1024), regex(pattern = r"^https?://[^\s@?]+$"))]
+    pub endpoint: Option<String>,
+    /// Region of that backup's S3 bucket (default: objectStorage.region).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 64), regex(pattern = r"^[a-zA-Z0-9_-]+$"))]
+    pub region: Option<String>,
+    /// Name of a Secret with the keys for that backup, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (default: the
+    /// cluster's own credentials). The brokers do not start without it, so remove this field before you delete the Secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = 253), regex(pattern = crate::schema::OBJECT_NAME))]
+    pub credentials_secret: Option<String>,
     /// Restores the last restore point up to this time, such as 2027-01-05T09:00:00Z (default: the newest point).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64), extend("format" = "date-time"))]
@@ -85,8 +100,8 @@ pub struct TopicRestore {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 249), regex(pattern = r"^[a-zA-Z0-9._-]+$"))]
     pub topic_name: Option<String>,
-    /// Restores the last restore point up to this time, such as 2027-01-05T09:00:00Z (default: all records that
-    /// were uploaded).
+    /// Restores the last restore point up to this time, such as 2027-01-05T09:00:00Z (default: the newest
+    /// records with whole transactions).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 64), extend("format" = "date-time"))]
     pub time: Option<String>,

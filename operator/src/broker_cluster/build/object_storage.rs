@@ -23,6 +23,8 @@ pub(super) fn properties(spec: &ObjectStorageSpec) -> Vec<(&'static str, String)
         ("object.storage.restore.window.ms", in_ms(spec.restore_window_days, DAY_MS)),
         ("object.storage.restore.from", restore.map(|restore| restore.from.clone())),
         ("object.storage.restore.url", restore.and_then(|restore| restore.url.clone())),
+        ("object.storage.restore.endpoint", restore.and_then(|restore| restore.endpoint.clone())),
+        ("object.storage.restore.region", restore.and_then(|restore| restore.region.clone())),
         ("object.storage.restore.time", restore.and_then(|restore| restore.time.clone())),
     ];
     all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
@@ -34,10 +36,16 @@ pub(super) fn add_to_pod(template: &mut Value, spec: &ObjectStorageSpec) {
         // Webhooks give a pod its workload identity when it is created, so a change has to restart the brokers.
         let hash = crc_fast::checksum(CrcAlgorithm::Crc64Nvme, json!(annotations).to_string().as_bytes());
         template["metadata"]["annotations"]["millrace.dev/identity-hash"] = json!(format!("{hash:016x}"));
+        if annotations.contains_key("azure.workload.identity/client-id") {
+            // The webhook of AKS changes only pods with this label.
+            template["metadata"]["labels"]["azure.workload.identity/use"] = json!("true");
+        }
     }
     let pod = &mut template["spec"];
     let credentials = spec.credentials_secret.iter().map(|name| json!({ "secretRef": { "name": name } }));
-    append(&mut pod["containers"][0], "envFrom", credentials);
+    let of_restore = spec.restore.iter().flat_map(|restore| &restore.credentials_secret);
+    let of_restore = of_restore.map(|name| json!({ "prefix": "RESTORE_", "secretRef": { "name": name } }));
+    append(&mut pod["containers"][0], "envFrom", credentials.chain(of_restore));
     if let Some(name) = &spec.ca_secret {
         // Only this key, because the Secret may also have the store's private key.
         let secret = json!({ "secretName": name, "items": [{ "key": "ca.crt", "path": "ca.crt" }] });
@@ -46,5 +54,25 @@ pub(super) fn add_to_pod(template: &mut Value, spec: &ObjectStorageSpec) {
         append(pod, "volumes", std::iter::once(json!({ "name": CA_VOLUME, "secret": secret })));
         append(&mut pod["containers"][0], "volumeMounts", std::iter::once(mount));
         append(&mut pod["containers"][0], "env", std::iter::once(variable));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_identity_of_aks_labels_the_pods() {
+        for (name, label) in
+            [("azure.workload.identity/client-id", Some("true")), ("eks.amazonaws.com/role-arn", None)]
+        {
+            let service_account_annotations = Some([(name.to_owned(), "backup".to_owned())].into());
+            let mut template = json!({ "spec": { "containers": [{}] } });
+            add_to_pod(
+                &mut template,
+                &ObjectStorageSpec { service_account_annotations, ..Default::default() },
+            );
+            assert_eq!(template["metadata"]["labels"]["azure.workload.identity/use"].as_str(), label);
+        }
     }
 }

@@ -405,7 +405,13 @@ objectStorage:
   serviceAccountAnnotations: {eks.amazonaws.com/role-arn: backup}
   intervalSeconds: 60
   restoreWindowDays: 3650
-  restore: {from: latest, url: 's3://backups/old', time: '2027-01-05T09:00:00Z'}
+  restore:
+    from: latest
+    url: s3://backups/old
+    endpoint: https://far.example.com
+    region: eu-north-1
+    credentialsSecret: far-keys
+    time: '2027-01-05T09:00:00Z'
 ";
 
 #[test]

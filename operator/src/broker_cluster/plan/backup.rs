@@ -90,7 +90,7 @@ fn restored(restore: &ClusterRestore, seen: &BackupObservation) -> Condition {
         return is_false(RESTORED, "NotRestored", format!("the cluster was not restored, because {cause}"));
     };
     let advice = match restore {
-        ClusterRestore { from, url: None, time: None } if from == "latest" => "",
+        ClusterRestore { from, url: None, endpoint: None, time: None, .. } if from == "latest" => "",
         _ => {
             ". After another loss, objectStorage.restore would not select this cluster's own newest backup; change it to \
              {from: latest}"
