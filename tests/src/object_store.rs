@@ -40,13 +40,19 @@ impl ObjectStore {
     /// A server with the bucket `backups`; `None` if `tests/setup` has not installed it.
     #[must_use]
     pub fn seaweedfs() -> Option<Self> {
+        Self::seaweedfs_with("test", &[])
+    }
+
+    /// As [`ObjectStore::seaweedfs`], with another key and further options of the server.
+    #[must_use]
+    pub fn seaweedfs_with(key_id: &str, options: &[String]) -> Option<Self> {
         let mut command = Command::new(installed("seaweedfs", "bin/weed")?);
         let (directory, first) = (temporary_directory(), free_ports(8));
-        let variables = owned([("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "testtest")]);
+        let variables = owned([("AWS_ACCESS_KEY_ID", key_id), ("AWS_SECRET_ACCESS_KEY", "testtest")]);
         command.current_dir(directory.path()).envs(&variables);
         command.args(["server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false"]);
         command.args(["-master.volumeSizeLimitMB=256", "-volume.max=64", "-s3", "-s3.port.iceberg=0"]);
-        command.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]);
+        command.args(["-filer.localSocket=filer.sock", "-s3.localSocket=s3.sock"]).args(options);
         for (part, port) in ["s3", "filer", "master", "volume"].into_iter().zip((first..).step_by(2)) {
             command.args([format!("-{part}.port={port}"), format!("-{part}.port.grpc={}", port + 1)]);
         }

@@ -1,5 +1,7 @@
 //! `millrace backup`, `millrace cluster health` and the status page, with a broker that writes to a real store.
 
+mod restoring;
+
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener};
