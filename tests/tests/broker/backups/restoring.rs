@@ -15,7 +15,7 @@ const QUICK_RETENTION: &str = "log.retention.check.interval.ms=100";
 
 impl<'a> Node<'a> {
     fn restored(store: &'a ObjectStore, overrides: &[&str]) -> Self {
-        let node = Self::start(store, &[&RESTORE, overrides].concat());
+        let node = Self::start(store, &[&RESTORE[..], overrides].concat());
         node.ok("cluster health --wait 60s");
         node
     }
@@ -221,7 +221,7 @@ fn a_restore_skips_a_gap_only_on_request_and_exposes_no_aborted_record() {
     // This object has the abort marker.
     let lost = objects.iter().rposition(|(offset, _)| *offset <= 2501).unwrap();
     let gap = objects[lost].0..objects[lost + 1].0;
-    expected.retain(|record| !gap.contains(&record.split(',').next().unwrap().parse().unwrap()));
+    expected.retain(|record| !gap.contains(&record.split(',').next().unwrap().parse::<i64>().unwrap()));
     until("the broker has deleted its copy", || {
         let segments = files(&node.broker.data.join("orders-0"));
         let offset = |file: &PathBuf| file.file_name()?.to_str()?.strip_suffix(".log")?.parse::<i64>().ok();
@@ -343,10 +343,10 @@ fn a_partial_point_neither_verifies_nor_replaces_a_copy() {
 fn refusal_of_second_broker(store: &ObjectStore, of_first: &[&str], of_second: &[&str]) -> String {
     let (address, controller) = (local_address(), local_address());
     let (voters, url) = (format!("controller.quorum.voters=1@{controller}"), store.settings().remove(0));
-    let shared = [&voters, &url, RESTORE[1], "controller.listener.names=CONTROLLER"];
+    let shared: [&str; 4] = [&voters, &url, RESTORE[1], "controller.listener.names=CONTROLLER"];
     let listeners = format!("listeners=PLAINTEXT://{address},CONTROLLER://{controller}");
-    let _first = Millrace::spawn_at(address, &[&shared, of_first, &[&listeners]].concat());
-    let mut second = Millrace::spawn_at(local_address(), &[&shared, of_second, &["node.id=2"]].concat());
+    let _first = Millrace::spawn_at(address, &[&shared[..], of_first, &[listeners.as_str()]].concat());
+    let mut second = Millrace::spawn_at(local_address(), &[&shared[..], of_second, &["node.id=2"]].concat());
     assert_eq!(second.process.wait(), Some(1), "{}", second.process.output());
     second.process.output()
 }
