@@ -91,6 +91,77 @@ spec:
                 maxLength: 512
                 minLength: 1
                 type: string
+              inherited:
+                description: Keeps the bootstrap Service, the listeners and the principals (User:CN=NAME) of a cluster of Strimzi that no longer exists. It replaces a complete migration, and also works in a new or restored cluster. Cannot be added or removed otherwise.
+                properties:
+                  authorization:
+                    description: Whether ACLs apply. Without it, every client may do everything, and Users cannot have permissions.
+                    properties:
+                      allowEveryoneIfNoAclFound:
+                        description: 'Kafka''s config allow.everyone.if.no.acl.found (default: false).'
+                        type: boolean
+                      superUsers:
+                        description: Users that need no ACLs, such as admin or CN=admin.
+                        items:
+                          maxLength: 512
+                          minLength: 1
+                          pattern: ^[^;\n\r]+$
+                          type: string
+                        maxItems: 64
+                        type: array
+                    type: object
+                  listeners:
+                    description: The listeners of that Service. Remove those that no client uses any more.
+                    items:
+                      description: A listener of type internal in Strimzi's Kafka.
+                      properties:
+                        login:
+                          description: 'Password for scram-sha-512, or Certificate for tls, whose principal is User:CN=NAME (default: no login).'
+                          enum:
+                          - Password
+                          - Certificate
+                          type: string
+                        name:
+                          description: Name of the listener.
+                          maxLength: 11
+                          minLength: 1
+                          pattern: ^[a-z0-9]+$
+                          type: string
+                        networkPolicyPeers:
+                          description: 'Peers that may connect, as in NetworkPolicy.spec.ingress.from (default: all).'
+                          items:
+                            type: object
+                            x-kubernetes-preserve-unknown-fields: true
+                          maxItems: 64
+                          type: array
+                        port:
+                          description: Port of the bootstrap Service. The port of the brokers' pods is 10000 higher.
+                          format: int32
+                          maximum: 55535
+                          minimum: 9092
+                          type: integer
+                        tls:
+                          description: Whether connections use TLS.
+                          type: boolean
+                      required:
+                      - name
+                      - port
+                      - tls
+                      type: object
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  strimzi:
+                    description: Name that Strimzi's Kafka resource had. Clients connect to the Service NAME-kafka-bootstrap, and find the CA in the Secret NAME-cluster-ca-cert. Cannot change.
+                    maxLength: 47
+                    minLength: 1
+                    pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    type: string
+                required:
+                - strimzi
+                type: object
               listeners:
                 description: 'Listeners for clients outside Kubernetes. Clients inside connect to NAME-bootstrap.NAMESPACE.svc. With security, a listener requires TLS and a login; without, it needs insecure: true.'
                 items:
@@ -299,7 +370,7 @@ spec:
                     type: boolean
                 type: object
               migration:
-                description: Joins a running cluster of Strimzi and takes it over, instead of creating an empty cluster. It needs security, and pools with ids that Kafka does not use. See the condition Migrated. Cannot be added or removed.
+                description: Joins a running cluster of Strimzi and takes it over, instead of creating an empty cluster. It needs security, and pools with ids that Kafka does not use. See the condition Migrated. Cannot be added or removed, but inherited can replace it when it is complete.
                 properties:
                   authorization:
                     description: Whether ACLs apply, as in the Kafka. Without it, every client may do everything, and Users cannot have permissions.
@@ -434,27 +505,9 @@ spec:
                   restore:
                     description: 'The backup from which a cluster without data is restored. A cluster with data ignores it, so `restore: {from: latest}` can stay in the manifest from the first day. See the condition Restored.'
                     properties:
-                      credentialsSecret:
-                        description: 'Name of a Secret with the keys for that backup, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (default: the cluster''s own credentials). The brokers do not start without it, so remove this field before you delete the Secret.'
-                        maxLength: 253
-                        minLength: 1
-                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
-                        type: string
-                      endpoint:
-                        description: 'URL of the service that has that backup (default: objectStorage.endpoint).'
-                        maxLength: 1024
-                        minLength: 1
-                        pattern: ^https?://[^\s@?]+$
-                        type: string
                       from:
                         description: Id of the cluster that wrote the backup, or latest for the most recent cluster at the location. With latest, the cluster starts empty only if the location has no backup.
                         maxLength: 128
-                        minLength: 1
-                        pattern: ^[a-zA-Z0-9_-]+$
-                        type: string
-                      region:
-                        description: 'Region of that backup''s S3 bucket (default: objectStorage.region).'
-                        maxLength: 64
                         minLength: 1
                         pattern: ^[a-zA-Z0-9_-]+$
                         type: string
@@ -464,7 +517,7 @@ spec:
                         maxLength: 64
                         type: string
                       url:
-                        description: 'Location of that backup (default: objectStorage.url). The restore only reads there.'
+                        description: 'Location of that backup in the same store (default: objectStorage.url). The restore only reads there.'
                         maxLength: 1024
                         minLength: 1
                         pattern: ^((s3|gs|az)://[^/\s@?]|file:///)[^\s@?]*$
@@ -501,7 +554,7 @@ spec:
                   rule: '!has(self.backup) || self.backup || has(self.restore)'
                 - fieldPath: .caSecret
                   message: caSecret requires an endpoint that starts with https://
-                  rule: '!has(self.caSecret) || (has(self.endpoint) && self.endpoint.startsWith(''https://'')) || (has(self.restore) && has(self.restore.endpoint) && self.restore.endpoint.startsWith(''https://''))'
+                  rule: '!has(self.caSecret) || (has(self.endpoint) && self.endpoint.startsWith(''https://''))'
               podTemplate:
                 description: Changes to the pods of brokers.
                 properties:
@@ -1966,6 +2019,11 @@ spec:
                           maxLength: 253
                           minLength: 1
                           type: string
+                        maxSize:
+                          description: 'Size up to which the volumes grow by themselves, such as 100Gi (default: they do not). When one is three quarters full, all volumes of spec.replicas or of the pool grow by half. The StorageClass must allow expansion. Volumes of nodes that are only controllers do not grow by themselves.'
+                          maxLength: 32
+                          minLength: 1
+                          type: string
                         retainOnDelete:
                           description: 'Whether to keep the volumes when the BrokerCluster is deleted or a broker is removed (default: true). A new BrokerCluster with the same name, or a new broker with the same id, uses them. The Secrets with the CAs of spec.security are kept as well.'
                           type: boolean
@@ -1984,6 +2042,9 @@ spec:
                       - fieldPath: .className
                         message: the StorageClass cannot change; create a new BrokerCluster instead
                         rule: has(oldSelf.className) == has(self.className) && (!has(self.className) || self.className == oldSelf.className)
+                      - fieldPath: .maxSize
+                        message: maxSize must be a quantity such as 100Gi, and at least size
+                        rule: '!has(self.maxSize) || !isQuantity(self.size) || (isQuantity(self.maxSize) && quantity(self.maxSize).compareTo(quantity(self.size)) >= 0)'
                     tolerations:
                       description: 'Tolerations (default: those of spec.podTemplate).'
                       items:
@@ -2004,18 +2065,15 @@ spec:
                   - replicas
                   type: object
                   x-kubernetes-validations:
-                  - message: firstId, roles and disks cannot change, and storage cannot be added or removed; add another pool, and remove this one
+                  - message: firstId, roles and disks cannot change, and storage cannot be added or removed; add a pool with another name and other ids, and remove this one
                     rule: 'self.firstId == oldSelf.firstId && (has(self.roles) ? self.roles : [''Broker'']) == (has(oldSelf.roles) ? oldSelf.roles : [''Broker'']) && (has(self.disks) ? self.disks : 1) == (has(oldSelf.disks) ? oldSelf.disks : 1) && has(self.storage) == has(oldSelf.storage)'
-                  - fieldPath: .storage.size
-                    message: volumes can grow, not shrink
-                    rule: '!has(self.storage) || !has(oldSelf.storage) || !isQuantity(self.storage.size) || !isQuantity(oldSelf.storage.size) || quantity(self.storage.size).compareTo(quantity(oldSelf.storage.size)) >= 0'
                 maxItems: 16
                 type: array
                 x-kubernetes-list-map-keys:
                 - name
                 x-kubernetes-list-type: map
               rack:
-                description: 'Racks (zones) of the brokers (default for several brokers: topology.kubernetes.io/zone, if the nodes have this label). Brokers are distributed over racks. Since Kubernetes 1.35, they also get their rack as broker.rack, so that the replicas of a partition are in different racks.'
+                description: 'Racks (zones) of the brokers (default for several brokers: topology.kubernetes.io/zone, if the nodes have this label). Brokers are distributed over racks. Since Kubernetes 1.35, they also get their rack as broker.rack, so that the replicas of a partition are in different racks, and consumers with client.rack read within their rack.'
                 properties:
                   topologyKey:
                     description: Label of the nodes with their rack, usually topology.kubernetes.io/zone. Kubernetes copies only this label and topology.kubernetes.io/region to pods, since 1.35. For other labels, broker.rack is empty, and the condition RackKnown is False.
@@ -2161,6 +2219,11 @@ spec:
                     maxLength: 253
                     minLength: 1
                     type: string
+                  maxSize:
+                    description: 'Size up to which the volumes grow by themselves, such as 100Gi (default: they do not). When one is three quarters full, all volumes of spec.replicas or of the pool grow by half. The StorageClass must allow expansion. Volumes of nodes that are only controllers do not grow by themselves.'
+                    maxLength: 32
+                    minLength: 1
+                    type: string
                   retainOnDelete:
                     description: 'Whether to keep the volumes when the BrokerCluster is deleted or a broker is removed (default: true). A new BrokerCluster with the same name, or a new broker with the same id, uses them. The Secrets with the CAs of spec.security are kept as well.'
                     type: boolean
@@ -2179,14 +2242,23 @@ spec:
                 - fieldPath: .className
                   message: the StorageClass cannot change; create a new BrokerCluster instead
                   rule: has(oldSelf.className) == has(self.className) && (!has(self.className) || self.className == oldSelf.className)
+                - fieldPath: .maxSize
+                  message: maxSize must be a quantity such as 100Gi, and at least size
+                  rule: '!has(self.maxSize) || !isQuantity(self.size) || (isQuantity(self.maxSize) && quantity(self.maxSize).compareTo(quantity(self.size)) >= 0)'
             type: object
             x-kubernetes-validations:
             - fieldPath: .storage
               message: storage cannot be added or removed; create a new BrokerCluster instead
               rule: has(oldSelf.storage) == has(self.storage)
             - fieldPath: .migration
-              message: migration cannot be added or removed, because it names the listeners between the nodes
-              rule: has(oldSelf.migration) == has(self.migration)
+              message: migration cannot be added or removed, and neither can inherited, because they name the listeners between the nodes; inherited can replace a complete migration
+              rule: (has(oldSelf.migration) || has(oldSelf.inherited)) == (has(self.migration) || has(self.inherited))
+            - fieldPath: .inherited
+              message: set migration or inherited, not both
+              rule: '!has(self.migration) || !has(self.inherited)'
+            - fieldPath: .inherited
+              message: the name in strimzi cannot change
+              rule: (!has(self.inherited) || !has(oldSelf.inherited) || self.inherited.strimzi == oldSelf.inherited.strimzi) && (!has(self.inherited) || !has(oldSelf.migration) || self.inherited.strimzi == oldSelf.migration.strimzi) && (!has(self.migration) || !has(oldSelf.inherited) || self.migration.strimzi == oldSelf.inherited.strimzi)
             - fieldPath: .replicas
               message: replicas should be greater than or equal to 1, unless a pool has nodes with the role Controller
               rule: '!has(self.replicas) || self.replicas > 0 || (has(self.pools) && self.pools.exists(one, one.replicas > 0 && has(one.roles) && ''Controller'' in one.roles))'
@@ -2281,7 +2353,7 @@ spec:
                 - id
                 x-kubernetes-list-type: map
               clusterId:
-                description: Id of the Kafka cluster. It changes only if the data is lost or replaced.
+                description: Id of the Kafka cluster. It changes only after all volume claims were deleted, or without storage.
                 type: string
               conditions:
                 description: 'Conditions. Ready: all brokers run with the current spec. Progressing: a change is in progress. Replicated: all topics have several replicas, so that they remain available while a broker restarts. Rebalancing: partitions move, because brokers were added or removed, or on request. StorageResized: the volumes have the size of the spec. RackKnown: all brokers have a rack. StorageWritable: False while disks are full or have failed. ConfigApplied: False while a config that needs no restart is not set. Evictable: False while evictions are refused, because a broker is out of sync, sidecars fail, or a volume claim was deleted. Upgrading: a new release of the operator restarts the brokers, or will do so when another cluster is ready. PersistentStorage: False if records are lost with a pod, because there are no volumes or a volume claim was deleted. InsecureListeners: anyone who can reach these listeners needs no login. Secured: spec.security is in effect. NamespacesIsolated: False while allowedNamespaces can use all topics without a login. CertificatesReady: False if a Secret with a certificate cannot be used. ReplacingCA: a CA is being replaced. RoutesAccepted: the Gateways have accepted all TLSRoutes. BackedUp: the newest complete restore point is at most three intervals old. Restored: the cluster was restored from a backup; only with objectStorage.restore. Migrated: False until the cluster of spec.migration is taken over; the message says what happens next. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
@@ -2394,6 +2466,28 @@ spec:
                 description: The metadata.generation that the operator last processed.
                 format: int64
                 type: integer
+              pools:
+                description: The volumes of pools that have their own storage.
+                items:
+                  description: The observed volumes of a pool.
+                  properties:
+                    name:
+                      description: Name of the pool.
+                      maxLength: 32
+                      type: string
+                    volumeSize:
+                      description: Size of the smallest volume. The pool's storage.size can be reduced to it.
+                      maxLength: 32
+                      type: string
+                  required:
+                  - name
+                  - volumeSize
+                  type: object
+                maxItems: 16
+                type: array
+                x-kubernetes-list-map-keys:
+                - name
+                x-kubernetes-list-type: map
               quorum:
                 description: 'Controllers that are running, and all controllers, such as 3/3, or ?/3 if no controller is active. They are the voters of the metadata quorum: without a majority of them, topics, configs and leaders cannot change.'
                 type: string
@@ -2456,6 +2550,11 @@ spec:
                 description: Number of partitions with replicas that are not in sync.
                 format: int32
                 type: integer
+              unusedClaims:
+                description: Volume claims that remain of removed nodes and pools. They take storage until you delete them.
+                items:
+                  type: string
+                type: array
               volumeSize:
                 description: Size of the smallest volume. spec.storage.size can be reduced to it.
                 maxLength: 32
@@ -2472,6 +2571,9 @@ spec:
         - fieldPath: .spec.storage.size
           message: volumes can grow, not shrink
           rule: '!has(self.spec.storage) || !has(oldSelf.spec.storage) || !isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(oldSelf.status) && has(oldSelf.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(oldSelf.status.volumeSize)) >= 0)'
+        - fieldPath: .spec.pools
+          message: volumes can grow, not shrink
+          rule: '!has(self.spec.pools) || !has(oldSelf.spec.pools) || self.spec.pools.all(one, !has(one.storage) || !isQuantity(one.storage.size) || oldSelf.spec.pools.all(old, old.name != one.name || !has(old.storage) || !isQuantity(old.storage.size) || quantity(one.storage.size).compareTo(quantity(old.storage.size)) >= 0) || (has(oldSelf.status) && has(oldSelf.status.pools) && oldSelf.status.pools.exists(old, old.name == one.name && quantity(one.storage.size).compareTo(quantity(old.volumeSize)) >= 0)))'
         - fieldPath: .spec.replicas
           message: brokers can be removed only down to three, which the replicas of topics need
           rule: '(has(self.spec.replicas) ? self.spec.replicas : 1) + (has(self.spec.pools) ? self.spec.pools.map(one, !has(one.roles) || ''Broker'' in one.roles ? one.replicas : 0).sum() : 0) >= [3, (has(oldSelf.spec.replicas) ? oldSelf.spec.replicas : 1) + (has(oldSelf.spec.pools) ? oldSelf.spec.pools.map(one, !has(one.roles) || ''Broker'' in one.roles ? one.replicas : 0).sum() : 0), has(oldSelf.status) && has(oldSelf.status.joinedReplicas) ? oldSelf.status.joinedReplicas : 3].min()'
@@ -2484,6 +2586,9 @@ spec:
         - fieldPath: .spec.migration.step
           message: the migration was confirmed with Finish, so there is no way back
           rule: '!has(self.spec.migration) || !has(oldSelf.status) || !has(oldSelf.status.migration) || !(oldSelf.status.migration.phase in [''Finishing'', ''Completed'']) || !has(self.spec.migration.step) || self.spec.migration.step != ''Back'''
+        - fieldPath: .spec.inherited
+          message: inherited can replace migration only when that is complete, and must keep its authorization
+          rule: '!has(self.spec.inherited) || !has(oldSelf.spec.migration) || (has(oldSelf.status) && has(oldSelf.status.migration) && oldSelf.status.migration.phase == ''Completed'' && has(self.spec.inherited.authorization) == has(oldSelf.spec.migration.authorization))'
     served: true
     storage: true
     subresources:

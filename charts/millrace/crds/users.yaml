@@ -169,7 +169,7 @@ spec:
                 - External
                 type: string
               passwordFrom:
-                description: 'A Secret in the namespace of this resource with the password, for example from External Secrets or Sealed Secrets (default: a generated password). The operator only reads it, and follows its changes.'
+                description: 'A Secret in the namespace of this resource with the password, for example from External Secrets or Sealed Secrets (default: a generated password). It must have the label millrace.dev/password-source=true. The operator only reads it, and follows its changes.'
                 properties:
                   key:
                     description: 'Key of the password in the Secret (default: password).'
@@ -337,6 +337,9 @@ spec:
                 type: string
               secretName:
                 description: Name of the Secret with the settings for clients.
+                type: string
+              unlabelledPasswordSource:
+                description: The SECRET/KEY of passwordFrom if an earlier version of the operator has used it, so that it works without the label millrace.dev/password-source. Otherwise it is empty.
                 type: string
             type: object
         required:
