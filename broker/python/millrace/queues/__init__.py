@@ -1,7 +1,22 @@
 """Job queues over the brokers' HTTP API. It needs only Python's standard library."""
 
+from millrace.queues.attempts import Limits, TimeLimitExceeded
 from millrace.queues.client import ApiError, Client, Position, RefusedError, UnavailableError
+from millrace.queues.processes import ProcessWorker
 from millrace.queues.queue import Job, Queue
 from millrace.queues.worker import Reject, Worker
 
-__all__ = ["ApiError", "Client", "Job", "Position", "Queue", "RefusedError", "Reject", "UnavailableError", "Worker"]
+__all__ = [
+    "ApiError",
+    "Client",
+    "Job",
+    "Limits",
+    "Position",
+    "ProcessWorker",
+    "Queue",
+    "RefusedError",
+    "Reject",
+    "TimeLimitExceeded",
+    "UnavailableError",
+    "Worker",
+]

@@ -84,4 +84,8 @@ class Queue:
 
     def delay_after(self, attempt: int) -> float:
         """The seconds between this failed attempt and the next one."""
-        return min(self.retry_delay * 2.0 ** min(attempt - 1, 32), DELAY_SECONDS_MAX)
+        return backoff(self.retry_delay, attempt)
+
+
+def backoff(first_delay: float, attempt: int) -> float:
+    return min(first_delay * 2.0 ** min(attempt - 1, 32), DELAY_SECONDS_MAX)

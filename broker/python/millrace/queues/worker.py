@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import base64
 import inspect
-import logging
 import os
 import sys
 import threading
@@ -15,39 +14,37 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from http import HTTPStatus
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
+from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, Slot, logger
 from millrace.queues.client import RETRIABLE, RefusedError, UnavailableError
 from millrace.queues.queue import Job, Queue
 from millrace.queues.signals import stopping_on_signals
+from millrace.queues.standby import Standby
+from millrace.queues.threads import ThreadSlot, Turns
 
 # A worker that stops lets its request end. A cancelled one could lose a job's attempt on the way.
 WAIT_SECONDS = 2
-TICK_SECONDS = 0.2
 WARNING_INTERVAL_SECONDS = 30
 # The broker keeps 4,096 bytes.
 SUMMARY_BYTES_MAX, TRACEBACK_BYTES_MAX = 1000, 3000
 CAUSES_MAX = 5
 EPOCH = datetime.fromtimestamp(0, timezone.utc)
-
-logger = logging.getLogger("millrace")
+NO_LIMITS = Limits()
 
 
 class Reject(Exception):
     """Raise it in a job that cannot succeed. The job becomes a dead letter without further attempts."""
 
 
-class Worker:
-    """Calls `handler` with each job, in `threads` threads for each queue. A job has failed if the handler raises an exception."""
+class BaseWorker:
+    """Receives, renews and acknowledges the jobs that its slots run."""
 
-    def __init__(self, queues: Sequence[Queue], handler: Callable[[Job], object], *, threads: int = 1) -> None:
-        if not queues or threads < 1:
-            raise ValueError("a worker needs at least one queue and one thread")
-        if inspect.iscoroutinefunction(handler):
-            raise TypeError("the handler must not be async; pass `lambda job: asyncio.run(handler(job))`")
-        self._consumers = [_Consumer(queue, handler) for queue in queues for _ in range(threads)]
+    def __init__(self, slots: Sequence[tuple[Queue, Slot]], limits: Callable[[Job], Limits] | None) -> None:
+        self._consumers = [_Consumer(queue, slot, limits) for queue, slot in slots]
 
     def run(self) -> None:
         """Works until `stop`, and waits for brokers that are away. Raises `RefusedError` if they refuse the worker.
@@ -98,9 +95,39 @@ class Worker:
                 consumer, lock = locks[result["receipt"]]
                 if result["status"] == HTTPStatus.OK:
                     lock.since = now
+                    consumer.publish_renewal(lock)
                 elif result["status"] not in RETRIABLE and consumer.running is lock:
                     lock.is_lost = True
                     logger.warning("%s has lost its lock, and may run twice: %s", lock.job, result.get("message"))
+
+
+class Worker(BaseWorker):
+    """Calls `handler` with each job, in `threads` threads for each queue. A job has failed if the handler raises an exception.
+
+    `limits` returns the attempts and the pause of a job. Time limits need a `ProcessWorker`.
+    """
+
+    def __init__(
+        self,
+        queues: Sequence[Queue],
+        handler: Callable[[Job], object],
+        *,
+        threads: int = 1,
+        limits: Callable[[Job], Limits] | None = None,
+    ) -> None:
+        if not queues or threads < 1:
+            raise ValueError("a worker needs at least one queue and one thread")
+        if inspect.iscoroutinefunction(handler):
+            raise TypeError("the handler must not be async; pass `lambda job: asyncio.run(handler(job))`")
+        turns, call = Turns(), partial(call_handler, handler)
+        super().__init__([(queue, ThreadSlot(turns, queue, call)) for queue in queues for _ in range(threads)], limits)
+
+    def run(self) -> None:
+        standby = Standby([consumer.queue for consumer in self._consumers])
+        for index, consumer in enumerate(self._consumers):
+            consumer.tell_standby = partial(standby.publish, index)
+        with standby.running():
+            super().run()
 
 
 @dataclass
@@ -130,9 +157,11 @@ class _Outcome:
 
 
 class _Consumer(threading.Thread):
-    def __init__(self, queue: Queue, handler: Callable[[Job], object]) -> None:
+    def __init__(self, queue: Queue, slot: Slot, limits: Callable[[Job], Limits] | None) -> None:
         super().__init__(name=f"millrace-{queue.name}", daemon=True)
-        self.queue, self._handler = queue, handler
+        self.queue, self._slot, self._limits = queue, slot, limits
+        self.tell_standby: Callable[[float, float, str], None] = lambda *_: None
+        self._publishing = threading.Lock()
         self.is_stopping = False
         self.running: _Lock | None = None
         self.error: BaseException | None = None
@@ -157,6 +186,16 @@ class _Consumer(threading.Thread):
         except BaseException as error:  # noqa: BLE001 (`Worker.run` raises it)
             self.error = error
 
+    def publish_renewal(self, lock: _Lock) -> None:
+        with self._publishing:
+            if self.running is lock:
+                self.tell_standby(lock.since, lock.seconds, lock.receipt)
+
+    def _hold(self, lock: _Lock | None) -> None:
+        with self._publishing:
+            self.running = lock
+            self.tell_standby(*((lock.since, lock.seconds, lock.receipt) if lock else (0, 0, "")))
+
     def _work(self) -> Iterator[None]:
         """Runs jobs until a request fails or the worker stops. Yields after each response."""
         queue, client = self.queue, self.queue.client
@@ -168,9 +207,18 @@ class _Consumer(threading.Thread):
         outcome: _Outcome | None = None
         try:
             while not self.is_stopping:
-                body = {**request, **outcome.acknowledgement} if outcome else request
+                if not self._slot.reserve(wait=False):
+                    unsettled, outcome = outcome, None
+                    self._rest(unsettled)
+                    if not self._slot.reserve(wait=True) or self.is_stopping:
+                        continue
+                body, asked = {**request, **outcome.acknowledgement} if outcome else request, time.monotonic()
                 reply = client.request_once("POST", path, body, WAIT_SECONDS + timeout)
-                self.running = lock = _parse(reply) if reply["records"] else None
+                lock = _parse(reply) if reply["records"] else None
+                # The response may have waited in the socket while a job blocked the interpreter.
+                if lock and lock.since - asked > lock.seconds / 2 and self._has_expired(lock):
+                    lock = None
+                self._hold(lock)
                 if outcome and not outcome.is_settled_by(reply):
                     self._settle(outcome)
                 outcome = None
@@ -178,28 +226,53 @@ class _Consumer(threading.Thread):
                 # A job that arrives during the stop runs too, because a release would cost it an attempt.
                 if lock:
                     outcome = _Outcome(lock, self._execute(lock))
+                    # The standby keeps the lock until the acknowledgement is confirmed.
                     self.running = None
         finally:
             self.running = None
+            self._rest(outcome)
+
+    def _rest(self, outcome: _Outcome | None) -> None:
+        try:
             if outcome:
                 self._settle(outcome)
+        finally:
+            self._hold(None)
+            self._slot.release()
+
+    def _has_expired(self, lock: _Lock) -> bool:
+        path, body = f"{self.queue.path}/acknowledge", {"renew": [lock.receipt]}
+        try:
+            [result] = self.queue.client.request_once("POST", path, body, lock.seconds / 6)["results"]
+        except (RefusedError, UnavailableError):
+            return False
+        if result["status"] != HTTPStatus.CONFLICT:
+            return False
+        logger.warning("%s has lost its lock before its start, and returns to the queue", lock.job)
+        return True
 
     def _execute(self, lock: _Lock) -> dict[str, object]:
-        job, pid = lock.job, os.getpid()
+        job = lock.job
+        failure: Failure | None
         try:
-            check_has_run(self._handler(job))
-        except BaseException as error:
-            _exit_if_child_of(pid, error)
-            failure: dict[str, object] = {"receipt": lock.receipt, "reason": _describe(error)}
-            attempt = f"{job} has failed in attempt {job.attempt} of {job.attempts_max}"
-            if isinstance(error, Reject) or job.attempt >= job.attempts_max:
-                logger.exception("%s, and is given up", attempt)
-                return {"reject" if isinstance(error, Reject) else "release": [failure]}
-            delay = self.queue.delay_after(job.attempt)
-            logger.warning("%s, and runs again in %g s", attempt, delay, exc_info=True)
-            return {"release": [{**failure, "delayMs": round(delay * 1000)}]}
-        _exit_if_child_of(pid, SystemExit())
-        return {"accept": [lock.receipt]}
+            limits = self._limits(job) if self._limits else NO_LIMITS
+            attempt = Attempt.plan(job, self.queue, limits)
+        except Exception as error:  # noqa: BLE001 (a malformed job must not end the worker)
+            attempt = Attempt.plan(job, self.queue, NO_LIMITS)
+            failure = attempt.fail(_describe(error), error, is_rejected=isinstance(error, Reject))
+        else:
+            if limits.attempts is not None and job.attempt > limits.attempts:
+                failure = attempt.fail("the job has no attempt left, and its last one has ended without an answer")
+            else:
+                failure = self._slot.run(attempt)
+        if failure is None:
+            return {"accept": [lock.receipt]}
+        details = {"receipt": lock.receipt, "reason": failure.reason}
+        if failure.is_rejected or attempt.job.attempts_max <= job.attempt < job.attempts_max:
+            return {"reject": [details]}
+        if job.attempt >= job.attempts_max:
+            return {"release": [details]}
+        return {"release": [{**details, "delayMs": round(attempt.retry_delay * 1000)}]}
 
     def _settle(self, outcome: _Outcome) -> None:
         """Repeats an acknowledgement while the job can still be locked."""
@@ -217,6 +290,18 @@ class _Consumer(threading.Thread):
             if pause and time.monotonic() + pause > lock.since + lock.seconds:
                 return outcome.give_up(reason)
             time.sleep(pause)
+
+
+def call_handler(handler: Callable[[Job], object], attempt: Attempt) -> Failure | None:
+    """Runs an attempt in this thread."""
+    pid = os.getpid()
+    try:
+        check_has_run(handler(attempt.job))
+    except BaseException as error:  # noqa: BLE001 (`fail` logs it)
+        _exit_if_child_of(pid, error)
+        return attempt.fail(_describe(error), error, is_rejected=isinstance(error, Reject))
+    _exit_if_child_of(pid, SystemExit())
+    return None
 
 
 def check_has_run(result: object) -> None:

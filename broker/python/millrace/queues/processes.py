@@ -1,0 +1,223 @@
+"""Runs jobs in child processes. The parent receives, renews and acknowledges, so nothing that a job does can prevent that."""
+
+from __future__ import annotations
+
+import math
+import os
+import select
+import signal
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from multiprocessing import Pipe
+
+from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, logger
+from millrace.queues.child import VARIABLE, is_starting
+from millrace.queues.queue import Job, Queue
+from millrace.queues.worker import BaseWorker
+
+START_SECONDS_MAX = 300
+# The time for `finally` blocks after a time limit, and for `atexit` functions at the end.
+GRACE_SECONDS = 5
+# The crash may have been for lack of memory, so its jobs do not all get a process at once.
+REPEATS_MAX = 4
+
+
+class ProcessWorker(BaseWorker):
+    """Runs the jobs of each queue in `processes` child processes with `threads` threads each.
+
+    `handler` names a function as `module:function`, which each child imports. It can also be the command line of a program that
+    calls `millrace.queues.child.serve`. `run` raises `ChildProcessError` if a child cannot start.
+    """
+
+    def __init__(
+        self,
+        queues: Sequence[Queue],
+        handler: str | list[str],
+        *,
+        processes: int = 1,
+        threads: int = 1,
+        limits: Callable[[Job], Limits] | None = None,
+    ) -> None:
+        if not queues or processes < 1 or threads < 1:
+            raise ValueError("a worker needs at least one queue, one process and one thread")
+        if not isinstance(handler, (str, list)):
+            raise TypeError(f"the handler must be a name such as 'pictures:resize', not {handler!r}")
+        if isinstance(handler, str):
+            program = "import sys; sys.path[:] = sys.argv[2:]; from millrace.queues.child import serve; serve(sys.argv[1])"
+            handler = [sys.executable, "-c", program, handler, *sys.path]
+        self._pool = _Pool(handler)
+        homes = [(queue, _Home(self._pool, threads)) for queue in queues for _ in range(processes)]
+        super().__init__([(queue, _ProcessSlot(home, thread)) for queue, home in homes for thread in range(threads)], limits)
+
+    def run(self) -> None:
+        if is_starting():
+            raise RuntimeError("importing the handler starts another worker; put that below `if __name__ == '__main__':`")
+        try:
+            super().run()
+        finally:
+            self._pool.close()
+
+
+class _Died(Exception):
+    """A child process has ended. The message says how."""
+
+
+class _Child:
+    """One process, with a connection for each of its threads."""
+
+    def __init__(self, command: list[str], threads: int) -> None:
+        pipes = [Pipe() for _ in range(threads)]
+        self.connections = [ours for ours, _ in pipes]
+        descriptors = [theirs.fileno() for _, theirs in pipes]
+        variables = {**os.environ, VARIABLE: " ".join(map(str, [os.getpid(), *descriptors]))}
+        # In a session of its own, it gets no Ctrl-C, and can be killed together with the programs that its job has started.
+        self.process = subprocess.Popen(command, env=variables, pass_fds=descriptors, start_new_session=True)
+        for _, theirs in pipes:
+            theirs.close()
+
+    def is_alive(self) -> bool:
+        return self.process.poll() is None
+
+    def run(self, thread: int, attempt: Attempt) -> Failure | None:
+        try:
+            self.connections[thread].send(attempt)
+        except OSError:
+            raise _Died(self.kill()) from None
+        with suppress(TimeoutError):
+            return self.receive(thread, attempt.timeout or math.inf)
+        self.process.send_signal(signal.SIGUSR1)
+        try:
+            return self.receive(thread, GRACE_SECONDS)
+        except (TimeoutError, _Died):
+            return attempt.fail(f"the job has exceeded its time limit of {attempt.timeout:g} s, and its process was killed")
+        finally:
+            # Also after an answer: the job's threads and programs may still run, and the exception can strike anywhere.
+            self.kill()
+
+    def receive(self, thread: int, seconds: float) -> Failure | None:
+        connection, poller, deadline = self.connections[thread], select.poll(), time.monotonic() + seconds
+        poller.register(connection, select.POLLIN)
+        while not poller.poll(1000 * max(0, min(TICK_SECONDS, deadline - time.monotonic()))):
+            # A process that the job has started can keep the connection open.
+            if not self.is_alive():
+                raise _Died(self.kill())
+            if time.monotonic() >= deadline:
+                raise TimeoutError("does not answer")
+        try:
+            failure: Failure | None = connection.recv()
+        except (EOFError, OSError):
+            self.wait(GRACE_SECONDS)
+            raise _Died(self.kill()) from None
+        return failure
+
+    def wait(self, seconds: float) -> None:
+        with suppress(subprocess.TimeoutExpired):
+            self.process.wait(seconds)
+
+    def kill(self) -> str:
+        """Ends the process group, and says how the process has ended."""
+        with suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+        status = self.process.wait()
+        return f"has exited with status {status}" if status >= 0 else f"has died of signal {-status} ({signal.strsignal(-status)})"
+
+
+class _Pool:
+    """Starts and ends all children of a worker, and lends spare ones to jobs that must not share a process."""
+
+    def __init__(self, command: list[str]) -> None:
+        self._command = command
+        # Linux kills a child when the thread that has started it ends, so one thread starts all of them.
+        self._starter = ThreadPoolExecutor(1, "millrace-starter")
+        self._children: list[_Child] = []
+        self._spares: list[_Child] = []
+        self.repeats = threading.Semaphore(REPEATS_MAX)
+
+    def start(self, threads: int) -> _Child:
+        def spawn() -> _Child:
+            self._children = [*filter(_Child.is_alive, self._children), _Child(self._command, threads)]
+            return self._children[-1]
+
+        try:
+            child = self._starter.submit(spawn).result()
+            for thread in range(threads):
+                child.receive(thread, START_SECONDS_MAX)
+        except (_Died, TimeoutError) as error:
+            raise ChildProcessError(f"a child process {error} during its start") from None
+        return child
+
+    def run_alone(self, attempt: Attempt) -> Failure | None:
+        try:
+            while not (child := self._spares.pop()).is_alive():
+                pass
+        except IndexError:
+            child = self.start(1)
+        failure = child.run(0, attempt)
+        self._spares.append(child)
+        return failure
+
+    def close(self) -> None:
+        for child in self._children:
+            for connection in child.connections:
+                connection.close()
+        deadline = time.monotonic() + GRACE_SECONDS
+        for child in self._children:
+            child.wait(deadline - time.monotonic())
+            if child.is_alive():
+                child.kill()
+        self._starter.shutdown()
+
+
+class _Home:
+    """The child that `threads` slots share. It is replaced when it has died."""
+
+    def __init__(self, pool: _Pool, threads: int) -> None:
+        self.pool, self.threads = pool, threads
+        self._child: _Child | None = None
+        self._starting = threading.Lock()
+
+    def is_ready(self) -> bool:
+        return self._child is not None and self._child.is_alive()
+
+    def child(self) -> _Child:
+        with self._starting:
+            if self._child is None or not self._child.is_alive():
+                self._child = self.pool.start(self.threads)
+            return self._child
+
+
+class _ProcessSlot:
+    def __init__(self, home: _Home, thread: int) -> None:
+        self._home, self._thread = home, thread
+
+    def reserve(self, *, wait: bool) -> bool:
+        if wait:
+            self._home.child()
+        return self._home.is_ready()
+
+    def run(self, attempt: Attempt) -> Failure | None:
+        try:
+            return self._home.child().run(0, attempt) if self._home.threads == 1 else self._run_among_threads(attempt)
+        except _Died as death:
+            return attempt.fail(f"the job's process {death}")
+
+    def _run_among_threads(self, attempt: Attempt) -> Failure | None:
+        pool = self._home.pool
+        # A kill at the time limit would hit other jobs, and a job with one attempt cannot be repeated after another's crash.
+        if attempt.timeout is not None or attempt.job.attempts_max == 1:
+            return pool.run_alone(attempt)
+        try:
+            return self._home.child().run(self._thread, attempt)
+        except _Died as death:
+            # Any of its jobs can be the cause. The parent still has their locks, so finding out costs no attempt.
+            logger.warning("%s starts again in a process of its own, because its shared process %s", attempt.job, death)
+        with pool.repeats:
+            return pool.run_alone(attempt)
+
+    def release(self) -> None:
+        """The child stays for the next job."""
