@@ -220,8 +220,9 @@ def test_mistakes_end_the_worker_with_a_reason(project):
         ({}, [], "URL is missing"),
         ({**url, "RETRIES": 1}, [], "'RETRIES' is not one of URL"),
         ({"URL": "localhost:9092"}, [], "is not a URL such as"),
-        ({**url, "ATTEMPTS": 100}, [], "ATTEMPTS sets it to 100"),
+        ({**url, "ATTEMPTS": 20}, [], "ATTEMPTS sets it to 20"),
         (url, ["--queue", "mial"], "the queue 'mial' is not in QUEUES, which has default, mail"),
+        ({**url, "TASK_TIMEOUT": 60}, ["--processes", "0"], "has a time limit, which needs a worker with child processes"),
         (url, ["--backend", "other"], "TASKS has no backend 'other'"),
     ]
     workers = []
@@ -229,6 +230,59 @@ def test_mistakes_end_the_worker_with_a_reason(project):
         workers.append(project.worker(*arguments))
     for worker, (*_, reason) in zip(workers, mistakes, strict=True):
         assert worker.wait(60) == 1 and reason in worker.log_tail(1), worker.log_tail()
+
+
+@pytest.mark.long
+@both_frameworks
+def test_bad_options_fail_the_check(project):
+    url = project.options
+    project.run("check", "--fail-level", "WARNING")
+    for options, reason in [
+        ({"ATTEMPTS": 1}, "ATTEMPTS must be a whole number from 2 to 25"),
+        ({"ENQUEUE_TIMEOUT": "5"}, "ENQUEUE_TIMEOUT must be a positive number of seconds, not '5'"),
+        ({"TASK_TIMEOUT": 0}, "TASK_TIMEOUT must be"),
+        ({"RETRY_DELAY": 7200}, "RETRY_DELAY must be"),
+        ({"CREATE_QUEUES": "False"}, "CREATE_QUEUES must be True or False"),
+        ({"PREFIX": "büro/"}, "PREFIX and QUEUES give the invalid topic name 'büro/default'"),
+        ({"IMPORTS": ["shop.missing"]}, "IMPORTS cannot be imported"),
+        ({"RESULTS": True}, "RESULTS needs 'millrace.django.results'"),
+        ({"IMPORTS": ["shop.limited"], "ATTEMPTS": 2}, "shop.limited.three_times has attempts=3, but its queue allows 2"),
+    ]:
+        project.options = url | options
+        check = project.start("check")
+        assert check.wait(60) == 1 and reason in check.log_tail(), check.log_tail()
+
+
+@pytest.mark.parametrize("environment", ["django-6", pytest.param("kafka-python-3", marks=pytest.mark.long)])
+def test_a_task_has_its_own_attempts_pauses_and_time_limit(project):
+    project.options |= {"IMPORTS": ["shop.limited"], "RETRY_DELAY": 3600}
+    project.shell("from shop.limited import *; hang.enqueue('hang'); hang_async.enqueue('async'); three_times.enqueue('three')")
+    project.worker("--queue", "default", "--threads", "3")
+    project.wait_for(4)
+    project.wait_until_finished()
+    first, second, third = project.events(name="three")
+    assert second["time"] - first["time"] >= 0.2 and third["time"] - second["time"] >= 0.4
+    letters = {json.loads(letter["value"])["args"][0]: letter for letter in project.dead_letters()}
+    assert {name: letter["delivery.count"] for name, letter in letters.items()} == {"hang": "1", "async": "1", "three": "3"}
+    assert "time limit of 1 s" in letters["async"]["reason"]
+    assert "TimeLimitExceeded" in letters["hang"]["reason"] and "time.sleep(600)" in letters["hang"]["reason"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("options", [{}, {"TIMEOUT": 600, "ENQUEUE_TIMEOUT": 1}], ids=["default", "set"])
+def test_enqueue_gives_up_soon_if_the_brokers_are_down(project, fault, options):
+    getattr(project.brokers, fault)()
+    project.options |= options
+    [seconds] = project.shell("""
+from millrace.queues import UnavailableError
+started = time.monotonic()
+try:
+    echo.enqueue("lost")
+except UnavailableError:
+    print(time.monotonic() - started)
+""")
+    assert float(seconds) < 15
 
 
 def test_on_commit_enqueues_after_the_commit_and_not_after_a_rollback(project):
@@ -299,7 +353,7 @@ def test_a_task_that_kills_its_workers_becomes_a_dead_letter(project):
     project.options["ATTEMPTS"] = 2
     project.shell("misbehave.enqueue('crash')")
     for _ in range(2):
-        assert project.worker().wait(60) == -signal.SIGKILL
+        assert project.worker("--processes", "0").wait(60) == -signal.SIGKILL
     project.wait_until_finished()
     [letter] = project.dead_letters()
     assert (json.loads(letter["value"])["args"], letter["delivery.count"]) == (["crash"], "2")

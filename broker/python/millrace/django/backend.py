@@ -7,18 +7,35 @@ import ssl
 import sys
 import uuid
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, fields
+from copy import copy
+from dataclasses import dataclass, fields, replace
 from functools import lru_cache
+from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
 
 from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
+from django.utils.module_loading import autodiscover_modules
 
-from millrace.django.framework import BaseTaskBackend, InvalidTask, Task, TaskResult, TaskResultStatus, signals
-from millrace.queues import Client, Queue
+from millrace.django.decorators import limits_of
+from millrace.django.framework import (
+    BaseTaskBackend,
+    InvalidTask,
+    Task,
+    TaskResult,
+    TaskResultDoesNotExist,
+    TaskResultStatus,
+    signals,
+)
+from millrace.queues import Client, Limits, Queue
+from millrace.queues.attempts import ATTEMPTS_MAX, check_delay, check_timeout
 
 P = ParamSpec("P")
 R = TypeVar("R")
+RESULT_DAYS_MAX = 36_500
+
+# The functions of all tasks, by backend and path. Django has no list of them.
+_functions: dict[str, dict[str, object]] = {}
 
 
 @dataclass(frozen=True)
@@ -38,6 +55,10 @@ class Options:
     RETRY_DELAY: float = 10.0
     CREATE_QUEUES: bool = True
     IMPORTS: tuple[str, ...] = ()
+    ENQUEUE_TIMEOUT: float = 5.0
+    TASK_TIMEOUT: float | None = None
+    RESULTS: bool = False
+    RESULT_DAYS: float | None = 14
 
     @classmethod
     def parse(cls, options: Mapping[str, Any]) -> Options:
@@ -46,16 +67,44 @@ class Options:
             raise ValueError(f"{unknown[0]!r} is not one of {', '.join(known)}")
         if not options.get("URL"):
             raise ValueError("URL is missing; with `millrace dev` it is http://localhost:8081")
-        if isinstance(options.get("IMPORTS"), str):
-            raise TypeError("IMPORTS must be a list of modules")
         if options.get("KEY_FILE") and not options.get("CERTIFICATE_FILE"):
             raise ValueError("KEY_FILE needs CERTIFICATE_FILE")
         parsed: dict[str, Any] = {name: tuple(it) if isinstance(it, list) else it for name, it in options.items()}
-        return cls(**parsed)
+        if "TIMEOUT" in parsed:
+            parsed.setdefault("ENQUEUE_TIMEOUT", parsed["TIMEOUT"])
+        result = cls(**parsed)
+        result._check_values()
+        return result
+
+    def _check_values(self) -> None:
+        def are_texts(value: object) -> bool:
+            return isinstance(value, (tuple, frozenset)) and all(isinstance(element, str) for element in value)
+
+        check_timeout("TIMEOUT", self.TIMEOUT)
+        check_timeout("ENQUEUE_TIMEOUT", self.ENQUEUE_TIMEOUT)
+        if self.TASK_TIMEOUT is not None:
+            check_timeout("TASK_TIMEOUT", self.TASK_TIMEOUT)
+        check_delay("RETRY_DELAY", self.RETRY_DELAY)
+        # A text from an environment variable is valid too.
+        has_attempts = self.ATTEMPTS is None or (str(self.ATTEMPTS).isdecimal() and 2 <= int(self.ATTEMPTS) <= ATTEMPTS_MAX)
+        has_days = self.RESULT_DAYS is None or (type(self.RESULT_DAYS) in (int, float) and 0 < self.RESULT_DAYS <= RESULT_DAYS_MAX)
+        for name, is_valid, expected in [
+            ("URL", isinstance(self.URL, str) or are_texts(self.URL), "a URL or a list of URLs"),
+            ("TOKEN", self.TOKEN is None or isinstance(self.TOKEN, str) or callable(self.TOKEN), "a text or a function"),
+            ("PREFIX", isinstance(self.PREFIX, str), "a text"),
+            ("ATTEMPTS", has_attempts, f"a whole number from 2 to {ATTEMPTS_MAX}; a task can have @limits(attempts=1)"),
+            ("CREATE_QUEUES", self.CREATE_QUEUES in (True, False, None), "True or False"),
+            ("ATTEMPTS", self.ATTEMPTS is None or self.CREATE_QUEUES, "left out if CREATE_QUEUES is False"),
+            ("IMPORTS", are_texts(self.IMPORTS), "a list of modules"),
+            ("RESULTS", self.RESULTS in (True, False), "True or False"),
+            ("RESULT_DAYS", has_days, f"None, or a positive number up to {RESULT_DAYS_MAX}"),
+        ]:
+            if not is_valid:
+                raise ValueError(f"{name} must be {expected}")
 
 
 class MillraceBackend(BaseTaskBackend):
-    """Each of Django's queues is a share group and a topic. Results are not stored."""
+    """Each of Django's queues is a share group and a topic. With the option RESULTS, tasks are also rows of a table."""
 
     supports_async_task = True
     supports_defer = False
@@ -66,19 +115,47 @@ class MillraceBackend(BaseTaskBackend):
         super().__init__(alias, params)
         try:
             self.settings = Options.parse(self.options)
-            self.client = _client(self.settings)
-            # A wrong value then fails the start of the project, and not its first request.
-            self.queue("default")
+            self.client = _client(self.settings, self.settings.TIMEOUT)
+            self.enqueue_client = _client(self.settings, self.settings.ENQUEUE_TIMEOUT)
         except (ValueError, TypeError, OSError) as error:
             raise ImproperlyConfigured(f"TASKS[{alias!r}]['OPTIONS']: {error}") from error
+        if isinstance(params.get("QUEUES"), str):
+            raise ImproperlyConfigured(f"TASKS[{alias!r}]['QUEUES'] must be a list of names")
+        if self.settings.RESULTS:
+            self.supports_get_result = True
+
+    def validate_task(self, task: Task[..., Any]) -> None:
+        super().validate_task(task)
+        _functions.setdefault(self.alias, {})[task.module_path] = task.func
+
+    def load_tasks(self) -> None:
+        """Imports the module `tasks` of each application, and those in IMPORTS."""
+        autodiscover_modules("tasks")
+        for module in self.settings.IMPORTS:
+            import_module(module)
+
+    def limits(self, function: object) -> Limits:
+        """The limits of a task's function, with the backend's time limit as the default."""
+        own, default = limits_of(function), self.settings.TASK_TIMEOUT
+        return replace(own, timeout=default) if default and own.timeout is None else own
+
+    def task_limits(self) -> dict[str, Limits]:
+        """The limits of each loaded task, by its path."""
+        return {path: self.limits(function) for path, function in _functions.get(self.alias, {}).items()}
 
     def queue(self, name: str) -> Queue:
         """The queue for a `queue_name` of Django."""
         it = self.settings
         return Queue(self.client, it.PREFIX + name, attempts=it.ATTEMPTS, retry_delay=it.RETRY_DELAY, create=it.CREATE_QUEUES)
 
+    def send(self, name: str, record: str) -> None:
+        """Stores a record in a queue, or fails after ENQUEUE_TIMEOUT."""
+        queue = copy(self.queue(name))
+        queue.client = self.enqueue_client
+        queue.send(record)
+
     def enqueue(self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
-        """Returns when the brokers have stored the task. As in Django's backends, it does not wait for a transaction."""
+        """Returns when the brokers have stored the task. With RESULTS, the task is part of the current transaction instead."""
         self.validate_task(task)
         if find_task(task.module_path) is None:
             raise InvalidTask(f"A worker cannot find this task, because {task.module_path} is not a Task.")
@@ -97,10 +174,32 @@ class MillraceBackend(BaseTaskBackend):
             worker_ids=[],
         )
         record = {"task": task.module_path, "args": result.args, "kwargs": result.kwargs, "id": result.id}
-        self.queue(task.queue_name).send(json.dumps(record, allow_nan=False))
+        text = json.dumps(record, allow_nan=False)
+        if self.settings.RESULTS:
+            # Models can be imported only if their application is installed.
+            from millrace.django.results import outbox
+
+            outbox.add(self, result, text)
+        else:
+            self.send(task.queue_name, text)
         # The task is stored, so an error of a receiver must not look like a failure to enqueue.
         signals.task_enqueued.send_robust(type(self), task_result=result)
         return result
+
+    def get_result(self, result_id: str) -> TaskResult[..., Any]:
+        if not self.settings.RESULTS:
+            raise NotImplementedError("This backend stores results only with the option RESULTS.")
+        from millrace.django.results import store
+
+        row = store.with_id(result_id).first()
+        if row is None:
+            raise TaskResultDoesNotExist(result_id)
+        if find_task(row.task) is None:
+            self.load_tasks()
+        task = find_task(row.task)
+        if task is None:
+            raise TaskResultDoesNotExist(f"{result_id} belongs to {row.task}, which is not a task of this project")
+        return store.to_result(row, task.using(backend=row.backend, queue_name=row.queue, priority=0))
 
 
 def find_task(path: str) -> Task[..., Any] | None:
@@ -113,7 +212,7 @@ def find_task(path: str) -> Task[..., Any] | None:
 
 # Django creates a backend for each thread, and some servers a thread for each request. They share the connections.
 @lru_cache(maxsize=32)
-def _client(options: Options) -> Client:
+def _client(options: Options, timeout: float) -> Client:
     tls = None
     if options.CA_FILE or options.CERTIFICATE_FILE:
         try:
@@ -125,6 +224,4 @@ def _client(options: Options) -> Client:
             tls.load_cert_chain(options.CERTIFICATE_FILE, options.KEY_FILE)
         except OSError as error:
             raise ValueError(f"cannot load CERTIFICATE_FILE {options.CERTIFICATE_FILE} with its key: {error}") from error
-    return Client(
-        options.URL, user=options.USER, password=options.PASSWORD, token=options.TOKEN, tls=tls, timeout=options.TIMEOUT
-    )
+    return Client(options.URL, user=options.USER, password=options.PASSWORD, token=options.TOKEN, tls=tls, timeout=timeout)

@@ -16,7 +16,7 @@ from django.utils import timezone, translation
 
 from millrace.django.backend import MillraceBackend, find_task
 from millrace.django.framework import TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
-from millrace.queues import Job, Reject
+from millrace.queues import Job, Limits, Reject
 from millrace.queues.worker import check_has_run
 
 logger = logging.getLogger("millrace")
@@ -34,12 +34,27 @@ class Runner:
         self._names = {backend.queue(name).topic: name for name in names}
         self.worker_id = f"{socket.gethostname()}-{os.getpid()}"
 
+    def limits(self, job: Job) -> Limits:
+        """The limits of the task that a job names. Running a malformed job reports what is wrong with it."""
+        try:
+            task = find_task(json.loads(job.value or b"")["task"])
+        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
+            task = None
+        return self._backend.limits(task.func if task else None)
+
     def __call__(self, job: Job) -> None:
         result = self._parse(job)
         # As around a request. The server may have closed a connection while the worker was idle.
         _tidy_databases()
         pid = os.getpid()
         try:
+            if self._backend.settings.RESULTS:
+                # Models can be imported only if their application is installed.
+                from millrace.django.results import store
+
+                if not store.start(result, job):
+                    logger.info("task %s with id %r has succeeded before, and does not run again", result.task.module_path, result.id)
+                    return
             self._run(result, is_last_attempt=job.attempt >= job.attempts_max)
         finally:
             # A child that the task has forked must not close the connections of its parent.
@@ -84,7 +99,7 @@ class Runner:
         )
 
     def _run(self, result: TaskResult[..., Any], *, is_last_attempt: bool) -> None:
-        task = result.task
+        task, pid = result.task, os.getpid()
         # An error of a receiver is logged. It must not repeat a task that has succeeded.
         signals.task_started.send_robust(type(self._backend), task_result=result)
         context = [TaskContext(task_result=result)] if task.takes_context else []
@@ -92,23 +107,52 @@ class Runner:
             value = task.call(*context, *result.args, **result.kwargs)
             check_has_run(value)
         except BaseException as error:
-            if is_last_attempt or isinstance(error, Reject):
-                path = f"{type(error).__module__}.{type(error).__qualname__}"
-                result.errors.append(TaskError(exception_class_path=path, traceback=traceback.format_exc()))
+            if os.getpid() != pid:
+                raise
+            is_final = is_last_attempt or isinstance(error, Reject)
+            result.errors.append(_task_error(error))
+            try:
+                self._store(result, TaskResultStatus.FAILED if is_final else TaskResultStatus.READY)
+            except Exception:
+                logger.exception("cannot store the failure of task %s with id %r", task.module_path, result.id)
+            if is_final:
                 # Django's receiver logs the exception that is being handled.
                 self._finish(result, TaskResultStatus.FAILED)
             raise
+        if os.getpid() != pid:
+            return
         try:
             object.__setattr__(result, "_return_value", normalize_json(value))
         except (TypeError, ValueError, RecursionError) as error:
             logger.warning("task %s has succeeded, but its return value is not JSON: %s", task.module_path, error)
+        # If this fails, so does the attempt: an accepted job must have its result.
+        self._store(result, TaskResultStatus.SUCCESSFUL, value)
         self._finish(result, TaskResultStatus.SUCCESSFUL)
         logger.debug("task %s with id %r has succeeded", task.module_path, result.id)
+
+    def _store(self, result: TaskResult[..., Any], status: TaskResultStatus, value: object = None) -> None:
+        if not self._backend.settings.RESULTS:
+            return
+        from millrace.django.results import store
+
+        try:
+            errors, value_json = result.errors, store.encode_return_value(normalize_json(value))
+        except (TypeError, ValueError, RecursionError) as error:
+            logger.warning("the return value of task %s is not stored: %s", result.task.module_path, error)
+            errors, value_json = [_task_error(error)], "null"
+        # The task may have left a transaction open, or have run for longer than the server keeps a connection.
+        _tidy_databases()
+        store.end(store.with_id(result.id), status, errors, value_json)
 
     def _finish(self, result: TaskResult[..., Any], status: TaskResultStatus) -> None:
         object.__setattr__(result, "status", status)
         object.__setattr__(result, "finished_at", timezone.now())
         signals.task_finished.send_robust(type(self._backend), task_result=result)
+
+
+def _task_error(error: BaseException) -> TaskError:
+    path = f"{type(error).__module__}.{type(error).__qualname__}"
+    return TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error)))
 
 
 def _tidy_databases() -> None:

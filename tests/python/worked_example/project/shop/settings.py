@@ -23,3 +23,19 @@ TASKS = {
         "OPTIONS": json.loads(os.environ["TASK_OPTIONS"]),
     }
 }
+if os.environ.get("RESULTS_APP"):
+    INSTALLED_APPS += ["millrace.django.results"]
+if os.environ.get("ADMIN_SITE"):
+    INSTALLED_APPS += [f"django.contrib.{name}" for name in ["admin", "auth", "contenttypes", "sessions", "messages"]]
+    MIDDLEWARE = [
+        "django.contrib.sessions.middleware.SessionMiddleware",
+        "django.contrib.auth.middleware.AuthenticationMiddleware",
+        "django.contrib.messages.middleware.MessageMiddleware",
+    ]
+    processors = [
+        "django.template.context_processors.request",
+        "django.contrib.auth.context_processors.auth",
+        "django.contrib.messages.context_processors.messages",
+    ]
+    TEMPLATES = [{"BACKEND": "django.template.backends.django.DjangoTemplates", "APP_DIRS": True, "OPTIONS": {"context_processors": processors}}]
+    ROOT_URLCONF, STATIC_URL, ALLOWED_HOSTS = "shop.urls", "/static/", ["testserver"]

@@ -1,17 +1,20 @@
 """`manage.py millrace_worker`."""
 
+from __future__ import annotations
+
 import logging
-from importlib import import_module
+import os
+import sys
+from contextlib import ExitStack
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import connections
-from django.utils.module_loading import autodiscover_modules
 
 from millrace.django.backend import MillraceBackend
 from millrace.django.framework import task_backends
 from millrace.django.runner import Runner, logger
-from millrace.queues import RefusedError, Worker
+from millrace.queues import ProcessWorker, RefusedError, Worker, child
 
 
 class Command(BaseCommand):
@@ -20,7 +23,8 @@ class Command(BaseCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         parser.add_argument("--backend", default="default", help="the name of a backend in TASKS (default: default)")
         parser.add_argument("--queue", action="append", help="a queue to work on; can be repeated (default: all in QUEUES)")
-        parser.add_argument("--threads", type=int, default=1, help="tasks at the same time for each queue (default: 1)")
+        parser.add_argument("--processes", type=int, help="child processes for each queue; 0 runs tasks in this one (default: 1)")
+        parser.add_argument("--threads", type=int, default=1, help="tasks at the same time in each of them (default: 1)")
 
     def handle(self, *_: Any, **options: Any) -> None:
         alias, threads = options["backend"], options["threads"]
@@ -35,9 +39,8 @@ class Command(BaseCommand):
         if threads < 1:
             raise CommandError(f"--threads must be at least 1, not {threads}")
 
-        autodiscover_modules("tasks")
-        for module in backend.settings.IMPORTS:
-            import_module(module)
+        backend.load_tasks()
+        processes = self._processes(options.get("processes"), backend)
         # The checks and imports may have opened some, and this thread does not use them again.
         connections.close_all()
         if not logger.hasHandlers():
@@ -47,12 +50,40 @@ class Command(BaseCommand):
         if logger.level == logging.NOTSET:
             logger.setLevel([logging.WARNING, logging.INFO, logging.DEBUG][min(options["verbosity"], 2)])
 
+        runner = Runner(backend, names)
+        if child.is_starting():
+            child.serve(runner)
+            return
         queues = [backend.queue(name) for name in names]
         logger.info("working on %s", ", ".join(queue.name for queue in queues))
         try:
-            Worker(queues, Runner(backend, names), threads=threads).run()
+            with ExitStack() as stack:
+                if backend.settings.RESULTS:
+                    from millrace.django.results.sweeper import Sweeper
+
+                    stack.enter_context(Sweeper(backend, names).running())
+                if processes:
+                    # As with `runserver`, the same command line gives a child the same settings, however the project sets them.
+                    command = [sys.executable, *sys.orig_argv[1:]]
+                    ProcessWorker(queues, command, processes=processes, threads=threads, limits=runner.limits).run()
+                else:
+                    Worker(queues, runner, threads=threads, limits=runner.limits).run()
+        except ChildProcessError as error:
+            raise CommandError(f"{error}; if the project cannot be loaded twice, use --processes 0") from error
         except RefusedError as error:
             message, attempts = str(error), backend.settings.ATTEMPTS
             if attempts is not None and "share.delivery.count.limit" in message:
                 message += f"; ATTEMPTS sets it to {attempts}, and brokers allow 2 to 10 by default"
             raise CommandError(message) from error
+
+    def _processes(self, wanted: int | None, backend: MillraceBackend) -> int:
+        # A program that uses `call_command` may do anything before, so it must not be started again.
+        can_spawn = os.name == "posix" and getattr(self, "_called_from_command_line", False)
+        processes = int(can_spawn) if wanted is None else wanted
+        if processes < 0:
+            raise CommandError(f"--processes must be at least 0, not {processes}")
+        if processes and not can_spawn:
+            raise CommandError("child processes are not available with call_command or on Windows")
+        if not processes and (limited := [path for path, limits in backend.task_limits().items() if limits.timeout]):
+            raise CommandError(f"{limited[0]} has a time limit, which needs a worker with child processes")
+        return processes

@@ -1,0 +1,45 @@
+"""What `manage.py check` finds without asking a broker. A backend checks its single options when it is created."""
+
+import re
+from collections.abc import Iterator
+from typing import Any
+
+from django.apps import apps
+from django.core import checks
+
+from millrace.django.backend import MillraceBackend
+from millrace.django.framework import task_backends
+
+DEFAULT_ATTEMPTS = 5
+# A topic's name has up to 249 characters, and that of the dead letters begins with `dlq.`.
+_QUEUE_NAME = re.compile(r"[A-Za-z0-9._-]{1,245}")
+
+
+def check_backends(**_: Any) -> list[checks.CheckMessage]:
+    return [message for backend in task_backends.all() if isinstance(backend, MillraceBackend) for message in _check(backend)]
+
+
+def _check(backend: MillraceBackend) -> Iterator[checks.CheckMessage]:
+    options, place = backend.settings, f"TASKS[{backend.alias!r}]"
+    for name in sorted(f"{options.PREFIX}{queue}" for queue in backend.queues):
+        if not _QUEUE_NAME.fullmatch(name):
+            hint = "Use up to 245 ASCII letters, digits, dots, hyphens and underscores."
+            yield checks.Error(f"PREFIX and QUEUES give the invalid topic name {name!r}.", hint, place, "millrace.E001")
+    if options.RESULTS and not apps.is_installed("millrace.django.results"):
+        yield checks.Error("RESULTS needs 'millrace.django.results' in INSTALLED_APPS.", None, place, "millrace.E002")
+    try:
+        backend.load_tasks()
+    except ImportError as error:
+        # Only a warning for other modules, because the image of a web server may lack the libraries of the tasks.
+        if any(f"{module}.".startswith(f"{error.name}.") for module in options.IMPORTS):
+            yield checks.Error(f"IMPORTS cannot be imported: {error}.", None, place, "millrace.E003")
+        else:
+            yield checks.Warning(f"A worker could not import its tasks: {error}.", None, place, "millrace.W002")
+    allowed = int(options.ATTEMPTS or DEFAULT_ATTEMPTS)
+    for path, limits in backend.task_limits().items():
+        if limits.attempts and limits.attempts > allowed:
+            message = f"{path} has attempts={limits.attempts}, but its queue allows {allowed}"
+            if options.CREATE_QUEUES:
+                yield checks.Error(f"{message}.", "Raise ATTEMPTS.", place, "millrace.E004")
+            else:
+                yield checks.Warning(f"{message} by default.", "Raise share.delivery.count.limit.", place, "millrace.W001")

@@ -1,0 +1,43 @@
+"""The table of tasks and their results."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from uuid import UUID
+
+from django.db import models, router
+
+STATUSES = [("READY", "Ready"), ("RUNNING", "Running"), ("FAILED", "Failed"), ("SUCCESSFUL", "Successful")]
+
+
+class StoredTask(models.Model):
+    """One call of `enqueue`. JSON is stored as text, because the databases' JSON types refuse or change some values."""
+
+    id: models.UUIDField[UUID | str, UUID] = models.UUIDField(primary_key=True)
+    task: models.CharField[str, str] = models.CharField(max_length=255)
+    backend: models.CharField[str, str] = models.CharField(max_length=100)
+    queue: models.CharField[str, str] = models.CharField(max_length=255)
+    status: models.CharField[str, str] = models.CharField(max_length=10, choices=STATUSES, default="READY")
+    record_json: models.TextField[str, str] = models.TextField()
+    return_value_json: models.TextField[str, str] = models.TextField(default="null")
+    errors_json: models.TextField[str, str] = models.TextField(default="[]")
+    worker_ids_json: models.TextField[str, str] = models.TextField(default="[]")
+    # The partition and offset of the record that was started last.
+    position: models.CharField[str, str] = models.CharField(max_length=40, default="")
+    enqueued_at: models.DateTimeField[datetime, datetime] = models.DateTimeField(db_index=True)
+    # When a process may try to send the record, or null once the brokers have it.
+    send_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True, db_index=True)
+    started_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True)
+    last_attempted_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True)
+    finished_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True, db_index=True)
+
+    class Meta:
+        verbose_name = "task"
+
+    def __str__(self) -> str:
+        return f"{self.task} {self.id}"
+
+
+def rows() -> models.QuerySet[StoredTask]:
+    """All rows in the primary database. A replica may not have a new row yet."""
+    return StoredTask._default_manager.using(router.db_for_write(StoredTask))
