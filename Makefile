@@ -124,7 +124,7 @@ test-kind: test-container ## also run the Containerfile, the demo and the chart'
 	MILLRACE_BIN=$(CURDIR)/$(BIN) tests/kind/run
 
 test-install: setup image ## install with cargo, from the release archive and from the packaged chart, and use each (long; as root)
-	tests/bin/installation make archive cargo wheel chart
+	tests/bin/installation make archive cargo wheel client chart
 
 SEEDS ?= 10000
 BROKER_SEEDS ?= $$((($(SEEDS) + 99) / 100))
