@@ -2,7 +2,8 @@
 """Measures Django's tasks on Millrace beside Celery on Redis, with the project of tasks_project.py and default settings.
 
 Each round enqueues empty tasks from one thread, and then starts one worker, which works off this backlog. The time of the
-worker runs from its first task to its last one. No process is pinned, because Celery's worker consists of several.
+worker runs from its first task to its last one. No process is pinned, because the workers consist of several.
+The first worker of Millrace has as many child processes as Celery's default one.
 """
 
 import argparse
@@ -22,9 +23,11 @@ from report import progress, ratios, spread, table
 PYTHON = CACHE / "venvs/celery/bin/python"
 PROJECT = Path(__file__).with_name("tasks_project.py")
 CELERY = ["-m", "celery", "--app", "tasks_project", "worker"]
-MILLRACE = "Millrace"
+MILLRACE = f"Millrace ({os.cpu_count()} processes)"
 WORKERS = {
-    MILLRACE: [PROJECT, "millrace_worker"],
+    MILLRACE: [PROJECT, "millrace_worker", "--processes", str(os.cpu_count())],
+    "Millrace (1 process, the default)": [PROJECT, "millrace_worker"],
+    "Millrace, `--processes 0`": [PROJECT, "millrace_worker", "--processes", "0"],
     f"Celery on Redis ({os.cpu_count()} processes)": CELERY,
     "Celery on Redis, `--pool solo`": [*CELERY, "--pool", "solo"],
 }
@@ -46,7 +49,7 @@ def measure(name: str, count: int, directory: Path, variables: dict[str, str]) -
     times = directory / "times"
     times.write_bytes(b"")
     variables = {**variables, "TIMES": str(times)}
-    argv = [PYTHON, PROJECT, "enqueue", "millrace" if name == MILLRACE else "celery", str(count)]
+    argv = [PYTHON, PROJECT, "enqueue", "millrace" if name.startswith("Millrace") else "celery", str(count)]
     enqueue_s = float(subprocess.check_output(argv, env={**os.environ, **variables}))
     worker = Process([PYTHON, *WORKERS[name]], directory / "worker.log", env=variables)
 
@@ -55,7 +58,7 @@ def measure(name: str, count: int, directory: Path, variables: dict[str, str]) -
         compare.wait_for(lambda: times.stat().st_size >= 8 * wanted or worker.exit_code() is not None, f"the worker of {name}")
         if worker.exit_code() is not None:
             raise SystemExit(f"the worker of {name} has ended:\n{worker.log_tail()}")
-        children = Path(f"/proc/{worker.pid}/task/{worker.pid}/children").read_text().split()
+        children = [pid for file in Path(f"/proc/{worker.pid}/task").glob("*/children") for pid in file.read_text().split()]
         return times.stat().st_size // 8, processes.cpu_s([worker.pid, *map(int, children)])
 
     try:
@@ -91,7 +94,7 @@ def main() -> None:
             for name, figures in results.items():
                 figures.append(measure(name, arguments.tasks, directory, variables))
                 progress("{}: {:,.0f} enqueued and {:,.0f} run in a second, {:,.0f} µs of CPU".format(name, *figures[-1]))
-    rows = [["queue", "enqueued tasks/s", "tasks/s of one worker", "worker's CPU for a task, µs", "Millrace's worker is faster by"]]
+    rows = [["queue", "enqueued tasks/s", "tasks/s of one worker", "worker's CPU for a task, µs", "the first worker is faster by"]]
     ours = [run for _, run, _ in results[MILLRACE]]
     for name, figures in results.items():
         enqueued, run, cpu = zip(*figures, strict=True)
