@@ -97,7 +97,7 @@ impl Groups {
                 remote.insert(id, EARLIEST);
             }
         }
-        for (id, listed) in self.list_offsets(image, remote).await {
+        for (id, listed) in self.remote_offsets(image, remote).await {
             let start = match listed {
                 // With ACLs, a broker may have the permission to copy a topic but not to describe it.
                 Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
@@ -111,7 +111,7 @@ impl Groups {
     }
 
     /// Asks other brokers for the offsets at these timestamps. The partitions of a leader that does not answer are missing.
-    pub(crate) async fn list_offsets(
+    pub(crate) async fn remote_offsets(
         &self,
         image: &ClusterImage,
         timestamps: BTreeMap<PartitionId, i64>,
