@@ -243,7 +243,7 @@ fn a_damaged_missing_or_newer_object_is_named() {
     fs::write(largest, damaged).unwrap();
     let cause = format!("{}: the object is damaged", largest.display());
     node.fails(&verify, &format!("orders-0: file://{cause}"));
-    node.fails(&verify, "delete a damaged object whose records the brokers still have");
+    node.fails(&verify, "a running cluster uploads them again");
     let mut restore = Command::new(paths::millrace());
     restore.args(["backup", "restore", "orders", "--as", "copy", "-b", &node.broker.address.to_string()]);
     let mut restore = Process::start(restore, &node.directory.path().join("restore.log"));

@@ -26,7 +26,7 @@ const UNSTABLE: [(&str, &str); 8] = [
 const WITHDRAWN: (&str, &str) = ("ShareFetchRequest", "partition_max_bytes");
 
 /// The files with messages that Kafka does not have.
-const OWN: [&str; 7] = [
+const OWN: [&str; 8] = [
     "backup.rs",
     "describe_backup_v1.rs",
     "describe_replicas.rs",

@@ -80,8 +80,8 @@ pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen
     }
     let count = units::plural(errors.len() as i64, "unusable object");
     Err(Failure::new(format!("{} has {count}", point_name(backup, &point))).hint(
-        "get them back from the store's versions; or delete a damaged object whose records the brokers still have, so \
-         that they upload these again; a restore can also skip damaged objects",
+        "a running cluster uploads them again if it has their records; otherwise get them back from the store's \
+         versions; a restore can also skip damaged objects",
     ))
 }
 
