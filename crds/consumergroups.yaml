@@ -73,7 +73,7 @@ spec:
                     minimum: 1
                     type: integer
                   minReplicas:
-                    description: 'Minimum number of members (default: 1). 0 allows scaling to zero when there is no lag; then set spec.topics, because records in partitions without committed offsets do not count otherwise.'
+                    description: 'Minimum number of members (default: 1). 0 allows scaling to zero when there is no lag. One member remains while the condition StartKnown is False.'
                     format: int32
                     maximum: 10000
                     minimum: 0
@@ -178,6 +178,9 @@ spec:
                     minLength: 1
                     pattern: ^[a-zA-Z0-9._:-]+$
                     type: string
+                  stopMembers:
+                    description: 'Whether the operator scales autoscaling.targetRef to zero for the reset, and starts it again afterwards (default: false). The Deployment stays at zero while the group has other members.'
+                    type: boolean
                   to:
                     description: 'Target position: exactly one of position, timestamp, offset and shiftBy.'
                     properties:
@@ -205,9 +208,9 @@ spec:
                     - message: exactly one of position, timestamp, offset and shiftBy is required
                       rule: '[has(self.position), has(self.timestamp), has(self.offset), has(self.shiftBy)].exists_one(isSet, isSet)'
                   topics:
-                    description: 'Names of the topics to reset (default: spec.topics, or without it, all topics for which the group committed offsets).'
+                    description: 'Names of the topics to reset (default: spec.topics, or without it, all topics for which the group committed offsets). An entry such as "orders:3" resets only that partition.'
                     items:
-                      maxLength: 249
+                      maxLength: 260
                       minLength: 1
                       type: string
                     maxItems: 256
@@ -218,8 +221,14 @@ spec:
                 - id
                 - to
                 type: object
+              stalledAfterSeconds:
+                description: 'Seconds for which the members of a consumer group may leave a partition with unread records without a new commit, before the condition Stalled appears (default: 120). 0 turns the condition off.'
+                format: int32
+                maximum: 604800
+                minimum: 0
+                type: integer
               topics:
-                description: 'Names of the topics that the group is expected to read (default: all topics for which it committed offsets). Only these topics count for the lag. If the members do not read all of them, the group is reported as not Ready.'
+                description: 'Names of the topics that the group is expected to read (default: all topics for which it committed offsets). Only these topics count for the lag. If the members do not read all of them, the group is reported as not Ready. A consumer group reads all new records of these topics, whatever its auto.offset.reset is; see the condition StartKnown. For consumers that never commit, turn that off with the config consumer.earliest.topics: "".'
                 items:
                   maxLength: 249
                   minLength: 1
@@ -244,6 +253,8 @@ spec:
               rule: '!has(self.type) || self.type != ''Share'' || (has(self.topics) && size(self.topics) > 0)'
             - message: 'deadLetterTopic needs type: Share'
               rule: '!has(self.deadLetterTopic) || (has(self.type) && self.type == ''Share'')'
+            - message: offsetReset.stopMembers needs autoscaling.targetRef
+              rule: '!has(self.offsetReset) || !has(self.offsetReset.stopMembers) || !self.offsetReset.stopMembers || has(self.autoscaling)'
           status:
             default:
               observedGeneration: -1
@@ -253,7 +264,7 @@ spec:
                 description: Assignment strategy of the members (partition.assignment.strategy), or with group.protocol=consumer the brokers' assignor (group.remote.assignor).
                 type: string
               conditions:
-                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. DeadLettersReady: the brokers can write to spec.deadLetterTopic. ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. StartKnown: partitions without a commit are read from their first record. Stalled: exists while a partition does not advance. RecordsAtRisk: exists while retention is about to delete unread records. RecordsLost: exists for a day after it has. RecordsHeld: exists while a Topic''s keepKeyOrder holds partitions back. DeadLettersReady: the brokers can write to spec.deadLetterTopic. ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -305,11 +316,15 @@ spec:
                 description: Id of the group in Kafka.
                 type: string
               lagRecords:
-                description: Approximate number of records between the committed offsets and the ends of the partitions; exact when it does not change. A partition in which only markers of transactions and aborted records follow has no lag. In a share group, the records that are not finished yet, including those that members work on. Exact values are in the metrics.
+                description: Approximate number of records between the committed offsets and the ends of the partitions; exact when it does not change. A partition without a committed offset counts from its first record. A partition in which only markers of transactions and aborted records follow has no lag. In a share group, the records that are not finished yet, including those that members work on. Exact values are in the metrics.
                 format: int64
                 type: integer
               lagSeconds:
                 description: Approximate age of the oldest unread record, in seconds; 0 if there is none.
+                format: int64
+                type: integer
+              lostRecords:
+                description: Number of records that were deleted before the group had committed them; absent if there are none.
                 format: int64
                 type: integer
               managedConfig:
@@ -372,6 +387,28 @@ spec:
                       type: string
                     maxItems: 16
                     type: array
+                type: object
+              stalledPartition:
+                description: Partition that the condition Stalled names.
+                properties:
+                  client:
+                    description: Client id and address of the last member that had the partition.
+                    type: string
+                  offset:
+                    description: Offset of the first record that the group has not committed.
+                    format: int64
+                    type: integer
+                  partition:
+                    description: Number of the partition.
+                    format: int32
+                    type: integer
+                  topic:
+                    description: Name of the topic.
+                    type: string
+                required:
+                - offset
+                - partition
+                - topic
                 type: object
               state:
                 description: 'State of the group by Kafka''s name: Stable, Empty, PreparingRebalance or CompletingRebalance, and with group.protocol=consumer Assigning or Reconciling. Absent if the group does not exist.'

@@ -50,7 +50,7 @@ spec:
             description: The desired topic.
             properties:
               autoscaling:
-                description: 'Limits for adding partitions automatically (default: disabled). Partitions are never removed. Note that new partitions move records with a key to other partitions, so that consumers may read the records of a key out of order.'
+                description: 'Limits for adding partitions automatically (default: disabled). Partitions are never removed. Note that new partitions move records with a key to other partitions, so that consumers may read the records of a key out of order; see keepKeyOrder. Compacted topics do not grow automatically.'
                 properties:
                   bytesInPerPartition:
                     description: Bytes per second that producers may write to each partition before partitions are added.
@@ -58,7 +58,7 @@ spec:
                     minimum: 1
                     type: integer
                   lagPerPartition:
-                    description: Records of lag for each partition before partitions are added. The lag is that of the group that is furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do not count, because they need no more partitions to grow.
+                    description: Records of lag for each partition before partitions are added. The lag is that of the group that is furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do not count, because they need no more partitions to grow. The group must have a member for each partition, lag in most partitions, and advance in them. One step at most doubles the partitions.
                     format: int64
                     minimum: 1
                     type: integer
@@ -112,6 +112,24 @@ spec:
                 - Delete
                 - Retain
                 type: string
+              keepKeyOrder:
+                description: 'Keeps the order of each key when the operator adds partitions (default: disabled). The topic then grows only to a multiple of its partitions. Consumers get no records from the new partitions until all ConsumerGroups of the topic have committed the earlier records. The order holds for each producer that chooses partitions by the hash of the key.'
+                properties:
+                  producerRefreshSeconds:
+                    description: 'Seconds after which all producers use the new partitions: their metadata.max.age.ms plus their delivery.timeout.ms. That is 420 with the defaults of Java, and 600 with those of librdkafka.'
+                    format: int32
+                    maximum: 86400
+                    minimum: 1
+                    type: integer
+                  timeoutSeconds:
+                    description: 'Seconds to wait for the groups after producerRefreshSeconds (default: 3600). The brokers then deliver the held records, even out of order.'
+                    format: int32
+                    maximum: 86400
+                    minimum: 1
+                    type: integer
+                required:
+                - producerRefreshSeconds
+                type: object
               partitions:
                 description: 'Number of partitions (default: the broker''s num.partitions). Cannot be reduced. With autoscaling, it is the minimum. If the topic has more partitions, it is left alone and reported as not Ready. Note that a new number moves records with a key to other partitions.'
                 format: int32
@@ -128,7 +146,7 @@ spec:
                 description: 'Restores the topic from the cluster''s backup instead of creating it empty; `restoreFrom: {}` brings a deleted topic back. It acts only while the topic is missing, and only for a Topic in the cluster''s namespace. The restored topic counts as adopted (see status.origin), so it keeps its old configs.'
                 properties:
                   time:
-                    description: 'Restores the last restore point up to this time, such as 2027-01-05T09:00:00Z (default: all records that were uploaded).'
+                    description: 'Restores the last restore point up to this time, such as 2027-01-05T09:00:00Z (default: the newest records with whole transactions).'
                     format: date-time
                     maxLength: 64
                     type: string
@@ -181,7 +199,7 @@ spec:
                 format: int64
                 type: integer
               conditions:
-                description: 'Conditions. Ready: the topic matches the spec, and each partition has a leader and min.insync.replicas. FaultTolerant: False if the topic has several replicas, but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with isolation.level=read_committed, and names it, its partition and its start. Restored: whether the topic came from spec.restoreFrom. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource; if it is deleted meanwhile, the topic is kept.'
+                description: 'Conditions. Ready: the topic matches the spec, and each partition has a leader and min.insync.replicas. AutoscalingBlocked: exists while more partitions would not help or not be safe, and says why. KeyOrderKept: the result of the last growth with spec.keepKeyOrder; Unknown while partitions are held. FaultTolerant: False if the topic has several replicas, but not more than min.insync.replicas: writes then stop while a broker is down, and the operator does not restart the brokers. HangingTransaction: exists while a transaction blocks consumers with isolation.level=read_committed, and names it, its partition and its start. Restored: whether the topic came from spec.restoreFrom. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource; if it is deleted meanwhile, the topic is kept.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -225,6 +243,37 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              keyOrder:
+                description: Last growth with spec.keepKeyOrder.
+                properties:
+                  endOffsets:
+                    description: Offset that the groups have to reach in each earlier partition; absent during producerRefreshSeconds.
+                    items:
+                      format: int64
+                      type: integer
+                    type: array
+                  firstHeldPartition:
+                    description: Number of the first added partition.
+                    format: int32
+                    type: integer
+                  grownAt:
+                    description: Time when the operator first saw the added partitions.
+                    format: date-time
+                    type: string
+                  heldUntil:
+                    description: Time when the brokers release the added partitions at the latest.
+                    format: date-time
+                    type: string
+                  waitingFor:
+                    description: Ids of up to 10 groups that have not reached these offsets.
+                    items:
+                      type: string
+                    type: array
+                required:
+                - firstHeldPartition
+                - grownAt
+                - heldUntil
+                type: object
               observedGeneration:
                 description: The metadata.generation that the operator last processed.
                 format: int64

@@ -505,9 +505,27 @@ spec:
                   restore:
                     description: 'The backup from which a cluster without data is restored. A cluster with data ignores it, so `restore: {from: latest}` can stay in the manifest from the first day. See the condition Restored.'
                     properties:
+                      credentialsSecret:
+                        description: 'Name of a Secret with the keys for that backup, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (default: the cluster''s own credentials). The brokers do not start without it, so remove this field before you delete the Secret.'
+                        maxLength: 253
+                        minLength: 1
+                        pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                        type: string
+                      endpoint:
+                        description: 'URL of the service that has that backup (default: objectStorage.endpoint).'
+                        maxLength: 1024
+                        minLength: 1
+                        pattern: ^https?://[^\s@?]+$
+                        type: string
                       from:
                         description: Id of the cluster that wrote the backup, or latest for the most recent cluster at the location. With latest, the cluster starts empty only if the location has no backup.
                         maxLength: 128
+                        minLength: 1
+                        pattern: ^[a-zA-Z0-9_-]+$
+                        type: string
+                      region:
+                        description: 'Region of that backup''s S3 bucket (default: objectStorage.region).'
+                        maxLength: 64
                         minLength: 1
                         pattern: ^[a-zA-Z0-9_-]+$
                         type: string
@@ -517,7 +535,7 @@ spec:
                         maxLength: 64
                         type: string
                       url:
-                        description: 'Location of that backup in the same store (default: objectStorage.url). The restore only reads there.'
+                        description: 'Location of that backup (default: objectStorage.url). The restore only reads there.'
                         maxLength: 1024
                         minLength: 1
                         pattern: ^((s3|gs|az)://[^/\s@?]|file:///)[^\s@?]*$
@@ -554,7 +572,7 @@ spec:
                   rule: '!has(self.backup) || self.backup || has(self.restore)'
                 - fieldPath: .caSecret
                   message: caSecret requires an endpoint that starts with https://
-                  rule: '!has(self.caSecret) || (has(self.endpoint) && self.endpoint.startsWith(''https://''))'
+                  rule: '!has(self.caSecret) || (has(self.endpoint) && self.endpoint.startsWith(''https://'')) || (has(self.restore) && has(self.restore.endpoint) && self.restore.endpoint.startsWith(''https://''))'
               podTemplate:
                 description: Changes to the pods of brokers.
                 properties:
