@@ -204,8 +204,10 @@ impl RecordTimes {
         ends.extend(uncommitted.iter().map(|id| (*id, LATEST)));
         // A broker that does not respond has no lags in this scrape.
         let groups = &service.groups;
-        let (starts, ends) =
-            tokio::join!(groups.log_starts(&image, uncommitted), groups.remote_offsets(&image, ends));
+        let (starts, ends) = tokio::join!(
+            groups.log_starts(&image, uncommitted),
+            groups.remote_offsets(&image, ends, TIMEOUT)
+        );
         self.remote_ends.extend(ends.into_iter().filter_map(|(id, end)| Some((id, end.ok()?))));
         commits.extend(starts.iter().map(|((id, index), start)| (*id, *index, *start)));
         self.remote_starts = starts;

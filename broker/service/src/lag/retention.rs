@@ -21,6 +21,8 @@ use crate::service::Service;
 /// The checks follow `log.retention.check.interval.ms` within these limits.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// How long other brokers have to search their logs by time.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// A record is at risk when it has used this part of `retention.ms` or `retention.bytes`.
 const AT_RISK_FROM: f64 = 0.8;
 /// A larger lag is searched for transaction markers only when it is at risk.
@@ -73,15 +75,17 @@ impl Check<'_> {
     async fn read_logs(&self) -> HashMap<PartitionId, Log> {
         let groups = &self.service.groups;
         let mut slowest: BTreeMap<PartitionId, i64> = BTreeMap::new();
-        groups.for_each_topic(self.image, |_, topic| {
-            for (index, position) in topic.positions() {
-                let offset = slowest.entry((topic.topic.id, index)).or_insert(i64::MAX);
-                *offset = position.offset.min(*offset);
-            }
+        blocking::in_place(|| {
+            groups.for_each_topic(self.image, |_, topic| {
+                for (index, position) in topic.positions() {
+                    let offset = slowest.entry((topic.topic.id, index)).or_insert(i64::MAX);
+                    *offset = position.offset.min(*offset);
+                }
+            })
         });
         let remote =
             slowest.keys().filter(|id| self.replica(**id).is_none()).map(|id| (*id, LATEST)).collect();
-        let remote_ends = groups.remote_offsets(self.image, remote).await;
+        let remote_ends = groups.remote_offsets(self.image, remote, TIMEOUT).await;
         let (mut behind, mut retentions) = (Vec::new(), HashMap::new());
         let (mut remote_times, mut remote_sizes) = (BTreeMap::new(), Vec::new());
         for (id, offset) in slowest {
@@ -110,7 +114,7 @@ impl Check<'_> {
         }
         let ids = behind.iter().map(|(id, ..)| *id).collect();
         let starts = groups.log_starts(self.image, ids).await;
-        let remote_times = groups.remote_offsets(self.image, remote_times).await;
+        let remote_times = groups.remote_offsets(self.image, remote_times, SEARCH_TIMEOUT).await;
         let remote_sizes = self.remote_sizes(remote_sizes).await;
         let logs = behind.into_iter().filter_map(|(id, unread, safe_ms, bytes_max)| {
             let (start, end) = (*starts.get(&id)?, unread.end);
@@ -186,25 +190,29 @@ impl Check<'_> {
     ) -> Risks {
         let has_markers = has_transactions(self.image);
         let idle_before_ms = self.now_ms - interval.as_millis() as i64;
-        let mut affected = Vec::new();
-        self.service.groups.for_each_topic(self.image, |group, topic| {
-            for (index, position) in topic.positions() {
-                let id = (topic.topic.id, index);
-                let Some(log) = logs.get(&id).filter(|log| position.offset < log.end) else { continue };
-                // Once markers are deleted, they cannot be told from records.
-                let may_rest_at_markers = has_markers
-                    && position.commit_timestamp_ms < idle_before_ms
-                    && log.end - position.offset <= MARKERS_MAX;
-                if position.offset < log.safe_from.max(log.start) || may_rest_at_markers {
-                    affected.push((Arc::clone(group), id, position.offset, *log));
+        let (mut affected, mut risks) = (Vec::new(), Risks::new());
+        blocking::in_place(|| {
+            self.service.groups.for_each_topic(self.image, |group, topic| {
+                for (index, position) in topic.positions() {
+                    let id = (topic.topic.id, index);
+                    let Some(log) = logs.get(&id).filter(|log| position.offset < log.end) else { continue };
+                    // Once markers are deleted, they cannot be told from records.
+                    let may_rest_at_markers = has_markers
+                        && position.commit_timestamp_ms < idle_before_ms
+                        && log.end - position.offset <= MARKERS_MAX;
+                    let is_at_risk = position.offset < log.safe_from;
+                    if position.offset < log.start || may_rest_at_markers || (has_markers && is_at_risk) {
+                        affected.push((Arc::clone(group), id, position.offset, *log));
+                    } else if is_at_risk {
+                        risks.insert(id, log.safe_from);
+                    }
                 }
-            }
+            })
         });
         let remote = affected.iter().filter(|(_, id, ..)| has_markers && self.replica(*id).is_none());
         let unread =
             remote.map(|(_, id, offset, log)| (id.0, id.1, log.start.max(*offset)..log.end)).collect();
         *searches = searches.resume(self.service, self.image, unread, FETCHES_MAX).await;
-        let mut risks = Risks::new();
         blocking::in_place(|| {
             let mut topics: BTreeMap<(Arc<str>, Uuid), Findings> = BTreeMap::new();
             for (group, id, offset, log) in affected {
@@ -214,7 +222,7 @@ impl Check<'_> {
                     _ => searches.get(id.0, id.1, first).offset,
                 };
                 if next < log.safe_from {
-                    risks.entry(Arc::clone(&group)).or_default().insert(id, log.safe_from);
+                    risks.insert(id, log.safe_from);
                 }
                 if next > offset {
                     let findings = topics.entry((group, id.0)).or_default();

@@ -22,14 +22,18 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(200);
 static LOSS_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(1));
 static RISK_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(1));
 
-/// By group and partition: the offset before which retention will soon delete the records that the group has not read.
-pub(crate) type Risks = BTreeMap<Arc<str>, BTreeMap<PartitionId, i64>>;
+/// By partition: the offset before which retention will soon delete records, if some group has not read them.
+pub(crate) type Risks = BTreeMap<PartitionId, i64>;
 
 /// The arguments of [`TopicPositions::settle`].
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     pub(crate) starts: BTreeMap<i32, i64>,
     pub(crate) markers: BTreeMap<i32, Range<i64>>,
+}
+
+fn is_at_risk(risks: &Risks, id: PartitionId, offset: i64) -> bool {
+    risks.get(&id).is_some_and(|safe_from| offset < *safe_from)
 }
 
 impl Groups {
@@ -53,7 +57,7 @@ impl Groups {
         // The regular check finds what a slow leader leaves out here.
         let _ = tokio::time::timeout(DESCRIBE_TIMEOUT, self.count_losses(&image, group, suspects)).await;
         self.read(group, |shard| {
-            shard.positions(&image, group).map(|topic| self.describe_topic(group, &topic)).collect()
+            shard.positions(&image, group).map(|topic| self.describe_topic(&topic)).collect()
         })
     }
 
@@ -61,7 +65,7 @@ impl Groups {
     pub fn notable_topics(&self) -> BTreeMap<Arc<str>, Vec<GroupTopic>> {
         let mut groups: BTreeMap<Arc<str>, Vec<GroupTopic>> = BTreeMap::new();
         self.for_each_topic(&self.metadata.load(), |group, topic| {
-            let topic = self.describe_topic(group, topic);
+            let topic = self.describe_topic(topic);
             if topic.uncommitted().next().is_some() || !topic.at_risk.is_empty() || topic.lost_records > 0 {
                 groups.entry(Arc::clone(group)).or_default().push(topic);
             }
@@ -94,28 +98,35 @@ impl Groups {
         }
     }
 
-    fn describe_topic(&self, group: &str, topic: &TopicPositions<'_>) -> GroupTopic {
+    fn describe_topic(&self, topic: &TopicPositions<'_>) -> GroupTopic {
         let mut described = topic.describe();
-        if let Some(risks) = self.risks.load().get(group) {
-            let at_risk = topic.positions().filter(|(index, position)| {
-                risks.get(&(topic.topic.id, *index)).is_some_and(|safe_from| position.offset < *safe_from)
-            });
+        let risks = self.risks.load();
+        if !risks.is_empty() {
+            let at_risk = topic
+                .positions()
+                .filter(|(index, position)| is_at_risk(&risks, (topic.topic.id, *index), position.offset));
             described.at_risk = at_risk.map(|(index, _)| index).collect();
         }
         described
     }
 
-    /// Replaces the partitions at risk, and logs the groups that had none before.
+    /// Replaces the partitions at risk, and logs the groups that are behind in new ones.
     pub(crate) fn set_risks(&self, risks: Risks) {
         let known = self.risks.load_full();
-        for (group, partitions) in risks.iter().filter(|(group, _)| !known.contains_key(*group)) {
-            if let Some(suppressed) = RISK_LOG_LIMIT.admit() {
-                let partitions = partitions.len();
-                warn!(
-                    ?group,
-                    partitions, suppressed, "retention will soon delete records that a group has not read"
-                );
-            }
+        if risks.keys().any(|id| !known.contains_key(id)) {
+            self.for_each_topic(&self.metadata.load(), |group, topic| {
+                let is_new = topic.positions().any(|(index, position)| {
+                    let id = (topic.topic.id, index);
+                    !known.contains_key(&id) && is_at_risk(&risks, id, position.offset)
+                });
+                if is_new && let Some(suppressed) = RISK_LOG_LIMIT.admit() {
+                    let topic = &*topic.topic.name;
+                    warn!(
+                        ?group,
+                        topic, suppressed, "retention will soon delete records that a group has not read"
+                    );
+                }
+            });
         }
         self.risks.store(Arc::new(risks));
     }
@@ -127,7 +138,6 @@ impl Groups {
         // After an error, the commit fails too.
         let _ = self.read(group, |shard| {
             let risks = self.risks.load();
-            let is_at_risk = |id| risks.get(group).is_some_and(|risks| risks.contains_key(&id));
             for topic in &commit.request.topics {
                 let Some(positions) = shard.positions_in(&image, group, &topic.name) else { continue };
                 for partition in &topic.partitions {
@@ -135,7 +145,9 @@ impl Groups {
                     let Some(old) = positions.position(id.1) else { continue };
                     let advances = (0..partition.committed_offset).contains(&old.offset);
                     suspects.extend(
-                        (advances && (self.has_deleted(id, old.offset) || is_at_risk(id))).then_some(id),
+                        (advances
+                            && (self.has_deleted(id, old.offset) || is_at_risk(&risks, id, old.offset)))
+                        .then_some(id),
                     );
                 }
             }
@@ -147,7 +159,7 @@ impl Groups {
     }
 
     /// Whether this broker has a replica that has deleted the record at `offset`, other than by compaction.
-    fn has_deleted(&self, (topic_id, index): PartitionId, offset: i64) -> bool {
+    pub(super) fn has_deleted(&self, (topic_id, index): PartitionId, offset: i64) -> bool {
         let replica = self.partitions.replica(topic_id, index);
         replica.is_ok_and(|replica| {
             replica.log_start_offset() > offset && replica.log().config().retention.policy.delete

@@ -5,8 +5,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use millrace_client::net::ConnectionKind;
 use millrace_coordinator::{Client, Input, ShareCommand, ShareInput};
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::groups::{Progress, lag};
@@ -15,7 +13,6 @@ use millrace_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsResponsePartition as ResponsePartition,
     DescribeShareGroupOffsetsResponseTopic as ResponseTopic,
 };
-use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::messages::read_share_group_state_summary::{
     PartitionData, PartitionResult, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
 };
@@ -27,7 +24,6 @@ use super::Groups;
 
 /// The wait before the result of a command is passed to its shard again.
 const RETRY: Duration = Duration::from_millis(100);
-const LIST_OFFSETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timestamps of ListOffsets that ask for the end and the start of a partition.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -201,9 +197,8 @@ impl Groups {
         deadline: Instant,
     ) -> BTreeMap<Key, i64> {
         let mut offsets = BTreeMap::new();
-        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
+        let mut remote = BTreeMap::new();
         for &(id, partition_index) in keys {
-            let Some(topic) = image.topics.by_id(id) else { continue };
             if let Ok(partition) = self.partitions.leader(id, partition_index) {
                 let offset = if timestamp == LATEST {
                     partition.high_watermark()
@@ -211,30 +206,13 @@ impl Groups {
                     partition.log_start_offset()
                 };
                 offsets.insert((id, partition_index), offset);
-            } else if let Some(partition) = topic.partition(partition_index) {
-                let asked = ListOffsetsPartition { partition_index, timestamp, ..Default::default() };
-                by_leader.entry(partition.leader).or_default().entry(&topic.name).or_default().push(asked);
+            } else {
+                remote.insert((id, partition_index), timestamp);
             }
         }
-        let mut requests = Vec::new();
-        for (leader, topics) in by_leader {
-            let Some(address) = self.peers.address(image, leader) else { continue };
-            let topics = topics
-                .into_iter()
-                .map(|(name, partitions)| ListOffsetsTopic { name: name.to_owned(), partitions });
-            let request =
-                ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-            requests.push(async move {
-                let response =
-                    self.peers.call(&address, ConnectionKind::Shared, request, LIST_OFFSETS_TIMEOUT);
-                timeout_at(deadline, response).await.ok()?.ok()
-            });
-        }
-        for topic in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
-            let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
-            let found = topic.partitions.iter().filter(|partition| partition.error_code.is_ok());
-            offsets.extend(found.map(|partition| ((id, partition.partition_index), partition.offset)));
-        }
+        let remote =
+            self.remote_offsets(image, remote, deadline.saturating_duration_since(Instant::now())).await;
+        offsets.extend(remote.into_iter().filter_map(|(key, offset)| Some((key, offset.ok()?))));
         offsets
     }
 }

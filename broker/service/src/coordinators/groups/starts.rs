@@ -22,7 +22,8 @@ use super::Groups;
 const EARLIEST: i64 = -2;
 /// How long a request waits for leaders. The heartbeats of its connection wait as long.
 const TIMEOUT: Duration = Duration::from_secs(1);
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time without a response, the connection to a leader is closed.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(100);
 
 static NO_START_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
@@ -56,13 +57,14 @@ impl Groups {
             let mut missing = None;
             for (topic, at) in wanted {
                 let topic = &mut topics[topic];
-                let start = id(topic, at).and_then(|id| starts.get(&id));
+                let id = id(topic, at);
                 let partition = &mut topic.partitions[at];
-                match start {
-                    Some(&start) if start > partition.committed_offset => {
+                let committed = partition.committed_offset;
+                match id.and_then(|id| starts.get(&id)) {
+                    Some(&start) if start > committed => {
                         (partition.committed_offset, partition.committed_leader_epoch) = (start, -1);
                     }
-                    None if partition.committed_offset < 0 => {
+                    None if committed < 0 || id.is_some_and(|id| self.has_deleted(id, committed)) => {
                         missing = Some(format!("{}-{}", topic.name, partition.partition_index));
                     }
                     _ => {}
@@ -97,7 +99,7 @@ impl Groups {
                 remote.insert(id, EARLIEST);
             }
         }
-        for (id, listed) in self.remote_offsets(image, remote).await {
+        for (id, listed) in self.remote_offsets(image, remote, TIMEOUT).await {
             let start = match listed {
                 // With ACLs, a broker may have the permission to copy a topic but not to describe it.
                 Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
@@ -115,6 +117,7 @@ impl Groups {
         &self,
         image: &ClusterImage,
         timestamps: BTreeMap<PartitionId, i64>,
+        timeout: Duration,
     ) -> HashMap<PartitionId, Result<i64, ErrorCode>> {
         let is_search = timestamps.values().any(|timestamp| *timestamp >= 0);
         let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<ListOffsetsPartition>>> = BTreeMap::new();
@@ -133,10 +136,11 @@ impl Groups {
             if is_search {
                 // A search reads from the disk, and would delay the other requests on a shared connection.
                 let search = async { self.peers.connect(image, leader).await?.send(request).await };
-                return tokio::time::timeout(SEARCH_TIMEOUT, search).await.ok()?.ok();
+                return tokio::time::timeout(timeout, search).await.ok()?.ok();
             }
             let address = self.peers.address(image, leader)?;
-            self.peers.call(&address, ConnectionKind::Shared, request, TIMEOUT).await.ok()
+            let call = self.peers.call(&address, ConnectionKind::Shared, request, CALL_TIMEOUT);
+            tokio::time::timeout(timeout, call).await.ok()?.ok()
         });
         let mut offsets = HashMap::new();
         for topic in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
