@@ -40,11 +40,14 @@ def grow(app: Application, topic: str, added: int) -> None:
 
 @operation
 def add_partitions(app: Application, choices: random.Random) -> None:
+    """The queue has no workers meanwhile, and the groups keep running."""
+    app.stop("workers")
     for topic in ["orders", "invoices", "events", "jobs"]:
         grow(app, topic, choices.randint(1, 2))
     for topic in ["orders", "events", "jobs"]:
         app.write(topic)
     check_lag(app)
+    app.start("workers")
     with coordinator_killed(app, choices.choice(LIBRARIES)):
         app.write("orders")
     redeploy(app, *app.consumers_of("orders"), "accounts", "avro")

@@ -123,6 +123,9 @@ impl Groups {
     /// The start offsets and lags of a share group in some partitions, or in all that have state. What is not known at the
     /// `deadline` is an error of its partition.
     ///
+    /// An added partition gets its state, which starts at offset 0, only with a member's next heartbeat. Unlike in Kafka, it is
+    /// listed before that if it has records. Otherwise a queue without members would show no lag there.
+    ///
     /// # Errors
     /// As [`Groups::read`], only for all partitions.
     pub(crate) async fn share_offsets(
@@ -132,12 +135,17 @@ impl Groups {
         deadline: Instant,
     ) -> Result<Vec<ResponseTopic>, ErrorCode> {
         let image = self.metadata.load();
+        let mut added: BTreeSet<Key> = BTreeSet::new();
         let topics = match topics {
             Some(topics) => topics,
             None => {
                 let topics = self.read(group, |shard| shard.share_partitions(group))?.into_iter().flatten();
-                let named = topics.filter_map(|(id, partitions)| {
-                    Some(RequestTopic { topic_name: image.topics.by_id(id)?.name.to_string(), partitions })
+                let named = topics.filter_map(|(id, mut partitions)| {
+                    let topic = image.topics.by_id(id)?;
+                    let without_state = partitions.iter().max()? + 1..topic.partition_count();
+                    added.extend(without_state.clone().map(|index| (id, index)));
+                    partitions.extend(without_state);
+                    Some(RequestTopic { topic_name: topic.name.to_string(), partitions })
                 });
                 named.collect()
             }
@@ -149,7 +157,9 @@ impl Groups {
                 existing.entry(known.id).or_default().insert(*index);
             }
         }
-        let summaries = timeout_at(deadline, self.summaries(group, &existing)).await.unwrap_or_default();
+        let mut summaries = timeout_at(deadline, self.summaries(group, &existing)).await.unwrap_or_default();
+        let at_start = PartitionResult { start_offset: 0, delivery_complete_count: 0, ..Default::default() };
+        summaries.extend(added.iter().map(|key| (*key, at_start.clone())));
         let started: Vec<Key> =
             summaries.iter().filter(|(_, summary)| has_lag(summary)).map(|(key, _)| *key).collect();
         let list = |timestamp| self.list_offsets(&image, &started, timestamp, deadline);
@@ -162,6 +172,8 @@ impl Groups {
                 let log = starts.get(&key).zip(ends.get(&key)).map(|(start, end)| *start..*end);
                 describe(index, exists, summaries.get(&key), log)
             });
+            let partitions = partitions
+                .filter(|found| found.lag != 0 || !added.contains(&(topic_id, found.partition_index)));
             ResponseTopic { partitions: partitions.collect(), topic_name, topic_id }
         });
         Ok(topics.collect())
