@@ -180,9 +180,7 @@ def check_backup(soak, spare):
     for workload in soak.workloads:
         topic, sent = workload.name, workload.latest["sent"]
         original, restored = originals[topic], stored(command, topic)
-        absent = sorted(original.items() - restored.items())
-        # Each replica applies the retention by itself, so the leaders of a partition can disagree about expired records.
-        missing = [(place, number) for place, (number, sent_at) in absent if topic not in EXPIRING or sent_at > finished - RETENTION_S]
+        missing = sorted(original.items() - restored.items())
         assert not missing, f"the restored topic {topic} lacks {len(missing)} records, such as {missing[0]}"
         numbers = sorted(number for number, _ in restored.values())
         if topic in EXPIRING:
@@ -191,7 +189,7 @@ def check_backup(soak, spare):
         else:
             is_exact = numbers == list(range(sent))
             assert is_exact, f"the restored topic {topic} does not have each of {sent} records once; it has {len(numbers)}"
-        print(f"restored {len(restored):,} records of {topic}" + (f", without {len(absent)} expired ones from {absent[0][0]} on" if absent else ""))
+        print(f"restored {len(restored):,} records of {topic}")
 
 
 def test_brokers_stay_steady_and_lose_nothing(tmp_path, monkeypatch):
