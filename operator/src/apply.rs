@@ -26,7 +26,7 @@ use crate::manifests;
 use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_paused};
 use crate::schema::validate::ValidatedSchema;
-use crate::topic::apply::{ApplyOutcome, apply, rejections};
+use crate::topic::apply::{ApplyOutcome, apply_with_warnings, rejections};
 use crate::topic::plan::{TopicChange, plan};
 use crate::topic::{self, ValidatedTopic};
 
@@ -213,11 +213,12 @@ impl Applier<'_> {
                 None => row(false, WOULD_CHANGE, String::new()),
             });
         }
-        let mut outcome = match self.dry_run || is_refused {
-            true => {
-                ApplyOutcome { topic: current, problems: plan.problems.clone(), ..ApplyOutcome::default() }
-            }
-            false => apply(self.monitor, topic, current, origin, None, VISIBLE_TIMEOUT).await,
+        let (mut outcome, restore_warnings) = match self.dry_run || is_refused {
+            true => (
+                ApplyOutcome { topic: current, problems: plan.problems.clone(), ..ApplyOutcome::default() },
+                Vec::new(),
+            ),
+            false => apply_with_warnings(self.monitor, topic, current, origin, None, VISIBLE_TIMEOUT).await,
         };
         if let Some(error) = outcome.error.take() {
             return Err(error);
@@ -238,6 +239,7 @@ impl Applier<'_> {
         if find(&status.conditions, RESTORED).is_some_and(|it| it.reason == topic::status::TOPIC_EXISTS) {
             detail.push_str("; restoreFrom has no effect, because the topic exists");
         }
+        detail.extend(restore_warnings.iter().flat_map(|warning| [topic::status::WARNING, warning.as_str()]));
         if topic.autoscaling.is_some() {
             detail.push_str(NO_AUTOSCALING);
         }

@@ -56,15 +56,36 @@ pub async fn apply(
     demanded: Option<i32>,
     timeout: Duration,
 ) -> ApplyOutcome {
+    apply_with_warnings(monitor, topic, current, origin, demanded, timeout).await.0
+}
+
+/// As [`apply`], and returns the controller's warnings about a restore, such as the records that it lacks.
+pub(crate) async fn apply_with_warnings(
+    monitor: &ClusterMonitor,
+    topic: &ValidatedTopic,
+    current: Option<Arc<TopicObservation>>,
+    origin: TopicOrigin,
+    demanded: Option<i32>,
+    timeout: Duration,
+) -> (ApplyOutcome, Vec<String>) {
     let outcome = ApplyOutcome { topic: current, ..ApplyOutcome::default() };
-    let mut attempt = Attempt { monitor, topic, origin, demanded, brokers: Vec::new(), timeout, outcome };
+    let mut attempt = Attempt {
+        monitor,
+        topic,
+        origin,
+        demanded,
+        brokers: Vec::new(),
+        timeout,
+        outcome,
+        warnings: Vec::new(),
+    };
     let result = attempt.run().await;
     let mut outcome = attempt.outcome;
     if let Err(error) = result {
         outcome.problems = vec![Problem::new(BROKER_ERROR, error_text(&error))];
         outcome.error = Some(error);
     }
-    outcome
+    (outcome, attempt.warnings)
 }
 
 struct Attempt<'a> {
@@ -75,6 +96,7 @@ struct Attempt<'a> {
     brokers: Vec<BrokerNode>,
     timeout: Duration,
     outcome: ApplyOutcome,
+    warnings: Vec<String>,
 }
 
 impl Attempt<'_> {
@@ -159,8 +181,16 @@ impl Attempt<'_> {
 
     async fn create(&mut self, topic: &NewTopic) -> Result<(), ClientError> {
         self.outcome.creation = Creation::Unknown;
-        match self.monitor.create_topic(topic.clone()).await {
-            Ok(created) => {
+        let result = if self.topic.restore_from.is_some() {
+            // In a request of its own, because a search in the backup would delay other topics.
+            let results = self.monitor.admin().create_topics_with_warnings(vec![topic.clone()], false).await;
+            results.and_then(topics::single_result)
+        } else {
+            self.monitor.create_topic(topic.clone()).await.map(|created| (created, Vec::new()))
+        };
+        match result {
+            Ok((created, warnings)) => {
+                self.warnings = warnings;
                 let id = if created.id.is_zero() { String::new() } else { created.id.to_string() };
                 (self.outcome.creation, self.origin) = match self.topic.restore_from {
                     Some(_) => (Creation::Restored(id), TopicOrigin::Adopted),

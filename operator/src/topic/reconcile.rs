@@ -10,15 +10,15 @@ use millrace_crds::{DeletionPolicy, Topic, TopicOrigin, TopicSpec, TopicStatus};
 use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
-use super::apply::{ApplyOutcome, Creation, apply};
+use super::apply::{ApplyOutcome, Creation, apply_with_warnings};
 use super::autoscale::{Demand, Expansion};
 use super::creators;
 use super::growth::Growth;
 use super::plan::{TOO_FEW_BROKERS, TopicChange};
 use super::status::{
-    REASSIGNING, StatusInput, TOPIC_EXISTS, before_creation, creator, origin_of_existing,
-    set_fault_tolerance, set_hanging_transactions, set_not_enough_replicas, set_restored, status,
-    with_creator,
+    REASSIGNING, StatusInput, TOPIC_EXISTS, add_restore_warnings, before_creation, creator,
+    origin_of_existing, set_fault_tolerance, set_hanging_transactions, set_not_enough_replicas, set_restored,
+    status, with_creator,
 };
 use super::validate::{ValidatedTopic, topic_name, validate};
 use crate::api::error::ReconcileError;
@@ -129,7 +129,8 @@ impl EntityResource for Topic {
         let allowed =
             ValidatedTopic { partitions: topic.partitions.filter(|_| refused.is_none()), ..topic.clone() };
         let demanded = expansion.as_ref().map(|expansion| expansion.partitions);
-        let mut outcome = apply(monitor, &allowed, current, origin, demanded, VISIBLE_TIMEOUT).await;
+        let (mut outcome, restore_warnings) =
+            apply_with_warnings(monitor, &allowed, current, origin, demanded, VISIBLE_TIMEOUT).await;
         let is_held = refused.is_some()
             || outcome.topic.as_ref().is_some_and(|topic| topic.hold().is_some())
             || topic.keeps_key_order() && !outcome.applied.is_empty();
@@ -155,6 +156,10 @@ impl EntityResource for Topic {
             &outcome,
             Timestamp::now(),
         );
+        add_restore_warnings(&mut status, &restore_warnings);
+        for warning in restore_warnings {
+            reconciler.warn(RESTORED, warning).await;
+        }
         let blocked = blocked.map(|problem| is_true(AUTOSCALING_BLOCKED, problem.reason, problem.message));
         replace_condition(
             &mut status.conditions,

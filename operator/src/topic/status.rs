@@ -18,6 +18,8 @@ use crate::problem::Problem;
 pub const REASSIGNING: &str = "Reassigning";
 /// The reason why a topic was not restored.
 pub const TOPIC_EXISTS: &str = "TopicExists";
+/// Precedes each warning in the message of the condition Restored.
+pub(crate) const WARNING: &str = "; warning: ";
 const PARTITIONS_OFFLINE: &str = "PartitionsOffline";
 const LISTED_PARTITIONS_MAX: usize = 20;
 
@@ -220,16 +222,24 @@ pub fn set_restored(
              records of the backup, create a Topic with another name and restoreFrom.topicName",
         )),
     };
-    let Some(restored) = restored else {
+    let Some(mut restored) = restored else {
         status.conditions.retain(|condition| condition.type_ != RESTORED);
         return;
     };
     let is_offline = find(&status.conditions, READY).is_some_and(|ready| ready.reason == PARTITIONS_OFFLINE);
     let ready =
         (is_offline && restored.reason == RESTORING).then(|| is_false(READY, RESTORING, &restored.message));
+    restored.message.extend(last.and_then(|last| last.message.get(last.message.find(WARNING)?..)));
     let new = ready.into_iter().chain([restored]).collect();
     status.conditions = merge_conditions(&status.conditions, new, status.observed_generation, now);
     status.conditions.sort_by_key(|condition| (condition.type_ != READY, condition.type_ == RESTORED));
+}
+
+/// Adds the controller's warnings to the condition Restored, where [`set_restored`] keeps them.
+pub(crate) fn add_restore_warnings(status: &mut TopicStatus, warnings: &[String]) {
+    if let Some(restored) = status.conditions.iter_mut().find(|condition| condition.type_ == RESTORED) {
+        restored.message.extend(warnings.iter().flat_map(|warning| [WARNING, warning.as_str()]));
+    }
 }
 
 fn origin(before: Option<TopicOrigin>, outcome: &ApplyOutcome) -> Option<TopicOrigin> {
@@ -447,10 +457,15 @@ mod tests {
         };
         let reasons =
             |status: &TopicStatus| Vec::from_iter(status.conditions.iter().map(|it| it.reason.clone()));
-        let restoring = next(&TopicStatus::default(), Creation::Restored("a".into()), "a", None);
+        let mut restoring = next(&TopicStatus::default(), Creation::Restored("a".into()), "a", None);
         assert_eq!(reasons(&restoring), [RESTORING, RESTORING]);
         assert_eq!(restoring.origin, Some(TopicOrigin::Adopted), "its old configs must remain");
+        add_restore_warnings(&mut restoring, &["records are missing".to_owned()]);
         let restored = next(&restoring, Creation::NotNeeded, "a", Some(0));
+        assert_eq!(
+            restored.conditions[1].message,
+            "the topic was restored from the backup; warning: records are missing"
+        );
         assert_eq!(reasons(&restored), ["Ready", "Restored"]);
         assert_eq!(next(&restored, Creation::NotNeeded, "a", Some(0)), restored);
         assert_eq!(

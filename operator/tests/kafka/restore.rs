@@ -24,6 +24,9 @@ fn a_deleted_topic_comes_back_with_its_records_and_configs() {
     until("the records are in a restore point", || (described().complete_point > newest + 2).then_some(()));
     let health = || cluster.wait(backup::observe(&cluster.admin)).unwrap().health;
     until("the operator sees a current backup", || (health() == BackupHealth::Current).then_some(()));
+    cluster.write(&topic("early", "restoreFrom: {topicName: orders}"));
+    let early = cluster.apply(&[]);
+    assert!(row(&early, "early").contains("orders-1 from offset 700"), "{}", early.out);
     cluster.delete("orders");
     until("the topic is deleted", || (cluster.partitions("orders") == 0).then_some(()));
 
