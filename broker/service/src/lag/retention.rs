@@ -218,7 +218,11 @@ impl Check<'_> {
             for (group, id, offset, log) in affected {
                 let first = offset.max(log.start);
                 let next = match self.replica(id) {
-                    Some(replica) if has_markers => replica.skip_markers(first),
+                    Some(replica) if has_markers => {
+                        let next = replica.skip_markers(first);
+                        // The search also skips records that this replica has deleted before the leader. They are no markers.
+                        if replica.log_start_offset() > first { first } else { next }
+                    }
                     _ => searches.get(id.0, id.1, first).offset,
                 };
                 if next < log.safe_from {
