@@ -39,7 +39,8 @@ def start(kafka: KafkaNamespace, *more: dict[str, object]) -> str:
 
 
 def delete(kafka: KafkaNamespace) -> None:
-    kafka.kubectl("delete brokercluster main --cascade=foreground", deadline_s=DEADLINE_S)
+    kafka.kubectl("delete brokercluster main")
+    until("its StatefulSets are deleted", lambda: not kafka.all("statefulsets"), DEADLINE_S)
 
 
 def follow_command(kafka: KafkaNamespace, reason: str) -> None:
@@ -85,6 +86,17 @@ def test_controllers_without_volumes_stop_and_both_remedies_work(kafka: KafkaNam
     follow_command(kafka, "ControllersLost")
     assert start(kafka) != cluster_id
     assert "orders" not in millrace(kafka, "topics list")
+
+
+def test_a_secured_broker_whose_volume_has_lost_its_files_does_not_start_empty(kafka: KafkaNamespace) -> None:
+    secured = json.loads(manifest(replicas=1))
+    secured["spec"]["security"] = {}
+    kafka.apply(json.dumps(secured))
+    kafka.wait_for("configmap main-broker", "has the id", lambda found: "existing.cluster.id" in str(found), DEADLINE_S)
+    kafka.kubectl("exec main-broker-0 -- mv /var/lib/millrace/data /var/lib/millrace/lost")
+    kafka.kubectl("delete pod main-broker-0")
+    follow_command(kafka, "ControllersLost")
+    kafka.wait_ready("brokercluster/main", deadline_s=DEADLINE_S)
 
 
 @pytest.fixture
