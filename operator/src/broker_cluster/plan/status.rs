@@ -182,7 +182,7 @@ fn quorum_lost(
     });
     let message = format!(
         "no controller is active, so leaders, topics and configs cannot change: {majority} of the {voters} controllers must \
-         run and reach each other{}",
+         run and reach each other{}. If they have lost their volumes, follow MillraceNoActiveController in the runbook",
         String::from_iter(causes)
     );
     is_lost.then(|| is_false(READY, "QuorumLost", message))

@@ -394,7 +394,7 @@ fn a_lost_quorum_is_reported_with_its_causes() {
     fixture.observation.as_mut().unwrap().quorum = Quorum::default();
     assert_eq!(ready_reason(&fixture.status()).0, "BrokersStarting", "a new cluster");
     let input = StatusInput { pod_rejection: Some("quota"), ..fixture.input() };
-    expect![[r#"("QuorumLost", "no controller is active, so leaders, topics and configs cannot change: 2 of the 3 controllers must run and reach each other; broker 1 (main-broker-1): Kubernetes cannot create the pod: quota; broker 2 (main-broker-2): Kubernetes cannot create the pod: quota")"#]]
+    expect![[r#"("QuorumLost", "no controller is active, so leaders, topics and configs cannot change: 2 of the 3 controllers must run and reach each other; broker 1 (main-broker-1): Kubernetes cannot create the pod: quota; broker 2 (main-broker-2): Kubernetes cannot create the pod: quota. If they have lost their volumes, follow MillraceNoActiveController in the runbook")"#]]
         .assert_eq(&format!("{:?}", ready_reason(&status(&before, &input, Timestamp::UNIX_EPOCH))));
 }
 
