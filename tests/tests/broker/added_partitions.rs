@@ -90,7 +90,12 @@ fn a_subscription_is_enough_until_the_group_ends_without_a_commit() {
 fn a_member_that_knows_a_partition_before_its_coordinator_must_retry() {
     let (_broker, mut connection) = start(&[]);
     join(&mut connection, &[0, 1]);
-    assert_eq!(connection.request(&fetch_request(), 7).error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
+    let mut errors = |require_stable| {
+        let response = connection.request(&OffsetFetchRequest { require_stable, ..fetch_request() }, 7);
+        [response.error_code, response.topics[0].partitions[1].error_code]
+    };
+    assert_eq!(errors(false), [ErrorCode::COORDINATOR_LOAD_IN_PROGRESS; 2]);
+    assert_eq!(errors(true), [ErrorCode::NONE, ErrorCode::UNSTABLE_OFFSET_COMMIT]);
     grow(&mut connection, 2);
     assert_eq!(offsets(&mut connection), [-1, 0, -1]);
 }

@@ -240,7 +240,10 @@ pub(super) async fn offset_fetch(
         OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() };
     let group = distinct(vec![group]).pop().unwrap_or_default();
     let mut fetched = fetch_group(groups, metadata, context, &group, request.require_stable).await;
-    if fetched.error_code.is_err() && context.api_version < FIRST_WITH_ERROR {
+    // aiokafka reads only the errors of partitions. Without them, it finds no commit and resets its position.
+    let must_retry =
+        matches!(fetched.error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::NOT_COORDINATOR);
+    if must_retry || (fetched.error_code.is_err() && context.api_version < FIRST_WITH_ERROR) {
         let topics = group.topics.iter().flatten();
         fetched.topics = topics.map(|topic| partition_errors(topic, fetched.error_code)).collect();
     }
@@ -326,7 +329,14 @@ async fn fetch_group(
         if group.topics.is_some()
             && let Err(code) = groups.add_start_offsets(&group.group_id, &mut fetched.topics).await
         {
-            return response(code, Vec::new());
+            // Some clients give up on a coordinator that keeps loading, but wait for a stable offset without a limit.
+            let is_unstable = require_stable && code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+            let (of_group, of_partitions) =
+                if is_unstable { (ErrorCode::NONE, ErrorCode::UNSTABLE_OFFSET_COMMIT) } else { (code, code) };
+            fetched.error_code = of_group;
+            for partition in fetched.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+                *partition = no_offset(partition.partition_index, of_partitions);
+            }
         }
         fetched.topics.extend(failed);
     }

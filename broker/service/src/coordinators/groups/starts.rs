@@ -36,7 +36,7 @@ impl Groups {
     /// unless their topic is in `consumer.earliest.topics` and their record is deleted.
     ///
     /// # Errors
-    /// As [`Groups::read`]. `COORDINATOR_LOAD_IN_PROGRESS`, which all clients retry, while a start is not known.
+    /// As [`Groups::read`]. `COORDINATOR_LOAD_IN_PROGRESS` while a start is not known.
     pub async fn add_start_offsets(
         &self,
         group: &str,
