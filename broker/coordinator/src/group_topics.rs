@@ -199,7 +199,9 @@ impl Shard {
             value.initial_partitions = topic.partition_count();
         }
         // The record of a classic group has the time at which it became empty.
-        if is_subscribed || !matches!(group, Some(AnyGroup::Consumer(_))) {
+        let has_own_time =
+            group.is_none_or(|group| matches!(group, AnyGroup::Classic(_)) && group.is_empty());
+        if is_subscribed || has_own_time {
             value.unsubscribed_timestamp_ms = -1;
         } else if value.unsubscribed_timestamp_ms < 0 {
             value.unsubscribed_timestamp_ms = now.wall_ms;
