@@ -45,6 +45,8 @@ data:
     object.storage.restore.window.ms=315360000000
     object.storage.restore.from=latest
     object.storage.restore.url=s3://backups/old
+    object.storage.restore.endpoint=https://far.example.com
+    object.storage.restore.region=eu-north-1
     object.storage.restore.time=2027-01-05T09:00:00Z
     default.replication.factor=3
     transaction.state.log.replication.factor=3
@@ -75,6 +77,8 @@ data:
     object.storage.restore.window.ms=315360000000
     object.storage.restore.from=latest
     object.storage.restore.url=s3://backups/old
+    object.storage.restore.endpoint=https://far.example.com
+    object.storage.restore.region=eu-north-1
     object.storage.restore.time=2027-01-05T09:00:00Z
     default.replication.factor=3
     transaction.state.log.replication.factor=3
@@ -105,6 +109,8 @@ data:
     object.storage.restore.window.ms=315360000000
     object.storage.restore.from=latest
     object.storage.restore.url=s3://backups/old
+    object.storage.restore.endpoint=https://far.example.com
+    object.storage.restore.region=eu-north-1
     object.storage.restore.time=2027-01-05T09:00:00Z
     default.replication.factor=3
     transaction.state.log.replication.factor=3
@@ -332,7 +338,7 @@ spec:
   template:
     metadata:
       annotations:
-        millrace.dev/config-hash: e15d1d23d88982ce
+        millrace.dev/config-hash: b8a73ee2346794b0
         millrace.dev/identity-hash: c073ef1432e91393
       labels:
         app.kubernetes.io/component: broker
@@ -374,6 +380,9 @@ spec:
         envFrom:
         - secretRef:
             name: keys
+        - prefix: RESTORE_
+          secretRef:
+            name: far-keys
         image: millrace:1
         lifecycle:
           preStop:
