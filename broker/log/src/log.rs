@@ -117,9 +117,6 @@ impl Log {
 
     /// Replaces the topic's settings.
     pub fn update_config(&self, config: Arc<LogConfig>) {
-        if self.config().compaction.keeps_tombstones && !config.compaction.keeps_tombstones {
-            self.maintenance.restored_end.store(self.active_segment_offset(), Ordering::Release);
-        }
         let mut current = self.config.write();
         // Each change of a partition brings a new copy, but the other partitions share the current one.
         if *current != config {

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use imbl::{HashMap, HashSet, OrdMap};
 use millrace_log::{Log, LogConfig, LogDir, LogError, LogManager, LogSpec, Replication, TopicPartition};
 use millrace_metadata::config::Hold;
+use millrace_metadata::controller::SKIPPED_EPOCHS;
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::{ActiveBrokers, PartitionState};
 use millrace_runtime::clock::now_ms;
@@ -100,6 +101,10 @@ impl Replica {
 
     /// Applies the settings and the leadership. Returns whether a new leader epoch has begun.
     fn apply_to(&self, partition: &Partition) -> bool {
+        // These epochs tell a restored partition also after its pause and a restart.
+        if self.leadership.leader_epoch >= SKIPPED_EPOCHS {
+            partition.log().await_cleaning();
+        }
         partition.log().update_config(Arc::clone(&self.config));
         partition.log().set_replicated(self.leadership.is_replicated);
         partition.set_throttled(self.throttled);

@@ -80,19 +80,21 @@ impl Log {
         self.maintenance.first_dirty_offset()
     }
 
-    /// Whether `retention.bytes` waits for the cleaner. A backup has values that compaction had removed, so a restored log can
-    /// exceed a limit that the original kept, and would lose live keys.
+    /// Lets `retention.bytes` count only compacted records, until all present ones are compacted. A backup has values that
+    /// compaction had removed, so a restored log can exceed a limit that the original kept, and would lose live keys.
+    pub fn await_cleaning(&self) {
+        self.maintenance.restored_end.store(self.end_offset(), Ordering::Release);
+    }
+
+    /// Whether the log exceeds `retention.bytes` while [`Log::await_cleaning`] or the pause after a restore applies.
     pub(super) fn awaits_cleaning(&self, config: &LogConfig) -> bool {
-        let restored_end = if config.compaction.keeps_tombstones {
-            i64::MAX
-        } else {
-            self.maintenance.restored_end.load(Ordering::Acquire)
-        };
-        let retention = &config.retention;
+        let (retention, restored_end) =
+            (&config.retention, self.maintenance.restored_end.load(Ordering::Acquire));
+        // A follower may still be copying the restored records.
+        let is_uncleaned = restored_end >= 0 && self.first_dirty_offset() < restored_end.max(1);
         retention.policy.compact
             && retention.policy.delete
-            && self.first_dirty_offset().max(self.start_offset())
-                < restored_end.min(self.active_segment_offset())
+            && (config.compaction.keeps_tombstones || is_uncleaned)
             && u64::try_from(retention.bytes).is_ok_and(|limit| self.size_bytes() > limit)
     }
 

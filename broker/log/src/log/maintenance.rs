@@ -28,7 +28,7 @@ pub(super) struct MaintenanceLock {
     first_dirty_offset: AtomicI64,
     /// End of the log at the last call of [`Log::release_idle_memory`].
     last_end_offset: AtomicI64,
-    /// Where the active segment began when the pause after a restore ended.
+    /// The end of the log at the last call of [`Log::await_cleaning`], or -1.
     pub(super) restored_end: AtomicI64,
 }
 
@@ -155,7 +155,15 @@ impl Log {
         let (mut retention, has_remote) = (config.retention.clone(), self.remote_range().is_some());
         retention.policy.delete &= !has_remote;
         if self.awaits_cleaning(&config) {
-            retention.bytes = -1;
+            let first_dirty_offset = self.first_dirty_offset();
+            let clean =
+                segments.windows(2).take_while(|pair| pair[1].base_offset() <= first_dirty_offset).count();
+            let dirty_bytes: u64 = segments[clean..].iter().map(|segment| segment.size_bytes()).sum();
+            retention.bytes = retention.bytes.saturating_add_unsigned(dirty_bytes);
+            // The cleaner never takes the active segment.
+            if clean + 1 == segments.len() && !is_disk_full {
+                self.roll_if_unchanged(end_offset, now_ms)?;
+            }
         }
         let count = self.count_deletable(
             &segments,

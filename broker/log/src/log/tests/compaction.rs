@@ -49,16 +49,16 @@ fn size_retention_of_a_restored_log_applies_only_after_a_cleaning() {
         let fixture = Fixture::with(|config| {
             compacted(config);
             (config.retention.policy.delete, config.retention.bytes) = (true, 1000);
-            config.compaction.keeps_tombstones = true;
+            config.compaction.keeps_tombstones = is_paused;
         });
         let log = fixture.open();
         for key in 0..60 {
             log.append(keyed_batch(NOW_MS, &[(&key.to_string(), Some("value"))]), &CLIENT).unwrap();
         }
         log.set_high_watermark(log.end_offset());
-        let mut config = LogConfig::clone(&log.config());
-        config.compaction.keeps_tombstones = is_paused;
-        log.update_config(Arc::new(config));
+        if !is_paused {
+            log.await_cleaning();
+        }
         assert_eq!(log.apply_retention(NOW_MS).unwrap(), 0);
         assert!(log.cleanable(NOW_MS).unwrap().unwrap().overdue);
         compact_at(&log, NOW_MS).unwrap();
