@@ -24,6 +24,7 @@ use millrace_protocol::wire::EncodeError;
 use crate::cluster::Cluster;
 use crate::manifest::{Manifest, Page};
 use crate::point::{DeletedTopic, Point, PointPartition, PointTopic};
+use crate::upload::Verification;
 use crate::{Document, ErrorKind, FormatError, Store, StoreError, envelope, layout};
 
 /// The value of `object.storage.restore.from` that selects the end of the chain of restores.
@@ -260,7 +261,18 @@ impl Backup {
     /// Those of [`Store::read`].
     pub async fn deleted_topics(&self) -> Result<Vec<DeletedTopic>, StoreError> {
         let listed = self.store.list(layout::DELETED).await?;
-        let reads: Vec<_> = listed.iter().map(|entry| self.store.read::<DeletedTopic>(&entry.key)).collect();
+        let mut reads = Vec::new();
+        for entry in &listed {
+            reads.push(async move {
+                match self.store.read::<DeletedTopic>(&entry.key).await {
+                    Err(error) if error.kind == ErrorKind::Damaged => {
+                        tracing::warn!("a deleted topic may be restorable only with a time: {error}");
+                        Ok(None)
+                    }
+                    read => read,
+                }
+            });
+        }
         let mut topics: Vec<_> = all(reads).await?.into_iter().flatten().map(|(topic, _)| topic).collect();
         topics.sort_by_key(|topic| topic.time_ms);
         Ok(topics)
@@ -310,7 +322,8 @@ impl Backup {
     }
 
     /// As [`Backup::partition`], or with a `loss` as [`Backup::partition_before_loss`]. An unusable page or manifest is one of the
-    /// [`PartitionBackup::gaps`] instead of an error, if its offsets are known.
+    /// [`PartitionBackup::gaps`] instead of an error, if its offsets are known. So is an object whose changed bytes the cluster
+    /// has found.
     ///
     /// # Errors
     /// All others of [`Backup::partition`].
@@ -326,7 +339,13 @@ impl Backup {
             (Err(error), Some(range)) if error.kind == ErrorKind::Damaged => {
                 Ok(PartitionBackup::unusable(store, range, error))
             }
-            (opened, _) => opened,
+            (opened, _) => {
+                let (mut partition, key) = (opened?, format!("{}/{index}", layout::verified(topic_id)));
+                let verification = points::intact(self.store.read::<Verification>(&key).await)?.flatten();
+                let lost = verification.map(|(verification, _)| verification.lost).unwrap_or_default();
+                partition.suspects = lost.into_iter().map(|entry| entry.name).collect();
+                Ok(partition)
+            }
         }
     }
 

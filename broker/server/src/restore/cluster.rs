@@ -342,9 +342,7 @@ async fn choose_point(backup: &Backup, time_ms: Option<i64>) -> anyhow::Result<P
     let point = backup.point_at(time_ms).await?;
     backup.warnings(&point, time_ms).await.iter().for_each(|warning| warn!("{warning}"));
     // An earlier point would lack the same lost objects.
-    let is_consistent =
-        point.unheld.is_none() && point.topics.iter().all(|topic| topic.lagging_partition().is_none());
-    if time_ms.is_some() || is_consistent {
+    if time_ms.is_some() || point.is_consistent() {
         return Ok(point);
     }
     let reason = point.shortcomings().next().unwrap_or_default();

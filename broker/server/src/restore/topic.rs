@@ -239,7 +239,10 @@ fn check_gaps(requested: &CreatableTopic, partitions: &[Surveyed]) -> Result<Vec
             abridge(gaps).join("; ")
         )));
     }
-    gaps.insert(0, "a transaction that is open where a gap begins is aborted in that partition".to_owned());
+    gaps.insert(
+        0,
+        "a gap tears the transactions that it touches, and also hides their records before it".to_owned(),
+    );
     Ok(gaps)
 }
 

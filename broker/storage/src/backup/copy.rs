@@ -77,8 +77,11 @@ impl Backup {
         let keys: Vec<String> = stream::iter(copies).buffer_unordered(PARTITIONS_MAX).try_concat().await?;
 
         let (store, key, mut copied) = (&target.store, layout::point(point.number), point.clone());
+        let is_complete = point.is_consistent();
         for partition in copied.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             partition.generation = generation;
+            // The copy has the objects that the source has lost.
+            partition.behind.take_if(|_| is_complete);
         }
         replace(store, &key, envelope::encode(&copied)).await?;
         let cluster = Cluster {
@@ -86,7 +89,7 @@ impl Backup {
             token: MARK.to_owned(),
             oldest: Some(point.summary()),
             newest: Some(point.summary()),
-            newest_complete: point.is_complete().then(|| point.summary()),
+            newest_complete: is_complete.then(|| point.summary()),
             ..self.cluster.clone()
         };
         // Of two copies that run at the same time, only one gets past this write and deletes objects.

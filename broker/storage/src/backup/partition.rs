@@ -34,6 +34,8 @@ pub struct PartitionBackup {
     pub(super) objects: Arc<[Entry]>,
     /// Why pages or the manifest are unusable, by their names. Each has an entry in `objects` with its offsets.
     unusable: Arc<BTreeMap<String, StoreError>>,
+    /// The names of the objects in which the cluster has found damage.
+    pub(super) suspects: Arc<[String]>,
 }
 
 /// Offsets that cannot be restored, because an object is missing or damaged.
@@ -68,6 +70,7 @@ impl PartitionBackup {
             generation: 0,
             objects: Arc::default(),
             unusable: Arc::default(),
+            suspects: Arc::default(),
         };
         if let Some(wanted) = in_point.filter(|wanted| wanted.start == wanted.end) {
             return Ok(empty(store, wanted.end));
@@ -104,6 +107,7 @@ impl PartitionBackup {
             generation: generation.number,
             objects,
             unusable: Arc::new(unusable),
+            suspects: Arc::default(),
         })
     }
 
@@ -113,7 +117,15 @@ impl PartitionBackup {
         let objects =
             [Entry { name: MANIFEST.to_owned(), start_offset, end_offset, ..Entry::default() }].into();
         let unusable = Arc::new(BTreeMap::from([(MANIFEST.to_owned(), cause)]));
-        Self { start_offset, end_offset, store, generation: range.generation, objects, unusable }
+        Self {
+            start_offset,
+            end_offset,
+            store,
+            generation: range.generation,
+            objects,
+            unusable,
+            suspects: Arc::default(),
+        }
     }
 
     /// About how much of [`PartitionBackup::size_bytes`] stays on the disk of a replica.
@@ -151,7 +163,8 @@ impl PartitionBackup {
         let listed = self.store.list("").await?;
         let sizes: BTreeMap<_, _> = listed.into_iter().map(|entry| (entry.key, entry.size_bytes)).collect();
         for entry in self.objects.iter() {
-            match sizes.get(&entry.name).filter(|_| !self.unusable.contains_key(&entry.name)) {
+            let is_doubtful = self.unusable.contains_key(&entry.name) || self.suspects.contains(&entry.name);
+            match sizes.get(&entry.name).filter(|_| !is_doubtful) {
                 Some(&size) if size == entry.bytes => {}
                 Some(size) => {
                     let reason = format!("it has {size} bytes instead of {}", entry.bytes);

@@ -29,6 +29,14 @@ pub struct StoredTopic {
     pub tail: Option<Tail>,
 }
 
+impl Point {
+    /// Whether it is complete, apart from objects that the store has lost.
+    #[must_use]
+    pub fn is_consistent(&self) -> bool {
+        self.unheld.is_none() && self.topics.iter().all(|topic| topic.lagging_partition().is_none())
+    }
+}
+
 impl PointTopic {
     /// A partition that does not end where it did at the time of the point, and the reason.
     #[must_use]

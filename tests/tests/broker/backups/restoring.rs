@@ -60,7 +60,7 @@ impl<'a> Node<'a> {
 
     /// Returns when retention has examined all topics since the call.
     fn await_retention(&self) {
-        self.ok("topics create probe -c retention.ms=1");
+        self.ok("topics create probe --if-not-exists -c retention.ms=1");
         for _ in 0..2 {
             self.write("probe", ["expires".to_owned()]);
             until("a record expires", || self.records("probe").is_empty().then_some(()));
@@ -159,6 +159,8 @@ fn an_undelete_names_all_topics_that_had_the_name() {
         node.ok("topics delete orders --yes");
         id
     });
+    fs::create_dir_all(node.backup_directory().join("deleted")).unwrap();
+    fs::write(node.backup_directory().join("deleted/other"), "damaged").unwrap();
     for id in &ids {
         node.fails("backup restore orders", id);
         assert!(node.ok("backup list --topics").contains(id));
@@ -174,15 +176,26 @@ fn an_undelete_names_all_topics_that_had_the_name() {
 fn size_retention_waits_for_the_cleaning_of_a_restored_topic() {
     let store = ObjectStore::directory();
     let node = Node::start(&store, &["log.cleaner.enable=false"]);
-    node.ok("topics create table -c cleanup.policy=compact,delete -c segment.bytes=1048576 -c retention.bytes=3000000");
+    node.ok("topics create table -c cleanup.policy=compact,delete -c segment.bytes=1048576 -c retention.bytes=100000");
     node.write("table -K :", (0..500).map(|key| format!("{key}:live")));
     node.write("table -K :", (0..8000).map(|number| format!("busy:{number:01000}")));
     node.next_point();
     drop(node);
-    let node = Node::restored(&store, &[QUICK_RETENTION, "log.cleaner.enable=false"]);
+    let mut node = Node::restored(&store, &[QUICK_RETENTION, "log.cleaner.enable=false"]);
     node.ok("config set broker default object.storage.restore.retention.pause.ms=0");
-    node.await_retention();
-    assert_eq!(node.committed("table", "%v").iter().filter(|value| *value == "live").count(), 500);
+    let assert_live = |node: &Node<'_>| {
+        node.await_retention();
+        assert_eq!(node.committed("table", "%v").iter().filter(|value| *value == "live").count(), 500);
+    };
+    assert_live(&node);
+    node.broker.process.kill();
+    node.broker.restart();
+    assert_live(&node);
+    node.broker.process.kill();
+    node.broker.respawn_with(&[QUICK_RETENTION, "log.cleaner.enable=true", "log.cleaner.backoff.ms=500"]);
+    node.broker.wait_ready();
+    until("all segments are compacted", || (node.committed("table", "%k").len() <= 501).then_some(()));
+    assert_live(&node);
 }
 
 #[test]
@@ -227,6 +240,17 @@ fn a_restore_skips_a_gap_only_on_request_and_exposes_no_aborted_record() {
         let offset = |file: &PathBuf| file.file_name()?.to_str()?.strip_suffix(".log")?.parse::<i64>().ok();
         segments.iter().filter_map(offset).min().filter(|first| *first >= gap.end)
     });
+    let off_site = ObjectStore::directory();
+    let copy = format!("backup copy --to {}", off_site.url);
+    node.ok(&copy);
+    let mut bytes = fs::read(&objects[lost].1).unwrap();
+    bytes[100] ^= 1;
+    fs::write(&objects[lost].1, bytes).unwrap();
+    node.fails("backup verify", "the object is damaged");
+    until("the cluster knows the damage", || node.ok("backup list").contains("(partial)").then_some(()));
+    node.fails("backup restore orders --as copy --dry-run", "the object is damaged");
+    node.ok(&copy);
+    node.ok(&format!("backup verify {}", location(&off_site)));
     fs::remove_file(&objects[lost].1).unwrap();
 
     let offsets = format!("offsets {} to {}", gap.start, gap.end - 1);
@@ -320,6 +344,11 @@ fn a_copy_of_a_live_backup_verifies_and_restores() {
     let size: u64 = files(root(&off_site)).iter().map(|file| fs::metadata(file).unwrap().len()).sum();
     assert!(size < 10_300_000, "the copy keeps garbage: {size}");
     node.fails(&format!("backup copy --to {}", store.url), "was not written by millrace backup copy");
+    let onward = ObjectStore::directory();
+    node.fails(
+        &format!("backup copy {} --to {} --max-age 1ms", location(&off_site), onward.url),
+        "raise --max-age",
+    );
     assert!(Node::restored(&off_site, &[]).records("orders") == node.records("orders"));
 }
 

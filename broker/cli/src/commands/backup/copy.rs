@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use clap::Args;
 use millrace_log::disk::OsDisk;
@@ -25,6 +26,9 @@ pub(super) struct CopyArgs {
     /// Region of that S3 bucket
     #[arg(long, value_name = "REGION")]
     to_region: Option<String>,
+    /// Fail after the copy if the newest restore point is older than this
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = units::parse_duration)]
+    max_age: Duration,
     #[command(flatten)]
     pub(super) point: PointArgs,
 }
@@ -39,8 +43,11 @@ pub(super) async fn run(session: &Session, args: &CopyArgs, screen: &mut Screen<
     config.check().map_err(|error| Failure::usage(error.reason))?;
     let target = Store::open(&config, Arc::new(OsDisk))?;
     let (backup, point) = args.point.find(session, screen).await?;
-    // It would replace a complete point.
-    check_complete(&backup, &point)?;
+    // A partial point must not replace a complete one. But the copy may have the objects that the source has lost.
+    if !point.is_consistent() {
+        check_complete(&backup, &point)?;
+    }
+    let age_ms = units::now_ms().saturating_sub(point.time_ms).max(0);
     let (bar, bytes) = (screen.progress(None, Unit::Bytes), AtomicU64::new(0));
     let advance = |size| {
         bar.inc(size);
@@ -56,6 +63,10 @@ pub(super) async fn run(session: &Session, args: &CopyArgs, screen: &mut Screen<
     } else {
         let (name, size) = (point_name(&backup, &point), units::size(bytes as i64));
         screen.line(format!("Copied {name} to {}, with {size} of new objects.", args.to));
+    }
+    if args.point.at.is_none() && Duration::from_millis(age_ms.unsigned_abs()) > args.max_age {
+        return Err(Failure::new(format!("the newest restore point is {} old", units::duration(age_ms)))
+            .hint("find out why with `millrace cluster health`, or raise --max-age"));
     }
     Ok(())
 }
