@@ -16,14 +16,20 @@ pub(crate) async fn describe_holds(session: &Session, partitions: &[TopicPartiti
         let last = last_partitions.entry(added.topic.to_string()).or_insert(0);
         *last = added.partition.max(*last);
     }
-    let topics =
-        last_partitions.keys().map(|name| ConfigResource { kind: ResourceKind::Topic, name: name.clone() });
-    let described =
-        session.admin().describe_configs(topics.collect(), DescribeConfigsOptions::default()).await;
-    let messages = described.into_iter().flatten().filter_map(|(topic, entries)| {
-        let entry = entries.ok()?.into_iter().find(|entry| entry.name == HELD_PARTITIONS)?;
-        let hold = Hold::parse(&entry.value?)?;
-        hold.covers(*last_partitions.get(&topic.name)?, units::now_ms()).then(|| hold.describe(&topic.name))
+    let holds = find_holds(session, last_partitions.keys().cloned().collect()).await.into_iter();
+    let messages = holds.filter_map(|(topic, hold)| {
+        hold.covers(*last_partitions.get(&topic)?, units::now_ms()).then(|| hold.describe(&topic))
     });
     messages.collect()
+}
+
+/// The holds of these topics, also after their deadlines.
+pub(crate) async fn find_holds(session: &Session, topics: Vec<String>) -> Vec<(String, Hold)> {
+    let topics = topics.into_iter().map(|name| ConfigResource { kind: ResourceKind::Topic, name }).collect();
+    let described = session.admin().describe_configs(topics, DescribeConfigsOptions::default()).await;
+    let holds = described.into_iter().flatten().filter_map(|(topic, entries)| {
+        let entry = entries.ok()?.into_iter().find(|entry| entry.name == HELD_PARTITIONS)?;
+        Some((topic.name, Hold::parse(&entry.value?)?))
+    });
+    holds.collect()
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 
 use crate::commands::completion;
 use crate::commands::failure::Failure;
+use crate::commands::holds::find_holds;
 use crate::commands::screen::Screen;
 use crate::commands::session::{Session, has_leaders};
 use crate::commands::{show_changes, units};
@@ -123,6 +124,14 @@ pub(super) async fn alter(
 ) -> Result<(), Failure> {
     let AlterArgs { topic, partitions, dry_run } = args;
     let before = session.topic(&topic).await?.partitions.len();
+    if find_holds(session, vec![topic.clone()])
+        .await
+        .iter()
+        .any(|(_, hold)| hold.deadline_ms <= units::now_ms())
+    {
+        return Err(Failure::new(format!("the deadline in held.partitions of '{topic}' has passed"))
+            .hint("remove the setting; to keep the order of keys, set it again with a later deadline"));
+    }
     let change = NewPartitions { topic: topic.clone(), total_count: partitions, assignments: None };
     for (_, result) in session.admin().create_partitions(vec![change], dry_run).await? {
         result.map_err(|error| {
