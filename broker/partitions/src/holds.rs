@@ -21,8 +21,8 @@ impl Holds {
         self.0.load().iter().map(|(topic_id, hold)| (*topic_id, *hold)).collect()
     }
 
-    /// Returns whether the topic's hold has changed.
-    pub(crate) fn set(&self, topic_id: Uuid, hold: Option<Hold>) -> bool {
+    /// Sets or removes a hold, and returns whether the topic's hold has changed.
+    pub fn set(&self, topic_id: Uuid, hold: Option<Hold>) -> bool {
         let has_changed = self.0.load().get(&topic_id) != hold.as_ref();
         if has_changed {
             self.0.rcu(|holds| holds.alter(|_| hold, topic_id));

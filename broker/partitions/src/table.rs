@@ -174,6 +174,7 @@ pub struct Partitions {
     offline_dirs: watch::Sender<Vec<Uuid>>,
     clock: ClusterClock,
     holds: Holds,
+    released: Holds,
     remote_cache: Arc<RemoteCache>,
 }
 
@@ -208,6 +209,7 @@ impl Partitions {
             offline_dirs: watch::Sender::default(),
             clock: ClusterClock::default(),
             holds: Holds::default(),
+            released: Holds::default(),
             remote_cache: Arc::default(),
         })
     }
@@ -293,6 +295,11 @@ impl Partitions {
     /// The partitions whose records consumers do not get yet.
     pub fn holds(&self) -> &Holds {
         &self.holds
+    }
+
+    /// The partitions whose hold has just ended. Their deadline is the time at which retention resumes.
+    pub fn released(&self) -> &Holds {
+        &self.released
     }
 
     /// Changes the hold of a topic, and wakes the fetches that may wait for its end.

@@ -5,6 +5,8 @@ import time
 import urllib.request
 from pathlib import Path
 
+import pytest
+
 from harness.credentials import metric
 from http_api.support import Api
 
@@ -75,6 +77,7 @@ def test_40_keys_keep_their_order_while_a_topic_grows(app: Application, tmp_path
     assert not {name: keys for name in LIBRARIES if (keys := app.ledger.keys_out_of_order(name, older | newer))}
 
 
+@pytest.mark.long
 def test_held_records_outlast_their_retention_and_are_released_at_the_deadline(app: Application) -> None:
     app.launch(["librdkafka"])
     app.command("topics create orders --config retention.ms=1 --config retention.bytes=1")
@@ -88,12 +91,13 @@ def test_held_records_outlast_their_retention_and_are_released_at_the_deadline(a
     assert held["first_offset"] == 0 < held["end_offset"]
 
     deadline_s = int(time.time()) + 4
-    app.command(f"config set topic orders retention.ms=1d retention.bytes=-1 held.partitions=1:{deadline_s * 1000}")
+    app.command(f"config set topic orders held.partitions=1:{deadline_s * 1000}")
     # Only the release can end this fetch in time.
     waiting = "-X fetch.max.wait.ms=900000 -X request.timeout.ms=1000000"
     offsets = app.command(rf"consume orders:1 --from-beginning --count {held['end_offset']} --format '%o\n' {waiting}")
     assert time.time() >= deadline_s
     assert list(map(int, offsets.split())) == list(range(held["end_offset"]))
 
-    app.command("config set topic orders retention.ms=1")
+    assert "has passed" in refusal(app, "topics alter orders --partitions 4")
     app.wait("retention applies again", lambda: app.partitions("orders")[1]["first_offset"] == held["end_offset"])
+    assert time.time() >= deadline_s + 12, "consumers have twelve checks of the retention to catch up"

@@ -126,7 +126,7 @@ async fn maintain_logs(services: Arc<Services>) {
     }
 }
 
-/// Releases held partitions at their deadline, without the controller or the operator.
+/// Releases held partitions at their deadline, without the controller or the operator, and later resumes their retention.
 async fn end_overdue_holds(services: &Services) {
     let mut overdue = services.partitions.holds().all();
     overdue.retain(|(_, hold)| hold.deadline_ms <= services.partitions.clock().now_ms());
@@ -135,7 +135,10 @@ async fn end_overdue_holds(services: &Services) {
             warn!(topic = %topic.name, "the deadline of held.partitions has passed; consumers may get the records of a key out of order");
         }
     }
-    if !overdue.is_empty() {
+    let released = services.partitions.released().all();
+    if !overdue.is_empty()
+        || released.iter().any(|(_, pause)| pause.deadline_ms <= services.partitions.clock().now_ms())
+    {
         services.loader.publish_configs().await;
     }
 }

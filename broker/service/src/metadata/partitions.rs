@@ -33,6 +33,9 @@ use crate::metrics::Metrics;
 /// Limits how often partitions that remain offline are logged.
 static OFFLINE_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(60));
 
+/// Retention skips this many checks after a hold, an hour by default, so that consumers can fetch the records that have waited.
+const CHECKS_AFTER_HOLD: u32 = 12;
+
 /// Applies changes of the metadata to this broker's replicas.
 #[derive(Debug)]
 pub struct PartitionPublisher {
@@ -72,6 +75,7 @@ impl MetadataPublisher for PartitionPublisher {
         for topic in &delta.deleted_topics {
             log_failures(self.partitions.remove(topic.id));
             self.partitions.update_hold(topic.id, None);
+            self.partitions.released().set(topic.id, None);
         }
         let is_configured =
             |topic: &TopicImage| delta.broker_configs || delta.topic_configs.contains(&*topic.name);
@@ -120,7 +124,22 @@ impl PartitionPublisher {
     fn update_hold(&self, image: &ClusterImage, topic: &TopicImage) {
         let hold = Hold::of(image.configs.of(ResourceType::Topic, &topic.name));
         let is_in_effect = |hold: &Hold| self.partitions.clock().now_ms() < hold.deadline_ms;
-        self.partitions.update_hold(topic.id, hold.filter(is_in_effect));
+        let hold = hold.filter(is_in_effect);
+        let (holds, released) = (self.partitions.holds(), self.partitions.released());
+        if hold.is_none()
+            && let Some(ended) = holds.get(topic.id, i32::MAX)
+        {
+            let pause = self.config.load().log.retention_check_interval.saturating_mul(CHECKS_AFTER_HOLD);
+            let end_ms = self
+                .partitions
+                .clock()
+                .now_ms()
+                .saturating_add(i64::try_from(pause.as_millis()).unwrap_or(i64::MAX));
+            let first = released.get(topic.id, i32::MAX).unwrap_or(ended).first_partition;
+            released.set(topic.id, Some(Hold::new(first, end_ms)));
+        }
+        released.set(topic.id, released.get(topic.id, i32::MAX).filter(is_in_effect));
+        self.partitions.update_hold(topic.id, hold);
     }
 
     /// The ids of the data directories in `cordoned.log.dirs`.
@@ -292,7 +311,9 @@ impl PartitionPublisher {
                 as_follower: !partition.isr.contains(&self.node_id)
                     && settings.follower_throttled.contains(*index, self.node_id),
             },
-            config: if self.partitions.holds().get(topic.id, *index).is_some() {
+            config: if self.partitions.holds().get(topic.id, *index).is_some()
+                || self.partitions.released().get(topic.id, *index).is_some()
+            {
                 Arc::new(without_expiry(&config))
             } else {
                 Arc::clone(&config)
