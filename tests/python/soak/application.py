@@ -96,8 +96,8 @@ class Application:
         described = self.wait(f"`{line}` succeeds", lambda: (done := self.attempt(line)).returncode == 0 and done.stdout)
         return dict(zip(services, json.loads(described), strict=True))
 
-    def wait(self, what: str | Callable[[], str], condition: Callable[[], Any], deadline_s: float = DEADLINE_S) -> Any:
-        return until(what, lambda: self.observe() or condition(), deadline_s, 0.2)
+    def wait(self, what: str | Callable[[], str], condition: Callable[[], Any]) -> Any:
+        return until(what, lambda: self.observe() or condition(), DEADLINE_S, 0.2)
 
     def wait_until_healthy(self) -> None:
         self.command(f"cluster health --wait {DEADLINE_S}s")
