@@ -83,6 +83,8 @@ const NEEDS_SECURITY: &str = "without spec.security, connections are neither enc
     .message("storage cannot be added or removed; create a new BrokerCluster instead").field_path(".storage"))]
 #[x_kube(validation = Rule::new("(has(oldSelf.migration) || has(oldSelf.inherited)) == (has(self.migration) || has(self.inherited))")
     .message("migration cannot be added or removed, and neither can inherited, because they name the listeners between the nodes; inherited can replace a complete migration").field_path(".migration"))]
+#[x_kube(validation = Rule::new("!has(oldSelf.inherited) || !has(oldSelf.inherited.authorization) || (has(self.inherited) && has(self.inherited.authorization)) || (has(self.migration) && has(self.migration.authorization))")
+    .message("authorization cannot be removed, because every client could then do everything").field_path(".inherited"))]
 #[x_kube(validation = Rule::new("!has(self.migration) || !has(self.inherited)")
     .message("set migration or inherited, not both").field_path(".inherited"))]
 #[x_kube(validation = Rule::new("(!has(self.inherited) || !has(oldSelf.inherited) || self.inherited.strimzi == oldSelf.inherited.strimzi) && (!has(self.inherited) || !has(oldSelf.migration) || self.inherited.strimzi == oldSelf.migration.strimzi) && (!has(self.migration) || !has(oldSelf.inherited) || self.migration.strimzi == oldSelf.inherited.strimzi)")

@@ -18,7 +18,7 @@ from support.seaweedfs import POD_TEMPLATE, seaweedfs
 from support.shell import Namespace
 from support.strimzi import BOOTSTRAP, KAFKA, Strimzi
 from test_backup import DEADLINE_S, keys, object_storage, wait_for_restore_point
-from test_gitops import files, settle
+from test_gitops import cluster, files, settle
 
 CLUSTER = "brokercluster main"
 # More than one fetch of a follower or of the comparison holds.
@@ -269,3 +269,20 @@ def test_the_same_clients_work_after_a_restore(operator: Namespace, namespace: N
             kafka.apply(manifests)
             kafka.apply(users)
             check_the_client()
+
+
+@pytest.mark.usefixtures("operator")
+def test_a_later_manifest_cannot_drop_what_was_inherited(namespace: Namespace) -> None:
+    kafka = KafkaNamespace(namespace.shell, namespace.name)
+    spec = {"storage": {"size": "1Gi"}, "security": {"plaintext": False, "serviceAccountTokens": False}}
+    complete = cluster(**spec, inherited={"strimzi": "old", "authorization": {}})
+    kafka.apply(complete)
+    cluster_id = settle(kafka)["status"]["clusterId"]
+    opened = kafka.shell.try_run(f"kubectl -n {kafka.name} apply -f -", cluster(**spec, inherited={"strimzi": "old"}))
+    assert "authorization cannot be removed" in opened.err
+    kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
+    kafka.apply(cluster(**spec))
+    assert "apply it with spec.inherited" in kafka.wait_condition(CLUSTER, "Ready", "False", "ApplyFailed")["message"]
+    kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
+    kafka.apply(complete)
+    assert settle(kafka)["status"]["clusterId"] == cluster_id

@@ -34,7 +34,9 @@ pub(crate) async fn load_state(
     resource: ClusterResource<'_>,
 ) -> Result<(), ReconcileError> {
     let (spec, status) = (&resource.object.spec, resource.status);
-    let Some(migration) = &mut cluster.migration else { return Ok(()) };
+    let Some(migration) = &mut cluster.migration else {
+        return check_not_inherited(client, resource, children).await;
+    };
     let (api, name) = (
         Api::<ConfigMap>::namespaced(client.clone(), &cluster.key.namespace),
         object_name(&cluster.key.name),
@@ -86,6 +88,27 @@ pub(crate) async fn load_state(
         return Err(Problem::new("InvalidMigration", message).into());
     }
     Ok(())
+}
+
+/// Refuses a new BrokerCluster that has dropped Strimzi's names, although its volumes come from a migration.
+async fn check_not_inherited(
+    client: &Client,
+    resource: ClusterResource<'_>,
+    children: &Children,
+) -> Result<(), ReconcileError> {
+    if children.stateful_set.is_some() || children.claims_with_data.is_empty() {
+        return Ok(());
+    }
+    let name = object_name(&resource.key.name);
+    let map = Api::<ConfigMap>::namespaced(client.clone(), &resource.key.namespace).get_opt(&name).await?;
+    let stored = map.and_then(|map| serde_json::from_str::<State>(&map.data?.remove(STATE_KEY)?).ok());
+    let Some(state) = stored.filter(|state| state.phase != MigrationPhase::Checking) else { return Ok(()) };
+    let field = if state.phase == MigrationPhase::Completed { "inherited" } else { "migration" };
+    Err(ReconcileError::NameConflict(format!(
+        "the volumes belong to the cluster of Kafka {}, whose clients would lose their address and principals; delete this \
+         BrokerCluster, and apply it with spec.{field}. If the volumes are those of a later cluster, delete ConfigMap {name}",
+        state.strimzi
+    )))
 }
 
 /// A cluster that starts on its own must not take the clients of a running one.

@@ -15,9 +15,18 @@ use crate::problem::Problem;
 
 /// The chart sets it on a BrokerCluster with `spec.objectStorage`.
 const REQUIRED_ANNOTATION: &str = "millrace.dev/requires-object-storage";
+/// The chart sets it on a BrokerCluster with `spec.inherited`.
+const INHERITED_ANNOTATION: &str = "millrace.dev/requires-inherited";
 
-/// Refuses a BrokerCluster that has lost its `spec.objectStorage`.
+/// Refuses a BrokerCluster that has lost its `spec.inherited` or `spec.objectStorage`.
 pub(crate) fn check_required(cluster: &BrokerCluster) -> Result<(), Problem> {
+    if cluster.spec.inherited.is_none() && cluster.annotations().contains_key(INHERITED_ANNOTATION) {
+        let message = format!(
+            "the annotation {INHERITED_ANNOTATION} is set, but spec.inherited is missing; update the resource definitions, and \
+             install the BrokerCluster again"
+        );
+        return Err(Problem::new("InvalidMigration", message));
+    }
     if cluster.spec.object_storage.is_some() || !cluster.annotations().contains_key(REQUIRED_ANNOTATION) {
         return Ok(());
     }

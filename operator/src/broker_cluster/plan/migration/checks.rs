@@ -81,7 +81,8 @@ pub(super) fn obstacles(
     survey: &Survey,
 ) -> Vec<String> {
     let name = &migration.spec.strimzi;
-    let mut findings = Vec::from_iter(survey.kafka.as_ref().and_then(|kafka| pause(name, kafka)));
+    let mut findings =
+        Vec::from_iter(survey.kafka.as_ref().and_then(|kafka| pause(name, kafka, migration.has_joined())));
     if survey.has_entity_operator {
         findings.push(format!(
             "Strimzi's Topic and User Operators would remove throttles and change replicas; when the Kafka is paused, run \
@@ -110,7 +111,7 @@ pub(super) fn controllers(mixed: &MixedCluster) -> Vec<String> {
 
 /// The condition shows that Strimzi's last reconciliation has ended, but only if it is not older than the annotation. That of an
 /// earlier pause remains during the whole reconciliation that follows it.
-fn pause(name: &str, kafka: &Value) -> Option<String> {
+fn pause(name: &str, kafka: &Value, has_joined: bool) -> Option<String> {
     let (metadata, mut conditions) =
         (&kafka["metadata"], kafka["status"]["conditions"].as_array().into_iter().flatten());
     let namespace = metadata["namespace"].as_str().unwrap_or_default();
@@ -129,10 +130,11 @@ fn pause(name: &str, kafka: &Value) -> Option<String> {
     let managers =
         managers.filter(|manager| manager["fieldsV1"]["f:metadata"]["f:annotations"][&field].is_object());
     let annotated = managers.filter_map(|manager| time(&manager["time"])).min();
-    (time(&paused["lastTransitionTime"]) < annotated).then(|| {
+    // Any other change by a manager moves its time too, which must not stop the moves.
+    (!has_joined && time(&paused["lastTransitionTime"]) < annotated).then(|| {
         format!(
             "the condition ReconciliationPaused may be from an earlier pause, so Strimzi may still be reconciling; to let it \
-             confirm the pause again within minutes, run: kubectl -n {namespace} patch kafka {name} --subresource=status \
+             confirm the pause again within minutes, keep its operator running, and run: kubectl -n {namespace} patch kafka {name} --subresource=status \
              --type=merge -p '{}'",
             json!({ "status": { "conditions": [] } })
         )
