@@ -59,6 +59,11 @@ pub(super) fn write_metrics(exposition: &mut Exposition, service: &Service, now_
         i32::from(state.is_fenced),
     );
     exposition.write_gauge(
+        "millrace_backup_not_latest",
+        "1 while a restore from latest would not select this cluster's backup.",
+        i32::from(Note::NotLatest.of::<String>(&image).is_some()),
+    );
+    exposition.write_gauge(
         "millrace_backup_lag_bytes",
         "Estimated size of the committed records that this broker leads and has not uploaded.",
         state.lag_bytes,

@@ -292,9 +292,10 @@ impl Problems {
         if state.is_fenced {
             let help = "This cluster writes no backup. If the other copy is gone for good, run millrace backup take-over.";
             self.add(WARNING, "another copy of this cluster owns the backup", help);
-        } else if let Some(cause) = Note::Damage.of::<String>(&image) {
-            let help = format!("Get the object back from the store's versions. Cause: {cause}.");
-            self.add(WARNING, "the backup is damaged", &help);
+        } else if Note::Damage.of::<String>(&image).is_some() {
+            // The cause names a topic, which the user may not be allowed to see.
+            let help = "Get the lost object back from the store's versions. millrace backup verify names it.";
+            self.add(WARNING, "the backup is damaged", help);
         } else if is_old || (state.complete_point_ms().is_none() && state.last_error.is_some()) {
             let cause = state.last_error.as_deref().unwrap_or("see millrace backup list");
             let help =
