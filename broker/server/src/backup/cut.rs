@@ -82,7 +82,7 @@ pub(super) struct Round {
     connection: ConnectionKind,
     attempt: i64,
     /// Those that have not failed.
-    leaders: BTreeSet<i32>,
+    pub(super) leaders: BTreeSet<i32>,
     marks: BTreeMap<Key, (i32, BackupStepPartition)>,
     failed: BTreeMap<i32, String>,
     unheld: Option<String>,

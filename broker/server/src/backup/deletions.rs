@@ -78,9 +78,14 @@ impl MetadataPublisher for DeletionPublisher {
     fn publish(&self, _: &ClusterImage, delta: &ImageDelta) {
         let Some(writer) = self.0.upgrade() else { return };
         let (service, before) = (&writer.service, writer.service.metadata.load());
-        for topic in delta.deleted_topics.iter().filter(|topic| has_tail(topic)) {
-            // A snapshot counts as a change of all settings. It hides whether another broker has led the partitions meanwhile.
-            if delta.broker_configs || before.topics.by_id(topic.id).is_none() {
+        for topic in delta
+            .deleted_topics
+            .iter()
+            .filter(|topic| has_tail(topic) && before.topics.by_id(topic.id).is_some())
+        {
+            // A snapshot counts as a change of all settings and brokers. It hides whether the leaders have changed meanwhile.
+            if delta.broker_configs && before.brokers.keys().all(|id| delta.brokers.contains(id)) {
+                warn!(topic = %topic.name, "this broker has missed the deletion, and uploads no last records");
                 continue;
             }
             service.backup.note_deletion(&topic.name, topic.id);
@@ -146,7 +151,10 @@ impl BackupWriter {
         let marks: Vec<_> = topics.iter().map(|topic| topic.id).map(mark).collect();
         let release = async {
             let _turn = turn?;
+            let holders = round.leaders.clone();
             self.run_step(&mut round, BackupStepRequest::AWAIT_DELETION, marks).await;
+            // Earlier versions refuse that step, but hold commits.
+            round.leaders = holders;
             self.run_step(&mut round, BackupStepRequest::RELEASE, Vec::new()).await;
             Some(())
         };

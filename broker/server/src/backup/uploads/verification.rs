@@ -81,12 +81,13 @@ impl BackupWriter {
         }
     }
 
+    /// The times of the cleanups are random, so a broker that restarts often does not always begin with the same partitions.
     fn least_recent(&self, is_wanted: impl Fn(&Slot) -> bool) -> Option<Key> {
         let slots = self.uploads.slots.lock();
         slots
             .iter()
             .filter(|(_, slot)| is_wanted(slot))
-            .min_by_key(|(_, slot)| slot.visits.visited)
+            .min_by_key(|(_, slot)| (slot.visits.visited, slot.next_cleanup))
             .map(|(key, _)| *key)
     }
 
