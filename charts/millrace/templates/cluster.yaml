@@ -25,14 +25,16 @@ spec:
   {{- $_ := set $spec "security" (fromJson .) }}
   {{- end }}
   {{- toYaml $spec | nindent 2 }}
-{{- else if and .Release.IsUpgrade (not (kindIs "bool" .Values.cluster.enabled)) }}
+{{- end }}
+{{- $hasDefaultName := and .Values.cluster.enabled (eq (toString .Values.cluster.name) "main") }}
+{{- if and .Release.IsUpgrade (or $hasDefaultName (not (kindIs "bool" .Values.cluster.enabled))) }}
 {{- /* An upgrade with --set or --values forgets all earlier values, and Helm would delete the cluster without a word. */}}
 {{- $watched := .Values.operator.watchNamespaces }}
 {{- if and (.Capabilities.APIVersions.Has "millrace.dev/v1alpha1/BrokerCluster") (or (not $watched) (has .Release.Namespace $watched)) }}
 {{- range (lookup "millrace.dev/v1alpha1" "BrokerCluster" .Release.Namespace "").items }}
 {{- $isOfRelease := eq (dig "annotations" "meta.helm.sh/release-name" "" .metadata) $.Release.Name }}
 {{- /* A parent chart can have clusters of its own in the same release. */}}
-{{- if and $isOfRelease (regexMatch (printf "^%s-[0-9]" $.Chart.Name) (dig "labels" "helm.sh/chart" "" .metadata)) }}
+{{- if and $isOfRelease (not (and $hasDefaultName (eq .metadata.name "main"))) (regexMatch (printf "^%s-[0-9]" $.Chart.Name) (dig "labels" "helm.sh/chart" "" .metadata)) }}
 {{- fail (printf "this upgrade would delete the BrokerCluster %s, because its values are missing; add --reset-then-reuse-values to keep it, or --set cluster.enabled=false to delete it" .metadata.name) }}
 {{- end }}
 {{- end }}

@@ -194,14 +194,15 @@ def test_rollback_does_what_the_notes_warn_of(shell, release):
 def test_a_second_installation_keeps_the_cluster(shell, release):
     [install] = [line for line in readme_commands("kubernetes").splitlines() if line.startswith("helm ")]
     install = install.replace("--namespace millrace", f"--namespace {NAMESPACE}")
-    shell.run(f"{install} --set cluster.enabled=true", deadline_s=180)
-    uid = release.get("brokercluster main")["metadata"]["uid"]
+    shell.run(f"{install} --set cluster.enabled=true,cluster.name=shop", deadline_s=180)
+    uid = release.get("brokercluster shop")["metadata"]["uid"]
     shell.run(install)
-    refused = shell.try_run(install.replace("--reset-then-reuse-values", ""))
-    assert refused.code != 0 and "would delete the BrokerCluster main" in refused.err, str(refused)
-    assert release.get("brokercluster main")["metadata"]["uid"] == uid
+    for values in ["", "--set cluster.enabled=true"]:
+        refused = shell.try_run(install.replace("--reset-then-reuse-values", values))
+        assert refused.code != 0 and "would delete the BrokerCluster shop" in refused.err, str(refused)
+    assert release.get("brokercluster shop")["metadata"]["uid"] == uid
     shell.run(f"{install} --set cluster.enabled=false")
-    release.wait_for("brokercluster main", "is deleted", lambda cluster: cluster is None)
+    release.wait_for("brokercluster shop", "is deleted", lambda cluster: cluster is None)
 
 
 def test_the_notes_of_a_release_without_a_cluster_work(shell, release):
