@@ -171,10 +171,9 @@ pub(super) async fn with_claims(
     pool_sets
         .retain(|set| !is_deleted(set) && ownership_conflict(&set.metadata, &cluster.owner.uid).is_none());
     let pods: Vec<Pod> = list(client, namespace, &labels).await?;
-    let claims: Vec<PersistentVolumeClaim> = match cluster.storage {
-        Some(_) => list(client, namespace, &labels).await?,
-        None => Vec::new(),
-    };
+    let mut claims: Vec<PersistentVolumeClaim> = list(client, namespace, &labels).await?;
+    let bound = claims.iter().filter_map(Claim::new).collect();
+    claims.retain(|_| cluster.storage.is_some());
     let listener_services = list(client, namespace, &format!("{labels},{LISTENER_LABEL}")).await?;
     let mut children = Children { stateful_set, pool_sets, listener_services, ..Children::default() };
     let revision = |pod: &Pod| {
@@ -204,7 +203,7 @@ pub(super) async fn with_claims(
     children.unused_claims = unused.map(ResourceExt::name_any).collect();
     let secured = claims.iter().filter(|claim| claim.annotations().contains_key(PHASE_ANNOTATION));
     children.secured_volumes = secured.map(ResourceExt::name_any).collect();
-    Ok((children, claims.iter().filter_map(Claim::new).collect()))
+    Ok((children, bound))
 }
 
 /// Why the pods of a StatefulSet cannot be created, such as a quota. Kubernetes reports that only in Events.

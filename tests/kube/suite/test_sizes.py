@@ -27,6 +27,10 @@ def test_a_pool_settles_with_a_fractional_size_and_after_a_refused_one(kafka: Ka
     def with_size(size: str) -> str:
         return manifest(storage={"size": "1.1Gi"}, pools=[{"name": "a", "firstId": 100, "replicas": 1, "storage": {"size": size}}])
 
+    # No volume is that large.
+    kafka.apply(with_size("100Ti"))
+    kafka.wait_for("pvc data-main-pool-a-100", "exists", lambda claim: claim is not None)
+    kafka.wait_for(CLUSTER, "lists the pool", lambda cluster: "pools" in cluster.get("status", {}))
     kafka.apply(with_size("1.1Gi"))
     kafka.wait_condition(CLUSTER, "StorageResized", "True", "Resized", DEADLINE_S)
     kafka.wait_ready("brokercluster/main", deadline_s=DEADLINE_S)

@@ -24,6 +24,12 @@ const CLAIMS_NAMED_MAX: usize = 6;
 /// Refuses a new BrokerCluster that would start without records that its claims have.
 pub(super) fn check_claims(pass: &mut Pass, _: &Observed<'_>) -> Planned {
     let (cluster, is_new) = (&pass.cluster, pass.children.stateful_set.is_none());
+    if cluster.storage.is_none() {
+        // No node mounts them, so the later stages must not see them.
+        let mut kept = std::mem::take(&mut pass.claims);
+        kept.retain(|claim| is_new && !claim.is_deleted);
+        return Ok(refuse(kept.iter().collect()));
+    }
     // The StatefulSet may still be that of a deleted BrokerCluster.
     if cluster.is_created && !is_new {
         return Ok(Vec::new());
@@ -43,16 +49,20 @@ pub(super) fn check_claims(pass: &mut Pass, _: &Observed<'_>) -> Planned {
         // Without an id, the empty controllers would create a cluster.
         left_out = kept().collect();
     }
+    Ok(refuse(left_out))
+}
+
+fn refuse(left_out: Vec<&Claim>) -> Vec<Action> {
     if left_out.is_empty() {
-        return Ok(Vec::new());
+        return Vec::new();
     }
     let message = format!(
         "nothing starts, because the cluster would lack the records of the volume claims {}. Delete the BrokerCluster, which keeps \
-         these claims, and apply it with the earlier names, firstId and disks of its pools; you can replace pools when it is ready. \
+         these claims, and apply it with storage and its earlier pools (name, firstId, disks); you can replace pools when it is ready. \
          To give the records up instead, delete the claims",
         names(left_out)
     );
-    Ok(vec![Action::fail(Problem::new("UnusedVolumes", message))])
+    vec![Action::fail(Problem::new("UnusedVolumes", message))]
 }
 
 /// Notes on the claims of ready nodes which cluster they are in.

@@ -7,13 +7,15 @@ use millrace_client::LogDir;
 use millrace_crds::Condition;
 
 use super::action::{Action, Outcome};
+use super::objects::{Change, Kind};
 use super::observed::Observed;
 use super::pass::{Pass, Planned};
 use super::status::storage_resized;
-use super::volumes;
+use super::volumes::{self, UnboundClaims};
+use crate::api::error::ReconcileError;
 use crate::broker_cluster::ValidatedCluster;
 use crate::broker_cluster::build::properties::log_dir;
-use crate::broker_cluster::children::Volume;
+use crate::broker_cluster::children::{Volume, claim_of};
 use crate::broker_cluster::pools::NodeSet;
 use crate::broker_cluster::validate::bytes;
 use crate::conditions::{STORAGE_RESIZED, is_false};
@@ -24,6 +26,25 @@ pub(super) const PERIOD: Duration = Duration::from_secs(20);
 
 pub(super) fn is_automatic(cluster: &ValidatedCluster) -> bool {
     cluster.node_sets().filter_map(NodeSet::storage).any(|storage| storage.max_size.is_some())
+}
+
+/// Deletes the StatefulSet of a pool that has got no volume and now asks for less, because the size in it cannot change. The next
+/// pass creates it again.
+pub(super) fn recreate_empty_pool(pass: &mut Pass, _: &Observed<'_>) -> Planned {
+    let is_too_large = |nodes: NodeSet<'_>| {
+        let template = claim_of(pass.children.stateful_set_of(nodes)?)?.spec.as_ref()?;
+        let requested = template.resources.as_ref()?.requests.as_ref()?.get("storage")?;
+        Some(bytes(&requested.0)? > bytes(&nodes.pool?.storage.as_ref()?.size)?)
+    };
+    let is_empty = |nodes: &NodeSet<'_>| !pass.claims.iter().any(|claim| nodes.has_claim(&claim.name));
+    let found = pass.cluster.node_sets().filter(is_empty).find(|nodes| is_too_large(*nodes) == Some(true));
+    let Some(nodes) = found else { return Ok(Vec::new()) };
+    let claims = volumes::of(nodes, &pass.children).into_iter().map(|volume| volume.name);
+    Ok(vec![
+        Action::Object(Change::Delete(Kind::StatefulSet, nodes.name())),
+        Action::DeleteUnboundClaims(UnboundClaims::Named(claims.collect())),
+        Action::Fail(ReconcileError::busy()),
+    ])
 }
 
 pub(super) fn request(pass: &mut Pass, seen: &Observed<'_>) -> Planned {
@@ -60,7 +81,8 @@ fn wanted_size(
 ) -> Option<(String, Option<Problem>)> {
     let storage = nodes.storage()?;
     let Some(max) = &storage.max_size else { return Some((storage.size.clone(), None)) };
-    let mut sizes = Vec::from_iter(volumes.iter().map(|volume| volume.requested.clone()));
+    // A request that the storage has not granted may be a mistake, and must not spread to the other volumes.
+    let mut sizes = Vec::from_iter(volumes.chunks(1).filter_map(volumes::smallest_size));
     sizes.push(storage.size.clone());
     let mut problem = None;
     for volume in volumes {
@@ -125,6 +147,7 @@ mod tests {
     #[test]
     fn volumes_grow_one_step_at_a_time_up_to_the_limit() {
         assert_eq!(wanted("10Gi", "10Gi", 10, 3), "10Gi");
+        assert_eq!(wanted("100Ti", "10Gi", 10, 3), "10Gi", "the storage has refused it");
         assert_eq!(wanted("10Gi", "10Gi", 10, 2), "15360Mi");
         assert_eq!(wanted("15Gi", "10Gi", 10, 0), "15360Mi", "the step is in progress");
         assert_eq!(wanted("15Gi", "15Gi", 15, 9), "15Gi", "also for a new volume");

@@ -37,6 +37,7 @@ const STAGES: &[Stage] = &[
     migration::report_upgrade,
     |pass, seen| unless_migrating(features::check_image, pass, seen),
     store_change::check,
+    resize::recreate_empty_pool,
     scale::remove_brokers,
     scale::change_voters,
     identity::annotate_drained,

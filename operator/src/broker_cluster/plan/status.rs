@@ -11,7 +11,7 @@ use super::security_status::SecurityReport;
 use super::volumes::{self, deleted_claims, smallest_size};
 use crate::broker_cluster::build::addresses;
 use crate::broker_cluster::build::properties::Advertised;
-use crate::broker_cluster::children::{BrokerPod, Children};
+use crate::broker_cluster::children::{BrokerPod, Children, Volume};
 use crate::broker_cluster::names::{KAFKA_PORT, PASSWORDS_PORT, address, listener_service, selector};
 use crate::broker_cluster::{ValidatedCluster, listeners};
 use crate::conditions::{
@@ -123,7 +123,7 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
         },
         image: Some(cluster.image.clone()),
         image_without_features: before.image_without_features.clone(),
-        volume_size: smallest_size(&volumes),
+        volume_size: smallest_bound(volumes),
         pools: pools(input),
         unused_claims: Vec::new(),
         listeners,
@@ -134,11 +134,16 @@ pub fn status(before: &BrokerClusterStatus, input: &StatusInput<'_>, now: Timest
     }
 }
 
+fn smallest_bound(mut volumes: Vec<Volume>) -> Option<String> {
+    volumes.retain(|volume| volume.capacity.is_some());
+    smallest_size(&volumes)
+}
+
 fn pools(input: &StatusInput<'_>) -> Vec<PoolStatus> {
     let pools = input.cluster.pools.iter().filter(|pool| !pool.is_removed && pool.spec.storage.is_some());
-    let sizes = pools.filter_map(|pool| {
+    let sizes = pools.map(|pool| {
         let volumes = volumes::of(input.cluster.set_of(pool.spec.first_id), input.children);
-        Some(PoolStatus::new(pool.spec.name.clone(), smallest_size(&volumes)?))
+        PoolStatus::new(pool.spec.name.clone(), smallest_bound(volumes).unwrap_or_else(|| "0".to_owned()))
     });
     sizes.collect()
 }

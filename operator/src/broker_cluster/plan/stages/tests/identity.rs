@@ -88,6 +88,7 @@ fn no_cluster_is_created_while_a_claim_has_another() {
     assert_eq!(create(&[VOTES, DATA], &claims(&[VOTES, DATA], None)[1..]), "UnusedVolumes");
     let mut kept = claims(&[VOTES, DATA], Some("id"));
     assert_eq!(create(&[VOTES, DATA], &kept[1..]), "pin id, ControllersLost");
+    assert_eq!(facts(cluster("{}"), Children::default(), &kept, None), "UnusedVolumes");
     kept[0].cluster_id = Some("other".to_owned());
     assert_eq!(create(&[VOTES, DATA], &kept), "SeveralClusters");
 }
