@@ -16,9 +16,11 @@ use crate::api::error::ReconcileError;
 use crate::conditions::{
     KEY_ORDER_KEPT, find, has_new_reason, is_false, is_true, is_unknown, replace_condition, rfc3339,
 };
+use crate::consumer_group::reset;
 use crate::entity::{EntityReconciler, EntityResource};
+use crate::index::KafkaEntity;
 use crate::kafka::configs::operation;
-use crate::kafka::groups::{self, GroupObservation, GroupQuery};
+use crate::kafka::groups::{self, GroupObservation, GroupQuery, Position};
 use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::kafka::record_times::RecordTimes;
 use crate::kafka::topics::{self, TopicObservation};
@@ -176,12 +178,31 @@ impl EntityReconciler<'_, Topic> {
         let observed =
             groups::observe(&monitor.admin().within(GROUPS_TIMEOUT), &queries, &mut RecordTimes::default())
                 .await;
+        let is_secured = index.cluster(&cluster).is_some_and(|entry| entry.security.is_some());
         let groups = queries.into_iter().zip(observed).filter_map(|(query, seen)| {
             let seen = seen
                 .ok()
                 .filter(|seen| !seen.errors.contains_key(topic) && !seen.missing_topics.contains(topic));
+            // A leader that does not know its partition yet causes no error, only a missing position.
+            let seen = seen.filter(|seen| {
+                query.topics.is_none()
+                    || !seen.is_complete()
+                    || seen.partitions == Some(topics::count(seen.counted().count()))
+            });
+            // Another tenant can name any topic. Only a member's commit proves that it may read this one.
+            let owner = index
+                .owner(&index.groups, &KafkaEntity { cluster: cluster.clone(), name: query.group.clone() })?;
+            let is_trusted =
+                !is_secured || [&self.key.namespace, &cluster.namespace].contains(&&owner.namespace);
+            let counts = |position: &Position| {
+                is_trusted
+                    || position.committed.is_some() && !position.metadata.starts_with(&reset::metadata(""))
+            };
             let reads = |seen: &GroupObservation| {
-                !seen.has_other_type && seen.counted().any(|(partition, _)| *partition.topic == *topic)
+                !seen.has_other_type
+                    && seen
+                        .counted()
+                        .any(|(partition, position)| *partition.topic == *topic && counts(position))
             };
             seen.as_ref().is_none_or(reads).then_some((query.group, seen))
         });
@@ -272,7 +293,7 @@ fn condition(state: &KeyOrderStatus, is_expired: bool) -> Condition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kafka::groups::{NextRecord, Position};
+    use crate::kafka::groups::NextRecord;
 
     #[test]
     fn a_group_has_passed_when_no_record_before_the_end_offset_is_left() {
