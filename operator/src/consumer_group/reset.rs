@@ -99,7 +99,17 @@ fn positions<'a>(
     reset: &'a ValidatedReset,
     group: &'a GroupObservation,
 ) -> impl Iterator<Item = (&'a TopicPartition, &'a Position)> {
-    group.positions.iter().filter(|(partition, _)| reset.includes_partition(partition))
+    // A shift from the first record would replay history, or drop the first record of an added partition.
+    let lacks_origin = move |partition: &TopicPartition| {
+        let topic = group.topics.iter().flatten().find(|topic| *topic.name == *partition.topic);
+        matches!(reset.to, ResetTarget::ShiftBy(_))
+            && topic.is_some_and(|topic| topic.uncommitted().any(|number| number == partition.partition))
+            && !reset.entries().any(|entry| entry == (&*partition.topic, Some(partition.partition)))
+    };
+    group
+        .positions
+        .iter()
+        .filter(move |(partition, _)| reset.includes_partition(partition) && !lacks_origin(partition))
 }
 
 /// A checksum of the committed offsets.

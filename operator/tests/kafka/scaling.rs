@@ -37,6 +37,9 @@ fn a_declared_group_reads_all_new_records_and_no_history() {
 
     cluster.commit("readers", "old", 0, 5);
     assert!(cluster.apply(&[]).out.contains("+ consumer.earliest.topics: new,old\n"));
+    cluster.write(&group("readers", "offsetReset: {id: back, to: {shiftBy: -1}}"));
+    cluster.apply(&["--reset-offsets"]);
+    assert_eq!((cluster.committed("readers", "old"), cluster.committed("readers", "new")), (vec![4], vec![]));
     cluster.write(&group("readers", "topics: [old]"));
     assert!(cluster.apply(&[]).out.contains("+ consumer.earliest.topics: old\n"));
 }
