@@ -26,7 +26,7 @@ use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
     CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, RECORDS_AT_RISK, RECORDS_LOST,
-    STALLED, START_KNOWN, find, replace_condition,
+    STALLED, START_KNOWN, find, has, replace_condition,
 };
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
@@ -124,11 +124,10 @@ impl EntityResource for ConsumerGroup {
             (reset, problem) = (Some(state), problem.or(rejection));
         }
         let start = reconciler.protect_start(monitor, group, &mut observation).await?;
-        // Records that arrive before the first member could be skipped.
-        let needs_member = start.as_ref().is_some_and(|start| start.status != ConditionStatus::True);
+        let start_known = start.as_ref().map(|start| start.status);
         // The status shows the lag even if the Deployment cannot be scaled.
         let (mut desired_replicas, mut failure) = (reconciler.status.desired_replicas, None);
-        match reconciler.scale(group, &monitor.readable(&observation), reset.as_ref(), needs_member).await {
+        match reconciler.scale(group, &monitor.readable(&observation), reset.as_ref(), start_known).await {
             Ok((desired, rejection)) => (desired_replicas, problem) = (desired, problem.or(rejection)),
             Err(error) => failure = Some(error),
         }
@@ -274,7 +273,10 @@ impl EntityReconciler<'_, ConsumerGroup> {
         if !start::is_managed(group, &self.status, observation) {
             return Ok(None);
         }
-        let created = self.object.creation_timestamp().filter(|_| self.status.group_id.is_none());
+        let is_undecided =
+            has(&self.status.conditions, START_KNOWN, ConditionStatus::Unknown) && !observation.exists();
+        let created =
+            self.object.creation_timestamp().filter(|_| self.status.group_id.is_none() || is_undecided);
         let created_ms = created.map(|created| created.0.as_millisecond());
         let outcome = start::protect(monitor, group, observation, created_ms, false).await?;
         self.warn_if_new(outcome.condition.as_ref().filter(|start| start.reason == START_UNKNOWN)).await;
@@ -359,7 +361,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
         group: &ValidatedGroup,
         observation: &GroupObservation,
         reset: Option<&ResetState>,
-        needs_member: bool,
+        start_known: Option<ConditionStatus>,
     ) -> Result<(Option<i32>, Option<Problem>), ReconcileError> {
         let Some(spec) = &group.autoscaling else { return Ok((None, None)) };
         let deployment = ObjectKey::new(&self.key.namespace, &spec.target_ref.name);
@@ -381,8 +383,15 @@ impl EntityReconciler<'_, ConsumerGroup> {
         let mut desired = {
             let mut scaling = self.controller.scaling.lock();
             let recommendations = scaling.entry(self.key.clone()).or_default();
-            recommendations.update(spec, observation, current, Instant::now()).max(i32::from(needs_member))
+            recommendations.update(spec, observation, current, Instant::now())
         };
+        match start_known {
+            // The first member waits for the decision, because it could skip records.
+            Some(ConditionStatus::Unknown) if !observation.exists() => desired = desired.min(current),
+            // Records that arrive while there is no member could be skipped.
+            Some(ConditionStatus::Unknown | ConditionStatus::False) => desired = desired.max(1),
+            _ => {}
+        }
         // New members would delay a reset that waits until all members have stopped.
         if let Some(
             ResetState::WaitingForMembers(_) | ResetState::WaitingForPartitions(_) | ResetState::Ready(_),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use millrace_client::ClientError;
+use millrace_client::{ClientError, GroupTopic};
 use millrace_crds::{Condition, ConsumerGroupStatus};
 use millrace_metadata::config::EARLIEST_TOPICS;
 
@@ -15,7 +15,7 @@ use super::ValidatedGroup;
 use crate::conditions::{START_KNOWN, find, is_false, is_true, is_unknown};
 use crate::kafka::configs::{ConfigChange, diff};
 use crate::kafka::connect::error_text;
-use crate::kafka::groups::{self, GroupObservation, NextRecord};
+use crate::kafka::groups::{self, GroupObservation, NextRecord, STABLE};
 use crate::kafka::monitor::ClusterMonitor;
 use crate::problem::Problem;
 
@@ -103,7 +103,12 @@ fn classify(
     seen: &GroupObservation,
     created_ms: Option<i64>,
 ) -> (BTreeSet<String>, BTreeSet<String>) {
-    let read = || seen.topics.iter().flatten().map(|topic| topic.name.clone()).collect();
+    // A topic that the members no longer read leaves the list, and does not return while they are away.
+    let is_read = |topic: &&GroupTopic| match seen.state.as_str() {
+        STABLE => seen.subscribed.contains(topic.name.as_str()),
+        _ => topic.is_listed || seen.listed_topics().next().is_none(),
+    };
+    let read = || seen.topics.iter().flatten().filter(is_read).map(|topic| topic.name.clone()).collect();
     let is_new = |next| matches!((next, created_ms), (NextRecord::Timestamp(time_ms), Some(created_ms)) if time_ms > created_ms);
     let with_history = seen.counted().filter(|(_, position)| {
         position.committed.is_none() && position.unread() > 0 && !is_new(position.next)
