@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::jiff::Timestamp;
 use millrace_client::{Admin, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic, TopicPartition};
-use millrace_metadata::config::Hold;
+use millrace_metadata::config::{EARLIEST_TOPICS, Hold};
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -336,10 +336,12 @@ impl ClusterMonitor {
             let seen = group.observation().filter(|seen| seen.share.is_none() && !seen.has_other_type)?;
             seen.positions.range(range.clone()).next()?;
             let partitions = group.progress.partitions.range(range.clone());
+            let awaits_listing = group.query.topics.is_some() && !seen.configs.contains_key(EARLIEST_TOPICS);
             Some(Subscriber {
                 group: id.clone(),
                 members: seen.members,
-                reads_added_partitions: seen.topics.is_some(),
+                reads_added_partitions: seen.topics.is_some()
+                    && (!awaits_listing || seen.listed_topics().any(|listed| listed == topic)),
                 partitions: partitions
                     .map(|(partition, progress)| (partition.partition, *progress))
                     .collect(),

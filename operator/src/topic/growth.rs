@@ -72,10 +72,10 @@ impl EntityReconciler<'_, Topic> {
         check_policy(effective_config(monitor.admin(), &topic.name, CLEANUP_POLICY).await?)?;
         if let Some(subscriber) = subscribers.iter().find(|subscriber| !subscriber.reads_added_partitions) {
             let message = format!(
-                "group {} could skip records in added partitions; upgrade the brokers",
+                "group {} could skip records in added partitions; see its condition StartKnown, or upgrade the brokers",
                 subscriber.group
             );
-            return Err(Problem::new("BrokersTooOld", message).into());
+            return Err(Problem::new("StartUnknown", message).into());
         }
         // Only the next measurement shows whether the step has helped: with one partition, a frequent key looks like any lag.
         expansion.partitions =
