@@ -14,6 +14,9 @@ metadata:
     {{- if include "millrace.security" . }}
     millrace.dev/requires-security: "true"
     {{- end }}
+    {{- if (.Values.cluster.spec | default dict).inherited }}
+    millrace.dev/requires-inherited: "true"
+    {{- end }}
     {{- if $store }}
     millrace.dev/requires-object-storage: "true"
     {{- end }}
