@@ -29,7 +29,7 @@ def handle(job):
             Path("pid").write_text(str(os.getpid()))
             # PyDLL keeps the global interpreter lock during the call.
             ctypes.PyDLL(None).sleep(int(name.split()[1]))
-        case "stuck":
+        case "stuck" | "program":
             signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
             subprocess.run(["sh", "-c", "echo $$ > pid; exec sleep 120"], check=True)
     note(f"ended {name} in attempt {job.attempt}")
@@ -47,3 +47,6 @@ if __name__ == "__main__":
     else:
         sizes = {"processes": {"processes": 2}, "threads-in-child": {"threads": 4}}
         queues.ProcessWorker(chosen, "accidents:handle", limits=limits, **sizes[kind]).run()
+elif Path("slow start").exists():
+    Path("pid").write_text(str(os.getpid()))
+    time.sleep(120)

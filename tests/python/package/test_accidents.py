@@ -162,3 +162,19 @@ def test_a_child_that_cannot_start_ends_the_worker_before_it_takes_a_job():
             queues.ProcessWorker([queue], "json:missing").run()
         [record] = queue.client.request("POST", f"{queue.path}/receive", {"topic": "jobs", "waitMs": 9000, "format": "binary"})["records"]
         assert record["deliveryCount"] == 1
+
+
+def test_the_programs_of_a_job_end_with_a_killed_worker(site):
+    site.send("program")
+    worker = site.worker("threads-in-child")
+    program = site.pid()
+    worker.kill()
+    until("the program ends", lambda: has_ended(program))
+
+
+def test_a_worker_stops_without_waiting_for_a_child_that_is_starting(site):
+    (site.directory / "slow start").touch()
+    worker = site.worker("threads-in-child")
+    child = site.pid()
+    assert worker.terminate() == 0
+    assert has_ended(child)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pkgutil
+import select
 import signal
 import sys
 import threading
@@ -59,9 +60,13 @@ def _answer(descriptor: int, handler: Callable[[Job], object]) -> None:
     connection = Connection(descriptor)
     os.set_inheritable(descriptor, False)
     os.register_at_fork(after_in_child=connection.close)
+    poller = select.poll()
+    poller.register(descriptor, select.POLLIN)
     try:
         connection.send(None)
         while True:
+            # With gevent, waiting in `recv` would stop the other threads.
+            poller.poll()
             attempt = connection.recv()
             failure = call_handler(handler if attempt.timeout is None else interruptible, attempt)
             # A later kill would lose the buffer.

@@ -12,11 +12,12 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from multiprocessing import Pipe
 
 from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, logger
 from millrace.queues.child import VARIABLE, is_starting
+from millrace.queues.lifeline import lifeline
 from millrace.queues.queue import Job, Queue
 from millrace.queues.worker import BaseWorker
 
@@ -25,6 +26,10 @@ START_SECONDS_MAX = 300
 GRACE_SECONDS = 5
 # The crash may have been for lack of memory, so its jobs do not all get a process at once.
 REPEATS_MAX = 4
+
+
+class FirstStartError(ChildProcessError):
+    """No child process could start, so the worker has taken no job. No signal has asked it to stop."""
 
 
 class ProcessWorker(BaseWorker):
@@ -59,8 +64,20 @@ class ProcessWorker(BaseWorker):
             raise RuntimeError("importing the handler starts another worker; put that below `if __name__ == '__main__':`")
         try:
             super().run()
+        except ChildProcessError as error:
+            if self._pool.has_started or self._is_signalled:
+                raise
+            raise FirstStartError(str(error)) from None
         finally:
             self._pool.close()
+
+    def stop(self) -> None:
+        super().stop()
+        self._pool.is_stopping = True
+
+
+class _Cancelled(Exception):
+    """The worker stops, and no job waits for the child that was starting."""
 
 
 class _Died(Exception):
@@ -72,6 +89,10 @@ class _Child:
 
     def __init__(self, command: list[str], threads: int) -> None:
         pipes = [Pipe() for _ in range(threads)]
+        # gevent creates sockets that do not block.
+        for pipe in pipes:
+            for end in pipe:
+                os.set_blocking(end.fileno(), True)
         self.connections = [ours for ours, _ in pipes]
         descriptors = [theirs.fileno() for _, theirs in pipes]
         variables = {**os.environ, VARIABLE: " ".join(map(str, [os.getpid(), *descriptors]))}
@@ -79,6 +100,21 @@ class _Child:
         self.process = subprocess.Popen(command, env=variables, pass_fds=descriptors, start_new_session=True)
         for _, theirs in pipes:
             theirs.close()
+        self.lifeline = ExitStack()
+        self.lifeline.enter_context(lifeline(self.process.pid))
+
+    def wait_until_ready(self, is_cancelled: Callable[[], bool]) -> None:
+        waiting, deadline = list(range(len(self.connections))), time.monotonic() + START_SECONDS_MAX
+        while waiting:
+            try:
+                self.receive(waiting[-1], TICK_SECONDS)
+                waiting.pop()
+            except (_Died, TimeoutError) as error:
+                if is_cancelled():
+                    self.kill()
+                    raise _Cancelled from None
+                if isinstance(error, _Died) or time.monotonic() > deadline:
+                    raise ChildProcessError(f"a child process {error} during its start") from None
 
     def is_alive(self) -> bool:
         return self.process.poll() is None
@@ -137,18 +173,24 @@ class _Pool:
         self._children: list[_Child] = []
         self._spares: list[_Child] = []
         self.repeats = threading.Semaphore(REPEATS_MAX)
+        self.has_started = self.is_stopping = False
 
-    def start(self, threads: int) -> _Child:
+    def start(self, threads: int, *, has_job: bool = True) -> _Child:
+        def is_cancelled() -> bool:
+            return self.is_stopping and not has_job
+
         def spawn() -> _Child:
-            self._children = [*filter(_Child.is_alive, self._children), _Child(self._command, threads)]
+            for dead in [child for child in self._children if not child.is_alive()]:
+                dead.lifeline.close()
+                self._children.remove(dead)
+            self._children.append(_Child(self._command, threads))
             return self._children[-1]
 
-        try:
-            child = self._starter.submit(spawn).result()
-            for thread in range(threads):
-                child.receive(thread, START_SECONDS_MAX)
-        except (_Died, TimeoutError) as error:
-            raise ChildProcessError(f"a child process {error} during its start") from None
+        if is_cancelled():
+            raise _Cancelled
+        child = self._starter.submit(spawn).result()
+        child.wait_until_ready(is_cancelled)
+        self.has_started = True
         return child
 
     def run_alone(self, attempt: Attempt) -> Failure | None:
@@ -169,7 +211,9 @@ class _Pool:
         for child in self._children:
             child.wait(deadline - time.monotonic())
             if child.is_alive():
+                logger.warning("killing child process %d, which has not exited within %d s", child.process.pid, GRACE_SECONDS)
                 child.kill()
+            child.lifeline.close()
         self._starter.shutdown()
 
 
@@ -184,10 +228,10 @@ class _Home:
     def is_ready(self) -> bool:
         return self._child is not None and self._child.is_alive()
 
-    def child(self) -> _Child:
+    def child(self, *, has_job: bool = True) -> _Child:
         with self._starting:
             if self._child is None or not self._child.is_alive():
-                self._child = self.pool.start(self.threads)
+                self._child = self.pool.start(self.threads, has_job=has_job)
             return self._child
 
 
@@ -197,7 +241,8 @@ class _ProcessSlot:
 
     def reserve(self, *, wait: bool) -> bool:
         if wait:
-            self._home.child()
+            with suppress(_Cancelled):
+                self._home.child(has_job=False)
         return self._home.is_ready()
 
     def run(self, attempt: Attempt) -> Failure | None:

@@ -12,6 +12,7 @@ import os
 import signal
 import stat
 import struct
+import sys
 import time
 import warnings
 from collections.abc import Iterator, Sequence
@@ -38,6 +39,8 @@ class Standby:
     def running(self) -> Iterator[None]:
         parent, pid = os.getpid(), None
         try:
+            if (monkey := sys.modules.get("gevent.monkey")) and monkey.is_module_patched("time"):
+                raise OSError("gevent's threads would continue in the fork")
             with warnings.catch_warnings():
                 warnings.simplefilter("ignore", DeprecationWarning)
                 pid = os.fork()

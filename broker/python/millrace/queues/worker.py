@@ -45,13 +45,14 @@ class BaseWorker:
 
     def __init__(self, slots: Sequence[tuple[Queue, Slot]], limits: Callable[[Job], Limits] | None) -> None:
         self._consumers = [_Consumer(queue, slot, limits) for queue, slot in slots]
+        self._is_signalled = False
 
     def run(self) -> None:
         """Works until `stop`, and waits for brokers that are away. Raises `RefusedError` if they refuse the worker.
 
         In the main thread, SIGTERM and SIGINT call `stop`, and a second signal ends the process at once.
         """
-        with stopping_on_signals(self.stop), ExitStack() as stack:
+        with stopping_on_signals(self._stop_for_signal), ExitStack() as stack:
             stack.callback(self.stop)
             for consumer in self._consumers:
                 consumer.start()
@@ -72,6 +73,10 @@ class BaseWorker:
         """Lets `run` return when the running jobs are finished and acknowledged. Any thread can call it."""
         for consumer in self._consumers:
             consumer.is_stopping = True
+
+    def _stop_for_signal(self) -> None:
+        self._is_signalled = True
+        self.stop()
 
     def _renew(self) -> None:
         due: dict[Queue, dict[str, tuple[_Consumer, _Lock]]] = {}
