@@ -146,3 +146,20 @@ for id in ["{failed}", "{waiting}"]:
     browser.post(url, dict(action="delete_selected", _selected_action=id, post="yes"))
 """)
     assert column(shop, "status") == ["READY"]
+
+
+@pytest.mark.long
+def test_a_task_that_outlasts_its_database_connection_runs_once(shop):
+    shop.env["DATABASE_OPTIONS"] = json.dumps({"CONN_MAX_AGE": None})
+    shop.add_module("""
+from shop.tasks import *
+@task
+def outlast():
+    note("ran", name="outlast")
+    django.db.connection.cursor().execute("SET wait_timeout = 1")
+    time.sleep(2)
+""")
+    shop.shell("import added; added.outlast.enqueue()")
+    shop.worker("--queue", "default")
+    wait_for_statuses(shop, "SUCCESSFUL")
+    assert len(shop.events()) == 1

@@ -48,6 +48,11 @@ class Project:
     def shell(self, code):
         return self.run("shell", "--no-imports", "--command", f"from shop.tasks import *\n{code}")
 
+    def add_module(self, code):
+        (self.directory / "added.py").write_text(code)
+        self.env["PYTHONPATH"] = f"{PACKAGE}:{self.directory}"
+        self.options["IMPORTS"] = ["added"]
+
     def worker(self, *arguments):
         return self.start("millrace_worker", *arguments)
 
@@ -283,6 +288,27 @@ except UnavailableError:
     print(time.monotonic() - started)
 """)
     assert float(seconds) < 15
+
+
+@pytest.mark.long
+def test_tasks_that_cannot_be_imported_stop_other_commands_only_for_bad_limits(project):
+    project.add_module("import os; os.environ['SET_ONLY_FOR_WORKERS']")
+    project.run("migrate")
+    assert "SET_ONLY_FOR_WORKERS" in project.programs[-1].log_tail()
+    for keyword, reason in [("attempts", "attempts must be"), ("retries", "'retries'")]:
+        project.add_module(f"from millrace.django import limits; limits({keyword}=0)")
+        check = project.start("check")
+        assert check.wait(60) == 1 and reason in check.log_tail(), check.log_tail()
+
+
+@pytest.mark.long
+def test_a_project_that_cannot_be_loaded_twice_runs_without_children(project):
+    project.add_module("import socket; metrics = socket.socket(socket.AF_UNIX); metrics.bind('metrics')")
+    queues.Client(project.brokers.api_url).send("tasks.default", json.dumps({"task": "shop.tasks.echo", "args": ["first"]}))
+    worker = project.worker("--threads", "2")
+    assert [event["attempt"] for event in project.wait_for(1)] == [1]
+    assert worker.terminate() == 0
+    assert "tasks run as with --processes 0" in worker.log_tail()
 
 
 def test_on_commit_enqueues_after_the_commit_and_not_after_a_rollback(project):

@@ -151,7 +151,9 @@ class MillraceBackend(BaseTaskBackend):
     def send(self, name: str, record: str) -> None:
         """Stores a record in a queue, or fails after ENQUEUE_TIMEOUT."""
         queue = copy(self.queue(name))
-        queue.client = self.enqueue_client
+        # A subclass can give a queue another client.
+        if queue.client is self.client:
+            queue.client = self.enqueue_client
         queue.send(record)
 
     def enqueue(self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:

@@ -8,6 +8,7 @@ from django.apps import apps
 from django.core import checks
 
 from millrace.django.backend import MillraceBackend
+from millrace.django.decorators import LimitsError
 from millrace.django.framework import task_backends
 
 DEFAULT_ATTEMPTS = 5
@@ -29,12 +30,15 @@ def _check(backend: MillraceBackend) -> Iterator[checks.CheckMessage]:
         yield checks.Error("RESULTS needs 'millrace.django.results' in INSTALLED_APPS.", None, place, "millrace.E002")
     try:
         backend.load_tasks()
-    except ImportError as error:
-        # Only a warning for other modules, because the image of a web server may lack the libraries of the tasks.
-        if any(f"{module}.".startswith(f"{error.name}.") for module in options.IMPORTS):
+    except Exception as error:
+        # Python reports an unknown keyword with the function's name.
+        if isinstance(error, LimitsError) or (isinstance(error, TypeError) and str(error).startswith("limits()")):
+            raise
+        # Otherwise only a warning, because `migrate` or a web server may lack the tables, variables or libraries of the tasks.
+        if isinstance(error, ImportError) and any(f"{module}.".startswith(f"{error.name}.") for module in options.IMPORTS):
             yield checks.Error(f"IMPORTS cannot be imported: {error}.", None, place, "millrace.E003")
         else:
-            yield checks.Warning(f"A worker could not import its tasks: {error}.", None, place, "millrace.W002")
+            yield checks.Warning(f"A worker could not import its tasks: {error!r}.", None, place, "millrace.W002")
     allowed = int(options.ATTEMPTS or DEFAULT_ATTEMPTS)
     for path, limits in backend.task_limits().items():
         if limits.attempts and limits.attempts > allowed:

@@ -12,9 +12,16 @@ _ATTRIBUTE = "_millrace_limits"
 _DEFAULTS = Limits()
 
 
+class LimitsError(ValueError):
+    """A value of `@limits` is invalid."""
+
+
 def limits(*, attempts: int | None = None, retry_delay: float | None = None, timeout: float | None = None) -> Callable[[T], T]:
     """Gives a task its own attempts, first pause and time limit, in seconds. It goes above or below `@task`."""
-    chosen = Limits(attempts, retry_delay, timeout)
+    try:
+        chosen = Limits(attempts, retry_delay, timeout)
+    except ValueError as error:
+        raise LimitsError(str(error)) from None
 
     def decorate(target: T) -> T:
         setattr(getattr(target, "func", target), _ATTRIBUTE, chosen)

@@ -6,18 +6,22 @@ import json
 import logging
 import os
 import socket
+import time
 import traceback
-from collections.abc import Iterable
-from typing import Any
+from collections.abc import Callable, Iterable
+from typing import Any, TypeVar
 
 from django.conf import settings
-from django.db import close_old_connections, reset_queries
+from django.db import InterfaceError, OperationalError, close_old_connections, reset_queries
 from django.utils import timezone, translation
 
 from millrace.django.backend import MillraceBackend, find_task
 from millrace.django.framework import TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
 from millrace.queues import Job, Limits, Reject
 from millrace.queues.worker import check_has_run
+
+T = TypeVar("T")
+DATABASE_PAUSES_SECONDS = (0, 1, 2)
 
 logger = logging.getLogger("millrace")
 
@@ -52,7 +56,7 @@ class Runner:
                 # Models can be imported only if their application is installed.
                 from millrace.django.results import store
 
-                if not store.start(result, job):
+                if not _reconnecting(lambda: store.start(result, job)):
                     logger.info("task %s with id %r has succeeded before, and does not run again", result.task.module_path, result.id)
                     return
             self._run(result, is_last_attempt=job.attempt >= job.attempts_max)
@@ -142,7 +146,7 @@ class Runner:
             errors, value_json = [_task_error(error)], "null"
         # The task may have left a transaction open, or have run for longer than the server keeps a connection.
         _tidy_databases()
-        store.end(store.with_id(result.id), status, errors, value_json)
+        _reconnecting(lambda: store.end(store.with_id(result.id), status, errors, value_json))
 
     def _finish(self, result: TaskResult[..., Any], status: TaskResultStatus) -> None:
         object.__setattr__(result, "status", status)
@@ -153,6 +157,18 @@ class Runner:
 def _task_error(error: BaseException) -> TaskError:
     path = f"{type(error).__module__}.{type(error).__qualname__}"
     return TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error)))
+
+
+def _reconnecting(write: Callable[[], T]) -> T:
+    """A connection that the server has closed must not cost an attempt, or repeat a task that has succeeded."""
+    for pause in DATABASE_PAUSES_SECONDS:
+        try:
+            return write()
+        except (InterfaceError, OperationalError) as error:
+            logger.warning("cannot store the state of a task yet: %s", error)
+        _tidy_databases()
+        time.sleep(pause)
+    return write()
 
 
 def _tidy_databases() -> None:

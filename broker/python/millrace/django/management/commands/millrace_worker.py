@@ -15,6 +15,7 @@ from millrace.django.backend import MillraceBackend
 from millrace.django.framework import task_backends
 from millrace.django.runner import Runner, logger
 from millrace.queues import ProcessWorker, RefusedError, Worker, child
+from millrace.queues.processes import FirstStartError
 
 
 class Command(BaseCommand):
@@ -65,9 +66,15 @@ class Command(BaseCommand):
                 if processes:
                     # As with `runserver`, the same command line gives a child the same settings, however the project sets them.
                     command = [sys.executable, *sys.orig_argv[1:]]
-                    ProcessWorker(queues, command, processes=processes, threads=threads, limits=runner.limits).run()
-                else:
-                    Worker(queues, runner, threads=threads, limits=runner.limits).run()
+                    try:
+                        ProcessWorker(queues, command, processes=processes, threads=threads, limits=runner.limits).run()
+                        return
+                    except FirstStartError as error:
+                        # Some projects cannot be loaded twice, for example because they open a port for metrics.
+                        if options.get("processes") or _tasks_with_time_limits(backend):
+                            raise
+                        logger.warning("%s, so tasks run as with --processes 0, where a crash ends the worker", error)
+                Worker(queues, runner, threads=threads, limits=runner.limits).run()
         except ChildProcessError as error:
             raise CommandError(f"{error}; if the project cannot be loaded twice, use --processes 0") from error
         except RefusedError as error:
@@ -84,6 +91,10 @@ class Command(BaseCommand):
             raise CommandError(f"--processes must be at least 0, not {processes}")
         if processes and not can_spawn:
             raise CommandError("child processes are not available with call_command or on Windows")
-        if not processes and (limited := [path for path, limits in backend.task_limits().items() if limits.timeout]):
+        if not processes and (limited := _tasks_with_time_limits(backend)):
             raise CommandError(f"{limited[0]} has a time limit, which needs a worker with child processes")
         return processes
+
+
+def _tasks_with_time_limits(backend: MillraceBackend) -> list[str]:
+    return [path for path, limits in backend.task_limits().items() if limits.timeout]
