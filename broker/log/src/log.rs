@@ -230,6 +230,20 @@ impl Log {
         self.view.read().segments.iter().map(|segment| segment.size_bytes()).sum()
     }
 
+    /// The size of the local batches from the one with `offset` on. May read from the disk.
+    ///
+    /// # Errors
+    /// Those of [`Log::read`].
+    pub fn size_bytes_from(&self, offset: i64) -> Result<u64, LogError> {
+        let offset = offset.max(self.start_offset()).min(self.end_offset());
+        let request = ReadRequest { offset, max_bytes: 1, upper_bound: i64::MAX, min_one_batch: true };
+        let Some(first) = self.read(&request)? else { return Ok(0) };
+        let base_offset = first.segment().map_or(offset, |segment| segment.base_offset());
+        let view = self.view.read();
+        let later = view.segments.iter().filter(|segment| segment.base_offset() >= base_offset);
+        Ok(later.map(|segment| segment.size_bytes()).sum::<u64>().saturating_sub(first.position))
+    }
+
     /// Number of segments.
     #[must_use]
     pub fn segment_count(&self) -> usize {

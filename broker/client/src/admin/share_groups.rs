@@ -2,7 +2,9 @@
 //! like other groups, and their settings are those of a [`crate::ResourceKind::Group`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
+use futures_util::future::join_all;
 use millrace_protocol::ApiKey;
 use millrace_protocol::groups::GroupKind;
 use millrace_protocol::messages::alter_share_group_offsets::{
@@ -16,12 +18,13 @@ use millrace_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
     DescribeShareGroupOffsetsResponseGroup,
 };
+use millrace_protocol::messages::queue_reports::{self as reports, QueueProblem};
 use millrace_protocol::messages::share_group_describe::{DescribedGroup, ShareGroupDescribeRequest};
 
 use super::types::{GroupDescription, GroupDetails, GroupEpochs, GroupMember, MemberEpoch, ResultsByKey};
 use super::{Admin, check_and_sort};
 use crate::client::{CoordinatorType, Target};
-use crate::cluster::BrokerNode;
+use crate::cluster::{BrokerNode, TopicScope};
 use crate::error::ClientError;
 use crate::topic_partition::{TopicPartition, by_partition, by_topic};
 
@@ -70,6 +73,50 @@ impl Admin {
             response.groups.into_iter().map(|group| (group.group_id.clone(), share_offsets(group))).collect()
         })
         .await
+    }
+
+    /// The limits that queues have reached, and the jobs that they have lost in the last day. Leaves out the brokers that do not
+    /// answer. Apache Kafka reports none.
+    ///
+    /// # Errors
+    /// If the brokers are unknown.
+    pub async fn list_queue_problems(&self) -> Result<Vec<QueueProblem>, ClientError> {
+        let responses = self.queue_reports(reports::DescribeShareGroupOffsetsRequest::for_problems()).await?;
+        Ok(responses.into_iter().flatten().flat_map(|response| response.problems).collect())
+    }
+
+    /// The IP addresses of a queue's workers that hold a job. Apache Kafka reports none.
+    ///
+    /// # Errors
+    /// If a broker does not answer.
+    pub async fn list_busy_workers(&self, group: &str) -> Result<BTreeSet<IpAddr>, ClientError> {
+        let mut workers = BTreeSet::new();
+        for response in
+            self.queue_reports(reports::DescribeShareGroupOffsetsRequest::for_workers_of(group)).await?
+        {
+            workers.extend(response?.busy_workers);
+        }
+        if !workers.is_empty() {
+            for (_, details) in self.describe_share_groups(vec![group.to_owned()]).await {
+                for member in details?.description.members {
+                    if workers.remove(&member.member_id) {
+                        workers.insert(member.host.trim_start_matches('/').to_owned());
+                    }
+                }
+            }
+        }
+        Ok(workers.iter().filter_map(|host| Some(host.parse::<IpAddr>().ok()?.to_canonical())).collect())
+    }
+
+    async fn queue_reports(
+        &self,
+        request: reports::DescribeShareGroupOffsetsRequest,
+    ) -> Result<Vec<Result<reports::DescribeShareGroupOffsetsResponse, ClientError>>, ClientError> {
+        let call = self.with_deadline();
+        let cluster = call.metadata(TopicScope::None).await?;
+        let requests =
+            cluster.brokers.keys().map(|broker| call.send(Target::Broker(*broker), |_| request.clone(), Ok));
+        Ok(join_all(requests).await)
     }
 
     /// Sets the start offsets of a share group without members, and forgets which later records are finished. Creates

@@ -45,7 +45,11 @@ pub fn topic_defs() -> impl Iterator<Item = &'static ConfigDef> {
 
 /// The topic settings that only Millrace has. DescribeConfigs lists them only for topics that set them.
 pub fn own_topic_defs() -> impl Iterator<Item = &'static ConfigDef> {
-    table::OF_TOPICS.iter().chain(super::validation::VALIDATION).chain([&super::hold::HOLD])
+    table::OF_TOPICS
+        .iter()
+        .chain(super::validation::VALIDATION)
+        .chain([&super::hold::HOLD])
+        .chain(super::backlog::BACKLOG)
 }
 
 /// All broker settings that DescribeConfigs lists, grouped by subject.

@@ -1,6 +1,7 @@
 //! All settings of brokers and topics. Loading, validation, DescribeConfigs, AlterConfigs and `millrace config` use the
 //! same definitions.
 
+mod backlog;
 mod def;
 mod group_config;
 mod hold;
@@ -19,6 +20,7 @@ mod value;
 /// The number of in-sync replicas that a partition needs so that producers with `acks=all` can write to it.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
+pub use backlog::{BACKLOG_MAX_BYTES, BacklogConfig, RETENTION_QUEUE};
 pub use def::{ConfigDef, ConfigType, Scope, Synonym, Unit, UpdateMode, Validator};
 pub use group_config::{EARLIEST_TOPICS, GROUP_KEYS, GroupConfig, GroupDefaults, GroupKey, earliest_topics};
 pub use hold::{HELD_PARTITIONS, Hold};

@@ -8,6 +8,7 @@ use millrace_protocol::messages::metadata_records::{ClearElrRecord, ConfigRecord
 use millrace_protocol::messages::{alter_configs as legacy, incremental_alter_configs as incremental};
 use millrace_security::SecurityProtocol;
 
+use super::backlogs::check_backlog;
 use super::holds::check_hold;
 use super::tiering::check_tiering;
 use super::topic_name::validate_topic_name;
@@ -230,6 +231,7 @@ impl<'a> Resource<'a> {
             ResourceType::Topic => {
                 self.check_topic(&next)?;
                 check_hold(self.image, self.name, &next)?;
+                check_backlog(self.image, self.name, &next)?;
                 feature = check_tiering(self.image, self.name, &next, self.settings)?;
             }
             ResourceType::Group => self.check_group(changes, &next)?,

@@ -10,6 +10,7 @@ use millrace_protocol::messages::metadata_records as r;
 use millrace_protocol::{ErrorCode, Uuid};
 
 use super::assignment::{new_manual_partition, new_placed_partition, validate_manual};
+use super::backlogs::check_backlog;
 use super::holds::check_hold;
 use super::placement::ReplicaPlacer;
 use super::tiering::check_tiering;
@@ -132,6 +133,7 @@ fn create_topic(
 ) -> Result<CreatableTopicResult, ApiError> {
     let configs = creation_configs(topic)?;
     check_hold(image, &topic.name, &configs)?;
+    check_backlog(image, &topic.name, &configs)?;
     let feature = check_tiering(image, &topic.name, &configs, settings)?;
     let partitions = if topic.assignments.is_empty() {
         placed_partitions(image, topic, settings, rng)?

@@ -7,6 +7,7 @@ mod alter_configs;
 mod alter_partition;
 mod assignment;
 mod auto_create;
+mod backlogs;
 mod brokers;
 mod controllers;
 mod counters;

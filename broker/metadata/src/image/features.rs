@@ -48,8 +48,8 @@ pub const STREAMS_VERSION: &str = "streams.version";
 /// ApiVersions lists it only from then on.
 pub const TIERING_VERSION: &str = "tiering.version";
 
-/// The feature that brokers register if they follow `held.partitions`. Only Millrace has it. Its level stays 0, because a hold
-/// changes no stored data.
+/// The feature that brokers register if they follow `held.partitions` and `retention.queue`. Only Millrace has it. Its level
+/// stays 0, because these settings change no stored data.
 pub(crate) const HOLD_VERSION: &str = "hold.version";
 
 /// The features that brokers register and list in ApiVersions, with their lowest and highest supported levels. A controller

@@ -90,7 +90,9 @@ pub mod offset_fetch_v10;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod push_telemetry;
+pub mod queue_reports;
 pub mod read_share_group_state;
+pub mod read_share_group_state_details;
 pub mod read_share_group_state_summary;
 pub mod remove_raft_voter;
 pub mod renew_delegation_token;
@@ -99,6 +101,7 @@ pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod schema_registry;
 pub mod share_acknowledge;
+pub mod share_details;
 pub mod share_fetch;
 pub mod share_group_describe;
 pub mod share_group_heartbeat;
@@ -116,6 +119,7 @@ pub mod update_features;
 pub mod update_raft_voter;
 pub mod vote;
 pub mod write_share_group_state;
+pub mod write_share_group_state_details;
 pub mod write_txn_markers;
 
 // The imports of all declarations.

@@ -214,6 +214,14 @@ pub(super) static NETWORK: &[ConfigDef] = &[
          reached, such as mq.example.com, *.example.com or *. If it is set, unknown names are refused also from other machines.",
     ),
     broker(
+        "http.api.json.keys.normalize",
+        Boolean,
+        Some("false"),
+        Any,
+        "Millrace only: the HTTP API encodes JSON keys again as Strimzi's Bridge does, so that they reach the same \
+         partitions. Changing it moves keys with escapes, emoji or decimal numbers to other partitions.",
+    ),
+    broker(
         "http.api.listen",
         String,
         None,

@@ -1,0 +1,51 @@
+//! The topic settings that keep the unfinished jobs of a queue, and limit their size.
+
+use super::def::{ConfigDef, ConfigType, Validator, topic};
+use super::resolve::ConfigMap;
+
+/// The topic setting that names the share group for which `retention.ms` waits.
+pub const RETENTION_QUEUE: &str = "retention.queue";
+/// The topic setting that limits the unfinished records of a partition.
+pub const BACKLOG_MAX_BYTES: &str = "backlog.max.bytes";
+
+pub(super) static BACKLOG: &[ConfigDef] = &[
+    topic(
+        RETENTION_QUEUE,
+        ConfigType::String,
+        "",
+        Validator::Any,
+        &[],
+        "Millrace only: a share group. retention.ms deletes only the records before its first unfinished one, and none while \
+         the group does not exist.",
+    ),
+    topic(
+        BACKLOG_MAX_BYTES,
+        ConfigType::Long,
+        "-1",
+        Validator::AtLeast(-1),
+        &[],
+        "Millrace only: size of a partition's records above which it refuses new ones; -1 means no limit. With \
+         retention.queue, the size counts from that group's first unfinished record.",
+    ),
+];
+
+/// The values of [`RETENTION_QUEUE`] and [`BACKLOG_MAX_BYTES`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BacklogConfig<'a> {
+    /// The share group whose unfinished records do not expire.
+    pub queue: Option<&'a str>,
+    /// The limit for each partition.
+    pub bytes_max: Option<u64>,
+}
+
+impl<'a> BacklogConfig<'a> {
+    /// Reads a topic's own settings.
+    #[must_use]
+    pub fn of(configs: &'a ConfigMap) -> Self {
+        Self {
+            queue: configs.get(RETENTION_QUEUE).map(String::as_str).filter(|group| !group.trim().is_empty()),
+            bytes_max: configs.get(BACKLOG_MAX_BYTES).and_then(|bytes| bytes.trim().parse().ok()),
+        }
+    }
+}
