@@ -1,8 +1,8 @@
 //! Delivery of one partition's records to the members of one share group (Kafka's `SharePartition`). It runs on the partition's
 //! leader, which reads the log, stores [`Changes`] and sends dead letters. After a failed write, the leader loads a new one.
 //!
-//! An offset is unseen, unfinished or finished. Only unfinished offsets need memory, and the lock limit bounds their number.
-//! Kafka bounds the distance from the start offset instead, so that one slow record stops all members.
+//! An offset is unseen, unfinished or finished. Only unfinished offsets need memory, and the limits for locks and pauses bound
+//! their number. Kafka bounds the distance from the start offset instead, so that one slow record stops all members.
 
 mod acknowledgements;
 mod acquire;
@@ -20,6 +20,8 @@ pub use self::stored::Changes;
 
 /// The longest time between two attempts, unless the first pause is longer.
 const BACKOFF_MAX_MS: i64 = 3_600_000;
+/// So many records can wait for a retry without counting as locks. Their state must fit into one record of the coordinator.
+pub const DELAYED_MAX: usize = 10_000;
 
 /// The settings of a group that [`Delivery`] uses. They can change between two calls.
 #[derive(Debug, Clone, Copy)]
@@ -41,6 +43,21 @@ pub struct DeliverySettings {
 /// Identifies a member on this broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemberNumber(pub u64);
+
+impl MemberNumber {
+    /// Set in the numbers of workers without a session, and never in those of sessions.
+    const WITHOUT_SESSION: u64 = 1 << 63;
+
+    /// A holder whose locks are stored, so that they outlast the leader.
+    #[must_use]
+    pub const fn without_session(holder: i64) -> Self {
+        Self(holder.cast_unsigned() | Self::WITHOUT_SESSION)
+    }
+
+    const fn has_session(self) -> bool {
+        self.0 & Self::WITHOUT_SESSION == 0
+    }
+}
 
 /// A record whose dead letter must be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,6 +83,8 @@ pub struct Delivery {
     next_deadline_ms: i64,
     /// The start offset that was loaded, or taken for the last write.
     stored_start_offset: i64,
+    /// See [`Delivery::take_dropped`].
+    dropped: Option<(i64, usize)>,
     writes_started: u64,
     writes_committed: u64,
 }
@@ -130,7 +149,35 @@ impl Delivery {
 
     /// The number of records that members hold.
     pub fn acquired(&self) -> usize {
-        self.unfinished.iter().filter(|record| matches!(record.state, State::Acquired { .. })).count()
+        self.holders().count()
+    }
+
+    /// The holder of each lock.
+    pub fn holders(&self) -> impl Iterator<Item = MemberNumber> + '_ {
+        self.unfinished.iter().filter_map(|record| match record.state {
+            State::Acquired { member, .. } => Some(member),
+            _ => None,
+        })
+    }
+
+    /// The number of records that wait for a retry.
+    pub fn delayed(&self) -> usize {
+        self.unfinished.iter().filter(|record| matches!(record.state, State::Delayed { .. })).count()
+    }
+
+    /// How many of `wanted` unseen records the limits admit.
+    fn room(&self, wanted: usize, settings: &DeliverySettings) -> usize {
+        if self.unfinished.len().saturating_add(wanted) <= settings.locks_max {
+            return wanted;
+        }
+        (settings.locks_max + self.delayed().min(DELAYED_MAX))
+            .saturating_sub(self.unfinished.len())
+            .min(wanted)
+    }
+
+    /// Whether only the limits prevent the delivery of a record before `end`.
+    pub fn is_blocked(&self, end: i64, settings: &DeliverySettings) -> bool {
+        self.unseen.first().is_some_and(|range| range.start < end) && self.next_offset(settings).is_none()
     }
 
     /// The number of records that wait for their dead letter.
@@ -231,7 +278,7 @@ impl Delivery {
     fn release(&mut self, index: usize, settings: &DeliverySettings, now_ms: i64) {
         let count = self.unfinished[index].delivery_count;
         let state = if count >= settings.delivery_count_limit {
-            self.given_up(false, settings)
+            return self.give_up(index, false, settings);
         } else if settings.backoff_ms > 0 {
             let doubled = settings.backoff_ms.saturating_mul(1 << (count - 1).clamp(0, 32));
             let pause_ms = doubled.min(BACKOFF_MAX_MS).max(settings.backoff_ms);
@@ -242,13 +289,18 @@ impl Delivery {
         self.change(index, state);
     }
 
-    /// The state of a record that gets no further attempt.
-    fn given_up(&self, is_rejected: bool, settings: &DeliverySettings) -> State {
+    /// Ends a record that gets no further attempt.
+    fn give_up(&mut self, index: usize, is_rejected: bool, settings: &DeliverySettings) {
         if settings.has_dead_letters {
-            State::Archiving { write: self.writes_started + 1, is_rejected }
-        } else {
-            State::Finished
+            return self.change(index, State::Archiving { write: self.writes_started + 1, is_rejected });
         }
+        self.dropped.get_or_insert((self.unfinished[index].offset, 0)).1 += 1;
+        self.change(index, State::Finished);
+    }
+
+    /// The first offset and the number of the records that were given up without a dead letter since the last call.
+    pub fn take_dropped(&mut self) -> Option<(i64, usize)> {
+        self.dropped.take()
     }
 
     /// Sets a state that the next write stores.

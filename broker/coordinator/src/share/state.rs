@@ -3,6 +3,7 @@
 //! to [`Shard::replay`], and replies when they are committed.
 
 mod batches;
+mod details;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -11,8 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::share_details::StateDetails;
 use millrace_protocol::messages::share_records::{ShareSnapshotValue, ShareUpdateValue, StateBatch};
 
+pub use self::details::DetailedRecord;
 pub use self::record::{Key, StateRecord};
 
 /// A start offset, an epoch or a count that is not known.
@@ -89,6 +92,7 @@ struct Entry {
     leader_epoch_max: i32,
     snapshot_offset: i64,
     updates: usize,
+    details: StateDetails,
 }
 
 impl Entry {
@@ -179,8 +183,13 @@ impl Shard {
     /// Applies the record at `offset` of the log.
     pub fn replay(&mut self, offset: i64, record: &StateRecord) {
         self.end_offset = offset + 1;
-        let new_entry =
-            |state| Entry { state, leader_epoch_max: UNKNOWN, snapshot_offset: offset, updates: 0 };
+        let new_entry = |state| Entry {
+            state,
+            leader_epoch_max: UNKNOWN,
+            snapshot_offset: offset,
+            updates: 0,
+            details: StateDetails::default(),
+        };
         let entry = match record {
             StateRecord::Snapshot(key, None) => {
                 self.unread.remove(key);

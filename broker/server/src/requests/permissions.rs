@@ -202,12 +202,12 @@ of_nodes! {
     m::initialize_share_group_state::InitializeShareGroupStateRequest: |_| [],
     m::jobs::AcknowledgeJobsRequest: |_| [],
     m::jobs::AcquireJobsRequest: |_| [],
-    m::read_share_group_state::ReadShareGroupStateRequest: |_| [],
+    m::read_share_group_state_details::ReadShareGroupStateRequest: |_| [],
     m::read_share_group_state_summary::ReadShareGroupStateSummaryRequest: |_| [],
     m::resign_replicas::ResignReplicasRequest: |it| [it.broker_id],
     m::update_raft_voter::UpdateRaftVoterRequest: |it| [it.voter_id],
     m::vote::VoteRequest: |it| it.topics.iter().flat_map(|it| &it.partitions).map(|it| it.replica_id),
-    m::write_share_group_state::WriteShareGroupStateRequest: |_| [],
+    m::write_share_group_state_details::WriteShareGroupStateRequest: |_| [],
 }
 
 macro_rules! of_groups {

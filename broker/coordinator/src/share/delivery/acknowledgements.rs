@@ -141,7 +141,7 @@ impl Delivery {
                     self.change(index, State::Delayed { until_ms: now_ms + delay_ms.min(BACKOFF_MAX_MS) });
                 }
                 (AcknowledgeType::Release, _) => self.release(index, settings, now_ms),
-                (AcknowledgeType::Reject, _) => self.change(index, self.given_up(true, settings)),
+                (AcknowledgeType::Reject, _) => self.give_up(index, true, settings),
                 (AcknowledgeType::Renew, _) if !settings.allows_renewal => {
                     return Err(AcknowledgeError::NO_RENEWAL);
                 }
@@ -181,7 +181,7 @@ impl Delivery {
                 match kind {
                     AcknowledgeType::Gap | AcknowledgeType::Accept => self.change(index, State::Finished),
                     AcknowledgeType::Release => self.release(index, settings, now_ms),
-                    AcknowledgeType::Reject => self.change(index, self.given_up(true, settings)),
+                    AcknowledgeType::Reject => self.give_up(index, true, settings),
                     AcknowledgeType::Renew => self.set(index, renewed),
                 }
             }

@@ -81,7 +81,7 @@ impl Delivery {
     /// Where the next fetch reads the log. `None` at the lock limit, unless a record was released.
     pub fn next_offset(&self, settings: &DeliverySettings) -> Option<i64> {
         let released = self.unfinished.iter().find(|record| matches!(record.state, State::Available));
-        let unseen = self.unseen.first().filter(|_| self.unfinished.len() < settings.locks_max);
+        let unseen = self.unseen.first().filter(|_| self.room(1, settings) > 0);
         released.map(|record| record.offset).into_iter().chain(unseen.map(|range| range.start)).min()
     }
 
@@ -109,6 +109,12 @@ impl Delivery {
         }
         if acquisition.count > 0 {
             self.next_deadline_ms = self.next_deadline_ms.min(until_ms);
+        }
+        if !fetch.member.has_session() {
+            acquisition
+                .ranges
+                .iter()
+                .for_each(|range| self.note_change(range.first_offset..range.last_offset + 1));
         }
         acquisition
     }
@@ -155,13 +161,13 @@ impl Delivery {
             let end = next.map_or(batch.end, |record| record.offset.min(batch.end));
             let unseen = self.unseen.get(self.unseen.partition_point(|range| range.end <= offset));
             let new = unseen.map_or(end..end, |range| range.start.max(offset)..range.end.min(end));
-            let room = settings.locks_max.saturating_sub(self.unfinished.len());
+            let room = if new.is_empty() { 0 } else { self.room(len(&new), settings) };
             // Released records may follow the unseen ones for which there is no room.
             if new.is_empty() || (room == 0 && next.is_some()) {
                 offset = end;
                 continue;
             }
-            let count = len(&new).min(room).min(records_max - acquisition.count);
+            let count = room.min(records_max - acquisition.count);
             if count == 0 || acquisition.is_isolated() {
                 return false;
             }

@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use millrace_protocol::messages::read_share_group_state::StateBatch as LoadedBatch;
+use millrace_protocol::messages::share_details::Reservation;
 use millrace_protocol::messages::write_share_group_state::StateBatch;
 
-use super::{Delivery, DeliverySettings, Record, State};
+use super::{BACKOFF_MAX_MS, Delivery, DeliverySettings, MemberNumber, Record, State};
 
 const AVAILABLE: i8 = 0;
 const ACKNOWLEDGED: i8 = 2;
@@ -17,7 +18,8 @@ const ARCHIVED: i8 = 4;
 /// arrives late cannot make a record available again.
 const FINISHED: (i8, i16) = (ARCHIVED, i16::MAX);
 
-/// Twice the highest lock limit. Kafka exceeds its limit to complete a batch. Further unfinished offsets are loaded as unseen.
+/// The highest lock limit and the limit for pauses. Kafka exceeds its limit to complete a batch.
+/// Further unfinished offsets are loaded as unseen.
 const LOADED_MAX: usize = 20_000;
 
 /// The content of one WriteShareGroupState request.
@@ -32,7 +34,7 @@ pub struct Changes {
 }
 
 impl Delivery {
-    /// Continues with stored state. Locks are not stored, so offsets between the batches are delivered again.
+    /// Continues with stored state. Offsets between the batches are delivered again.
     pub fn load(start_offset: i64, mut batches: Vec<LoadedBatch>, settings: &DeliverySettings) -> Self {
         batches.sort_by_key(|batch| batch.first_offset);
         let (mut unfinished, mut unseen) = (Vec::new(), Vec::new());
@@ -69,9 +71,56 @@ impl Delivery {
             changed,
             next_deadline_ms: i64::MAX,
             stored_start_offset: start_offset,
+            dropped: None,
             writes_started: 0,
             writes_committed: 0,
         }
+    }
+
+    /// Continues the stored locks and pauses after [`Delivery::load`]. Renewals are not stored, so each lock gets a full period.
+    /// `wall_ms` is the cluster's time at `now_ms`.
+    pub fn restore(
+        &mut self,
+        reservations: &[Reservation],
+        settings: &DeliverySettings,
+        now_ms: i64,
+        wall_ms: i64,
+    ) {
+        for &Reservation { offset, delivery_count, is_lock, value } in reservations {
+            let index = self.index(offset);
+            let Some(record) = self.unfinished.get_mut(index).filter(|record| {
+                (record.offset, record.delivery_count, record.state)
+                    == (offset, delivery_count, State::Available)
+            }) else {
+                continue;
+            };
+            if is_lock {
+                let until_ms = now_ms.saturating_add(settings.lock_duration_ms);
+                record.state = State::Acquired { member: MemberNumber::without_session(value), until_ms };
+                record.delivery_count = delivery_count.saturating_add(1);
+            } else if value > wall_ms {
+                // The previous leader's clock may have been far ahead.
+                let pause_ms = value.saturating_sub(wall_ms).min(BACKOFF_MAX_MS.max(settings.backoff_ms));
+                record.state = State::Delayed { until_ms: now_ms.saturating_add(pause_ms) };
+            }
+            self.next_deadline_ms = self.next_deadline_ms.min(record.state.deadline_ms());
+        }
+    }
+
+    /// The locks and pauses to store with the changes that were just taken. `wall_ms` is the cluster's time at `now_ms`.
+    pub fn reservations(&self, changes: &Changes, now_ms: i64, wall_ms: i64) -> Vec<Reservation> {
+        let mut reservations = Vec::new();
+        for &StateBatch { first_offset, last_offset, delivery_count, .. } in &changes.state_batches {
+            for record in &self.unfinished[self.indexes(&(first_offset..last_offset + 1))] {
+                let (is_lock, value) = match record.state {
+                    State::Acquired { member, .. } if !member.has_session() => (true, member.0.cast_signed()),
+                    State::Delayed { until_ms } => (false, wall_ms.saturating_add(until_ms - now_ms)),
+                    _ => continue,
+                };
+                reservations.push(Reservation { offset: record.offset, delivery_count, is_lock, value });
+            }
+        }
+        reservations
     }
 
     /// The start offset, and the number of finished offsets after it.

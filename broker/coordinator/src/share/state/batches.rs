@@ -4,6 +4,7 @@ use std::collections::BinaryHeap;
 
 use millrace_protocol::messages::share_records::StateBatch;
 
+pub(super) const AVAILABLE: i8 = 0;
 /// The delivery states of finished records.
 pub(super) const ACKNOWLEDGED: i8 = 2;
 pub(super) const ARCHIVED: i8 = 4;

@@ -13,7 +13,7 @@ use millrace_protocol::{LogRecord as _, Message as _, Uuid};
 use crate::record::{RecordDecodeError, decode_value, encode_key, encode_value};
 
 /// Keys and values have only one version.
-const VERSION: i16 = 0;
+pub(super) const VERSION: i16 = 0;
 
 /// A share group in one partition (Kafka's `SharePartitionKey`). The hash of its text selects the coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,18 +62,25 @@ impl StateRecord {
     /// # Errors
     /// [`EncodeError`] if the group id is too long for the format.
     pub fn encode(&self) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+        let value = match self {
+            Self::Snapshot(_, value) => encode_value(value.as_ref(), VERSION)?,
+            Self::Update(_, value) => encode_value(Some(value), VERSION)?,
+        };
+        Ok((self.encode_key()?, value))
+    }
+
+    pub(super) fn key(&self) -> &Key {
         let (Self::Snapshot(key, _) | Self::Update(key, _)) = self;
+        key
+    }
+
+    pub(super) fn encode_key(&self) -> Result<Bytes, EncodeError> {
+        let key = self.key();
         let (group_id, topic_id, partition) = (key.group_id.to_string(), key.topic_id, key.partition);
-        Ok(match self {
-            Self::Snapshot(_, value) => (
-                encode_key(&ShareSnapshotKey { group_id, topic_id, partition })?,
-                encode_value(value.as_ref(), VERSION)?,
-            ),
-            Self::Update(_, value) => (
-                encode_key(&ShareUpdateKey { group_id, topic_id, partition })?,
-                encode_value(Some(value), VERSION)?,
-            ),
-        })
+        match self {
+            Self::Snapshot(..) => encode_key(&ShareSnapshotKey { group_id, topic_id, partition }),
+            Self::Update(..) => encode_key(&ShareUpdateKey { group_id, topic_id, partition }),
+        }
     }
 
     /// Decodes a record; `None` for another type of record.

@@ -1,11 +1,13 @@
 //! The five APIs of the share coordinator as lists of partitions, so that one function routes them and another one answers them.
 
 use millrace_coordinator::share::state::{Operation, Reply};
+use millrace_protocol::messages::share_details::StateDetails;
 use millrace_protocol::messages::share_records::{ShareSnapshotValue, ShareUpdateValue, StateBatch};
 use millrace_protocol::messages::{
     delete_share_group_state as delete, initialize_share_group_state as initialize,
-    read_share_group_state as read, read_share_group_state_summary as summary,
-    write_share_group_state as write,
+    read_share_group_state as read, read_share_group_state_details as read_details,
+    read_share_group_state_summary as summary, write_share_group_state as write,
+    write_share_group_state_details as write_details,
 };
 use millrace_protocol::{ErrorCode, Request, Uuid};
 
@@ -32,6 +34,16 @@ pub trait StateRequest: Request<Response: Send> + Send + 'static {
     /// The state machine's reply as a part of the response.
     fn result(partition: i32, reply: Reply) -> Self::Result;
 
+    /// Removes the locks and pauses from a partition, if the request can have any.
+    fn take_details(_data: &mut Self::Data) -> StateDetails {
+        StateDetails::default()
+    }
+
+    /// Adds the locks and pauses to a result, if the response can have any.
+    fn with_details(result: Self::Result, _details: StateDetails) -> Self::Result {
+        result
+    }
+
     /// The response with the same reply for all partitions.
     fn answer_all(self, reply: &Reply) -> Self::Response {
         let results = self.split().1.into_iter().map(|(id, _)| (id, Self::result(id.1, reply.clone())));
@@ -54,10 +66,12 @@ fn by_topic<T>(partitions: Vec<(PartitionId, T)>) -> impl Iterator<Item = (Uuid,
 /// The messages differ in their names, in the operation for a partition, and in the fields that a result takes from the state.
 macro_rules! state_request {
     ($api:ident: $request:ident, $topic:ident, $response:ident, $results:ident;
-     |$data:pat_param| $operation:expr; |$state:pat_param| { $($field:ident: $value:expr),* $(,)? }) => {
+     |$data:pat_param| $operation:expr; |$state:pat_param| { $($field:ident: $value:expr),* $(,)? } $($method:item)*) => {
         impl StateRequest for $api::$request {
             type Data = $api::PartitionData;
             type Result = $api::PartitionResult;
+
+            $($method)*
 
             fn split(self) -> (String, Vec<(PartitionId, Self::Data)>) {
                 let partitions = self.topics.into_iter().flat_map(|$api::$topic { topic_id, partitions }| {
@@ -126,18 +140,46 @@ state_request! {
 }
 
 state_request! {
-    write: WriteShareGroupStateRequest, WriteStateData, WriteShareGroupStateResponse, WriteStateResult;
-    |data| Operation::Write {
-        state_epoch: data.state_epoch,
-        update: ShareUpdateValue {
-            snapshot_epoch: 0,
-            leader_epoch: data.leader_epoch,
-            start_offset: data.start_offset,
-            delivery_complete_count: data.delivery_complete_count,
-            state_batches: convert_batches!(data.state_batches, StateBatch),
-        },
+    read_details: ReadShareGroupStateRequest, ReadStateData, ReadShareGroupStateResponse, ReadStateResult;
+    |data| read::ReadShareGroupStateRequest::operation(data);
+    |state| {
+        state_epoch: state.state_epoch,
+        start_offset: state.start_offset,
+        state_batches: convert_batches!(state.state_batches, read::StateBatch),
+        details: StateDetails::default(),
+    }
+    fn with_details(result: Self::Result, details: StateDetails) -> Self::Result {
+        read_details::PartitionResult { details, ..result }
+    }
+}
+
+macro_rules! write_request {
+    ($api:ident $($method:item)*) => {
+        state_request! {
+            $api: WriteShareGroupStateRequest, WriteStateData, WriteShareGroupStateResponse, WriteStateResult;
+            |data| Operation::Write {
+                state_epoch: data.state_epoch,
+                update: ShareUpdateValue {
+                    snapshot_epoch: 0,
+                    leader_epoch: data.leader_epoch,
+                    start_offset: data.start_offset,
+                    delivery_complete_count: data.delivery_complete_count,
+                    state_batches: convert_batches!(data.state_batches, StateBatch),
+                },
+            };
+            |_| {}
+            $($method)*
+        }
     };
-    |_| {}
+}
+
+write_request!(write);
+
+write_request! {
+    write_details
+    fn take_details(data: &mut Self::Data) -> StateDetails {
+        std::mem::take(&mut data.details)
+    }
 }
 
 state_request! {

@@ -149,9 +149,10 @@ impl ShareStates {
     pub fn handle<R: StateRequest>(&self, request: R) -> impl Future<Output = R::Response> + Send + use<R> {
         let (group_id, partitions) = request.split();
         let group_id = Arc::<str>::from(group_id);
-        let start = |(id @ (topic_id, partition), data): (PartitionId, R::Data)| {
+        let start = |(id @ (topic_id, partition), mut data): (PartitionId, R::Data)| {
             let key = Key { group_id: Arc::clone(&group_id), topic_id, partition };
-            (id, self.runtime.start(&key.to_string(), (key, R::operation(data))))
+            let details = R::take_details(&mut data);
+            (id, self.runtime.start(&key.to_string(), (key, R::operation(data), details)))
         };
         // As in Kafka, the response to an empty group id is empty.
         let started: Vec<_> = partitions.into_iter().filter(|_| !group_id.is_empty()).map(start).collect();
@@ -159,16 +160,22 @@ impl ShareStates {
             let mut results = Vec::with_capacity(started.len());
             for (id, receiver) in started {
                 let reply = match receiver {
-                    Ok(receiver) => receiver.await.unwrap_or_else(|_| Err(ErrorCode::NOT_COORDINATOR.into())),
-                    Err(code) => Err(code.into()),
+                    Ok(receiver) => receiver.await.map_err(|_| ErrorCode::NOT_COORDINATOR),
+                    Err(code) => Err(code),
                 };
-                results.push((id, R::result(id.1, reply)));
+                let result = match reply {
+                    Ok((Ok(state), details)) => R::with_details(R::result(id.1, Ok(state)), details),
+                    Ok((refusal, _)) => R::result(id.1, refusal),
+                    Err(code) => R::result(id.1, Err(code.into())),
+                };
+                results.push((id, result));
             }
             R::join_response(results)
         }
     }
 
-    async fn call<R: StateRequest>(&self, request: R) -> R::Response {
+    /// Takes any request to the coordinators of its partitions.
+    pub(crate) async fn call<R: StateRequest>(&self, request: R) -> R::Response {
         let (group_id, partitions) = request.split();
         let mut pending = BTreeMap::from_iter(partitions);
         let mut results = Vec::with_capacity(pending.len());

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_coordinator::share::state::{Key, Operation, Reply, Shard, StateRecord};
+use millrace_coordinator::share::state::{DetailedRecord, Key, Operation, Reply, Shard, StateRecord};
 use millrace_coordinator::{Now, Token};
 use millrace_metadata::image::{ClusterImage, SHARE_GROUP_STATE_TOPIC};
 use millrace_partitions::{Failure, Partition, Partitions};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::share_details::StateDetails;
 use millrace_protocol::records::Compression;
 use millrace_protocol::wire::EncodeError;
 use millrace_runtime::blocking;
@@ -48,6 +49,10 @@ pub(super) struct Prune {
 }
 
 impl StateShard {
+    fn keep_details(&self, records: Vec<StateRecord>) -> Vec<DetailedRecord> {
+        records.into_iter().map(|record| self.states.keep_details(record)).collect()
+    }
+
     fn schedule_check(&mut self, now: Now) {
         let interval_ms = self.context.config.load().groups.share.prune_interval_ms;
         self.next_check_ms = Some(now.steady_ms.saturating_add(interval_ms));
@@ -60,9 +65,9 @@ impl CoordinatorShard for StateShard {
     const RELOADS_EAGERLY: bool = false;
 
     type Context = Context;
-    type Input = (Key, Operation);
-    type Reply = Reply;
-    type Record = StateRecord;
+    type Input = (Key, Operation, StateDetails);
+    type Reply = (Reply, StateDetails);
+    type Record = DetailedRecord;
     type Command = Prune;
 
     fn settings(context: &Context) -> RuntimeSettings {
@@ -87,16 +92,16 @@ impl CoordinatorShard for StateShard {
         }
     }
 
-    fn encode(record: &StateRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
+    fn encode(record: &DetailedRecord) -> Result<(Bytes, Option<Bytes>), EncodeError> {
         record.encode()
     }
 
-    fn decode(key: Bytes, value: Option<Bytes>) -> anyhow::Result<Option<StateRecord>> {
-        Ok(StateRecord::decode(key, value)?)
+    fn decode(key: Bytes, value: Option<Bytes>) -> anyhow::Result<Option<DetailedRecord>> {
+        Ok(DetailedRecord::decode(key, value)?)
     }
 
-    fn replay(&mut self, offset: i64, _producer: Option<Producer>, record: &StateRecord) {
-        self.states.replay(offset, record);
+    fn replay(&mut self, offset: i64, _producer: Option<Producer>, record: &DetailedRecord) {
+        self.states.replay_detailed(offset, record);
     }
 
     /// The topic is not written in transactions.
@@ -113,7 +118,7 @@ impl CoordinatorShard for StateShard {
     }
 
     fn on_topics_deleted(&mut self, image: &ClusterImage) -> CoordinatorResult<Self> {
-        let records = self.states.delete_unknown_topics(image);
+        let records = self.keep_details(self.states.delete_unknown_topics(image));
         CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
     }
 
@@ -121,14 +126,20 @@ impl CoordinatorShard for StateShard {
         self.states.set_record_bytes_max(bytes);
     }
 
-    fn handle(&mut self, token: Token, (key, operation): Self::Input, now: Now) -> CoordinatorResult<Self> {
-        let (record, reply) = self.states.handle(&self.context.metadata.load(), key, operation, now.wall_ms);
+    fn handle(
+        &mut self,
+        token: Token,
+        (key, operation, written): Self::Input,
+        now: Now,
+    ) -> CoordinatorResult<Self> {
+        let (record, reply, details) =
+            self.states.handle_detailed(&self.context.metadata.load(), key, operation, written, now.wall_ms);
         if record.is_some() && self.next_check_ms.is_none() {
             self.schedule_check(now);
         }
         CoordinatorResult {
             records: Vec::from_iter(record),
-            replies: vec![(token, reply)],
+            replies: vec![(token, (reply, details))],
             ..Default::default()
         }
     }
@@ -142,14 +153,14 @@ impl CoordinatorShard for StateShard {
         let offset = std::mem::replace(&mut self.prunable_before, self.states.first_needed_offset());
         let age_ms = self.context.config.load().groups.share.cold_snapshot_interval_ms;
         CoordinatorResult {
-            records: self.states.snapshot_cold_keys(age_ms, now.wall_ms),
+            records: self.keep_details(self.states.snapshot_cold_keys(age_ms, now.wall_ms)),
             is_atomic: false,
             replies: Vec::new(),
             commands: vec![Prune { partition: self.partition, leader_epoch: self.leader_epoch, offset }],
         }
     }
 
-    fn set_error(reply: &mut Reply, code: ErrorCode) {
+    fn set_error((reply, _): &mut Self::Reply, code: ErrorCode) {
         *reply = Err(code.into());
     }
 

@@ -19,7 +19,7 @@ fn dead_letters_that_cannot_be_sent_stop_delivery_at_the_lock_limit() {
     assert_eq!(queue.fetch(A, 500), [(2000, 2006, 1)]);
 }
 
-/// A backoff only delays: it holds back no other record, and losing it with the leader loses no record.
+/// A backoff only delays: it holds back no other record, and losing it, as with a coordinator of Kafka, loses no record.
 #[test]
 fn the_backoff_doubles_with_each_attempt_and_ends_with_the_leader() {
     let mut queue = Queue::new(&[1]);

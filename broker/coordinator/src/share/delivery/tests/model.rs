@@ -106,7 +106,10 @@ impl Model {
             }
         }
         assert!(count <= records_max * if is_strict { 1 } else { 2 });
-        assert!(queue.delivery.unfinished.len() <= before.max(queue.settings.locks_max));
+        assert!(
+            queue.delivery.unfinished.len()
+                <= before.max(queue.settings.locks_max + queue.delivery.delayed())
+        );
     }
 
     fn acknowledge(&mut self, member: MemberNumber) {
