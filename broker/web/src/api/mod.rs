@@ -1,6 +1,7 @@
 //! The HTTP API for applications, which `openapi.json` describes. `guard.rs` checks each request and reads its body. A route
 //! decodes it, calls an operation of the service with the request's `Sender`, and encodes the result.
 
+mod bridge_keys;
 mod error;
 mod guard;
 mod json;

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use millrace_protocol::records::Header;
 use millrace_service::{NewRecord, Produced, ReadableSchemas, RecordsAt, Sender};
@@ -19,14 +19,22 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::Api;
 use super::error::ApiError;
 use super::guard::BODY_BYTES_MAX;
 use super::json::{Format, List, Shown, WAIT_MS_MAX, compact, parse, within};
+use super::{Api, bridge_keys};
 
 const RECORDS_MAX: usize = 10_000;
 const HEADERS_MAX: usize = 1000;
 const READ_BYTES_DEFAULT: usize = 1024 * 1024;
+const NORMALIZE_KEYS: &str = "http.api.json.keys.normalize";
+/// Accepts what the Bridge's decoder accepts.
+const JAVA_BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    GeneralPurposeConfig::new()
+        .with_decode_padding_mode(DecodePaddingMode::Indifferent)
+        .with_decode_allow_trailing_bits(true),
+);
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -103,7 +111,7 @@ impl Data for Base64 {
 
 impl<'de> Deserialize<'de> for Base64 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let decoded = BASE64_STANDARD.decode(String::deserialize(deserializer)?);
+        let decoded = JAVA_BASE64.decode(String::deserialize(deserializer)?);
         decoded.map(Self).map_err(|error| D::Error::custom(format!("expected base64: {error}")))
     }
 }
@@ -122,9 +130,12 @@ fn decode<D: Data>(body: &[u8]) -> Result<Vec<NewRecord>, ApiError> {
 }
 
 /// The records in a body of any media type.
-fn records_of(media_type: &str, body: Bytes) -> Result<Vec<NewRecord>, ApiError> {
+fn records_of(media_type: &str, body: Bytes, normalizes_keys: bool) -> Result<Vec<NewRecord>, ApiError> {
     let records = match Format::of_media_type(media_type) {
         Some(Format::Text) => decode::<String>(&body)?,
+        Some(Format::Json | Format::Schema) if normalizes_keys => {
+            normalize_keys(decode::<Box<RawValue>>(&body)?)?
+        }
         Some(Format::Json | Format::Schema) => decode::<Box<RawValue>>(&body)?,
         Some(Format::Binary) => decode::<Base64>(&body)?,
         // As one record, it would not be what the client means.
@@ -136,7 +147,15 @@ fn records_of(media_type: &str, body: Bytes) -> Result<Vec<NewRecord>, ApiError>
         None if body.is_empty() => return Err(ApiError::invalid("The body is empty.")),
         None => vec![NewRecord { value: Some(body.into()), ..NewRecord::default() }],
     };
-    if records.is_empty() { Err(ApiError::invalid("records: the list is empty")) } else { Ok(records) }
+    Ok(records)
+}
+
+fn normalize_keys(mut records: Vec<NewRecord>) -> Result<Vec<NewRecord>, ApiError> {
+    for (position, record) in records.iter_mut().enumerate() {
+        let key = record.key.as_deref().map(bridge_keys::normalize).transpose();
+        record.key = key.map_err(|error| ApiError::invalid(format!("records[{position}].key: {error}")))?;
+    }
+    Ok(records)
 }
 
 async fn produce(
@@ -149,8 +168,16 @@ async fn produce(
 ) -> Result<Response, ApiError> {
     let (Path(Target { topic, partition }), Query(query)) = (path?, query?);
     let media_type = headers.get(CONTENT_TYPE).map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
-    let mut records =
-        api.compute(body.len(), move || records_of(&media_type.unwrap_or_default(), body)).await?;
+    let normalizes_keys = api
+        .service
+        .config
+        .load()
+        .properties
+        .get(NORMALIZE_KEYS)
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let mut records = api
+        .compute(body.len(), move || records_of(&media_type.unwrap_or_default(), body, normalizes_keys))
+        .await?;
     if let Some(key) = query.key {
         // The decoder replaces bytes that are not UTF-8, which would make different keys equal.
         if key.contains(char::REPLACEMENT_CHARACTER) {
