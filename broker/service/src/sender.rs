@@ -116,7 +116,7 @@ impl Service {
     /// Finds a topic, or creates it as a Kafka client's first use would.
     pub(crate) async fn use_topic(&self, sender: &Sender, name: &str) -> Result<Arc<TopicImage>, Failure> {
         if self.config.load().topics.auto_create && self.metadata.load().topics.by_name(name).is_none() {
-            Box::pin(self.create_topic(sender, name, None)).await?;
+            Box::pin(self.create_topic(sender, name, &[])).await?;
         }
         self.topic(name)
     }
@@ -138,19 +138,20 @@ impl Service {
         })
     }
 
-    /// Creates a topic with the broker's defaults and perhaps one setting, and waits until this broker knows it.
+    /// Creates a topic with the broker's defaults and some settings, and waits until this broker knows it.
     pub(crate) async fn create_topic(
         &self,
         sender: &Sender,
         name: &str,
-        setting: Option<(&str, &str)>,
+        settings: &[(&str, &str)],
     ) -> Result<(), Failure> {
         self.check_creation(sender, name)?;
         let mut topic =
             auto_created_topic(&self.metadata.load(), name, &self.config.load().controller_settings());
-        let setting = setting
-            .map(|(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-        topic.configs.extend(setting);
+        let settings = settings
+            .iter()
+            .map(|&(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
+        topic.configs.extend(settings);
         let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
         let response =
             self.controller.mutate(sender.origin(), &request, sender.principal.meter.as_deref(), true).await;

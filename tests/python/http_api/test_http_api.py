@@ -274,7 +274,8 @@ def test_a_queue_that_starts_after_its_workers_have_given_up_skips_no_job(tmp_pa
 
     receive = ("/queues/late/receive", {"topic": "late"})
     with started(tmp_path, brokers=1) as cluster:
-        cluster.ok("/queues/late", {"topic": "late", "config": DEAD_LETTERS}, method="PUT")
+        # With the topic late, this request would store the start offset.
+        cluster.ok("/queues/late", {"topic": "unused", "config": DEAD_LETTERS}, method="PUT")
         cluster.ok("/topics/late", records("a" * 10_000))
         cluster.ok("/queues/other/receive", {"topic": "late"})
         before = states()

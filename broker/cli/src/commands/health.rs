@@ -130,7 +130,10 @@ async fn check(session: &Session) -> Result<Report, Failure> {
     // The settings of one application do not make the cluster unhealthy: that would stop rolling restarts.
     let shares = share_groups(session).await.unwrap_or_default().into_iter().map(|group| group.group);
     let mut problems = dead_letter_problems(session, shares.collect()).await;
-    problems.extend(all_loss_warnings(&session.failing_fast(RESPONSE_TIMEOUT)).await);
+    let admin = session.failing_fast(RESPONSE_TIMEOUT);
+    let (losses, of_queues) = tokio::join!(all_loss_warnings(&admin), admin.list_queue_problems());
+    problems.extend(losses);
+    problems.extend(of_queues.into_iter().flatten().map(|problem| problem.message));
     report.problems.extend(problems.into_iter().map(|problem| (Health::Healthy, problem)));
     check_backup(session, &mut report).await;
     Ok(report)

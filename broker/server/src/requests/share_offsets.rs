@@ -14,7 +14,7 @@ use millrace_protocol::messages::alter_share_group_offsets::{
 use millrace_protocol::messages::delete_share_group_offsets::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeleteShareGroupOffsetsResponseTopic,
 };
-use millrace_protocol::messages::describe_share_group_offsets::{
+use millrace_protocol::messages::queue_reports::{
     DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse,
 };
 use millrace_service::authorization::Access;
@@ -46,8 +46,13 @@ pub(super) async fn describe(
     request.groups.retain(|group| seen.insert(group.group_id.clone()));
     let deadline = Instant::now() + DESCRIBE_TIMEOUT;
     let described = stream::iter(request.groups).map(|group| service.queue_lag(principal, group, deadline));
-    let groups = described.buffered(CONCURRENT_GROUPS_MAX).collect().await;
-    DescribeShareGroupOffsetsResponse { groups, ..Default::default() }
+    let mut response = DescribeShareGroupOffsetsResponse::default();
+    response.groups = described.buffered(CONCURRENT_GROUPS_MAX).collect().await;
+    response.busy_workers = service.busy_workers(principal, &request.workers_of);
+    if request.include_problems {
+        response.problems = service.queue_problems(principal);
+    }
+    response
 }
 
 /// AlterShareGroupOffsets needs READ on the group and the topics. It creates a group that does not exist.

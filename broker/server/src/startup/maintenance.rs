@@ -8,6 +8,7 @@ use millrace_runtime::clock::now_ms;
 use millrace_runtime::{Tasks, blocking};
 use millrace_service::controller::run_elections;
 use millrace_service::coordinators;
+use millrace_service::jobs::{watch_backlogs, watch_deleted_jobs};
 use millrace_service::lag::watch_retention;
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -46,6 +47,8 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     tasks.spawn(Arc::clone(&services.transactions).run_timers());
     tasks.spawn(Arc::clone(&services.share_states).run_timers());
     tasks.spawn(Arc::clone(&services.queues).resume_dead_letters());
+    tasks.spawn(watch_backlogs(Arc::clone(&services.service)));
+    tasks.spawn(watch_deleted_jobs(Arc::clone(&services.service)));
 }
 
 /// Starts a fetcher for each other broker when it is registered, and with the first one the tasks that only a cluster needs.

@@ -1,6 +1,7 @@
 //! The operation `append`. Batches are appended without decoding, if the topic's settings allow it
 //! (`KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`).
 
+mod backlog;
 mod leader;
 mod schemas;
 mod validation;
@@ -24,6 +25,7 @@ use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::blocking::CpuPool;
 use tokio::time::Instant;
 
+pub(crate) use self::backlog::FullPartitions;
 pub use self::schemas::REGISTRY_MODE;
 pub(crate) use self::schemas::{CONFLICT, writes_registry};
 pub use self::verification::{Protocol, Verification};
@@ -74,6 +76,7 @@ pub struct Appender {
     metadata: MetadataView,
     config: Arc<LiveConfig>,
     cpu_pool: CpuPool,
+    pub(crate) full: FullPartitions,
 }
 
 impl Appender {
@@ -87,7 +90,16 @@ impl Appender {
         config: Arc<LiveConfig>,
         cpu_pool: CpuPool,
     ) -> Arc<Self> {
-        Arc::new(Self { schemas, partitions, transactions, peers, metadata, config, cpu_pool })
+        Arc::new(Self {
+            schemas,
+            partitions,
+            transactions,
+            peers,
+            metadata,
+            config,
+            cpu_pool,
+            full: FullPartitions::default(),
+        })
     }
 
     pub(crate) fn append(self: &Arc<Self>, principal: Principal, append: Append) -> Handled<ProduceResponse> {
@@ -151,6 +163,7 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
     let (mut topics, transaction) =
         validate_request(partitions, &principal.access, request, version, is_admin);
     schemas::admit(appender, &principal.access, &mut topics);
+    appender.full.refuse(&mut topics);
     let appends =
         || topics.iter().flat_map(|topic| &topic.partitions).filter_map(|it| it.input.as_ref().ok());
     // If other partitions still replicate, the stranded ones only get an error.

@@ -20,11 +20,12 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::confirmation::keep_stored;
 use super::{Received, ask, outcome, unreachable};
 use crate::handled::HandlerResult;
 use crate::sender::{AVAILABLE_MAX, ReadBudget};
 use crate::service::Service;
-use crate::share::WATCH_MAX;
+use crate::share::{UNCONFIRMED, WATCH_MAX};
 
 /// The pause before a leader is asked again whose queue is not loaded, or whose available records were only gaps.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -130,6 +131,11 @@ impl Line {
         }
     }
 
+    /// Lets all leaders read the group's state, and store where it starts. Returns whether they have done so.
+    pub(super) async fn load(&self, service: &Service) -> bool {
+        matches!(self.ask_all(service, ONLY_LOAD, &|| Ok(())).await, Ok(Found::Nothing))
+    }
+
     /// Asks the leaders in a random order, until one has jobs. It waits for queues that are being loaded, so that a worker that does
     /// not wait still gets the jobs that exist.
     async fn ask_all(&self, service: &Service, limits: Limits, check: Check<'_>) -> Result<Found, Failure> {
@@ -233,7 +239,15 @@ impl Line {
             };
         if !jobs.is_empty() {
             self.has_backlog.store(has_more, Ordering::Relaxed);
-            return Found::Jobs(Received { jobs, topic_id, holder, memory });
+            let mut received = Received { jobs, topic_id, holder, memory };
+            if error_code == UNCONFIRMED {
+                Box::pin(keep_stored(service, &self.group, &mut received)).await;
+            }
+            if received.jobs.is_empty() {
+                let message = "The locks of the jobs could not be stored.";
+                return Found::Failed(Failure::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, message));
+            }
+            return Found::Jobs(received);
         }
         let Err(failure) = outcome(error_code, error_message) else {
             return if has_more {

@@ -22,6 +22,7 @@ use crate::service::Service;
 
 /// The broker leaves a group when it has had no request for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);
+const INITIALIZATION_MAX: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const JOINING_EPOCH: i32 = 0;
 const LEAVING_EPOCH: i32 = -1;
@@ -29,15 +30,7 @@ const LEAVING_EPOCH: i32 = -1;
 /// Sends heartbeats until the line is idle, the coordinator refuses it, or the broker stops. Then removes the line.
 pub(super) async fn run(jobs: Arc<Jobs>, line: Arc<Line>) {
     let service = &jobs.service;
-    let (member_id, key) =
-        (Uuid::from_random(fastrand::u128(..)).to_string(), (line.group.clone(), line.topic.clone()));
-    let request = |member_epoch| ShareGroupHeartbeatRequest {
-        group_id: line.group.clone(),
-        member_id: member_id.clone(),
-        member_epoch,
-        rack_id: None,
-        subscribed_topic_names: (member_epoch == JOINING_EPOCH).then(|| vec![line.topic.clone()]),
-    };
+    let (request, key) = (requests_of_new_member(&line), (line.group.clone(), line.topic.clone()));
     let stay = async {
         let mut epoch = JOINING_EPOCH;
         loop {
@@ -76,6 +69,37 @@ pub(super) async fn run(jobs: Arc<Jobs>, line: Arc<Line>) {
     jobs.stopping.run_until_cancelled(stay).await;
     // If it fails, the member's session expires.
     let _ = heartbeat(service, request(LEAVING_EPOCH)).await;
+}
+
+/// Creates the group and its start offsets, and leaves it again, so that it still shows that no worker runs. Returns false if the
+/// coordinators or leaders were not available.
+pub(super) async fn initialize(service: &Service, line: &Line) -> bool {
+    let request = requests_of_new_member(line);
+    let join = async {
+        loop {
+            match heartbeat(service, request(JOINING_EPOCH)).await {
+                Ok(_) if line.load(service).await => return,
+                // The workers get this error.
+                Err(failure) if refusal(&line.group, &failure).is_some() => return,
+                _ => sleep(RETRY_PAUSE).await,
+            }
+        }
+    };
+    let is_done = timeout(INITIALIZATION_MAX, join).await.is_ok();
+    let _ = heartbeat(service, request(LEAVING_EPOCH)).await;
+    is_done
+}
+
+/// Builds a member's heartbeat for each epoch.
+fn requests_of_new_member(line: &Line) -> impl Fn(i32) -> ShareGroupHeartbeatRequest {
+    let member_id = Uuid::from_random(fastrand::u128(..)).to_string();
+    move |member_epoch| ShareGroupHeartbeatRequest {
+        group_id: line.group.clone(),
+        member_id: member_id.clone(),
+        member_epoch,
+        rack_id: None,
+        subscribed_topic_names: (member_epoch == JOINING_EPOCH).then(|| vec![line.topic.clone()]),
+    }
 }
 
 /// The error for the workers, if joining again would not help.

@@ -4,12 +4,15 @@
 //! one line (`line.rs`). The leaders lock the records (`share/jobs.rs`). Nothing is fetched ahead, because a record that no worker
 //! takes would lose an attempt.
 
+mod backlog;
+mod confirmation;
 mod line;
 mod membership;
+mod problems;
 mod setup;
 
-use std::collections::{BTreeMap, HashMap};
-use std::sync::Arc;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -26,7 +29,9 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+pub use self::backlog::watch_backlogs;
 use self::line::Line;
+pub use self::problems::watch_deleted_jobs;
 pub use self::setup::Setup;
 use crate::handled::{Handled, HandlerResult};
 use crate::sender::{AVAILABLE_MAX, ReadBudget, Sender, of_peer};
@@ -43,6 +48,10 @@ pub struct Jobs {
     service: Arc<Service>,
     /// By group and topic.
     lines: Mutex<HashMap<(String, String), Arc<Line>>>,
+    /// The groups and topics whose state is being created.
+    initializing: Mutex<HashSet<(String, String)>>,
+    /// Lets that creation outlast its request.
+    this: Weak<Self>,
     /// Readers have another one, so that they cannot hold up workers.
     budget: Arc<ReadBudget>,
     stopping: CancellationToken,
@@ -71,7 +80,14 @@ pub struct Received {
 impl Jobs {
     /// After `stopping`, this broker leaves its groups.
     pub fn new(service: Arc<Service>, stopping: CancellationToken) -> Arc<Self> {
-        Arc::new(Self { service, lines: Mutex::default(), budget: Arc::default(), stopping })
+        Arc::new_cyclic(|this| Self {
+            service,
+            lines: Mutex::default(),
+            initializing: Mutex::default(),
+            this: Weak::clone(this),
+            budget: Arc::default(),
+            stopping,
+        })
     }
 
     /// Joins a group, unless this broker is its member already. It needs READ on the group and the topic.
@@ -137,8 +153,11 @@ impl Jobs {
         let (mut leaders, mut renewals) = (BTreeMap::new(), Vec::new());
         for (position, job) in acknowledgements.into_iter().enumerate() {
             let key = (job.topic_id, job.partition_index);
+            let receipt = (job.holder, job.partition_index, job.offset);
             if job.acknowledge_type == AcknowledgeType::Renew as i8 {
-                renewals.push((position, job.topic_id));
+                renewals.push((position, job.topic_id, receipt));
+            } else {
+                self.service.queues.http_workers.finish(receipt);
             }
             match leaders.entry(key).or_insert_with(|| self.leader_of(sender, key)) {
                 Ok(leader) => {
@@ -167,12 +186,25 @@ impl Jobs {
                 }
             }
         }
-        renewals.retain(|(position, _)| results[*position].is_ok());
-        renewals.dedup_by_key(|(_, topic_id)| *topic_id);
-        for (_, topic_id) in renewals {
+        renewals.retain(|(position, ..)| results[*position].is_ok());
+        if !renewals.is_empty() {
+            self.note_held(sender, group, renewals.iter().map(|(.., receipt)| *receipt));
+        }
+        renewals.dedup_by_key(|(_, topic_id, _)| *topic_id);
+        for (_, topic_id, _) in renewals {
             self.stay_after_renewal(group, topic_id);
         }
         Ok(results)
+    }
+
+    fn note_held(&self, sender: &Sender, group: &str, receipts: impl Iterator<Item = (i64, i32, i64)>) {
+        let queues = &self.service.queues;
+        queues.http_workers.hold(
+            group,
+            sender.identity.address,
+            queues.config(group).record_lock_duration_ms,
+            receipts,
+        );
     }
 
     fn leader_of(&self, sender: &Sender, (topic_id, index): (Uuid, i32)) -> Result<i32, Failure> {
@@ -224,6 +256,9 @@ impl OpenQueue<'_> {
         sender
             .principal
             .count(QuotaKind::Fetch, received.jobs.iter().map(|job| job.record.size_bytes()).sum());
+        let receipts =
+            received.jobs.iter().map(|job| (received.holder, job.partition_index, job.record.offset));
+        jobs.note_held(sender, &line.group, receipts);
         Ok(received)
     }
 

@@ -1,9 +1,13 @@
 //! The operation `set_up`: the settings and topics of a queue, for applications without a Kafka client.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
 
 use millrace_metadata::acls::{Operation, Resource};
-use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, accepts_dead_letters};
+use millrace_metadata::config::{
+    BACKLOG_MAX_BYTES, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, RETENTION_QUEUE, accepts_dead_letters,
+};
 use millrace_metadata::image::{QuotaKind, ResourceType};
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
@@ -11,14 +15,20 @@ use millrace_protocol::messages::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use tokio::time::timeout;
+use tracing::warn;
 
-use super::Jobs;
+use super::line::Line;
+use super::{Jobs, LINES_MAX, membership};
 use crate::sender::{AVAILABLE_MAX, Sender};
 
 /// The operation of IncrementalAlterConfigs that replaces a value.
 const SET: i8 = 0;
 /// Every worker learns its value with its jobs.
 const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
+/// The topics of a queue keep their records without a time limit, so an abandoned queue must not fill the disks.
+const BACKLOG_LIMIT: (&str, &str) = (BACKLOG_MAX_BYTES, "1073741824");
+/// An application that enqueues a job waits for this, so a slower initialization continues after the response.
+const INITIALIZATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 type Settings = BTreeMap<String, String>;
 
@@ -34,7 +44,7 @@ pub struct Setup {
 }
 
 impl Jobs {
-    /// Creates the topic and the dead-letter topic of a queue, and changes its settings. It needs READ on the group and the topic,
+    /// Creates the group, topic and dead-letter topic of a queue, and changes its settings. It needs READ on the group and the topic,
     /// and for what it changes the permissions of a Kafka client. With DESCRIBE_CONFIGS, it returns the group's own settings.
     ///
     /// # Errors
@@ -82,7 +92,7 @@ impl Jobs {
             );
             Failure::new(failure.code, message)
         };
-        let mut topics = vec![(topic.as_str(), None)];
+        let mut topics = vec![(topic.as_str(), vec![(RETENTION_QUEUE, group), BACKLOG_LIMIT])];
         if let Some(name) =
             wanted.get(DEAD_LETTER_TOPIC).map(|name| name.trim()).filter(|name| !name.is_empty())
         {
@@ -91,15 +101,23 @@ impl Jobs {
                 sender.check_topic(Operation::WRITE, name)?;
             }
             self.check_dead_letter_topic(name, &topic).map_err(|failure| hide(name, failure))?;
-            topics.push((name, Some((DEAD_LETTER_ENABLE, "true"))));
+            topics.push((
+                name,
+                vec![
+                    (DEAD_LETTER_ENABLE, "true"),
+                    ("retention.ms", "-1"),
+                    ("retention.bytes", "-1"),
+                    BACKLOG_LIMIT,
+                ],
+            ));
         }
         topics.retain(|(name, _)| service.topic(name).is_err());
         for (name, _) in &topics {
             service.check_creation(sender, name).map_err(|failure| hide(name, failure))?;
         }
         self.alter(sender, group, &changes, true).await?;
-        for (name, setting) in topics {
-            service.create_topic(sender, name, setting).await.map_err(|failure| hide(name, failure))?;
+        for (name, settings) in topics {
+            self.create_topic(sender, name, settings).await.map_err(|failure| hide(name, failure))?;
         }
         self.alter(sender, group, &changes, false).await?;
         let is_applied = || {
@@ -111,7 +129,58 @@ impl Jobs {
         timeout(AVAILABLE_MAX, service.metadata.wait_until(is_applied))
             .await
             .map_err(|_| ErrorCode::REQUEST_TIMED_OUT)?;
+        if let Some(jobs) = self.this.upgrade() {
+            let _ = timeout(INITIALIZATION_WAIT_MAX, tokio::spawn(jobs.initialize(group.to_owned(), topic)))
+                .await;
+        }
         Ok(may_describe.then(stored))
+    }
+
+    async fn create_topic(
+        &self,
+        sender: &Sender,
+        name: &str,
+        mut settings: Vec<(&str, &str)>,
+    ) -> Result<(), Failure> {
+        match self.service.create_topic(sender, name, &settings).await {
+            // The cluster has nodes of Apache Kafka or of an earlier version.
+            Err(Failure { code: ErrorCode::INVALID_CONFIG, message, .. }) => {
+                warn!(
+                    topic = name,
+                    reason = message,
+                    "creating the topic of a queue with the default retention, which can delete jobs"
+                );
+                settings.retain(|(key, _)| *key == DEAD_LETTER_ENABLE);
+                self.service.create_topic(sender, name, &settings).await
+            }
+            result => result,
+        }
+    }
+
+    /// Gives the group its start offsets, so that it has a lag before its first worker.
+    async fn initialize(self: Arc<Self>, group: String, topic: String) {
+        let (line, key) = (Line::new(&group, &topic, Arc::clone(&self.budget)), (group, topic));
+        {
+            let mut initializing = self.initializing.lock();
+            if initializing.len() >= LINES_MAX || !initializing.insert(key.clone()) {
+                return;
+            }
+        }
+        let service = &self.service;
+        let initialize = async {
+            let Ok(topic) = service.topic(&line.topic) else { return };
+            if service.groups.lacks_start_offsets(&line.group, &topic).await
+                && !membership::initialize(service, &line).await
+            {
+                warn!(
+                    group = line.group,
+                    topic = line.topic,
+                    "cannot initialize a queue; it shows no lag until a worker runs"
+                );
+            }
+        };
+        self.stopping.run_until_cancelled(initialize).await;
+        self.initializing.lock().remove(&key);
     }
 
     /// Dead letters for a topic that breaks these rules would wait, and stop the queue.

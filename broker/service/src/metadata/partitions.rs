@@ -11,7 +11,7 @@ use millrace_log::config::{
     RetentionConfig, SegmentConfig, TieringConfig,
 };
 use millrace_log::{LogConfig, LogDir, LogError, TopicPartition};
-use millrace_metadata::config::{CompressionType, Hold, Tiering, TimestampType, TopicConfig};
+use millrace_metadata::config::{BacklogConfig, CompressionType, Hold, Tiering, TimestampType, TopicConfig};
 use millrace_metadata::image::{
     ClusterImage, DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, ImageDelta, PartitionImage, ResourceType,
     TopicImage, TopicsImage,
@@ -377,6 +377,10 @@ impl PartitionPublisher {
         if image.topic_restore(topic.id).is_some() {
             // The records have aged in the backup, where no consumer could read them.
             (logs.retention.ms, logs.compaction.keeps_tombstones) = (-1, true);
+        }
+        if BacklogConfig::of(image.configs.of(ResourceType::Topic, &topic.name)).queue.is_some() {
+            // The leader moves the start of the log when the queue has finished the expired records.
+            logs.retention.ms = -1;
         }
         (resolved, Arc::new(logs))
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::{join_all, select_all};
 use millrace_coordinator::share::delivery::{
     AcknowledgeError, AcknowledgeType, FetchLimits, MemberNumber, SingleAcknowledgement,
 };
@@ -24,10 +24,10 @@ use millrace_protocol::records::{Batches, RecordsError};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::blocking::CpuPool;
 use millrace_runtime::rate_limit::RateLimited;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::warn;
 
-use super::queue::{Attempt, Commit, Queue, Subscription};
+use super::queue::{Attempt, Queue, Subscription};
 use super::{PartitionKey, Queues, refusal};
 use crate::handled::{Handled, HandlerResult};
 
@@ -44,8 +44,10 @@ const LEASE_PERIOD: Duration = Duration::from_secs(10);
 const LEASES_MAX: usize = 100_000;
 /// How often a request reads a partition in which it finds only transaction markers.
 const READS_MAX: usize = 16;
-/// Set in the numbers of requests, and never in those of sessions.
-const WITHOUT_SESSION: u64 = 1 << 63;
+/// How long a request waits until its locks are stored or loaded. The later responses of its connection wait too.
+const COORDINATOR_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The error of a response whose locks may or may not be stored.
+pub(crate) const UNCONFIRMED: ErrorCode = ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND;
 
 static CANNOT_DECODE: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -67,7 +69,7 @@ struct Locked {
 }
 
 impl Queues {
-    /// Locks the records before it returns, or only waits for one.
+    /// Locks the records before it returns, or only waits for one. The response waits until the locks are stored.
     pub fn acquire_jobs(
         self: &Arc<Self>,
         request: &AcquireJobsRequest,
@@ -85,16 +87,17 @@ impl Queues {
                 response(watch(&subscriptions, &config, deadline).await, 0, Vec::new(), failure)
             });
         }
-        let member = MemberNumber(fastrand::u64(..) | WITHOUT_SESSION);
+        let member = MemberNumber::without_session(fastrand::i64(..));
         let records_max = size(request.max_records).min(JOBS_MAX);
         let mut limits = FetchLimits { member, records_max, is_strict: true, is_first: true };
-        let (mut bytes_max, mut locked) = (size(request.max_bytes), Vec::new());
+        let (mut bytes_max, mut locked, mut commits) = (size(request.max_bytes), Vec::new(), Vec::new());
         fastrand::shuffle(&mut subscriptions);
         for subscription in &subscriptions {
             let mut attempts =
                 (0..READS_MAX).map(|_| subscription.acquire(&limits, bytes_max, &config, || true));
             match attempts.find(|attempt| !matches!(attempt, Ok(Attempt::Again))) {
                 Some(Ok(Attempt::Acquired(file, acquisition))) => {
+                    commits.push(subscription.queue.commit_locks(member));
                     subscription.queue.partition.observe_share_fetch(false, file.len);
                     bytes_max = bytes_max.saturating_sub(file.len);
                     limits.records_max = limits.records_max.saturating_sub(acquisition.count);
@@ -149,7 +152,15 @@ impl Queues {
                 }
                 response(has_more, member.0.cast_signed(), jobs, failure)
             };
-            cpu_pool.run(read).await
+            let mut response = cpu_pool.run(read).await;
+            let stored = join_all(commits.into_iter().map(|commit| async { Some(commit?.wait().await) }));
+            let codes = timeout(COORDINATOR_WAIT_MAX, stored).await;
+            if !response.jobs.is_empty()
+                && !codes.is_ok_and(|codes| codes.iter().all(|code| *code == Some(ErrorCode::NONE)))
+            {
+                (response.error_code, response.error_message) = (UNCONFIRMED, None);
+            }
+            response
         })
     }
 
@@ -213,9 +224,10 @@ impl Queues {
         if has_workers && !is_set { ShareOffsetReset::Earliest } else { config.offset_reset }
     }
 
-    /// Applies the acknowledgements before it returns. The response waits until they are stored.
+    /// Applies the acknowledgements before it returns, unless their queue must be loaded first. The response waits until they
+    /// are stored.
     pub fn acknowledge_jobs(&self, request: &AcknowledgeJobsRequest) -> Handled<AcknowledgeJobsResponse> {
-        let config = self.config(&request.group_id);
+        let group = Arc::<str>::from(request.group_id.as_str());
         let mut results = vec![result(ErrorCode::INVALID_REQUEST.into()); request.acknowledgements.len()];
         let mut by_partition = BTreeMap::<PartitionKey, (Vec<usize>, Vec<_>)>::new();
         for (position, job) in request.acknowledgements.iter().enumerate() {
@@ -225,39 +237,52 @@ impl Queues {
             positions.push(position);
             acknowledgements.push(parsed);
         }
-        let mut commits: Vec<(Commit, Vec<usize>)> = Vec::new();
-        for (key, (positions, acknowledgements)) in by_partition {
-            let applied = self.partitions.leader(key.0, key.1).map_err(Failure::from).and_then(|_| {
-                let queue =
-                    self.queues.lock().get(request.group_id.as_str()).and_then(|all| all.get(&key)).cloned();
-                let queue = queue.ok_or(AcknowledgeError::NOT_ACQUIRED);
-                queue
-                    .and_then(|queue| queue.acknowledge_each(self, &acknowledgements, &config))
-                    .map_err(refusal)
-            });
-            match applied {
-                Ok((each, commit)) => {
-                    let mut waiting = Vec::new();
-                    for (position, outcome) in positions.into_iter().zip(each) {
-                        match outcome {
-                            Ok(()) => waiting.push(position),
-                            Err(error) => results[position] = result(refusal(error)),
-                        }
-                    }
-                    commits.push((commit, waiting));
-                }
-                Err(failure) => {
-                    positions.into_iter().for_each(|position| results[position] = result(failure.clone()))
-                }
-            }
-        }
+        let (positions, started): (Vec<_>, Vec<_>) = by_partition
+            .into_iter()
+            .map(|(key, (positions, acknowledgements))| {
+                (positions, self.acknowledge_in(Arc::clone(&group), key, acknowledgements))
+            })
+            .unzip();
         pipelined(async move {
-            for (commit, positions) in commits {
-                let code = commit.wait().await;
-                positions.into_iter().for_each(|position| results[position] = result(code.into()));
+            for (positions, outcome) in positions.into_iter().zip(join_all(started).await) {
+                let each = outcome.unwrap_or_else(|failure| vec![result(failure); positions.len()]);
+                positions.into_iter().zip(each).for_each(|(position, result)| results[position] = result);
             }
             AcknowledgeJobsResponse { error_code: ErrorCode::NONE, results }
         })
+    }
+
+    fn acknowledge_in(
+        &self,
+        group: Arc<str>,
+        key: PartitionKey,
+        acknowledgements: Vec<(SingleAcknowledgement, Option<Arc<str>>)>,
+    ) -> impl Future<Output = Result<Vec<JobResult>, Failure>> + use<> {
+        let (config, queues) = (self.config(&group), self.this.upgrade());
+        let running = self.queues.lock().get(&group).and_then(|all| all.get(&key)).cloned();
+        let mut applied = running
+            .filter(|queue| queue.is_led(&self.partitions))
+            .and_then(|queue| queue.acknowledge_each(self, &acknowledgements, &config));
+        async move {
+            // An earlier leader may have stored the locks.
+            if let Some(queues) = queues.filter(|_| applied.is_none()) {
+                let subscription = queues.subscribe(&group, key)?;
+                match timeout(COORDINATOR_WAIT_MAX, subscription.loaded()).await {
+                    // The group has no state in this partition.
+                    Ok(Err(ErrorCode::UNKNOWN_SERVER_ERROR)) => {
+                        return Err(refusal(AcknowledgeError::NOT_ACQUIRED));
+                    }
+                    Ok(Err(code)) => return Err(code.into()),
+                    _ => applied = subscription.queue.acknowledge_each(&queues, &acknowledgements, &config),
+                }
+            }
+            let (each, commit) = applied.ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;
+            let code = commit.wait().await;
+            Ok(each
+                .into_iter()
+                .map(|outcome| result(outcome.map_or_else(refusal, |()| code.into())))
+                .collect())
+        }
     }
 }
 
@@ -331,13 +356,13 @@ fn unreadable(group: &str, queue: &Queue, ranges: &[AcquiredRecords], cause: &Fa
 }
 
 /// `None` if the type is unknown. The number of a session is never that of a request, whatever a receipt says.
-fn parse(job: &JobAcknowledgement) -> Option<(SingleAcknowledgement, Option<&str>)> {
+fn parse(job: &JobAcknowledgement) -> Option<(SingleAcknowledgement, Option<Arc<str>>)> {
     use AcknowledgeType::{Accept, Reject, Release, Renew};
     let kind =
         [Accept, Release, Reject, Renew].into_iter().find(|kind| *kind as i8 == job.acknowledge_type)?;
-    let member = MemberNumber(job.holder.cast_unsigned() | WITHOUT_SESSION);
+    let member = MemberNumber::without_session(job.holder);
     let delay_ms = (job.delay_ms >= 0).then_some(job.delay_ms.into());
-    let reason = job.reason.as_deref().map(|text| &text[..text.floor_char_boundary(REASON_BYTES_MAX)]);
+    let reason = job.reason.as_deref().map(|text| text[..text.floor_char_boundary(REASON_BYTES_MAX)].into());
     Some((SingleAcknowledgement { member, offset: job.offset, kind, delay_ms }, reason))
 }
 

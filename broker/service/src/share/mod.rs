@@ -4,13 +4,15 @@
 mod dead_letters;
 mod fetch;
 mod jobs;
+mod problems;
 mod queue;
 mod resume;
 mod sessions;
+mod workers;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use millrace_coordinator::share::delivery::{AcknowledgeError, Acknowledgements, MemberNumber};
 use millrace_metadata::config::ShareGroupConfig;
@@ -22,13 +24,16 @@ use parking_lot::Mutex;
 pub use self::dead_letters::DeadLetters;
 pub(crate) use self::fetch::{Fetch, Fetched};
 use self::jobs::Leases;
-pub(crate) use self::jobs::WATCH_MAX;
 pub use self::jobs::{JOBS_MAX, REASON_BYTES_MAX};
+pub(crate) use self::jobs::{UNCONFIRMED, WATCH_MAX};
+use self::problems::Losses;
+pub use self::problems::{LostJobs, QueueLimit, ReachedLimit};
 pub(crate) use self::queue::Commit;
 use self::queue::{Queue, Subscription};
 use self::sessions::Sessions;
 pub(crate) use self::sessions::ShareSession;
 pub(crate) use self::sessions::{CLOSING_EPOCH, OPENING_EPOCH};
+use self::workers::HttpWorkers;
 use crate::config::LiveConfig;
 use crate::coordinators::ShareStates;
 use crate::metadata::MetadataView;
@@ -40,6 +45,8 @@ type GroupQueues = BTreeMap<PartitionKey, Arc<Queue>>;
 
 /// The sessions and queues of this broker.
 pub struct Queues {
+    /// Lets an acknowledgement start its queue.
+    this: Weak<Self>,
     partitions: Arc<Partitions>,
     states: Arc<ShareStates>,
     dead_letters: DeadLetters,
@@ -52,6 +59,8 @@ pub struct Queues {
     /// Records by `AcknowledgeType`.
     acknowledged: [AtomicU64; 5],
     expired_locks: AtomicU64,
+    losses: Mutex<Losses>,
+    pub(crate) http_workers: HttpWorkers,
     tasks: Tasks,
 }
 
@@ -94,7 +103,8 @@ impl Queues {
         metadata: MetadataView,
         config: Arc<LiveConfig>,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        Arc::new_cyclic(|this| Self {
+            this: Weak::clone(this),
             partitions,
             states,
             dead_letters,
@@ -105,6 +115,8 @@ impl Queues {
             queues: Mutex::default(),
             acknowledged: Default::default(),
             expired_locks: AtomicU64::new(0),
+            losses: Mutex::default(),
+            http_workers: HttpWorkers::default(),
             tasks: Tasks::default(),
         })
     }

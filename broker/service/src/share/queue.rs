@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use millrace_coordinator::share::delivery::{
-    AcknowledgeError, Acknowledgements, Acquisition, Delivery, DeliverySettings, FetchLimits, LogBatch,
-    MemberNumber,
+    AcknowledgeError, Acknowledgements, Acquisition, DELAYED_MAX, Delivery, DeliverySettings, FetchLimits,
+    LogBatch, MemberNumber,
 };
 use millrace_log::FileRange;
 use millrace_metadata::config::ShareGroupConfig;
@@ -25,7 +25,10 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 use tracing::warn;
 
-use super::{QueueStatistics, Queues, refusal};
+use super::{QueueLimit, QueueStatistics, Queues, ReachedLimit, refusal};
+
+/// Busy members often hold all locks for a moment.
+const BLOCKED_MIN_MS: i64 = 10_000;
 
 static CANNOT_READ: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -66,6 +69,10 @@ struct State {
     commits: Vec<oneshot::Sender<ErrorCode>>,
     /// When the timer is due.
     timer_ms: i64,
+    /// When a member has last acquired a record.
+    acquired_ms: i64,
+    /// Unfinished records before the start of the log. The next write reports them.
+    deleted: i64,
     dead_letters_fail: bool,
     /// Whether the next records are on their way from the object store.
     awaits_store: bool,
@@ -74,10 +81,28 @@ struct State {
 }
 
 impl State {
+    /// Finishes the records that retention or trimming has deleted.
+    fn skip_deleted(&mut self, log_start: i64) {
+        if let Some(delivery) = self.delivery.as_mut().filter(|delivery| delivery.start_offset() < log_start)
+        {
+            let before = delivery.lag(log_start);
+            delivery.skip(delivery.start_offset()..log_start);
+            self.deleted += before - delivery.lag(log_start);
+        }
+    }
+
+    /// Resolves when all changes up to now are stored.
+    fn next_commit(&mut self) -> Commit {
+        let (sender, receiver) = oneshot::channel();
+        self.commits.push(sender);
+        Commit(receiver)
+    }
+
     /// Drops the locks and the changes that are not stored.
     fn unload(&mut self, code: ErrorCode) {
         self.delivery = None;
         self.reasons.clear();
+        self.deleted = 0;
         confirm(std::mem::take(&mut self.commits), code);
     }
 }
@@ -189,9 +214,7 @@ impl Queue {
             for (counter, count) in queues.acknowledged.iter().zip(counts) {
                 counter.fetch_add(count, Ordering::Relaxed);
             }
-            let (sender, receiver) = oneshot::channel();
-            state.commits.push(sender);
-            Commit(receiver)
+            state.next_commit()
         });
         self.notify_task(&state);
         self.notify_fetch(&state, config);
@@ -260,6 +283,27 @@ impl Queue {
         found.map_or(usize::MAX, |range| range.map_or(0, |range| range.len))
     }
 
+    /// The numbers of the members that hold records.
+    pub(super) fn holders(&self) -> Vec<u64> {
+        self.state.lock().delivery.iter().flat_map(Delivery::holders).map(|member| member.0).collect()
+    }
+
+    pub(super) fn reached_limit(&self, queues: &Queues) -> Option<ReachedLimit> {
+        let (config, state) = (queues.config(&self.group), self.state.lock());
+        let end = self.partition.upper_bound(isolation(&config));
+        let delivery =
+            state.delivery.as_ref().filter(|delivery| delivery.is_blocked(end, &settings(&config)))?;
+        let limit = if delivery.delayed() > DELAYED_MAX { QueueLimit::Retries } else { QueueLimit::Locks };
+        (limit == QueueLimit::Retries || steady_ms() - state.acquired_ms >= BLOCKED_MIN_MS).then(|| {
+            ReachedLimit {
+                group: self.group.to_string(),
+                topic: self.partition.topic().to_owned(),
+                partition: self.partition.index(),
+                limit,
+            }
+        })
+    }
+
     pub(super) fn statistics(&self) -> Option<QueueStatistics> {
         let state = self.state.lock();
         let delivery = state.delivery.as_ref()?;
@@ -320,6 +364,7 @@ impl Subscription {
             let has_moved = queue.next_offset(&state, config).is_some_and(|next| next != offset);
             return Ok(if has_moved { Attempt::Again } else { Attempt::Nothing });
         };
+        state.acquired_ms = steady_ms();
         let bytes_of = |offset| &batches[batches.partition_point(|batch| batch.offsets.end <= offset)].bytes;
         let bytes = bytes_of(first.first_offset).start..bytes_of(last.last_offset).end;
         (file.position, file.len) = (file.position + bytes.start as u64, bytes.len());
@@ -331,9 +376,7 @@ impl Subscription {
         if let Some(code) = state.ended {
             return Err(code);
         }
-        if let Some(delivery) = &mut state.delivery {
-            delivery.skip(delivery.start_offset()..queue.partition.log_start_offset());
-        }
+        state.skip_deleted(queue.partition.log_start_offset());
         queue.notify_task(&state);
         Ok(queue.next_offset(&state, config).filter(|_| self.check <= state.checks_done))
     }

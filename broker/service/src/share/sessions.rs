@@ -28,6 +28,14 @@ pub(super) struct Sessions {
     members: u64,
 }
 
+impl Sessions {
+    /// The ids and numbers of a group's members.
+    pub(super) fn members_of<'a>(&'a self, group: &'a str) -> impl Iterator<Item = (&'a str, MemberNumber)> {
+        let sessions = self.open.values().filter(move |session| &*session.group == group);
+        sessions.map(|session| (session.member_id.as_str(), session.member))
+    }
+}
+
 /// The partitions that a member reads from this broker.
 pub(crate) struct ShareSession {
     /// The id of the member's group.

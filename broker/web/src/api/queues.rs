@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
+use std::pin::pin;
 use std::time::Duration;
 
 use axum::extract::rejection::PathRejection;
@@ -12,6 +13,7 @@ use axum::{Extension, Json, Router};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::{Buf as _, Bytes};
+use futures_util::future::join;
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::jobs::{AcquiredJob, JobAcknowledgement};
 use millrace_service::jobs::{AcknowledgeType, Received, Setup};
@@ -269,8 +271,18 @@ async fn receive(
     let wait = Duration::from_millis(within("waitMs", wait_ms, 0..=WAIT_MS_MAX)?);
     let acknowledgements = Acknowledgements::validate(AcknowledgeRequest { accept, release, reject, renew })?;
     let queue = api.until_stopped(api.jobs.open(&sender, &group, &topic)).await??;
-    let results = Box::pin(acknowledgements.apply(&api, &sender, &group)).await?;
-    let received = match api.until_stopped(queue.receive(max, wait)).await.and_then(|it| Ok(it?)) {
+    let only_accepts =
+        acknowledgements.jobs.iter().all(|job| job.acknowledge_type == AcknowledgeType::Accept as i8);
+    let applied = Box::pin(acknowledgements.apply(&api, &sender, &group));
+    let mut received = pin!(api.until_stopped(queue.receive(max, wait)));
+    // Then one write can store both the accepts and the new locks. A released job must be back before the search.
+    let (results, received) = if only_accepts && !wait.is_zero() {
+        join(applied, received.as_mut()).await
+    } else {
+        (applied.await, received.await)
+    };
+    let results = results?;
+    let received = match received.and_then(|it| Ok(it?)) {
         Ok(received) => received,
         Err(error) if results.is_empty() => return Err(error),
         // The worker must learn the results. Its next request gets the error.

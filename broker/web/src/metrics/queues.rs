@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use millrace_service::lag::Lookup;
 use millrace_service::lag::queues::{Position, Queue};
-use millrace_service::share::QueueStatistics;
+use millrace_service::share::{LostJobs, QueueStatistics, ReachedLimit};
 use millrace_service::{Principal, Service};
 
 use super::exposition::{Exposition, Labels, gauge_pieces};
@@ -68,6 +68,7 @@ impl QueueMetrics {
         for group in service.groups.groups_with_refused_consumers() {
             out.write_sample(&Labels::new(&[("group", &group)]), 1);
         }
+        write_problems(&mut out, service);
         Self { counters: out.into_text(), members, rows, led: statistics.partitions }
     }
 
@@ -119,6 +120,34 @@ impl QueueMetrics {
 impl Row {
     fn labels(&self) -> Labels {
         labels(&self.group, &self.position.topic, self.position.index)
+    }
+}
+
+fn write_problems(out: &mut Exposition, service: &Service) {
+    let losses = service.lost_jobs();
+    let of_loss = |lost: &LostJobs| Labels::new(&[("group", &lost.group), ("topic", &lost.topic)]);
+    out.start_counter(
+        "millrace_share_group_lost_records_total",
+        "Records that retention or trimming has deleted before a share group had finished them.",
+    );
+    losses.iter().for_each(|lost| out.write_sample(&of_loss(lost), lost.count));
+    out.start_gauge(
+        "millrace_share_group_last_loss_timestamp_seconds",
+        "When a share group has last lost records, in seconds since 1970.",
+    );
+    losses.iter().for_each(|lost| out.write_sample(&of_loss(lost), lost.timestamp_ms / 1000));
+    out.start_gauge(
+        "millrace_share_group_limit_reached",
+        "1 while a partition delivers no new jobs (limit: locks or retries), or accepts none (limit: backlog, without a group).",
+    );
+    for ReachedLimit { group, topic, partition, limit, .. } in service.reached_queue_limits() {
+        let labels = Labels::new(&[
+            ("group", &group),
+            ("topic", &topic),
+            ("partition", &partition),
+            ("limit", &limit.name()),
+        ]);
+        out.write_sample(&labels, 1);
     }
 }
 

@@ -201,12 +201,17 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
     let refresh = tokio::spawn(async move {
         let previous = cache.status.take().map(|cached| cached.status);
         let image = service.metadata.load();
-        let (mut reports, queues, fetching) =
-            tokio::join!(service.reports(&image), queues::read(&service), service.fetching());
+        let (mut reports, queues, fetching, queue_problems) = tokio::join!(
+            service.reports(&image),
+            queues::read(&service),
+            service.fetching(),
+            service.all_queue_problems(&image)
+        );
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
         let group_topics = service.group_topics(&image, &mut reports).await;
         let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
         view.add_group_topics(group_topics);
+        view.troubled_queues = queue_problems.into_iter().map(|problem| problem.topic).collect();
         view.fetching = fetching.unwrap_or_default();
         let previous_view = previous.as_ref().map(|status| &status.view);
         view.search_remote(&service, previous_view).await;

@@ -50,6 +50,7 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_partitions(view, topics);
     problems.of_holds(service, view);
     problems.of_dead_letters(view);
+    problems.of_queues(view);
     problems.of_groups(
         view,
         |topic| topic.has_recent_loss(now_ms()),
@@ -254,6 +255,17 @@ impl Problems {
         let example = Some((first.name.clone(), format!(", such as a reader of {}", first.name)));
         let what = format!("{what}: {}", 1 + topics.count());
         self.0.push(Problem { level: WARNING, what, help: help.to_owned(), example });
+    }
+
+    fn of_queues(&mut self, view: &View) {
+        let Some(topic) = view.troubled_queues.first() else { return };
+        self.0.push(Problem {
+            level: WARNING,
+            what: "queues have reached a limit, or have lost jobs in the last day".to_owned(),
+            help: "The command millrace cluster health names each queue, the cause and the remedy."
+                .to_owned(),
+            example: Some((topic.clone(), format!(", such as in {topic}"))),
+        });
     }
 
     fn of_dead_letters(&mut self, view: &View) {

@@ -93,6 +93,8 @@ pub(super) struct View {
     pub(super) transactions: Vec<Transaction>,
     /// The nodes that copy the metadata log.
     pub(super) fetching: Fetching,
+    /// The topic of each limit that a queue has reached, and of each recent loss.
+    pub(super) troubled_queues: Vec<String>,
     remote: RemoteSearches,
 }
 
@@ -154,6 +156,7 @@ impl View {
             stable_ends,
             transactions,
             fetching,
+            troubled_queues: Vec::new(),
             remote,
         }
     }

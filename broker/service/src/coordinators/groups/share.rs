@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_coordinator::{Client, Input, ShareCommand, ShareInput};
-use millrace_metadata::image::ClusterImage;
+use millrace_metadata::image::{ClusterImage, TopicImage};
 use millrace_protocol::groups::{Progress, lag};
 use millrace_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequestTopic as RequestTopic,
@@ -177,6 +177,25 @@ impl Groups {
             ResponseTopic { partitions: partitions.collect(), topic_name, topic_id }
         });
         Ok(topics.collect())
+    }
+
+    /// Whether a share group has no start offset in a partition of this topic, or that is unknown.
+    pub(crate) async fn lacks_start_offsets(&self, group: &str, topic: &TopicImage) -> bool {
+        let partitions = BTreeMap::from([(topic.id, (0..topic.partition_count()).collect())]);
+        !self.summaries(group, &partitions).await.values().all(has_lag)
+    }
+
+    /// The partitions whose log starts after the first unfinished record of one of this broker's share groups.
+    pub(crate) async fn overtaken_partitions(&self, group: &str, deadline: Instant) -> Vec<Key> {
+        let topics =
+            self.read(group, |shard| shard.share_partitions(group)).ok().flatten().into_iter().flatten();
+        let topics = topics.map(|(id, indexes)| (id, BTreeSet::from_iter(indexes))).collect();
+        let mut summaries = timeout_at(deadline, self.summaries(group, &topics)).await.unwrap_or_default();
+        summaries.retain(|_, summary| has_lag(summary));
+        let mut keys: Vec<Key> = summaries.keys().copied().collect();
+        let starts = self.list_offsets(&self.metadata.load(), &keys, EARLIEST, deadline).await;
+        keys.retain(|key| starts.get(key).is_some_and(|start| summaries[key].start_offset < *start));
+        keys
     }
 
     async fn summaries(

@@ -10,10 +10,11 @@ use millrace_coordinator::share::delivery::{Changes, Delivery};
 use millrace_metadata::config::ShareOffsetReset;
 use millrace_partitions::FetchIsolation;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::read_share_group_state::{
+use millrace_protocol::messages::read_share_group_state_details::{
     self as read, ReadShareGroupStateRequest, ReadStateData,
 };
-use millrace_protocol::messages::write_share_group_state::{
+use millrace_protocol::messages::share_details::{Reservation, StateDetails};
+use millrace_protocol::messages::write_share_group_state_details::{
     self as write, WriteShareGroupStateRequest, WriteStateData,
 };
 use millrace_runtime::clock::steady_ms;
@@ -32,6 +33,7 @@ const DEAD_LETTER_BACKOFF: Backoff = Backoff::from_ms(100, 2_000);
 /// How often the stored state is compared without a new subscription. A member may have kept its session during a reset.
 const CHECK_INTERVAL_MS: i64 = 60_000;
 
+static DROPPED: RateLimited = RateLimited::new(Duration::from_secs(10));
 static FAILURES: RateLimited = RateLimited::new(Duration::from_secs(10));
 
 /// What the share coordinator has stored, unless the offsets were reset or deleted.
@@ -88,7 +90,7 @@ impl Queue {
     async fn store(&self, queues: &Queues) -> ErrorCode {
         let mut stored = None;
         loop {
-            let (changes, commits, check) = {
+            let (changes, commits, check, deleted) = {
                 let state = &mut *self.state.lock();
                 // Until the state is loaded, it is unknown whether dead letters wait.
                 let has_no_dead_letters = || queues.config(&self.group).dead_letter_topic.is_none();
@@ -101,13 +103,20 @@ impl Queue {
                 }
                 let check = (stored.is_none() || state.checks_done < state.checks_requested)
                     .then_some(state.checks_requested);
-                (
-                    state.delivery.as_mut().and_then(Delivery::take_changes),
-                    std::mem::take(&mut state.commits),
-                    check,
-                )
+                let changes = state.delivery.as_mut().and_then(|delivery| {
+                    let changes = delivery.take_changes()?;
+                    self.log_dropped(delivery);
+                    let reservations =
+                        delivery.reservations(&changes, steady_ms(), queues.partitions.clock().now_ms());
+                    Some((changes, reservations))
+                });
+                (changes, std::mem::take(&mut state.commits), check, std::mem::take(&mut state.deleted))
             };
             let has_work = changes.is_some() || !commits.is_empty() || check.is_some();
+            // Before the write, because no later leader can see the loss after it. A failed write counts it twice.
+            if deleted > 0 {
+                queues.count_loss(&self.group, &self.partition, deleted);
+            }
             let code = self.commit(queues, &mut stored, changes).await;
             confirm(commits, code);
             if code.is_err() {
@@ -147,12 +156,12 @@ impl Queue {
         &self,
         queues: &Queues,
         stored: &mut Option<Stored>,
-        changes: Option<Changes>,
+        changes: Option<(Changes, Vec<Reservation>)>,
     ) -> ErrorCode {
-        let (Some(changes), Some(Stored { state_epoch, .. })) = (changes, *stored) else {
+        let (Some((changes, reservations)), Some(Stored { state_epoch, .. })) = (changes, *stored) else {
             return ErrorCode::NONE;
         };
-        let result = self.write(queues, state_epoch, changes).await;
+        let result = self.write(queues, state_epoch, changes, reservations).await;
         *stored = result.ok();
         let mut state = self.state.lock();
         let code = match result {
@@ -184,7 +193,7 @@ impl Queue {
         if stored.is_none() {
             self.forget_lost_records(queues).await?;
         }
-        let read::PartitionResult { state_epoch, mut start_offset, state_batches, .. } =
+        let read::PartitionResult { state_epoch, mut start_offset, state_batches, details, .. } =
             self.read(queues, self.leader_epoch).await?;
         let config = queues.config(&self.group);
         if start_offset < 0 {
@@ -194,9 +203,15 @@ impl Queue {
             let reset = queues.offset_reset(&self.group, self, &config);
             start_offset = self.first_offset(queues, reset).await?;
             let changes = Changes { start_offset, delivery_complete_count: 0, state_batches: Vec::new() };
-            self.write(queues, state_epoch, changes).await?;
+            self.write(queues, state_epoch, changes, Vec::new()).await?;
         }
-        let delivery = Delivery::load(start_offset, state_batches, &settings(&config));
+        let mut delivery = Delivery::load(start_offset, state_batches, &settings(&config));
+        delivery.restore(
+            &details.reservations,
+            &settings(&config),
+            steady_ms(),
+            queues.partitions.clock().now_ms(),
+        );
         let found = Stored { state_epoch, progress: delivery.progress() };
         let mut state = self.state.lock();
         let is_replaced = stored.replace(found) != Some(found);
@@ -207,6 +222,8 @@ impl Queue {
             self.dead_letters.notify_one();
         }
         state.checks_done = check;
+        state.skip_deleted(self.partition.log_start_offset());
+        self.notify_task(&state);
         // Each new member asks for a check. Without a record to deliver, it need not wake all the others.
         if is_replaced || self.next_offset(&state, &config).is_some() {
             self.fetches.notify_waiters();
@@ -241,7 +258,7 @@ impl Queue {
         let partitions = vec![read::PartitionData { partition: self.partition.index(), leader_epoch }];
         let topics = vec![ReadStateData { topic_id: self.partition.topic_id(), partitions }];
         let response =
-            queues.states.read(ReadShareGroupStateRequest { group_id: self.group.to_string(), topics }).await;
+            queues.states.call(ReadShareGroupStateRequest { group_id: self.group.to_string(), topics }).await;
         only_result(response.results.into_iter().flat_map(|topic| topic.partitions), |it| it.error_code)
     }
 
@@ -250,7 +267,13 @@ impl Queue {
         queues: &Queues,
         state_epoch: i32,
         changes: Changes,
+        reservations: Vec<Reservation>,
     ) -> Result<Stored, ErrorCode> {
+        // The epoch also grows without an election, so it can be later than that of the queue.
+        let log_epoch = self.partition.leader_epoch();
+        if !self.partition.is_leader_since(self.leader_epoch) {
+            return Err(ErrorCode::FENCED_LEADER_EPOCH);
+        }
         let Changes { start_offset, delivery_complete_count, state_batches } = changes;
         let (partition, leader_epoch) = (self.partition.index(), self.leader_epoch);
         let data = write::PartitionData {
@@ -260,14 +283,32 @@ impl Queue {
             start_offset,
             delivery_complete_count,
             state_batches,
+            details: StateDetails { log_epoch, reservations },
         };
         let topics = vec![WriteStateData { topic_id: self.partition.topic_id(), partitions: vec![data] }];
         let response = queues
             .states
-            .write(WriteShareGroupStateRequest { group_id: self.group.to_string(), topics })
+            .call(WriteShareGroupStateRequest { group_id: self.group.to_string(), topics })
             .await;
         only_result(response.results.into_iter().flat_map(|topic| topic.partitions), |it| it.error_code)?;
         Ok(Stored { state_epoch, progress: (start_offset, delivery_complete_count) })
+    }
+
+    fn log_dropped(&self, delivery: &mut Delivery) {
+        if let Some((offset, count)) = delivery.take_dropped()
+            && let Some(suppressed) = DROPPED.admit()
+        {
+            let (group, topic, partition) = (&*self.group, self.partition.topic(), self.partition.index());
+            warn!(
+                group,
+                topic,
+                partition,
+                offset,
+                count,
+                suppressed,
+                "dropping failed jobs, because their queue has no dead-letter topic"
+            );
+        }
     }
 
     fn log_failure(&self, action: &str, code: ErrorCode) {

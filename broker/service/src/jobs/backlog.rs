@@ -1,0 +1,150 @@
+//! Applies `retention.queue` and `backlog.max.bytes` to the partitions that this broker leads. No replica of such a topic deletes
+//! records by their age. The leader moves the start of the log instead, and the followers copy that.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use millrace_metadata::config::{BacklogConfig, TopicConfig};
+use millrace_metadata::image::{ClusterImage, ResourceType};
+use millrace_partitions::{Failure, Partition};
+use millrace_runtime::blocking;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tracing::{debug, warn};
+
+use crate::append::FullPartitions;
+use crate::sender::AVAILABLE_MAX;
+use crate::service::Service;
+
+/// A partition can exceed its limit by what it gets in this time.
+const SIZE_INTERVAL: Duration = Duration::from_secs(1);
+const CONCURRENT_PARTITIONS_MAX: usize = 32;
+
+/// A partition with one of the settings.
+struct Backlog {
+    partition: Arc<Partition>,
+    queue: Option<Arc<str>>,
+    bytes_max: Option<u64>,
+}
+
+/// Runs until it is cancelled.
+pub async fn watch_backlogs(service: Arc<Service>) {
+    tokio::join!(limit_sizes(&service), expire_finished(&service));
+}
+
+async fn limit_sizes(service: &Service) {
+    let (mut metadata, mut topics) = (service.metadata.subscribe(), Vec::new());
+    metadata.mark_changed();
+    loop {
+        if topics.is_empty() || metadata.has_changed().unwrap_or(true) {
+            if metadata.changed().await.is_err() {
+                return;
+            }
+            topics = topics_with_settings(&service.metadata.load());
+        }
+        let checks = stream::iter(led(service, &topics)).map(|backlog| async move {
+            let (partition, index) = (&backlog.partition, backlog.partition.index());
+            let was_full = service.appender.full.get().contains(&(partition.topic_id(), index));
+            let is_full = timeout(SIZE_INTERVAL, backlog.is_full(service))
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or(was_full);
+            if is_full && !was_full {
+                warn!("{}", FullPartitions::describe(partition.topic(), index));
+            }
+            is_full.then_some((partition.topic_id(), index))
+        });
+        let full: Vec<_> = checks.buffer_unordered(CONCURRENT_PARTITIONS_MAX).collect().await;
+        service.appender.full.set(BTreeSet::from_iter(full.into_iter().flatten()));
+        sleep(SIZE_INTERVAL).await;
+    }
+}
+
+async fn expire_finished(service: &Service) {
+    loop {
+        let interval = service.config.load().log.retention_check_interval;
+        sleep(interval.max(SIZE_INTERVAL)).await;
+        let backlogs = led(service, &topics_with_settings(&service.metadata.load()));
+        let expire = |backlog: Backlog| async move {
+            let deadline = Instant::now() + AVAILABLE_MAX;
+            if let Ok(Err(failure)) = timeout_at(deadline, backlog.expire(service, deadline)).await {
+                debug!(partition = %backlog.partition.log().partition(), "finished jobs stay until the next check: {}", failure.code);
+            }
+        };
+        stream::iter(backlogs).for_each_concurrent(CONCURRENT_PARTITIONS_MAX, expire).await;
+    }
+}
+
+fn topics_with_settings(image: &ClusterImage) -> Vec<String> {
+    let topics = image.configs.iter().filter(|(kind, _, configs)| {
+        *kind == ResourceType::Topic && BacklogConfig::of(configs) != BacklogConfig::default()
+    });
+    topics.map(|(_, name, _)| name.to_owned()).collect()
+}
+
+fn led(service: &Service, topics: &[String]) -> Vec<Backlog> {
+    let (image, mut backlogs) = (service.metadata.load(), Vec::new());
+    for topic in topics.iter().filter_map(|name| image.topics.by_name(name)) {
+        let BacklogConfig { queue, bytes_max, .. } =
+            BacklogConfig::of(image.configs.of(ResourceType::Topic, &topic.name));
+        let queue = queue.map(Arc::from);
+        let partitions =
+            (0..topic.partition_count()).filter_map(|index| service.partitions.leader(topic.id, index).ok());
+        backlogs.extend(partitions.map(|partition| Backlog { partition, queue: queue.clone(), bytes_max }));
+    }
+    backlogs
+}
+
+impl Backlog {
+    async fn is_full(&self, service: &Service) -> Result<bool, Failure> {
+        let partition = Arc::clone(&self.partition);
+        let Some(bytes_max) = self.bytes_max.filter(|max| partition.size_bytes() >= *max) else {
+            return Ok(false);
+        };
+        let start_offset = match &self.queue {
+            Some(group) => service.queues.summary(group, &partition).await?.start_offset,
+            None => 0,
+        };
+        Ok(blocking::run(move || partition.log().size_bytes_from(start_offset)).await? >= bytes_max)
+    }
+
+    /// Deletes the records that are both expired and finished.
+    async fn expire(&self, service: &Service, deadline: Instant) -> Result<(), Failure> {
+        let (Some(group), Some(before_ms)) = (&self.queue, self.expiry_ms(service)) else { return Ok(()) };
+        let partition = Arc::clone(&self.partition);
+        let (log_start, end, epoch) =
+            (partition.log_start_offset(), partition.high_watermark(), partition.leader_epoch());
+        let first_young =
+            partition.read_before(deadline, move |partition| partition.offset_at(before_ms)).await?;
+        let expired = first_young.map_or(end, |found| found.offset);
+        if expired <= log_start || service.queues.summary(group, &partition).await?.start_offset <= log_start
+        {
+            return Ok(());
+        }
+        let offset = service.queues.verified_start_offset(group, &partition).await?.min(expired);
+        if offset > log_start && partition.is_leader_since(epoch) && !partition.log().needs_repair() {
+            blocking::run(move || partition.delete_records(offset)).await?;
+        }
+        Ok(())
+    }
+
+    /// The time before which records have expired. `None` while the log's own retention would not apply either.
+    fn expiry_ms(&self, service: &Service) -> Option<i64> {
+        let (image, settings, log) =
+            (service.metadata.load(), service.config.load(), self.partition.log().config());
+        // Restores and holds pause all expiry, including that of tombstones.
+        if !log.retention.policy.delete || log.compaction.keeps_tombstones {
+            return None;
+        }
+        let layers = image.configs.topic_layers(
+            self.partition.topic(),
+            &settings.node_id.to_string(),
+            &settings.properties,
+        );
+        let retention_ms = TopicConfig::resolve(&layers).retention.ms?;
+        Some(service.partitions.clock().confirmed_ms()?.saturating_sub_unsigned(retention_ms))
+            .filter(|ms| *ms > 0)
+    }
+}
