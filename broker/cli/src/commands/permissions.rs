@@ -34,6 +34,10 @@ pub(super) struct GrantArgs {
     /// Allow joining this consumer group and committing its offsets; can be a prefix; can be repeated
     #[arg(long, value_name = "GROUP", group = "role")]
     group: Vec<String>,
+    /// Allow setting up this queue, adding jobs and working on them: the group and the topic NAME, and the topic dlq.NAME;
+    /// can be a prefix; can be repeated
+    #[arg(long, value_name = "NAME", group = "role")]
+    queue: Vec<String>,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -79,10 +83,15 @@ pub(super) async fn grant(
     args: GrantArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
+    let dead_letters: Vec<_> = args.queue.iter().map(|queue| format!("dlq.{queue}")).collect();
+    let queue_topics = [&args.queue[..], &dead_letters].concat();
     let roles = [
         (&args.produce, ResourceKind::TOPIC, producer_operations(ResourceKind::TOPIC)),
         (&args.consume, ResourceKind::TOPIC, consumer_operations(ResourceKind::TOPIC)),
         (&args.group, ResourceKind::GROUP, consumer_operations(ResourceKind::GROUP)),
+        (&queue_topics, ResourceKind::TOPIC, producer_operations(ResourceKind::TOPIC)),
+        (&queue_topics, ResourceKind::TOPIC, consumer_operations(ResourceKind::TOPIC)),
+        (&args.queue, ResourceKind::GROUP, &[Operation::READ, Operation::ALTER_CONFIGS]),
     ];
     let mut granted = BTreeSet::new();
     for (names, kind, operations) in roles {
