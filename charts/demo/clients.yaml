@@ -145,12 +145,4 @@ spec:
           env:
             - name: MILLRACE_BOOTSTRAP_SERVER
               value: main-bootstrap:9092
-          command:
-            - sh
-            - -c
-            - |
-              work() {
-                while read -r job; do sleep 0.5; echo "made a thumbnail of $job"; done
-              }
-              # A job is acknowledged when it is in the pipe. With the padding, the pipe holds only a few.
-              exec millrace consume uploads --queue thumbnails --format "%v$(printf %16000s)\n" -X max.poll.records=2 > >(work)
+          args: [consume, uploads, --queue, thumbnails, --exec, 'read -r job; sleep 0.5; echo "made a thumbnail of $job"']

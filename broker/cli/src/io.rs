@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use millrace_client::escape;
+use rustix::fs::{FileType, fstat};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
@@ -40,6 +41,8 @@ pub struct Io {
     pub is_interactive: bool,
     /// The command handles SIGINT and SIGTERM.
     pub takes_signals: bool,
+    /// Standard output is a pipe.
+    pub(crate) is_pipe: bool,
     /// Dropped when the command has ended.
     running: Arc<()>,
 }
@@ -68,6 +71,8 @@ impl Io {
             is_terminal,
             is_interactive: is_terminal && std::io::stdin().is_terminal(),
             takes_signals: true,
+            is_pipe: fstat(std::io::stdout())
+                .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo),
             running: Arc::default(),
         }
     }
@@ -84,6 +89,7 @@ impl Io {
             is_terminal: false,
             is_interactive: false,
             takes_signals: false,
+            is_pipe: false,
             running: Arc::default(),
         };
         (io, captured)
@@ -150,11 +156,16 @@ impl Io {
 
     /// Signals that stop the command; none in tests, unless [`Io::takes_signals`] is set.
     pub(crate) fn signals(&self) -> Signals {
+        self.signals_with_grace(EXIT_TIMEOUT)
+    }
+
+    /// As [`Io::signals`], for a command that may run for the time `grace` after the first signal.
+    pub(crate) fn signals_with_grace(&self, grace: Duration) -> Signals {
         let (sender, statuses) = mpsc::channel(1);
         if self.takes_signals {
             let running = Arc::downgrade(&self.running);
             let (registered, is_registered) = std::sync::mpsc::channel::<()>();
-            std::thread::spawn(move || exit_after_signal(&sender, &running, registered));
+            std::thread::spawn(move || exit_after_signal(&sender, &running, registered, grace));
             // Fails if the thread has ended; then the signals end the process.
             let _ = is_registered.recv();
         }
@@ -188,12 +199,13 @@ impl Signals {
     }
 }
 
-/// Reports the first signal. Ends the process at the second one or after [`EXIT_TIMEOUT`], unless the command
+/// Reports the first signal. Ends the process at the second one or after `grace`, unless the command
 /// has ended. This is a thread of its own, so that it also ends a command that is blocked, such as by a pager.
 fn exit_after_signal(
     statuses: &mpsc::Sender<u8>,
     running: &Weak<()>,
     registered: std::sync::mpsc::Sender<()>,
+    grace: Duration,
 ) {
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else { return };
     runtime.block_on(async {
@@ -209,7 +221,7 @@ fn exit_after_signal(
         };
         let status = next().await;
         let _is_received = statuses.try_send(status).is_ok();
-        let _second = tokio::time::timeout(EXIT_TIMEOUT, next()).await;
+        let _second = tokio::time::timeout(grace, next()).await;
         if running.strong_count() > 0 {
             std::process::exit(status.into());
         }

@@ -1,7 +1,9 @@
 //! `millrace consume`.
 
+mod exec;
 pub(super) mod format;
 pub(crate) mod handover;
+mod pipe;
 pub(crate) mod queue;
 mod search;
 
@@ -58,6 +60,11 @@ pub struct ConsumeArgs {
     /// With --queue: reject the records
     #[arg(long)]
     reject: bool,
+    /// With --queue: run this shell command with each job's value as its input; exit status 0 accepts the job, and any other
+    /// releases it
+    #[arg(long, value_name = "COMMAND", requires = "queue")]
+    #[arg(conflicts_with_all = ["release", "reject", "format", "verbose", "group", "partitions", "isolation"])]
+    exec: Option<String>,
     /// Stop after N records
     #[arg(short = 'n', long, value_name = "N", aliases = ["num", "max-messages"])]
     count: Option<usize>,

@@ -1,5 +1,5 @@
 //! `millrace consume --queue`, with functions for `kafka-console-share-consumer`. A record is acknowledged only after
-//! it was written to standard output.
+//! it was written to a file or a terminal, read from a pipe, or processed by the command of `--exec`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use millrace_client::{
 };
 
 use super::format::Printer;
-use super::{CLOSE_TIMEOUT, ConsumeArgs, POLL_TIMEOUT};
+use super::pipe::{self, Drain};
+use super::{CLOSE_TIMEOUT, ConsumeArgs, POLL_TIMEOUT, exec};
 use crate::commands::codecs::with_json;
 use crate::commands::failure::Failure;
 use crate::commands::groups::share::share_offsets;
@@ -19,6 +20,13 @@ use crate::commands::session::Session;
 use crate::commands::units;
 use crate::io::{STOP_TIMEOUT, Signals};
 use crate::properties::Properties;
+
+/// A program can run `consume --count N`, and read the output only after the command has ended. So with `--count`, the first job
+/// waits only this long for the pipe's reader.
+const FIRST_READ_MAX: Duration = Duration::from_secs(2);
+const READ_IS_NOT_PROCESSED: &str = "a job is finished when it is read from the pipe, even if the reader then fails; use --exec COMMAND to finish it only after its success";
+const NOT_READ: &str =
+    "the pipe is not being read; with --count, the jobs are finished as soon as they are in it";
 
 pub(super) async fn run(
     session: &Session,
@@ -36,6 +44,14 @@ pub(super) async fn run(
             "--queue cannot be combined with a choice of partitions: the group assigns them",
         ));
     }
+    if args.exec.as_ref().is_some_and(|script| script.trim().is_empty()) {
+        return Err(Failure::usage("--exec needs a command; an empty one would accept all jobs"));
+    }
+    if args.exec.is_some() && screen.is_json() {
+        return Err(Failure::usage(
+            "--exec cannot be combined with --output json: the command gets the value of each job",
+        ));
+    }
     // Fails for unknown topics.
     let partitions = selected_partitions(session, &args.topics).await?;
     let mut ends = None;
@@ -47,7 +63,13 @@ pub(super) async fn run(
         };
         ends = Some(partitions.iter().map(end).collect());
     }
-    let config = config(session.properties(&[("group.id", group.to_owned())]))?;
+    let mut properties = session.properties(&[("group.id", group.to_owned())]);
+    // A job can take any time.
+    properties.entry("max.poll.interval.ms".to_owned()).or_insert_with(|| i32::MAX.to_string());
+    if args.exec.is_some() || screen.io().is_pipe {
+        properties.insert("share.acquire.mode".to_owned(), "record_limit".to_owned());
+    }
+    let config = config(properties)?;
     let mut consumer =
         ShareConsumer::new(config, args.topics.iter().map(|selection| selection.topic.clone()))?;
     let printed = print_records(session, group, &mut consumer, args, ends, screen).await;
@@ -63,22 +85,61 @@ async fn print_records(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let printer = Printer::new(args.format.clone(), args.verbose, screen);
-    let mut decoder = args.decoder(session, screen);
-    let kind = acknowledge_type(args.release, args.reject);
-    let mut signals = screen.io().signals();
+    let mut decoder = args.decoder(session, screen).filter(|_| args.decode || args.exec.is_none());
+    // A running command may finish its job. A second signal ends the process.
+    let mut signals = if args.exec.is_some() {
+        screen.io().signals_with_grace(Duration::MAX)
+    } else {
+        screen.io().signals()
+    };
+    let mut follows_reader = screen.io().is_pipe && args.exec.is_none();
+    if follows_reader && args.count.is_none() {
+        screen.warn(READ_IS_NOT_PROCESSED);
+    }
     let (mut remaining, mut result) = (args.count.unwrap_or(usize::MAX), Ok(()));
-    while remaining > 0 {
-        let records = poll(consumer, POLL_TIMEOUT, remaining, &mut signals).await?;
+    while remaining > 0 && !(screen.io().is_pipe && pipe::is_closed()) {
+        let limit = if follows_reader || args.exec.is_some() { 1 } else { remaining };
+        let records = poll(consumer, POLL_TIMEOUT, limit, &mut signals).await?;
         if let Some(decoder) = &mut decoder {
             decoder.load(records.iter().map(|it| &it.record)).await;
         }
-        for ShareRecord { record, delivery_count, .. } in &records {
+        let mut kind = acknowledge_type(args.release, args.reject);
+        for job @ ShareRecord { record, delivery_count, .. } in &records {
             let decoded = decoder.as_mut().map(|it| with_json(record, it.decode(record, screen)));
-            printer.print(decoded.as_ref().unwrap_or(record), Some(*delivery_count), screen);
+            let record = decoded.as_ref().unwrap_or(record);
+            let Some(script) = &args.exec else {
+                printer.print(record, Some(*delivery_count), screen);
+                continue;
+            };
+            let status = renewing(consumer, job, screen, exec::run(script, record, *delivery_count)).await?;
+            if !status.success() {
+                screen.warn(format!(
+                    "job {} of {} has failed in attempt {delivery_count} ({status})",
+                    record.offset, record.partition
+                ));
+                (kind, result) =
+                    (AcknowledgeType::Release, Err(Failure::new("the command has failed for some jobs")));
+            }
         }
         screen.io().flush();
         if screen.io().is_broken() {
             break;
+        }
+        if follows_reader && let Some(job) = records.first() {
+            let timeout = if args.count == Some(remaining) { FIRST_READ_MAX } else { Duration::MAX };
+            let drain = tokio::select! {
+                biased;
+                drain = renewing(consumer, job, screen, pipe::drain(timeout)) => drain,
+                status = signals.next() => return Err(Failure::silent(status)),
+            };
+            match drain {
+                Drain::Read => {}
+                Drain::Closed => break,
+                Drain::TimedOut => {
+                    screen.warn(NOT_READ);
+                    follows_reader = false;
+                }
+            }
         }
         remaining -= records.len();
         if let Err(failure) = acknowledge(consumer, records.iter().map(|it| (it, kind)).collect()).await {
@@ -92,6 +153,28 @@ async fn print_records(
         }
     }
     result
+}
+
+/// Keeps a job locked until `work` ends.
+async fn renewing<T>(
+    consumer: &ShareConsumer,
+    job: &ShareRecord,
+    screen: &mut Screen<'_>,
+    work: impl Future<Output = T>,
+) -> T {
+    let mut work = std::pin::pin!(work);
+    loop {
+        if let Ok(output) = tokio::time::timeout(job.lock_duration / 3, &mut work).await {
+            return output;
+        }
+        if let Some(Err(error)) = consumer.acknowledge([(job, AcknowledgeType::Renew)]).await.pop() {
+            screen.warn(format!(
+                "cannot renew the lock of job {} of {}, so it may run twice: {error}",
+                job.record.offset, job.record.partition
+            ));
+            return work.await;
+        }
+    }
 }
 
 /// Whether the group has finished all records before `ends`.
