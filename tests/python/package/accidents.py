@@ -22,6 +22,10 @@ def handle(job):
     match name.split()[0]:
         case "healthy":
             time.sleep(1)
+        case "careful":
+            note(f"lost at first: {queues.is_lock_lost()}")
+            while not queues.is_lock_lost():
+                time.sleep(0.05)
         case "crash":
             time.sleep(0.5)
             os.kill(os.getpid(), signal.SIGKILL)

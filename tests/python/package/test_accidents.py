@@ -67,6 +67,15 @@ def site(tmp_path):
         print(site.workers[-1].log_tail(), (tmp_path / "events").read_text())
 
 
+@pytest.mark.parametrize("kind", [long("processes"), long("threads"), "threads-in-child"])
+def test_a_job_can_ask_whether_its_lock_is_lost(site, kind):
+    site.send("careful")
+    site.worker(kind)
+    assert until("the job asks", lambda: site.events("lost"), 90) == ["at first: False"]
+    site.broker.kill()
+    assert until("the job gives up", lambda: site.events("ended"), 90) == ["careful in attempt 1"]
+
+
 @pytest.mark.parametrize("kind", [long("processes"), "threads-in-child"])
 def test_a_crash_of_a_child_costs_no_other_job_an_attempt(site, kind):
     site.send("crash", "healthy once", *HEALTHY)

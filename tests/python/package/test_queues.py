@@ -91,8 +91,10 @@ def test_a_lost_lock_is_logged_and_the_job_runs_again(caplog):
         queue.send("slow")
         with working(queue, lambda _: may_end.wait(60)) as wait_for:
             wait_for(1)
-            broker.kill()
-            broker.start()
+            broker.pause()
+            paused = time.monotonic()
+            until("the lock has expired", lambda: time.monotonic() > paused + 3.5)
+            broker.resume()
             until("the worker notices", lambda: "job 0 of jobs-0 has lost its lock" in caplog.text)
             may_end.set()
             assert [job.value for job in wait_for(2)] == [b"slow"] * 2
@@ -260,6 +262,11 @@ def test_tls_logins_and_permissions(tmp_path):
         run("users", "grant", "worker", "--consume", "jobs", "--group", "jobs")
         with working(Queue(Client(url, token=token, tls=tls), "jobs")) as wait_for:
             assert wait_for(1)[0].value == b"secured"
+        run("users", "grant", "worker", "--queue", "shop.*")
+        own = Queue(Client(url, token=token, tls=tls), "shop.mail", attempts=3)
+        with working(own) as wait_for:
+            own.send("own")
+            assert wait_for(1)[0].attempts_max == 3
 
 
 def test_a_client_certificate_is_a_login(tmp_path):

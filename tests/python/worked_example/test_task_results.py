@@ -109,20 +109,22 @@ def test_tasks_from_an_outage_of_all_brokers_run_afterwards(shop):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize(("has_results", "starts"), [(True, 1), (False, 2)])
-def test_one_attempt_holds_through_a_restart_of_the_broker_only_with_results(shop, has_results, starts):
+@pytest.mark.parametrize("has_results", [True, False])
+def test_one_attempt_holds_through_a_restart_of_the_broker(shop, has_results):
     shop.options["RESULTS"] = has_results
     shop.shell("from shop.limited import *; once.enqueue('gate')")
     shop.worker("--queue", "default", "--processes", "2")
     shop.wait_for(1)
     shop.brokers.kill()
     shop.brokers.start()
-    until("the job is delivered again", lambda: len(shop.events()) == 2 or column(shop, "status") == ["FAILED"], 120)
+    # The idle process would get the first job again before this one.
+    shop.shell("echo.enqueue('later')")
+    shop.wait_for(2)
     (shop.directory / "gate").touch()
     shop.wait_until_finished()
-    assert len(shop.events()) == starts
+    assert len(shop.events()) == 2
     if has_results:
-        wait_for_statuses(shop, "SUCCESSFUL")
+        wait_for_statuses(shop, "SUCCESSFUL", "SUCCESSFUL")
 
 
 @pytest.mark.long

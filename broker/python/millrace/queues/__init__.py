@@ -1,6 +1,6 @@
 """Job queues over the brokers' HTTP API. It needs only Python's standard library."""
 
-from millrace.queues.attempts import Limits, TimeLimitExceeded
+from millrace.queues.attempts import Limits, TimeLimitExceeded, is_lock_lost
 from millrace.queues.client import ApiError, Client, Position, RefusedError, UnavailableError
 from millrace.queues.processes import ProcessWorker
 from millrace.queues.queue import Job, Queue
@@ -19,4 +19,5 @@ __all__ = [
     "TimeLimitExceeded",
     "UnavailableError",
     "Worker",
+    "is_lock_lost",
 ]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Callable
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import NamedTuple, Protocol
 
@@ -14,6 +16,16 @@ ATTEMPTS_MAX = 25
 TICK_SECONDS = 0.2
 
 logger = logging.getLogger("millrace")
+# Answers `is_lock_lost` for the job of this thread.
+lock_check: ContextVar[Callable[[], bool]] = ContextVar("lock_check")
+
+
+def is_lock_lost() -> bool:
+    """Whether another worker may have the running job, because its lock has ended or could not be renewed in time.
+
+    It is false outside of a job, and in a thread that the job has started.
+    """
+    return lock_check.get(lambda: False)()
 
 
 class TimeLimitExceeded(BaseException):

@@ -14,13 +14,15 @@ from collections.abc import Callable
 from contextlib import suppress
 from multiprocessing.connection import Connection
 
-from millrace.queues.attempts import TICK_SECONDS, TimeLimitExceeded
+from millrace.queues.attempts import TICK_SECONDS, TimeLimitExceeded, lock_check
 from millrace.queues.queue import Job
 from millrace.queues.signals import stopping_on_signals
 from millrace.queues.worker import call_handler
 
 # The parent's process id, and a file descriptor for each thread.
 VARIABLE = "_MILLRACE_WORKER_PARENT"
+# A running job sends this to the parent, which answers with a bool.
+IS_LOCK_LOST = "is the lock lost?"
 PR_SET_PDEATHSIG = 1
 
 
@@ -57,6 +59,16 @@ def _answer(descriptor: int, handler: Callable[[Job], object]) -> None:
         finally:
             signal.signal(signal.SIGUSR1, lambda *_: None)
 
+    def ask_parent() -> bool:
+        # A thread or a fork can inherit this function, and outlive its job.
+        with asking:
+            if not is_running or connection.closed:
+                return False
+            connection.send(IS_LOCK_LOST)
+            return bool(connection.recv())
+
+    asking, is_running = threading.Lock(), False
+    lock_check.set(ask_parent)
     connection = Connection(descriptor)
     os.set_inheritable(descriptor, False)
     os.register_at_fork(after_in_child=connection.close)
@@ -68,7 +80,10 @@ def _answer(descriptor: int, handler: Callable[[Job], object]) -> None:
             # With gevent, waiting in `recv` would stop the other threads.
             poller.poll()
             attempt = connection.recv()
+            is_running = True
             failure = call_handler(handler if attempt.timeout is None else interruptible, attempt)
+            with asking:
+                is_running = False
             # A later kill would lose the buffer.
             with suppress(AttributeError, OSError, ValueError):
                 sys.stdout.flush()

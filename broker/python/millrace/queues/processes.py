@@ -14,9 +14,10 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from multiprocessing import Pipe
+from typing import Any
 
-from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, logger
-from millrace.queues.child import VARIABLE, is_starting
+from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, is_lock_lost, logger
+from millrace.queues.child import IS_LOCK_LOST, VARIABLE, is_starting
 from millrace.queues.lifeline import lifeline
 from millrace.queues.queue import Job, Queue
 from millrace.queues.worker import BaseWorker
@@ -136,7 +137,17 @@ class _Child:
             self.kill()
 
     def receive(self, thread: int, seconds: float) -> Failure | None:
-        connection, poller, deadline = self.connections[thread], select.poll(), time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
+        while (message := self._next_message(thread, deadline)) == IS_LOCK_LOST:
+            with suppress(OSError):
+                self.connections[thread].send(is_lock_lost())
+            if time.monotonic() >= deadline:
+                raise TimeoutError("does not answer")
+        failure: Failure | None = message
+        return failure
+
+    def _next_message(self, thread: int, deadline: float) -> Any:
+        connection, poller = self.connections[thread], select.poll()
         poller.register(connection, select.POLLIN)
         while not poller.poll(1000 * max(0, min(TICK_SECONDS, deadline - time.monotonic()))):
             # A process that the job has started can keep the connection open.
@@ -145,11 +156,10 @@ class _Child:
             if time.monotonic() >= deadline:
                 raise TimeoutError("does not answer")
         try:
-            failure: Failure | None = connection.recv()
+            return connection.recv()
         except (EOFError, OSError):
             self.wait(GRACE_SECONDS)
             raise _Died(self.kill()) from None
-        return failure
 
     def wait(self, seconds: float) -> None:
         with suppress(subprocess.TimeoutExpired):

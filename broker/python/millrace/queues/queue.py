@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus
 from urllib.parse import quote
+from weakref import WeakKeyDictionary
 
 from millrace.queues.client import Client, Position, RefusedError
 
 DELAY_SECONDS_MAX = 3600
+
+# The names and topics of the queues that each client has prepared. Applications often build a `Queue` for each job.
+_prepared: WeakKeyDictionary[Client, set[tuple[str, str]]] = WeakKeyDictionary()
 
 
 @dataclass(frozen=True)
@@ -62,14 +67,32 @@ class Queue:
         self, value: str | bytes, *, key: str | bytes | None = None, headers: Mapping[str, str | bytes] | None = None
     ) -> Position:
         """Adds a job, as `Client.send` does."""
+        self.prepare()
         try:
             return self.client.send(self.topic, value, key=key, headers=headers)
         except RefusedError as error:
             if error.status != HTTPStatus.NOT_FOUND or not self.create:
                 raise
-        # The brokers do not create topics on first use, and no worker has run yet.
+        # The brokers do not create topics on first use, and the topic is missing.
         self.client.request("PUT", self.path, self.definition())
         return self.client.send(self.topic, value, key=key, headers=headers)
+
+    def prepare(self) -> None:
+        """Creates the queue once for each client, so that its jobs are kept and counted before the first worker runs."""
+        prepared = _prepared.setdefault(self.client, set())
+        if not self.create or (self.name, self.topic) in prepared:
+            return
+        try:
+            # The attempts are left to the workers.
+            self.client.request("PUT", self.path, {**self.definition(), "config": {}})
+        except RefusedError as error:
+            if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):
+                return
+            # The user may still be allowed to write.
+            logging.getLogger("millrace").warning(
+                "cannot set up queue %s, so its jobs can expire unless another user has done that: %s", self.name, error
+            )
+        prepared.add((self.name, self.topic))
 
     def definition(self) -> dict[str, object]:
         """The body of the request that creates the queue."""

@@ -19,7 +19,7 @@ from http import HTTPStatus
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
-from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, Slot, logger
+from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, Slot, lock_check, logger
 from millrace.queues.client import RETRIABLE, RefusedError, UnavailableError
 from millrace.queues.queue import Job, Queue
 from millrace.queues.signals import stopping_on_signals
@@ -258,6 +258,7 @@ class _Consumer(threading.Thread):
 
     def _execute(self, lock: _Lock) -> dict[str, object]:
         job = lock.job
+        lock_check.set(lambda: lock.is_lost or time.monotonic() > lock.since + lock.seconds)
         failure: Failure | None
         try:
             limits = self._limits(job) if self._limits else NO_LIMITS
