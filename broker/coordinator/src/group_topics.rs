@@ -9,7 +9,7 @@ use millrace_metadata::config::earliest_topics;
 use millrace_metadata::image::{ClusterImage, ResourceType, TopicImage};
 use millrace_protocol::messages::group_topics::{GroupTopicKey, GroupTopicValue};
 use millrace_protocol::wire::{EncodeError, Reader};
-use millrace_protocol::{LogRecord, Message};
+use millrace_protocol::{LogRecord, Message, Uuid};
 
 use crate::any_group::{AnyGroup, GroupState};
 use crate::consumer::ConsumerRecord;
@@ -18,6 +18,8 @@ use crate::shard::{Now, Shard};
 
 /// Maximum number of groups in one call of [`Shard::update_topics`].
 const UPDATED_GROUPS_MAX: usize = 1000;
+/// How long a group without any commit reads added partitions from their start. Clients find them within five minutes by default.
+const UNCOMMITTED_GROWTH_MS: i64 = 3_600_000;
 
 /// A record about one topic of a group. Apache Kafka and earlier versions skip it.
 #[derive(Debug, Clone, PartialEq)]
@@ -58,6 +60,15 @@ pub(crate) struct StoredTopics {
     groups: BTreeMap<Arc<str>, Vec<(Box<str>, GroupTopicValue)>>,
     /// With the topics in which offsets were deleted.
     outdated: BTreeMap<Arc<str>, BTreeSet<String>>,
+    /// By group without any commit, and topic: a growth that the group still follows.
+    growths: BTreeMap<(Arc<str>, Uuid), Growth>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Growth {
+    partitions: i32,
+    /// On the monotonic clock.
+    noticed_ms: i64,
 }
 
 impl StoredTopics {
@@ -152,6 +163,32 @@ impl Shard {
         }
     }
 
+    /// Notes since when the groups without any commit have had added partitions.
+    pub(crate) fn notice_growths(&mut self, now: Now) {
+        let mut growths = BTreeMap::new();
+        for (id, topics) in self.stored_topics.groups.iter().filter(|(id, _)| !self.has_commits(id)) {
+            for (_, stored) in topics {
+                let Some(topic) = self.metadata.image.topics.by_id(stored.topic_id) else { continue };
+                let (key, partitions) = ((Arc::clone(id), topic.id), topic.partition_count());
+                if partitions > stored.initial_partitions {
+                    let known =
+                        self.stored_topics.growths.get(&key).filter(|known| known.partitions == partitions);
+                    growths.insert(
+                        key,
+                        known.copied().unwrap_or(Growth { partitions, noticed_ms: now.steady_ms }),
+                    );
+                }
+            }
+        }
+        self.stored_topics.growths = growths;
+    }
+
+    /// Includes those of open transactions.
+    fn has_commits(&self, id: &str) -> bool {
+        self.committed.offsets(id).is_some_and(|offsets| !offsets.is_empty())
+            || self.committed.pending.of_group(id).next().is_some()
+    }
+
     /// The records that follow from earlier changes of groups. Pass them to [`Shard::replay_topic`].
     pub fn update_topics(&mut self, now: Now) -> Vec<GroupTopicRecord> {
         let mut records = Vec::new();
@@ -176,19 +213,23 @@ impl Shard {
         names
     }
 
-    fn next_value(&self, id: &str, name: &str, has_deletions: bool, now: Now) -> Option<GroupTopicValue> {
+    fn next_value(
+        &self,
+        id: &Arc<str>,
+        name: &str,
+        has_deletions: bool,
+        now: Now,
+    ) -> Option<GroupTopicValue> {
         let image = &self.metadata.image;
         let topic = image.topics.by_name(name).filter(|_| !self.metadata.has_kafka_brokers)?;
         let group = self.groups().get(id);
-        let offsets = self.committed.offsets(id).filter(|offsets| !offsets.is_empty());
-        let has_offsets = offsets.is_some() || self.committed.pending.of_group(id).next().is_some();
+        let (offsets, has_offsets) = (self.committed.offsets(id), self.has_commits(id));
         let is_subscribed = group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
         // Some clients commit nothing in a topic without records, so a group that is stopped keeps all its topics.
         let may_return =
             has_offsets && !has_deletions && group.is_some_and(|group| group.state() != GroupState::Stable);
-        let is_read = is_subscribed
-            || offsets.is_some_and(|offsets| offsets.contains_key(name))
-            || listed_topics(image, id).any(|listed| listed == name);
+        let is_listed = listed_topics(image, id).any(|listed| listed == name);
+        let is_read = is_subscribed || offsets.is_some_and(|offsets| offsets.contains_key(name)) || is_listed;
         let mut value = match self.stored_topics.get(id, topic) {
             Some(stored) if is_read || may_return => stored.clone(),
             None if is_read => initial_value(topic),
@@ -197,6 +238,14 @@ impl Shard {
         if has_deletions {
             // A partition whose offset was deleted is not one that the group has never read.
             value.initial_partitions = topic.partition_count();
+        }
+        // A group that never commits would otherwise read the added partitions again after each rebalance.
+        if !has_offsets
+            && !is_listed
+            && let Some(growth) = self.stored_topics.growths.get(&(Arc::clone(id), topic.id))
+            && now.steady_ms - growth.noticed_ms >= UNCOMMITTED_GROWTH_MS
+        {
+            value.initial_partitions = value.initial_partitions.max(growth.partitions);
         }
         // The record of a classic group has the time at which it became empty.
         let has_own_time =

@@ -130,3 +130,31 @@ fn only_an_empty_group_is_deleted_and_nothing_of_it_remains() {
     assert_eq!(shard.log, []);
     shard.restart();
 }
+
+#[test]
+fn only_a_group_without_commits_forgets_added_partitions_an_hour_after_the_last_growth() {
+    for commits in [false, true] {
+        let mut shard = shard();
+        let mut epoch = shard.consumer_heartbeat(joining("a", "t")).member_epoch;
+        if commits {
+            assert_eq!(shard.commit_request(commit_of("a", epoch, 't', 0)), [ErrorCode::NONE]);
+        }
+        let mut added_after = |partitions, minutes| {
+            shard.set_partitions('t', partitions);
+            for _ in 0..minutes * 6 {
+                shard.advance(10_000);
+                epoch = shard.consumer_heartbeat(beat("a", epoch)).member_epoch;
+                for record in shard.inner.update_topics(shard.now()) {
+                    shard.inner.replay_topic(&record);
+                }
+            }
+            assert_eq!(shard.described().group_state, "Stable");
+            shard.inner.positions_in(&shard.image, "g", "t").unwrap().describe().from_start
+        };
+        assert_eq!(added_after(4, 1), [0; 0]);
+        assert_eq!(added_after(5, 59), [4]);
+        assert_eq!(added_after(6, 59), [4, 5]);
+        assert_eq!(added_after(6, 15), if commits { vec![4, 5] } else { vec![] });
+        assert!(added_after(7, 59).contains(&6));
+    }
+}
