@@ -27,6 +27,15 @@ pub struct Cluster {
     pub restored_from: Option<Origin>,
 }
 
+impl Cluster {
+    /// The newest complete restore point, unless it has expired.
+    #[must_use]
+    pub fn kept_complete(&self) -> Option<PointSummary> {
+        self.newest_complete
+            .filter(|complete| self.oldest.is_none_or(|oldest| complete.number >= oldest.number))
+    }
+}
+
 /// The restore point from which a cluster was restored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {

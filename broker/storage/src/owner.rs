@@ -291,7 +291,7 @@ impl Owner {
         cluster.version += 1;
         add_point(&mut cluster, &point);
         if !self.is_restoring {
-            cluster.oldest = self.oldest_kept(&cluster, interval, window).await?.or(cluster.oldest);
+            cluster.oldest = self.oldest_kept(&cluster, &point, interval, window).await?.or(cluster.oldest);
         }
         self.etag = self.store.update(layout::CLUSTER, envelope::encode(&cluster), &self.etag).await?;
         (self.cluster, self.previous) = (cluster, Some(point));
@@ -314,17 +314,22 @@ impl Owner {
     }
 
     /// The last point before the window, if that is not the oldest one. As many points stay as the window has intervals,
-    /// so neither a wrong clock nor a long pause empties the backup. The newest complete point stays too.
+    /// so neither a wrong clock nor a long pause empties the backup. The newest complete point stays too, unless
+    /// `published` lacks only objects that the store has lost: earlier points lack them as well.
     async fn oldest_kept(
         &self,
         cluster: &Cluster,
+        published: &Point,
         interval: Duration,
         window: Duration,
     ) -> Result<Option<PointSummary>, StoreError> {
         let (Some(oldest), Some(newest)) = (cluster.oldest, cluster.newest) else { return Ok(None) };
         let count = u64::try_from(window.as_millis() / interval.as_millis().max(1)).unwrap_or(u64::MAX);
         let limit_ms = newest.time_ms.saturating_sub(i64::try_from(window.as_millis()).unwrap_or(i64::MAX));
-        let complete = cluster.newest_complete.map_or(u64::MAX, |it| it.number);
+        let complete = cluster
+            .newest_complete
+            .filter(|_| !published.is_consistent())
+            .map_or(u64::MAX, |point| point.number);
         let (mut low, mut high) = (oldest.number, newest.number.saturating_sub(count).min(complete));
         let mut kept = None;
         while low < high {

@@ -346,8 +346,7 @@ async fn choose_point(backup: &Backup, time_ms: Option<i64>) -> anyhow::Result<P
         return Ok(point);
     }
     let reason = point.shortcomings().next().unwrap_or_default();
-    let oldest = backup.cluster.oldest.map_or(0, |oldest| oldest.number);
-    let alternative = match backup.cluster.newest_complete.filter(|complete| complete.number >= oldest) {
+    let alternative = match backup.cluster.kept_complete() {
         Some(complete) if point.number.saturating_sub(complete.number) <= SKIPPED_POINTS_MAX => {
             warn!("passing over restore point {}, which is partial: {reason}", point.number);
             return Ok(backup.point(complete.number).await?);

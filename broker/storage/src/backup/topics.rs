@@ -151,7 +151,7 @@ impl Backup {
     /// The numbers of the last points that may have a topic, newest first.
     fn points_of(&self, topic: &StoredTopic) -> Vec<u64> {
         let (Some(oldest), Some(last)) = (self.cluster.oldest, topic.last_point) else { return Vec::new() };
-        let complete = self.cluster.newest_complete.map(|point| point.number);
+        let complete = self.cluster.kept_complete().map(|point| point.number);
         (oldest.number..=last).rev().take(SEARCHED_MAX).chain(complete).collect()
     }
 

@@ -95,7 +95,7 @@ async fn list_location(session: &Session, args: &PointArgs, screen: &mut Screen<
                         .map_or(0, |numbers| numbers.end().abs_diff(*numbers.start()) + 1),
                     oldest_point_ms: time(backup.cluster.oldest),
                     newest_point_ms: time(backup.cluster.newest),
-                    complete_point_ms: time(backup.cluster.newest_complete),
+                    complete_point_ms: time(backup.cluster.kept_complete()),
                     restored_from: backup.cluster.restored_from.map(|origin| origin.backup),
                     backup: name,
                 });

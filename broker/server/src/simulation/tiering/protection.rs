@@ -86,3 +86,31 @@ fn changed_bytes_are_reported_across_an_election_until_a_follower_uploads_them_a
         topic.check_from(&mut cluster, 0).await;
     });
 }
+
+#[test]
+fn points_expire_despite_a_lost_object_and_a_restore_without_the_cluster_object_skips_only_its_records() {
+    scenario(Nodes::Three, &STORE, async |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[1, 2, 3], &TIERED).await;
+        topic.write(&mut cluster, seconds(1)).await;
+        let gap_end = topic.offloaded(&cluster).await;
+        await_point(&topic.admin).await;
+        for key in data_objects(&cluster, &topic) {
+            cluster.store.remove(&key);
+        }
+        await_state(&topic.admin, |state| state.complete_point < 0).await;
+        topic.write(&mut cluster, seconds(1)).await;
+        let end = topic.offset(OffsetSpec::Latest).await;
+        let damaged = await_state(&topic.admin, |state| state.complete_point < 0).await;
+        await_state(&topic.admin, |state| state.oldest_point > damaged.newest_point).await;
+
+        cluster
+            .destroy(3, &["object.storage.restore.from=latest", "object.storage.restore.skip.damaged=true"]);
+        sleep(OUTAGE).await;
+        assert!(cluster.store.remove(&format!("{}/cluster", damaged.backup)));
+        (1..=3).for_each(|id| cluster.start_broker(id));
+        await_point(&Admin::new(Client::new(cluster.client()).unwrap())).await;
+        let read = read_committed(cluster.client(), &topic.partition).await;
+        assert!(end > gap_end && read.iter().map(|(offset, _)| *offset).eq(gap_end..end));
+        cluster.check_processes().await;
+    });
+}
