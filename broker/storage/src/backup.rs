@@ -133,7 +133,9 @@ impl Backup {
         let failed = |kind, reason| Err(StoreError::new(kind, root.url_of(""), reason));
         match backups.iter().filter(is_last).collect::<Vec<_>>()[..] {
             [backup] => Ok(Some(backup.clone())),
-            [] if from == LATEST && backups.is_empty() => Ok(None),
+            [] if from == LATEST && backups.is_empty() => {
+                copy::refuse_unfinished(root, &names).await.map(|()| None)
+            }
             [] => {
                 let found = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
                 failed(

@@ -30,6 +30,21 @@ struct Target<'a> {
     advance: &'a (dyn Fn(u64) + Sync),
 }
 
+/// Fails if one of these directories without a restore point is a copy. A restore must not take it for an empty location.
+pub(super) async fn refuse_unfinished(root: &Store, names: &[String]) -> Result<(), StoreError> {
+    for name in names {
+        match root.child(name).get(MARK).await {
+            Ok(_) => {
+                let reason = "this copy is not finished; run millrace backup copy again";
+                return Err(StoreError::new(ErrorKind::Unusable, root.url_of(name), reason));
+            }
+            Err(error) if error.kind == ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
 impl Backup {
     /// Copies a point to the directory with this backup's name in `root`, and then removes the previous point there. It verifies
     /// each data object that it copies, and calls `advance` with its size.

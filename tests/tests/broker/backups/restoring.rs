@@ -368,6 +368,21 @@ fn a_partial_point_neither_verifies_nor_replaces_a_copy() {
     }
 }
 
+#[test]
+fn an_unfinished_copy_starts_no_empty_cluster() {
+    let (store, off_site) = (ObjectStore::directory(), ObjectStore::directory());
+    let mut node = Node::start(&store, &[]);
+    node.produce(0, 10);
+    node.next_point();
+    let objects = node.objects();
+    node.broker.process.kill();
+    objects.iter().for_each(|(_, object)| fs::write(object, "damaged").unwrap());
+    node.fails(&format!("backup copy {} --to {}", location(&store), off_site.url), "damaged");
+    let mut restored = Millrace::spawn_at(local_address(), &[&off_site.settings()[0], RESTORE[0]]);
+    assert_eq!(restored.process.wait(), Some(1), "{}", restored.process.output());
+    assert!(restored.process.output().contains("this copy is not finished"));
+}
+
 /// Starts a controller and a second broker, and returns why that one exits.
 fn refusal_of_second_broker(store: &ObjectStore, of_first: &[&str], of_second: &[&str]) -> String {
     let (address, controller) = (local_address(), local_address());
