@@ -103,6 +103,17 @@ pub(crate) struct Filter<'a> {
     pub(crate) replicated_offset: i64,
 }
 
+impl Filter<'_> {
+    /// Whether a later compaction may remove tombstones or a marker from a result of [`filter`].
+    pub(crate) fn may_have_kept_tombstones(&self, batch: &Batch) -> bool {
+        batch.header.delete_horizon_ms().is_some_and(|horizon_ms| {
+            self.config.compaction.keeps_tombstones
+                || self.now_ms <= horizon_ms
+                || batch.header.last_offset() >= self.replicated_offset
+        })
+    }
+}
+
 /// Removes aborted records, records without a key or with a newer record of the same key, and expired tombstones and
 /// markers. The batch keeps its first and last offset. Returns `None` if nothing remains, or an empty batch if
 /// `keep_header` is set.

@@ -103,7 +103,7 @@ impl Replica {
     fn apply_to(&self, partition: &Partition) -> bool {
         // These epochs tell a restored partition also after its pause and a restart.
         if self.leadership.leader_epoch >= SKIPPED_EPOCHS {
-            partition.log().await_cleaning();
+            partition.log().await_cleaning(self.leadership.leader_epoch - SKIPPED_EPOCHS);
         }
         partition.log().update_config(Arc::clone(&self.config));
         partition.log().set_replicated(self.leadership.is_replicated);

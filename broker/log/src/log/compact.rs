@@ -80,9 +80,11 @@ impl Log {
         self.maintenance.first_dirty_offset()
     }
 
-    /// Lets `retention.bytes` count only compacted records, until all present ones are compacted. A backup has values that
-    /// compaction had removed, so a restored log can exceed a limit that the original kept, and would lose live keys.
-    pub fn await_cleaning(&self) {
+    /// Lets `retention.bytes` count only compacted records, until all present ones are compacted. It does not count the
+    /// tombstones up to the leader epoch `restored_epoch` either. A backup has values and tombstones that compaction had removed,
+    /// so a restored log can exceed a limit that the original kept, and would lose live keys.
+    pub fn await_cleaning(&self, restored_epoch: i32) {
+        self.maintenance.restored_epoch.store(restored_epoch, Ordering::Release);
         self.maintenance.restored_end.store(self.end_offset(), Ordering::Release);
     }
 
@@ -90,8 +92,9 @@ impl Log {
     pub(super) fn awaits_cleaning(&self, config: &LogConfig) -> bool {
         let (retention, restored_end) =
             (&config.retention, self.maintenance.restored_end.load(Ordering::Acquire));
-        // A follower may still be copying the restored records.
-        let is_uncleaned = restored_end >= 0 && self.first_dirty_offset() < restored_end.max(1);
+        let may_have_tombstones = self.maintenance.restored_tombstone_bytes.load(Ordering::Acquire) != 0;
+        let is_uncleaned =
+            restored_end >= 0 && (self.first_dirty_offset() < restored_end || may_have_tombstones);
         retention.policy.compact
             && retention.policy.delete
             && (config.compaction.keeps_tombstones || is_uncleaned)
@@ -187,9 +190,10 @@ impl Log {
         let last_base = segments[..count].last().map_or(-1, |last| last.base_offset());
         self.list_segments_or_fail(|base_offset| base_offset > last_base)?;
         let mut transactions = CleanedTransactions::default();
+        let mut tombstone_bytes = 0;
         for group in groups(&segments[..count], range.end, &config)? {
             let base_offset = group[0].base_offset();
-            let rewritten = self.rewrite(group, &rules, &mut transactions, range.end);
+            let rewritten = self.rewrite(group, &rules, &mut transactions, range.end, &mut tombstone_bytes);
             if !matches!(rewritten, Ok(Some(_))) {
                 // Free the space of the partial files, since the disk may be full. If this fails, the next start
                 // removes them.
@@ -206,6 +210,7 @@ impl Log {
                 .inspect_err(|error| self.writer.lock().stop(error))?;
         }
         result.first_dirty_offset = if result.incomplete { map_end } else { range.end };
+        self.maintenance.restored_tombstone_bytes.store(tombstone_bytes, Ordering::Release);
         self.maintenance.set_first_dirty_offset(result.first_dirty_offset);
         map.clear();
         self.save_checksums(false);
@@ -271,14 +276,16 @@ impl Log {
     }
 
     /// Writes the retained records of a group of segments to a new segment. `end` is the end of the whole compaction.
-    /// Returns `None` if it was interrupted.
+    /// Adds the size of the restored batches with tombstones to `tombstone_bytes`. Returns `None` if it was interrupted.
     fn rewrite(
         &self,
         group: &[Arc<Segment>],
         rules: &Filter<'_>,
         transactions: &mut CleanedTransactions,
         end: i64,
+        tombstone_bytes: &mut i64,
     ) -> Result<Option<Segment>, LogError> {
+        let restored_epoch = self.maintenance.restored_epoch.load(Ordering::Acquire);
         let Filter { config, now_ms, .. } = *rules;
         let base_offset = group[0].base_offset();
         let result = Segment::create(&self.pool, &self.dir, base_offset, Stage::Cleaned, now_ms)?;
@@ -300,6 +307,9 @@ impl Log {
                 let keep_header = header.next_offset() == end
                     || (header.has_producer_id() && self.writer.lock().producers.is_last_batch(header));
                 if let Some(batch) = filter(batch, kind, rules, keep_header)? {
+                    if batch.header.leader_epoch <= restored_epoch && rules.may_have_kept_tombstones(&batch) {
+                        *tombstone_bytes += batch.bytes.len() as i64;
+                    }
                     retained_bytes += batch.bytes.len();
                     retained.push(batch.into());
                 }

@@ -2,7 +2,7 @@
 //! `file.delete.delay.ms`.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -30,6 +30,10 @@ pub(super) struct MaintenanceLock {
     last_end_offset: AtomicI64,
     /// The end of the log at the last call of [`Log::await_cleaning`], or -1.
     pub(super) restored_end: AtomicI64,
+    /// The batches up to this leader epoch come from a backup.
+    pub(super) restored_epoch: AtomicI32,
+    /// The size of those in which the last compaction has kept tombstones. -1 before the first one.
+    pub(super) restored_tombstone_bytes: AtomicI64,
 }
 
 impl MaintenanceLock {
@@ -41,6 +45,8 @@ impl MaintenanceLock {
             first_dirty_offset: AtomicI64::new(first_dirty_offset),
             last_end_offset: AtomicI64::new(-1),
             restored_end: AtomicI64::new(-1),
+            restored_epoch: AtomicI32::new(i32::MIN),
+            restored_tombstone_bytes: AtomicI64::new(-1),
         }
     }
 
@@ -159,7 +165,12 @@ impl Log {
             let clean =
                 segments.windows(2).take_while(|pair| pair[1].base_offset() <= first_dirty_offset).count();
             let dirty_bytes: u64 = segments[clean..].iter().map(|segment| segment.size_bytes()).sum();
-            retention.bytes = retention.bytes.saturating_add_unsigned(dirty_bytes);
+            retention.bytes = match self.maintenance.restored_tombstone_bytes.load(Ordering::Acquire) {
+                ..0 => -1,
+                tombstone_bytes => {
+                    retention.bytes.saturating_add_unsigned(dirty_bytes).saturating_add(tombstone_bytes)
+                }
+            };
             // The cleaner never takes the active segment.
             if clean + 1 == segments.len() && !is_disk_full {
                 self.roll_if_unchanged(end_offset, now_ms)?;

@@ -57,13 +57,38 @@ fn size_retention_of_a_restored_log_applies_only_after_a_cleaning() {
         }
         log.set_high_watermark(log.end_offset());
         if !is_paused {
-            log.await_cleaning();
+            log.await_cleaning(0);
         }
         assert_eq!(log.apply_retention(NOW_MS).unwrap(), 0);
         assert!(log.cleanable(NOW_MS).unwrap().unwrap().overdue);
         compact_at(&log, NOW_MS).unwrap();
         assert!(log.apply_retention(NOW_MS).unwrap() > 0);
     }
+}
+
+#[test]
+fn restored_tombstones_displace_no_live_key_and_the_size_limit_still_applies() {
+    let fixture = Fixture::with(|config| {
+        compacted(config);
+        (config.retention.policy.delete, config.retention.bytes, config.retention.ms) = (true, 3000, -1);
+    });
+    let log = fixture.open();
+    let write = |keys: std::ops::Range<i32>, value| {
+        for key in keys {
+            log.append(keyed_batch(NOW_MS, &[(&key.to_string(), value)]), &CLIENT).unwrap();
+        }
+    };
+    write(0..10, Some("live"));
+    write(100..200, None);
+    log.await_cleaning(0);
+    for now_ms in [NOW_MS, NOW_MS + 1, NOW_MS + 2 * DAY_MS] {
+        write(0..1, Some("again"));
+        assert_eq!(log.apply_retention(now_ms).unwrap(), 0);
+        compact_at(&log, now_ms).unwrap();
+        assert_eq!((log.apply_retention(now_ms).unwrap(), state(&log).len()), (0, 10));
+    }
+    write(200..300, Some("live"));
+    assert!(log.apply_retention(NOW_MS + 2 * DAY_MS).unwrap() > 0);
 }
 
 #[test]
