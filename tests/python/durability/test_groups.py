@@ -284,6 +284,27 @@ def test_clients_wait_for_a_partition_without_a_leader(brokers: Brokers) -> None
 
 
 @pytest.mark.long
+def test_a_member_whose_assignment_changes_while_it_waits_skips_nothing(brokers: Brokers) -> None:
+    brokers.run("topics create changing --partitions 3 --replicas 1")
+    values = {value for partition in range(3) for value in brokers.write("changing", partition, "waiting", 10)}
+    brokers.run("config set group changing consumer.earliest.topics=changing")
+    brokers.run("groups reset creating-the-coordinators --topic changing --to earliest --yes")
+    brokers.brokers[0].kill()
+    member = Member(brokers, "confluent-kafka:consumer", "changing", "changing")
+
+    def warnings() -> int:
+        return sum(broker.log.read_text().count("until the leader of changing") for broker in brokers.brokers)
+
+    until("the member waits", warnings, DEADLINE_S)
+    brokers.run("topics alter changing --partitions 4")
+    until("it has the new partition", lambda: sum(bool(row["member_id"]) for row in brokers.group("changing")["partitions"]) == 4, DEADLINE_S, 1)
+    before = warnings()
+    until("it still waits", lambda: warnings() > before, DEADLINE_S)
+    brokers.recover()
+    member.receives(values)
+
+
+@pytest.mark.long
 def test_offsets_expire_from_the_departure_of_the_last_member(tmp_path: Path) -> None:
     settings = {"offsets.retention.minutes": 1, "offsets.retention.check.interval.ms": 100}
     with contextlib.closing(Brokers(tmp_path, settings)) as brokers:

@@ -35,6 +35,9 @@ const FIRST_WITH_ERROR: i16 = 2;
 const FIRST_WITH_GROUPS: i16 = 8;
 /// The first version of OffsetCommit and OffsetFetch with topic ids instead of names (KIP-848).
 const FIRST_WITH_TOPIC_IDS: i16 = 10;
+/// librdkafka's `OFFSET_STORED`. If its assignment has changed during the request, it uses the offset of an unstable partition
+/// despite the error, and -1 would make it jump to the end.
+const ASK_AGAIN: i64 = -1000;
 
 /// OffsetCommit (`KafkaApis.handleOffsetCommitRequest`).
 pub(super) async fn offset_commit(
@@ -329,18 +332,29 @@ async fn fetch_group(
         if group.topics.is_some()
             && let Err(code) = groups.add_start_offsets(&group.group_id, &mut fetched.topics).await
         {
-            // Some clients give up on a coordinator that keeps loading, but wait for a stable offset without a limit.
-            let is_unstable = require_stable && code == ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
-            let (of_group, of_partitions) =
-                if is_unstable { (ErrorCode::NONE, ErrorCode::UNSTABLE_OFFSET_COMMIT) } else { (code, code) };
-            fetched.error_code = of_group;
-            for partition in fetched.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-                *partition = no_offset(partition.partition_index, of_partitions);
-            }
+            ask_to_retry(&mut fetched, code, require_stable);
         }
         fetched.topics.extend(failed);
     }
     fetched
+}
+
+/// Answers a request whose start offsets have failed with `code`. Some clients give up on a coordinator that keeps loading, but
+/// wait for a stable offset without a limit.
+fn ask_to_retry(fetched: &mut OffsetFetchResponseGroup, code: ErrorCode, require_stable: bool) {
+    let mut partitions = fetched.topics.iter().flat_map(|topic| &topic.partitions);
+    let is_unstable = require_stable && partitions.any(|partition| partition.error_code == code);
+    if !is_unstable {
+        fetched.error_code = code;
+    }
+    for partition in fetched.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        if !is_unstable {
+            *partition = no_offset(partition.partition_index, code);
+        } else if partition.error_code == code {
+            *partition = no_offset(partition.partition_index, ErrorCode::UNSTABLE_OFFSET_COMMIT);
+            partition.committed_offset = ASK_AGAIN;
+        }
+    }
 }
 
 /// Hides the offsets of a deleted topic that had the same name. The coordinator removes them a moment later.

@@ -36,7 +36,7 @@ impl Groups {
     /// unless their topic is in `consumer.earliest.topics` and their record is deleted.
     ///
     /// # Errors
-    /// As [`Groups::read`]. `COORDINATOR_LOAD_IN_PROGRESS` while a start is not known.
+    /// As [`Groups::read`]. `COORDINATOR_LOAD_IN_PROGRESS` while a start is not known; these partitions then have that error too.
     pub async fn add_start_offsets(
         &self,
         group: &str,
@@ -54,7 +54,7 @@ impl Groups {
             };
             let ids = wanted.iter().filter_map(|(topic, at)| id(&topics[*topic], *at)).collect();
             let starts = self.log_starts(&image, ids).await;
-            let mut missing = None;
+            let (mut missing, is_last) = (None, Instant::now() >= deadline);
             for (topic, at) in wanted {
                 let topic = &mut topics[topic];
                 let id = id(topic, at);
@@ -66,12 +66,15 @@ impl Groups {
                     }
                     None if committed < 0 || id.is_some_and(|id| self.has_deleted(id, committed)) => {
                         missing = Some(format!("{}-{}", topic.name, partition.partition_index));
+                        if is_last {
+                            partition.error_code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
+                        }
                     }
                     _ => {}
                 }
             }
             let Some(partition) = missing else { return Ok(()) };
-            if Instant::now() >= deadline {
+            if is_last {
                 if let Some(suppressed) = NO_START_LOG_LIMIT.admit() {
                     warn!(
                         ?group,
