@@ -225,12 +225,18 @@ impl Shard {
         let group = self.groups().get(id);
         let (offsets, has_offsets) = (self.committed.offsets(id), self.has_commits(id));
         let is_subscribed = group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
-        // Some clients commit nothing in a topic without records, so a group that is stopped keeps all its topics.
-        let may_return =
-            has_offsets && !has_deletions && group.is_some_and(|group| group.state() != GroupState::Stable);
+        // Some clients commit nothing in a topic without records, so a group that is stopped keeps all its topics. One that
+        // runs keeps a topic without subscribers as long as it would keep an offset.
+        let stored = self.stored_topics.get(id, topic);
+        let expired_ms = 0..=now.wall_ms.saturating_sub(self.settings.offsets_retention_ms);
+        let is_abandoned =
+            stored.is_some_and(|stored| expired_ms.contains(&stored.unsubscribed_timestamp_ms));
+        let may_return = has_offsets
+            && !has_deletions
+            && group.is_some_and(|group| group.state() != GroupState::Stable || !is_abandoned);
         let is_listed = listed_topics(image, id).any(|listed| listed == name);
         let is_read = is_subscribed || offsets.is_some_and(|offsets| offsets.contains_key(name)) || is_listed;
-        let mut value = match self.stored_topics.get(id, topic) {
+        let mut value = match stored {
             Some(stored) if is_read || may_return => stored.clone(),
             None if is_read => initial_value(topic),
             _ => return None,
@@ -250,9 +256,9 @@ impl Shard {
         // The record of a classic group has the time at which it became empty.
         let has_own_time =
             group.is_none_or(|group| matches!(group, AnyGroup::Classic(_)) && group.is_empty());
-        if is_subscribed || has_own_time {
+        if is_subscribed {
             value.unsubscribed_timestamp_ms = -1;
-        } else if value.unsubscribed_timestamp_ms < 0 {
+        } else if !has_own_time && value.unsubscribed_timestamp_ms < 0 {
             value.unsubscribed_timestamp_ms = now.wall_ms;
         }
         Some(value)

@@ -302,11 +302,12 @@ impl Shard {
         // Kafka counts from the commit with the consumer protocol, so a quiet group can lose its offsets during a restart.
         let stored = self.stored_topics.named(group.id(), topic);
         let start_ms = stored.map_or(start_ms, |stored| stored.unsubscribed_timestamp_ms.max(start_ms));
-        match offset.expire_timestamp {
+        let retention_ms = match offset.expire_timestamp {
             // The consumer did not request a retention time.
-            ..0 => wall_ms.saturating_sub(start_ms) >= self.settings.offsets_retention_ms,
-            expire_ms => wall_ms >= expire_ms,
-        }
+            ..0 => self.settings.offsets_retention_ms,
+            expire_ms => expire_ms.saturating_sub(offset.commit_timestamp),
+        };
+        wall_ms.saturating_sub(start_ms.max(offset.commit_timestamp)) >= retention_ms
     }
 }
 

@@ -220,6 +220,27 @@ fn old_clients_set_the_retention_of_offsets() {
 }
 
 #[test]
+fn retention_counts_from_the_commit_or_the_last_member_whichever_is_later() {
+    let mut shard = TestShard::new();
+    let member = shard.join_now(Join::new().session_timeout(1_800_000)).member_id;
+    shard.sync_now(&member, 1, &[]).unwrap();
+    let mut own = commit("g", &member, 1, &[("t", 0, 1)]);
+    (own.api_version, own.request.retention_time_ms) = (2, 1_500_000);
+    shard.commit_request(own);
+    shard.commit_request(commit("g", &member, 1, &[("t", 1, 1)]));
+    shard.advance(1_700_000);
+    shard.leave(&[(&member, None)]);
+    shard.advance(1_200_000);
+    assert_eq!(fetch(&shard, "g", None).len(), 2);
+    shard.advance(6 * DAY_MS);
+    assert_eq!(shard.commit_request(commit("g", "", -1, &[("t", 1, 0)])), [ErrorCode::NONE]);
+    shard.advance(6 * DAY_MS);
+    assert_eq!(fetch(&shard, "g", None).len(), 1, "a reset has its own seven days");
+    shard.advance(2 * DAY_MS);
+    assert_eq!(shard.state(), "Dead");
+}
+
+#[test]
 fn deletes_offsets_of_deleted_topics() {
     let mut shard = TestShard::new();
     let mut both = commit("a", "", -1, &[("t", 0, 1), ("u", 0, 1)]);

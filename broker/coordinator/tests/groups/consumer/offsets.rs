@@ -131,6 +131,18 @@ fn only_an_empty_group_is_deleted_and_nothing_of_it_remains() {
     shard.restart();
 }
 
+/// Keeps member `a` in the group, and stores the topics of the group as the server does.
+fn run_member(shard: &mut TestShard, epoch: &mut i32, minutes: i32) {
+    for _ in 0..minutes * 6 {
+        shard.advance(10_000);
+        *epoch = shard.consumer_heartbeat(beat("a", *epoch)).member_epoch;
+        for record in shard.inner.update_topics(shard.now()) {
+            shard.inner.replay_topic(&record);
+        }
+    }
+    assert!(*epoch > 0);
+}
+
 #[test]
 fn only_a_group_without_commits_forgets_added_partitions_an_hour_after_the_last_growth() {
     for commits in [false, true] {
@@ -141,14 +153,7 @@ fn only_a_group_without_commits_forgets_added_partitions_an_hour_after_the_last_
         }
         let mut added_after = |partitions, minutes| {
             shard.set_partitions('t', partitions);
-            for _ in 0..minutes * 6 {
-                shard.advance(10_000);
-                epoch = shard.consumer_heartbeat(beat("a", epoch)).member_epoch;
-                for record in shard.inner.update_topics(shard.now()) {
-                    shard.inner.replay_topic(&record);
-                }
-            }
-            assert_eq!(shard.described().group_state, "Stable");
+            run_member(&mut shard, &mut epoch, minutes);
             shard.inner.positions_in(&shard.image, "g", "t").unwrap().describe().from_start
         };
         assert_eq!(added_after(4, 1), [0; 0]);
@@ -156,5 +161,23 @@ fn only_a_group_without_commits_forgets_added_partitions_an_hour_after_the_last_
         assert_eq!(added_after(6, 59), [4, 5]);
         assert_eq!(added_after(6, 15), if commits { vec![4, 5] } else { vec![] });
         assert!(added_after(7, 59).contains(&6));
+    }
+}
+
+#[test]
+fn a_running_group_keeps_a_topic_without_commits_and_subscribers_for_the_retention_time() {
+    let mut shard = TestShard::with(Settings { offsets_retention_ms: 3_600_000, ..Settings::default() });
+    shard.set_partitions('t', 1);
+    shard.set_partitions('u', 1);
+    shard.ask(joining("b", "u"));
+    let mut epoch = shard.consumer_heartbeat(joining("a", "t")).member_epoch;
+    assert_eq!(shard.commit_request(commit_of("a", epoch, 't', 0)), [ErrorCode::NONE]);
+    // The session of `b` ends.
+    run_member(&mut shard, &mut epoch, 1);
+    shard.set_partitions('u', 2);
+    for (minutes, is_kept) in [(55, true), (20, false)] {
+        run_member(&mut shard, &mut epoch, minutes);
+        assert_eq!(shard.described().group_state, "Stable");
+        assert_eq!(shard.inner.positions_in(&shard.image, "g", "u").unwrap().reads_from_start(1), is_kept);
     }
 }
