@@ -1,5 +1,7 @@
 //! What OffsetFetch answers for partitions that were added to a topic. `python/durability/test_groups.py` has real clients.
 
+use std::process::Command;
+
 use bytes::Bytes;
 use millrace_protocol::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
 use millrace_protocol::messages::delete_groups::DeleteGroupsRequest;
@@ -11,7 +13,7 @@ use millrace_protocol::messages::leave_group::LeaveGroupRequest;
 use millrace_protocol::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use millrace_protocol::messages::sync_group::{SyncGroupRequest, SyncGroupRequestAssignment};
 use millrace_protocol::{ErrorCode, Message, encode_to_bytes};
-use millrace_tests::{Connection, Millrace};
+use millrace_tests::{Connection, Millrace, paths};
 
 use super::groups::{commit, committed, ready};
 
@@ -120,4 +122,19 @@ fn a_setting_gives_kafkas_answer() {
     join(&mut connection, &[0]);
     grow(&mut connection, 3);
     assert_eq!(offsets(&mut connection), [-1, -1, -1]);
+}
+
+#[test]
+fn the_commands_warn_about_a_commit_beyond_the_end() {
+    let (broker, mut connection) = start(&[]);
+    for (offset, warns) in [(0, false), (5, true)] {
+        assert_eq!(commit(&mut connection, "g", "t", offset), ErrorCode::NONE);
+        let arguments = ["groups", "describe", "g", "-b", &broker.address.to_string()];
+        let output = Command::new(paths::millrace()).args(arguments).output().unwrap();
+        assert_eq!(
+            String::from_utf8_lossy(&output.stderr).contains("of t-0, which ends at 0"),
+            warns,
+            "{output:?}"
+        );
+    }
 }

@@ -74,7 +74,19 @@ impl GroupLag {
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
-        loss_warnings(&self.group.group, self.topics.as_deref().unwrap_or_default())
+        let group = &self.group.group;
+        // The end was read after the commit.
+        let beyond_end = self.partitions.iter().filter(|_| !self.is_share()).find_map(|lag| {
+            let (committed, end) = lag.committed.zip(lag.end).filter(|(committed, end)| committed > end)?;
+            Some(format!(
+                "group {group} has committed offset {committed} of {}, which ends at {end}; it will skip new records, and its \
+                 lag does not count them. Set its position with `millrace groups reset`",
+                lag.name(),
+            ))
+        });
+        let mut warnings = loss_warnings(group, self.topics.as_deref().unwrap_or_default());
+        warnings.extend(beyond_end);
+        warnings
     }
 
     /// Records in all partitions that are not consumed yet; `None` if that is unknown for any.

@@ -19,7 +19,7 @@ pub(super) fn loss_warnings(group: &str, topics: &[GroupTopic]) -> Vec<String> {
         if !topic.at_risk.is_empty() {
             warnings.push(format!(
                 "retention will soon delete records that group {group} has not read in {} of {}; raise the topic's \
-                 retention, or let the group catch up",
+                 retention, let the group catch up, or delete its offsets if it no longer reads this topic",
                 units::plural(topic.at_risk.len() as i64, "partition"),
                 topic.name,
             ));
