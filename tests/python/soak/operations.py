@@ -128,6 +128,8 @@ def restart_a_quiet_consumer(app: Application, _: random.Random) -> None:
 @operation
 def let_unread_records_expire(app: Application, _: random.Random) -> None:
     """Millrace reports the loss, and a declared group gets all records that remain."""
+    # Nothing expires for a day after a restore.
+    app.command("config set broker default object.storage.restore.retention.pause.ms=0")
     app.command("config set group avro consumer.earliest.topics=events")
     with app.without_traffic():
         app.stop("avro")
@@ -165,6 +167,35 @@ def remove_an_object_of_the_backup(app: Application, choices: random.Random) -> 
 
 
 @operation
+def remove_the_root_of_the_backup(app: Application, _: random.Random) -> None:
+    """The object `cluster` and the newest restore point are lost."""
+    directory = app.backup / app.json("backup now")["backup"]
+    max(directory.glob("points/[0-9]*")).unlink()
+    (directory / "cluster").unlink()
+    app.wait("the object is back", (directory / "cluster").exists)
+    app.command("backup now")
+    app.command("backup verify")
+
+
+@operation
+def read_a_backlog_from_the_store(app: Application, choices: random.Random) -> None:
+    """The transactions and the queue stay tiered for all later operations."""
+    app.stop("accounts", "workers")
+    for topic in ["invoices", "jobs"]:
+        app.command(f"config set topic {topic} remote.storage.enable=true local.retention.ms=1000")
+    with app.without_traffic():
+        jobs, orders = app.write("jobs", size=LARGE), app.write("orders", size=LARGE)
+        app.wait_until_processed(orders, "pipeline")
+        for topic in ["invoices", "jobs"]:
+            app.wait(f"{topic} has left the disks", lambda topic=topic: not any(log["bytes"] for log in app.partitions(topic)))
+    check_lag(app)
+    with any_fault(app, choices):
+        app.start("accounts", "workers")
+        app.wait_until_processed(orders, "accounts")
+        app.wait_until_processed(jobs, "workers")
+
+
+@operation
 def delete_and_undelete_topics(app: Application, _: random.Random) -> None:
     """The newest transactions and prices may be in no restore point yet. Afterwards `accounts` reads all invoices again."""
     with app.without_traffic():
@@ -184,16 +215,32 @@ def delete_and_undelete_topics(app: Application, _: random.Random) -> None:
 
 @operation
 def restore_the_cluster(app: Application, _: random.Random) -> None:
-    """All disks are lost directly after a restore point in which each busy group has a backlog."""
+    lose_all_disks(app, loses_store=False)
+
+
+@operation
+def restore_a_copy_of_the_backup(app: Application, _: random.Random) -> None:
+    lose_all_disks(app, loses_store=True)
+
+
+def lose_all_disks(app: Application, loses_store: bool) -> None:
+    """This happens directly after a restore point in which each busy group has a backlog."""
+    off_site = app.backup.with_name("off-site")
     with app.without_traffic():
         app.stop(*app.services)
         for topic in ["orders", "prices", "events", "jobs"]:
             app.write(topic)
         app.command("backup now")
+        if loses_store:
+            off_site.mkdir()
+            app.command(f"backup copy --to file://{off_site}")
         for broker in app.cluster.brokers:
             broker.kill()
             shutil.rmtree(broker.data)
             broker.overrides["object.storage.restore.from"] = "latest"
+        if loses_store:
+            shutil.rmtree(app.backup)
+            off_site.rename(app.backup)
         for service in app.services.values():
             service.close()
         app.cluster.start()
