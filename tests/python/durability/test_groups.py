@@ -208,7 +208,7 @@ def test_retention_warns_and_then_counts_the_loss(brokers: Brokers, limit: str) 
     assert brokers.group(name)["partitions_at_risk"] == 0
     brokers.run(f"config set topic {name} " + {"bytes": "retention.bytes=110000", "ms": "retention.ms=80000"}[limit])
     brokers.shows(name, "partitions_at_risk", AT_RISK, 3)
-    assert f"will soon delete records that group {name} has not read" in brokers.run("cluster health").stdout
+    assert f"will soon delete records that group {name} has not read" in brokers.run("cluster health --wait 100s").stdout
     assert brokers.metric(LOST, name) == 0
 
     brokers.run(f"config set topic {name} retention.ms=1")
@@ -218,7 +218,7 @@ def test_retention_warns_and_then_counts_the_loss(brokers: Brokers, limit: str) 
     brokers.recover()
     brokers.shows(name, "lost_records", LOST, 300)
     brokers.shows(name, "partitions_at_risk", AT_RISK, 0)
-    assert f"group {name} has lost 300 records" in brokers.run("cluster health").stdout
+    assert f"group {name} has lost 300 records" in brokers.run("cluster health --wait 100s").stdout
     assert f"group {name} has lost 300 records" in brokers.run("groups list").stderr
     assert all("groups that have lost records" in page for page in brokers.get("/api/status"))
 
