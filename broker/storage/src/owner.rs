@@ -72,13 +72,13 @@ impl Ownership {
     }
 
     /// Gives `cluster` this token, and writes it in place of an object that is missing or damaged. Does nothing unless the store
-    /// has its newest restore point, because the store may be the wrong one. Returns whether it has written.
+    /// has one of its last restore points, because the store may be the wrong one. Returns whether it has written.
     ///
     /// # Errors
     /// Those of the store.
     pub async fn replace_lost(&self, root: &Store, cluster: Cluster) -> Result<bool, StoreError> {
-        let (store, Some(newest)) = (root.child(&self.backup), cluster.newest) else { return Ok(false) };
-        if read_point(&store, newest.number).await?.is_none() {
+        let store = root.child(&self.backup);
+        if last_readable_point(&store, &cluster).await?.is_none() {
             return Ok(false);
         }
         let bytes =
@@ -238,14 +238,7 @@ impl Owner {
             Some(etag) => store.update(layout::CLUSTER, bytes, &etag).await?,
             None => store.create(layout::CLUSTER, bytes).await?,
         };
-        let mut previous = None;
-        let numbers = cluster.oldest.map_or(1, |it| it.number)..next_number(&cluster);
-        for number in numbers.rev().take(UNREADABLE_POINTS_MAX) {
-            previous = read_point(&store, number).await?;
-            if previous.is_some() {
-                break;
-            }
-        }
+        let previous = last_readable_point(&store, &cluster).await?;
         let is_restoring = image.topics.iter().any(|topic| topic.is_restoring());
         Ok(Self { backup, store, cluster, previous, is_restoring, etag })
     }
@@ -352,6 +345,16 @@ pub async fn read_point(store: &Store, number: u64) -> Result<Option<Point>, Sto
         match store.read::<Point>(&layout::point(number)).await {
             Err(error) if error.kind == ErrorKind::Damaged => {}
             read => return Ok(read?.map(|(point, _)| point)),
+        }
+    }
+    Ok(None)
+}
+
+async fn last_readable_point(store: &Store, cluster: &Cluster) -> Result<Option<Point>, StoreError> {
+    let numbers = cluster.oldest.map_or(1, |oldest| oldest.number)..next_number(cluster);
+    for number in numbers.rev().take(UNREADABLE_POINTS_MAX) {
+        if let Some(point) = read_point(store, number).await? {
+            return Ok(Some(point));
         }
     }
     Ok(None)
