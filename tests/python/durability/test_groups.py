@@ -189,6 +189,8 @@ def test_partitions_without_a_commit_count_as_lag(brokers: Brokers) -> None:
     brokers.shows("by-hand", "lag", LAG, 1)
     for page in brokers.get("/api/group?name=lagging"):
         assert [(row["committed"], row["lag"]) for row in json.loads(page)["partitions"]][:2] == [(None, 500), (None, 300)]
+    brokers.run("groups reset lagging --to latest --yes")
+    assert brokers.group("lagging")["lag"] == 0
 
     brokers.run("topics create poisoned --partitions 1")
     member = Member(brokers, "kafka-python-2", "hanging", "poisoned")

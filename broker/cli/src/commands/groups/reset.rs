@@ -26,7 +26,7 @@ pub(super) struct ResetArgs {
     /// Name of the group
     #[arg(add = completion::groups())]
     group: String,
-    /// Only this topic or these partitions (default: all that the group has committed offsets for)
+    /// Only this topic or these partitions (default: all in which the group has a position)
     #[arg(add = completion::topics(), short, long = "topic", value_name = "TOPIC[:0,2-4]")]
     topics: Vec<Selection>,
     /// New position: earliest, latest, an offset, -10 (the last ten), a time, or 90m (ago)
@@ -63,7 +63,10 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     };
     let committed = committed(session, kind, &args.group).await?;
     check_members(session, kind, &args.group).await?;
-    let partitions = partitions(session, &args.topics, &committed).await?;
+    let mut partitions = partitions(session, &args.topics, &committed).await?;
+    if args.topics.is_empty() && args.shift.is_none() && kind == GroupKind::Consumer {
+        partitions.extend(read_from_start(session, &args.group).await?);
+    }
     if partitions.is_empty() {
         return Err(Failure::new(format!("group '{}' has no committed offsets", args.group))
             .hint("use --topic to choose which topics to set offsets for"));
@@ -92,6 +95,19 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
         screen.note(format!("Offsets of group '{}' were changed.", args.group));
     }
     Ok(())
+}
+
+/// The partitions without a commit that a group would read from their first record, such as added ones.
+async fn read_from_start(session: &Session, group: &str) -> Result<Vec<TopicPartition>, Failure> {
+    let mut partitions = Vec::new();
+    for (_, topics) in session.admin().list_group_topics(vec![group.to_owned()]).await? {
+        for topic in topics?.unwrap_or_default() {
+            partitions.extend(
+                topic.from_start.iter().map(|index| TopicPartition::new(topic.name.as_str(), *index)),
+            );
+        }
+    }
+    Ok(partitions)
 }
 
 /// The offsets that a group has committed, or the start offsets of a share group.
@@ -196,9 +212,10 @@ fn table(changes: &[OffsetChange]) -> Table {
             right("PARTITION", |row| row.partition.into()),
             right("FROM", |row| Cell::optional(row.from)),
             right("TO", |row| row.to.into()),
-            right("CHANGE", |row| match row.to - row.from.unwrap_or(row.to) {
-                0 => Cell::toned("+0", Tone::Faint),
-                change => Cell::toned(format!("{change:+}"), Tone::Warn),
+            right("CHANGE", |row| match row.from.map(|from| row.to - from) {
+                None => Cell::toned("-", Tone::Faint),
+                Some(0) => Cell::toned("+0", Tone::Faint),
+                Some(change) => Cell::toned(format!("{change:+}"), Tone::Warn),
             }),
         ],
     )
@@ -221,7 +238,7 @@ mod tests {
             orders          0   100  10     -90
             orders          1     7   7      +0
             orders          2     5  50     +45
-            orders          3     -   1      +0
+            orders          3     -   1       -
         "#]]
         .assert_eq(&table(&changes).render(false));
     }
