@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use millrace_client::net::ConnectionKind;
 use millrace_metadata::MetadataRecord;
-use millrace_metadata::config::{BACKUP_ENABLE, RESTORE_FROM, RESTORE_SKIP_DAMAGED};
+use millrace_metadata::config::{BACKUP_ENABLE, HELD_PARTITIONS, RESTORE_FROM, RESTORE_SKIP_DAMAGED};
 use millrace_metadata::controller::{ApiError, Decision, restore_topic, shortened_defaults, skips_damaged};
 use millrace_metadata::image::{ClusterImage, ResourceType, TopicRestore};
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
@@ -84,6 +84,9 @@ impl Restorer {
         warnings.extend(describe_shortfall(&selection, name, &partitions));
         let topic = &self.with_old_defaults(topic, name, &selection, &mut warnings);
         warnings.extend_from_slice(&selection.warnings);
+        if topic.name != name {
+            warnings.extend(describe_inherited(old, name, &topic.name));
+        }
         warnings.extend(check_gaps(topic, &partitions)?);
 
         let source =
@@ -208,6 +211,18 @@ impl Restorer {
         }
         Ok((backup, selection))
     }
+}
+
+/// Warns about the settings of a topic that keep clients from using its copy.
+fn describe_inherited(old: &ClusterImage, name: &str, copy: &str) -> Vec<String> {
+    let warning = |(key, value): (&String, &String)| {
+        if key == HELD_PARTITIONS {
+            return Some(format!("{copy} has {key}={value} too; unset it to read these partitions now"));
+        }
+        (key.ends_with(".schema.validation") && value.trim().eq_ignore_ascii_case("true"))
+            .then(|| format!("{copy} has {key}=true too, but the subjects of {name} are not copied"))
+    };
+    old.configs.of(ResourceType::Topic, name).iter().filter_map(warning).collect()
 }
 
 /// Says from which offsets on the records of the original topic are missing, if it may have had any there.

@@ -369,6 +369,20 @@ fn a_partial_point_neither_verifies_nor_replaces_a_copy() {
 }
 
 #[test]
+fn a_restore_names_what_would_surprise_the_clients_of_the_topic() {
+    let store = ObjectStore::directory();
+    let node = Node::start(&store, &[]);
+    node.produce(0, 1);
+    node.ok("topics create held --partitions 1 -c value.schema.validation=true");
+    node.ok("config set topic held held.partitions=1:4102444800000");
+    node.next_point();
+    node.warns("backup restore held --as copy --dry-run", "copy has held.partitions=1:");
+    node.warns("backup restore held --as copy --dry-run", "the subjects of held are not copied");
+    node.ok("topics delete orders --yes");
+    node.warns("backup restore orders", "groups have no offsets");
+}
+
+#[test]
 fn an_unfinished_copy_starts_no_empty_cluster() {
     let (store, off_site) = (ObjectStore::directory(), ObjectStore::directory());
     let mut node = Node::start(&store, &[]);
