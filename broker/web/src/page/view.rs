@@ -222,7 +222,7 @@ impl View {
         let log = self.log(topic, *index)?;
         let offset = match *offset {
             NOT_COMMITTED => log.start,
-            ..0 => return None,
+            offset if offset < 0 => return None,
             offset => offset,
         };
         let from = log.start.max(offset);
