@@ -284,5 +284,8 @@ def test_a_later_manifest_cannot_drop_what_was_inherited(namespace: Namespace) -
     kafka.apply(cluster(**spec))
     assert "apply it with spec.inherited" in kafka.wait_condition(CLUSTER, "Ready", "False", "ApplyFailed")["message"]
     kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
+    kafka.apply(cluster(**spec, inherited={"strimzi": "old"}))
+    assert "add spec.inherited.authorization" in kafka.wait_condition(CLUSTER, "Ready", "False", "InvalidMigration")["message"]
+    assert kafka.all("statefulsets") == []
     kafka.apply(complete)
     assert settle(kafka)["status"]["clusterId"] == cluster_id

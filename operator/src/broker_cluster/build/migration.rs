@@ -11,6 +11,8 @@ use crate::broker_cluster::names::{BROKERS_PORT, INSTANCE_LABEL, selector};
 
 /// The key of the [`State`] in its ConfigMap.
 pub(crate) const STATE_KEY: &str = "state.json";
+/// That ConfigMap has this key while the cluster has Kafka's authorization.
+pub(crate) const AUTHORIZATION_KEY: &str = "authorization";
 
 fn of_kafka(cluster: &ValidatedCluster) -> impl Iterator<Item = &MigrationListener> {
     cluster.migration.iter().flat_map(Migration::listeners)
@@ -84,7 +86,10 @@ pub(crate) fn bootstrap(cluster: &ValidatedCluster, migration: &Migration) -> Va
 
 /// If `is_retained`, it outlives the BrokerCluster as the volumes do.
 pub(crate) fn state(cluster: &ValidatedCluster, state: &State, is_retained: bool) -> Value {
-    let fields = json!({ "data": { STATE_KEY: json!(state).to_string() } });
+    let mut fields = json!({ "data": { STATE_KEY: json!(state).to_string() } });
+    if !cluster.allows_anonymous() {
+        fields["data"][AUTHORIZATION_KEY] = json!("true");
+    }
     let mut map = object(cluster, "v1", "ConfigMap", object_name(&cluster.key.name), fields);
     if let Some(metadata) = map["metadata"].as_object_mut().filter(|_| is_retained) {
         metadata.remove("ownerReferences");

@@ -16,7 +16,7 @@ use super::formats::RecordFormats;
 use crate::api::apply::{list, ownership_conflict};
 use crate::api::error::{ReconcileError, ignore_not_found};
 use crate::broker_cluster::ValidatedCluster;
-use crate::broker_cluster::build::migration::STATE_KEY;
+use crate::broker_cluster::build::migration::{AUTHORIZATION_KEY, STATE_KEY};
 use crate::broker_cluster::children::Children;
 use crate::broker_cluster::migration::{Migration, State, object_name, starts_without_kafka};
 use crate::broker_cluster::plan::observed::ClusterResource;
@@ -43,8 +43,8 @@ pub(crate) async fn load_state(
     );
     let is_new =
         status.migration.is_none() && children.stateful_set.is_none() && children.claims_with_data.is_empty();
-    let stored = api.get_opt(&name).await?.and_then(|map| map.data?.remove(STATE_KEY)).filter(|_| !is_new);
-    match stored.map(|text| serde_json::from_str(&text)) {
+    let stored = api.get_opt(&name).await?.and_then(|map| map.data).filter(|_| !is_new).unwrap_or_default();
+    match stored.get(STATE_KEY).map(|text| serde_json::from_str(text)) {
         Some(Ok(State { strimzi, .. })) if strimzi != migration.spec.strimzi => {
             let message = format!(
                 "ConfigMap {name} and the volumes belong to the migration of Kafka {strimzi}; use another name"
@@ -66,6 +66,16 @@ pub(crate) async fn load_state(
                 return Err(Problem::new("InvalidMigration", message).into());
             }
         },
+    }
+    // Admission cannot compare a new BrokerCluster with its predecessor.
+    let is_opened = stored.contains_key(AUTHORIZATION_KEY) && migration.spec.authorization.is_none();
+    if is_opened && migration.has_joined() && status.cluster_id.is_none() {
+        let field = if spec.inherited.is_some() { "inherited" } else { "migration" };
+        let message = format!(
+            "the volumes belong to a cluster with authorization, and every client could now do everything; add \
+             spec.{field}.authorization"
+        );
+        return Err(Problem::new("InvalidMigration", message).into());
     }
     if !migration.has_joined() && starts_without_kafka(spec) {
         check_kafka_is_gone(client, resource, migration).await?;
