@@ -1,6 +1,7 @@
 //! Decides how many members a group needs, in the same way as a HorizontalPodAutoscaler: more at once, fewer
 //! after a stabilization window. Has no side effects.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,20 @@ impl Recommendations {
         let replicas = largest.min(useful_members(spec, group, current));
         // The lag of a partition that cannot be observed is unknown, so that no member is removed.
         if group.is_complete() { replicas } else { replicas.max(current.min(max)) }
+    }
+}
+
+/// Keeps only the fullest of the partitions whose start is unknown, so that together they need one member. The members may have
+/// started at their end, and then never read these records.
+pub(super) fn limit_unknown_starts(group: &mut Cow<'_, GroupObservation>) {
+    let unknown = group.counted().filter(|(partition, position)| {
+        position.share.is_none() && position.committed.is_none() && !group.starts_at_beginning(partition)
+    });
+    let mut unknown =
+        Vec::from_iter(unknown.map(|(partition, position)| (position.unread(), partition.clone())));
+    unknown.sort();
+    for (_, partition) in unknown.iter().rev().skip(1) {
+        group.to_mut().positions.remove(partition);
     }
 }
 
@@ -107,6 +122,15 @@ mod tests {
         assert_eq!((at(30, &[10, 0, 0, 0]), at(50, &[100, 50, 0, 0])), (3, 3));
         assert_eq!(at(66, &[0, 0, 0, 0]), 2, "the 3 of second 5 left the window");
         assert_eq!(at(111, &[0, 0, 0, 0]), 1);
+    }
+
+    #[test]
+    fn partitions_with_an_unknown_start_need_one_member_together() {
+        let mut seen = group(&[500, 0, 500, 500, 0]);
+        seen.positions.values_mut().skip(1).for_each(|position| position.committed = None);
+        let mut limited = Cow::Borrowed(&seen);
+        limit_unknown_starts(&mut limited);
+        assert_eq!((first(&spec(0, 10), &seen, 0), first(&spec(0, 10), &limited, 0)), (3, 2));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use millrace_crds::{
 use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
-use super::autoscale::Recommendations;
+use super::autoscale::{Recommendations, limit_unknown_starts};
 use super::reset::{self, ResetState};
 use super::scale::{replicas, set_replicas};
 use super::start::{self, START_UNKNOWN};
@@ -125,9 +125,13 @@ impl EntityResource for ConsumerGroup {
         }
         let start = reconciler.protect_start(monitor, group, &mut observation).await?;
         let start_known = start.as_ref().map(|start| start.status);
+        let mut readable = monitor.readable(&observation);
+        if group.autoscaling.is_some() && group.topics.is_none() {
+            limit_unknown_starts(&mut readable);
+        }
         // The status shows the lag even if the Deployment cannot be scaled.
         let (mut desired_replicas, mut failure) = (reconciler.status.desired_replicas, None);
-        match reconciler.scale(group, &monitor.readable(&observation), reset.as_ref(), start_known).await {
+        match reconciler.scale(group, &readable, reset.as_ref(), start_known).await {
             Ok((desired, rejection)) => (desired_replicas, problem) = (desired, problem.or(rejection)),
             Err(error) => failure = Some(error),
         }
