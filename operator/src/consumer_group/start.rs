@@ -103,9 +103,12 @@ fn classify(
     seen: &GroupObservation,
     created_ms: Option<i64>,
 ) -> (BTreeSet<String>, BTreeSet<String>) {
-    // A topic that the members no longer read leaves the list, and does not return while they are away.
+    // A topic leaves the list only when its offsets are deleted, because its members may just be away.
+    let has_commit = |topic: &str| {
+        seen.counted().any(|(partition, position)| *partition.topic == *topic && position.committed.is_some())
+    };
     let is_read = |topic: &&GroupTopic| match seen.state.as_str() {
-        STABLE => seen.subscribed.contains(topic.name.as_str()),
+        STABLE => seen.subscribed.contains(topic.name.as_str()) || topic.is_listed && has_commit(&topic.name),
         _ => topic.is_listed || seen.listed_topics().next().is_none(),
     };
     let read = || seen.topics.iter().flatten().filter(is_read).map(|topic| topic.name.clone()).collect();
