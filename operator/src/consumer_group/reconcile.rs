@@ -158,13 +158,16 @@ impl EntityResource for ConsumerGroup {
         // The monitor reports changes, and a partition that stalls has none.
         let may_stall =
             observation.members > 0 && observation.unread_records() > 0 && status.stalled_partition.is_none();
-        let stall_check = stalled_after
+        let mut next_check = stalled_after
             .filter(|_| may_stall)
             .map_or(RESYNC_PERIOD, |limit| (limit / 4).max(STALL_CHECK_MIN));
+        if start_known == Some(ConditionStatus::Unknown) {
+            next_check = next_check.min(AUTOSCALING_PERIOD);
+        }
         reconciler.publish_events(group, &status, &observation, reset.as_ref()).await;
         reconciler.update_status(status).await?;
         failure.map_or_else(
-            || Ok(Action::requeue(requeue_after(group, &observation, now_ms()).min(stall_check))),
+            || Ok(Action::requeue(requeue_after(group, &observation, now_ms()).min(next_check))),
             Err,
         )
     }

@@ -94,7 +94,20 @@ pub(crate) async fn protect(
         tokio::time::sleep(POLL_PERIOD).await;
         *observation = monitor.group(group.query(), true).await?;
     }
-    Ok(StartOutcome { change, condition: Some(condition(&wanted, &unknown, observation)) })
+    let undecided = created_ms.and_then(|_| undecided(&unknown, observation));
+    let condition = undecided.unwrap_or_else(|| condition(&wanted, &unknown, observation));
+    Ok(StartOutcome { change, condition: Some(condition) })
+}
+
+/// StartKnown of a new group, while it is not known whether the records of a topic are younger than the resource.
+fn undecided(topics: &BTreeSet<String>, seen: &GroupObservation) -> Option<Condition> {
+    let (partition, _) = seen.counted().find(|(partition, position)| {
+        topics.contains(&*partition.topic) && matches!(position.next, NextRecord::Pending | NextRecord::Failed)
+    })?;
+    let message = format!(
+        "cannot read the time of the first record of {partition}; if that lasts, choose the start with offsetReset"
+    );
+    (!seen.exists()).then(|| is_unknown(START_KNOWN, "PartitionsUnknown", message))
 }
 
 /// The topics to list, and those whose start is unknown. A missing topic has no history, so it is listed before its first record.
@@ -176,4 +189,24 @@ fn condition(listed: &BTreeSet<String>, unknown: &BTreeSet<String>, seen: &Group
 
 fn joined(topics: &BTreeSet<String>, separator: &str) -> String {
     Vec::from_iter(topics.iter().map(String::as_str)).join(separator)
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_client::TopicPartition;
+
+    use super::*;
+    use crate::kafka::groups::{DEAD, Position};
+
+    #[test]
+    fn a_record_whose_time_cannot_be_read_is_not_taken_for_history() {
+        let is_undecided = |next| {
+            let position = Position { end: 1, next, ..Position::default() };
+            let positions = [(TopicPartition::new("orders", 0), position)].into();
+            let seen = GroupObservation { state: DEAD.to_owned(), positions, ..GroupObservation::default() };
+            undecided(&["orders".to_owned()].into(), &seen).is_some()
+        };
+        let records = [NextRecord::Pending, NextRecord::Failed, NextRecord::Timestamp(1)];
+        assert_eq!(records.map(is_undecided), [true, true, false]);
+    }
 }
