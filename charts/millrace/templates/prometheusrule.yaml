@@ -187,6 +187,14 @@ spec:
           annotations:
             summary: {{ "'{{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} writes no backup, because another copy of the cluster owns it'" }}
             runbook_url: {{ $runbook }}#millracebackupfenced
+        - alert: MillraceBackupNotLatest
+          expr: max by (namespace, app_kubernetes_io_instance) (millrace_backup_not_latest) == 1
+          for: 2m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'{{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} has a backup that a restore from latest would not select'" }}
+            runbook_url: {{ $runbook }}#millracebackupnotlatest
         - alert: MillraceBackupObjectsLost
           # The second part is for a broker that has counted before its first scrape.
           expr: increase(millrace_backup_lost_objects_total[1h]) > 0 or (millrace_backup_lost_objects_total > 0 unless millrace_backup_lost_objects_total offset 1h)

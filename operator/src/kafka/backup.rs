@@ -2,6 +2,7 @@
 
 use millrace_client::{Admin, ClientError};
 use millrace_protocol::messages::backup::DescribeBackupResponse;
+use millrace_protocol::messages::describe_backup_v1::DescribeBackupRequest;
 
 /// A backup is outdated when its newest complete restore point is older than this many intervals.
 pub const INTERVALS_MAX: i64 = 3;
@@ -12,7 +13,7 @@ pub struct BackupObservation {
     pub health: BackupHealth,
     /// The URL of the cluster's own backup.
     pub location: Option<String>,
-    /// Why there is no recent restore point.
+    /// Why there is no recent restore point, or why a restore from `latest` would not select a current backup.
     pub error: Option<String>,
     /// The name of the backup from which the cluster was restored.
     pub restored_from: Option<String>,
@@ -82,10 +83,14 @@ impl BackupObservation {
 }
 
 pub async fn observe(admin: &Admin) -> Result<BackupObservation, ClientError> {
-    match admin.describe_backup().await {
-        Err(ClientError::Unsupported { .. }) => Ok(BackupObservation::default()),
-        response => response.map(BackupObservation::new),
+    let mut seen = match admin.describe_backup().await {
+        Err(ClientError::Unsupported { .. }) => BackupObservation::default(),
+        response => BackupObservation::new(response?),
+    };
+    if seen.health == BackupHealth::Current {
+        seen.error = admin.describe_backup_with(&DescribeBackupRequest::default()).await?.not_latest;
     }
+    Ok(seen)
 }
 
 #[cfg(test)]

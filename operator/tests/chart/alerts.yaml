@@ -767,6 +767,26 @@ tests:
               summary: a/main writes no backup, because another copy of the cluster owns it
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracebackupfenced
 
+  - name: A restore from latest would select another backup
+    interval: 1m
+    input_series:
+      - series: millrace_backup_not_latest{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0"}
+        values: 0x4 1x10
+      - series: millrace_backup_not_latest{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-1"}
+        values: 0x14
+      - series: millrace_backup_not_latest{namespace="b", app_kubernetes_io_instance="main", pod="main-broker-0"}
+        values: 0x14
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceBackupNotLatest
+      - eval_time: 10m
+        alertname: MillraceBackupNotLatest
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, severity: warning }
+            exp_annotations:
+              summary: a/main has a backup that a restore from latest would not select
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracebackupnotlatest
+
   - name: A restore stalls, and another one fails only briefly
     interval: 1m
     input_series:

@@ -6,10 +6,11 @@ use crate::conditions::{BACKED_UP, RESTORED, RESTORING, find, is_false, is_true,
 use crate::kafka::backup::{BackupHealth, BackupObservation, INTERVALS_MAX};
 
 /// The reasons of the two conditions that cause a warning.
-pub(super) const FAILURES: [&str; 4] = [FAILING, OUTDATED, FENCED, STALLED];
+pub(super) const FAILURES: [&str; 5] = [FAILING, OUTDATED, FENCED, NOT_LATEST, STALLED];
 const FAILING: &str = "BackupFailing";
 const OUTDATED: &str = "BackupOutdated";
 const FENCED: &str = "BackupFenced";
+const NOT_LATEST: &str = "NotLatest";
 const STALLED: &str = "RestoreStalled";
 const STARTING: &str = "BrokersStarting";
 
@@ -46,6 +47,9 @@ fn backed_up(seen: &BackupObservation) -> Option<Condition> {
     Some(match seen.health {
         _ if seen.restore.is_some() => {
             is_false(BACKED_UP, RESTORING, "the cluster writes its own backup when it has been restored")
+        }
+        BackupHealth::Current if seen.error.is_some() => {
+            is_true(BACKED_UP, NOT_LATEST, format!("the backup is current, but a restore must name it{cause}"))
         }
         BackupHealth::Current => is_true(
             BACKED_UP,
@@ -132,6 +136,7 @@ mod tests {
             seen(NoPoint, None),
             seen(Unread, Some("access denied")),
             seen(Current, None),
+            seen(Current, Some("latest selects b")),
             seen(Outdated, Some("orders-0 has no leader")),
             seen(Fenced, None),
         ];
@@ -140,6 +145,7 @@ mod tests {
             BackedUp False NoRestorePoint: the first restore point is not complete yet
             BackedUp False BackupFailing: the cluster cannot write a complete restore point: access denied
             BackedUp True Current: the newest complete restore point is at most 3 intervals old
+            BackedUp True NotLatest: the backup is current, but a restore must name it: latest selects b
             BackedUp False BackupOutdated: the newest complete restore point is more than 3 intervals old: orders-0 has no leader
             BackedUp False BackupFenced: another copy of this cluster owns the backup, so this one writes nothing. If that copy is gone, run millrace backup take-over
         "#]]
