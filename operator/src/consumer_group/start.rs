@@ -102,7 +102,8 @@ pub(crate) async fn protect(
 /// StartKnown of a new group, while it is not known whether the records of a topic are younger than the resource.
 fn undecided(topics: &BTreeSet<String>, seen: &GroupObservation) -> Option<Condition> {
     let (partition, _) = seen.counted().find(|(partition, position)| {
-        topics.contains(&*partition.topic) && matches!(position.next, NextRecord::Pending | NextRecord::Failed)
+        topics.contains(&*partition.topic)
+            && matches!(position.next, NextRecord::Pending | NextRecord::Failed)
     })?;
     let message = format!(
         "cannot read the time of the first record of {partition}; if that lasts, choose the start with offsetReset"

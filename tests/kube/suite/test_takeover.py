@@ -276,8 +276,16 @@ def test_a_later_manifest_cannot_drop_what_was_inherited(namespace: Namespace) -
     kafka = KafkaNamespace(namespace.shell, namespace.name)
     spec = {"storage": {"size": "1Gi"}, "security": {"plaintext": False, "serviceAccountTokens": False}}
     complete = cluster(**spec, inherited={"strimzi": "old", "authorization": {}})
-    kafka.apply(complete)
+    kafka.apply(cluster())
     cluster_id = settle(kafka)["status"]["clusterId"]
+    kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
+    kafka.apply(complete)
+    assert "anyone could create users" in kafka.wait_condition(CLUSTER, "Ready", "False", "InvalidMigration")["message"]
+    for manifest in [cluster(**spec), complete]:
+        kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
+        kafka.apply(manifest)
+        settle(kafka)
+        kafka.wait_for("pvc data-main-broker-0", "is secured", lambda claim: "Secured" in claim["metadata"]["annotations"].values(), DEADLINE_S)
     opened = kafka.shell.try_run(f"kubectl -n {kafka.name} apply -f -", cluster(**spec, inherited={"strimzi": "old"}))
     assert "authorization cannot be removed" in opened.err
     kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
@@ -289,3 +297,7 @@ def test_a_later_manifest_cannot_drop_what_was_inherited(namespace: Namespace) -
     assert kafka.all("statefulsets") == []
     kafka.apply(complete)
     assert settle(kafka)["status"]["clusterId"] == cluster_id
+    finished = {"strimzi": "old", "step": "Finish"}
+    kafka.apply(cluster(**spec, migration=finished | {"authorization": {}}))
+    kafka.apply(cluster(**spec, migration=finished))
+    assert "add spec.migration.authorization" in kafka.wait_condition(CLUSTER, "Ready", "False", "InvalidMigration")["message"]

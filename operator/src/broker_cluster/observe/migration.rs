@@ -21,6 +21,7 @@ use crate::broker_cluster::children::Children;
 use crate::broker_cluster::migration::{Migration, State, object_name, starts_without_kafka};
 use crate::broker_cluster::plan::observed::ClusterResource;
 use crate::broker_cluster::plan::survey::{MixedCluster, Survey};
+use crate::broker_cluster::security::PHASE_ANNOTATION;
 use crate::kafka::cluster::{configs, quorum, replica_sets};
 use crate::kafka::connect::error_text;
 use crate::kafka::topics;
@@ -67,9 +68,9 @@ pub(crate) async fn load_state(
             }
         },
     }
-    // Admission cannot compare a new BrokerCluster with its predecessor.
+    // Admission cannot compare a new BrokerCluster with its predecessor. Before the confirmation, the checks compare it with Kafka.
     let is_opened = stored.contains_key(AUTHORIZATION_KEY) && migration.spec.authorization.is_none();
-    if is_opened && migration.has_joined() && status.cluster_id.is_none() {
+    if is_opened && (migration.is_confirmed() || migration.has_joined() && status.cluster_id.is_none()) {
         let field = if spec.inherited.is_some() { "inherited" } else { "migration" };
         let message = format!(
             "the volumes belong to a cluster with authorization, and every client could now do everything; add \
@@ -79,6 +80,14 @@ pub(crate) async fn load_state(
     }
     if !migration.has_joined() && starts_without_kafka(spec) {
         check_kafka_is_gone(client, resource, migration).await?;
+        if !children.claims_with_data.is_empty() && children.secured_volumes.is_empty() {
+            let message = format!(
+                "the volumes belong to a cluster without security, in which anyone could create users; delete this \
+                 BrokerCluster, and first apply it with security only. If that cluster was secured, add the annotation \
+                 {PHASE_ANNOTATION}=Secured to its volume claims"
+            );
+            return Err(Problem::new("InvalidMigration", message).into());
+        }
         migration.state = State { phase: MigrationPhase::Completed, ..State::default() };
     }
     if spec.inherited.is_some() && migration.state.phase != MigrationPhase::Completed {

@@ -48,9 +48,11 @@ fn backed_up(seen: &BackupObservation) -> Option<Condition> {
         _ if seen.restore.is_some() => {
             is_false(BACKED_UP, RESTORING, "the cluster writes its own backup when it has been restored")
         }
-        BackupHealth::Current if seen.error.is_some() => {
-            is_true(BACKED_UP, NOT_LATEST, format!("the backup is current, but a restore must name it{cause}"))
-        }
+        BackupHealth::Current if seen.error.is_some() => is_true(
+            BACKED_UP,
+            NOT_LATEST,
+            format!("the backup is current, but a restore must name it{cause}"),
+        ),
         BackupHealth::Current => is_true(
             BACKED_UP,
             "Current",
