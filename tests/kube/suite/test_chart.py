@@ -12,7 +12,6 @@ from support.kafka import group, schema, topic, user
 from support.shell import Namespace
 from test_readme import readme_commands
 
-NAMESPACE = "chart"
 VALUES = """
 cluster:
   enabled: true
@@ -56,25 +55,24 @@ def note_commands(shell, release, namespace):
 
 
 @pytest.fixture
-def release(shell):
+def release(shell, namespace):
     """The namespace of a release, which is uninstalled afterwards."""
-    yield Namespace(shell, NAMESPACE)
-    shell.try_run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
-    shell.try_run(f"kubectl delete namespace {NAMESPACE} --timeout=30s --ignore-not-found", deadline_s=60)
+    yield namespace
+    shell.try_run(f"helm uninstall millrace --namespace {namespace.name} --wait --timeout 60s")
 
 
-def follow_notes(shell):
+def follow_notes(shell, release):
     """Runs the commands in the chart's notes; returns their output by command."""
-    return {command: shell.run(command, deadline_s=360) for command in note_commands(shell, "millrace", NAMESPACE)}
+    return {command: shell.run(command, deadline_s=360) for command in note_commands(shell, "millrace", release.name)}
 
 
-def read_in_a_pod(shell):
+def read_in_a_pod(release):
     """Reads the first record of topic `greetings` in a pod."""
-    client = "-- consume greetings --from-beginning -n 1 --bootstrap-server main-bootstrap.chart.svc:9092"
-    shell.run(f"kubectl -n chart run reader --restart=Never --image=millrace:0.1.0 {client}")
-    shell.run("kubectl -n chart wait pod/reader --for=jsonpath='{.status.phase}'=Succeeded --timeout=60s")
-    read = shell.run("kubectl -n chart logs reader")
-    shell.run("kubectl -n chart delete pod reader --now")
+    client = f"-- consume greetings --from-beginning -n 1 --bootstrap-server main-bootstrap.{release.name}.svc:9092"
+    release.kubectl(f"run reader --restart=Never --image=millrace:0.1.0 {client}")
+    release.kubectl("wait pod/reader --for=jsonpath='{.status.phase}'=Succeeded --timeout=60s")
+    read = release.kubectl("logs reader")
+    release.kubectl("delete pod reader --now")
     return read.splitlines()[0]
 
 
@@ -90,18 +88,18 @@ def assert_nothing_left(release):
 
 
 @contextlib.contextmanager
-def check_hook_permissions(shell):
+def check_hook_permissions(shell, release):
     """Checks that the permissions of the release's hooks are sufficient, and all used."""
     log = shell.cluster.audit_log
     if log is None:
         yield
         return
-    audit, granted = Audit(log), hook_permissions(shell, "millrace", NAMESPACE)
+    audit, granted = Audit(log), hook_permissions(shell, "millrace", release.name)
     mark = audit.mark()
     yield
     assert set(granted) == {"millrace-uninstall", "millrace-clean-up"}, granted
     for account, permissions in granted.items():
-        user = f"system:serviceaccount:{NAMESPACE}:{account}"
+        user = f"system:serviceaccount:{release.name}:{account}"
         assert audit.denied(mark, user) == []
         unused = permissions - used_permissions(audit, mark, user)
         assert not unused, f"{account} has unused permissions: {sorted(unused)}"
@@ -124,16 +122,15 @@ def prometheus_operator(shell):
 def test_all_templates_are_valid(shell, release, prometheus_operator):
     shell.run("helm lint --strict charts/millrace --values charts/millrace/ci/full-values.yaml")
     shell.run("kubectl apply --server-side --force-conflicts -f charts/millrace/crds")
-    shell.run(f"kubectl create namespace {NAMESPACE}")
     shell.run("kubectl create namespace shop && kubectl create namespace billing")
     try:
         # `strict` rejects unknown fields.
         rendered = shell.run(
-            f"helm template millrace charts/millrace --namespace {NAMESPACE} --kube-version 1.34.0"
+            f"helm template millrace charts/millrace --namespace {release.name} --kube-version 1.34.0"
             " --values charts/millrace/ci/full-values.yaml | kubectl apply --dry-run=server --validate=strict -f -"
         )
     finally:
-        shell.run("kubectl delete namespace shop billing")
+        shell.run("kubectl delete namespace shop billing --wait=false")
     for created in [
         "brokercluster.millrace.dev/main", "configmap/millrace-dashboards", "podmonitor.monitoring.coreos.com/millrace-operator",
         "podmonitor.monitoring.coreos.com/millrace-brokers", "prometheusrule.monitoring.coreos.com/millrace",
@@ -141,22 +138,7 @@ def test_all_templates_are_valid(shell, release, prometheus_operator):
         assert f"{created} created" in rendered, created
 
 
-def test_monitors_and_rules_can_be_switched_off(shell, release, prometheus_operator):
-    installed = lambda: set(release.kubectl("get podmonitors,prometheusrules -o name").split())
-    switches = "--set metrics.podMonitor.enabled=true --set metrics.rules.enabled=true"
-    values = f"{IMAGE_VALUES} --set metrics.podMonitor.labels.release=prometheus --set metrics.rules.labels.release=prometheus"
-    shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} --create-namespace {values} {switches}")
-    assert len(installed()) == 3, installed()
-    # Prometheus selects its monitors and rules by label.
-    chosen = release.kubectl("get podmonitors,prometheusrules --selector release=prometheus -o name").split()
-    assert set(chosen) == installed()
-    shell.run(f"helm upgrade millrace charts/millrace --namespace {NAMESPACE} {values} --wait --timeout 60s")
-    assert installed() == set()
-    shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
-    assert_nothing_left(release)
-
-
-def test_monitoring_as_in_the_readme(shell, request):
+def test_monitoring_is_switched_on_as_in_the_readme_and_off_again(shell, request):
     release, monitoring = Namespace(shell, "millrace"), readme_commands("monitoring", "broker/docs/kubernetes/monitoring.md")
     shell.run(f"helm install millrace charts/millrace --namespace millrace --create-namespace {IMAGE_VALUES}")
     try:
@@ -165,26 +147,33 @@ def test_monitoring_as_in_the_readme(shell, request):
             assert refused.code != 0 and "install kube-prometheus-stack first" in refused.err, str(refused)
         request.getfixturevalue("prometheus_operator")
         assert "ignores PodMonitors" not in shell.run(monitoring)
-        assert len(release.kubectl("get podmonitors,prometheusrules --selector release=monitoring -o name").split()) == 3
+        # Prometheus selects its monitors and rules by label.
+        installed = "get podmonitors,prometheusrules -o name"
+        assert len(release.kubectl(f"{installed} --selector release=monitoring").split()) == len(release.kubectl(installed).split()) == 3
         assert release.get("configmap millrace-dashboards")["metadata"]["labels"]["grafana_dashboard"] == "1"
-    finally:
+        switches = "--reuse-values --set metrics.podMonitor.enabled=false,metrics.rules.enabled=false"
+        shell.run(f"helm upgrade millrace charts/millrace --namespace millrace {switches} --wait --timeout 60s")
+        assert release.kubectl(installed) == ""
         shell.run("helm uninstall millrace --namespace millrace --wait --timeout 60s")
+        assert_nothing_left(release)
+    finally:
+        shell.try_run("helm uninstall millrace --namespace millrace --wait --timeout 60s")
         shell.run("kubectl delete namespace millrace --timeout=60s", deadline_s=90)
 
 
 def test_rollback_does_what_the_notes_warn_of(shell, release):
-    chart = f"millrace charts/millrace --namespace {NAMESPACE} {IMAGE_VALUES} --set cluster.enabled=true"
-    millrace = f"kubectl -n {NAMESPACE} exec -i main-broker-0 -- millrace"
-    notes = shell.run(f"helm install {chart} --create-namespace --set topics.orders.partitions=2")
+    chart = f"millrace charts/millrace --namespace {release.name} {IMAGE_VALUES} --set cluster.enabled=true"
+    millrace = f"kubectl -n {release.name} exec -i main-broker-0 -- millrace"
+    notes = shell.run(f"helm install {chart} --set topics.orders.partitions=2")
     assert "helm rollback deletes the topics" in notes and "--set topics.orders.deletionPolicy=Retain" in notes, notes
     shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3")
-    refused = shell.try_run(f"helm rollback millrace 1 --namespace {NAMESPACE}")
+    refused = shell.try_run(f"helm rollback millrace 1 --namespace {release.name}")
     assert refused.code != 0 and "partitions can be added, not removed" in refused.err, str(refused)
 
     shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.lost.partitions=1,topics.kept.deletionPolicy=Retain")
     release.wait_ready("brokercluster/main", "topic/orders", "topic/lost", "topic/kept")
     shell.run(f"{millrace} produce kept", stdin="hello\n")
-    shell.run(f"helm rollback millrace 2 --namespace {NAMESPACE}")
+    shell.run(f"helm rollback millrace 2 --namespace {release.name}")
     release.wait_for("topics", "are only orders", lambda topics: len(topics["items"]) == 1)
     listed = release.kubectl("exec main-broker-0 -- kafka-topics --bootstrap-server localhost:9092 --list")
     assert set(listed.split()) - {"__consumer_offsets"} == {"kept", "orders"}
@@ -193,7 +182,7 @@ def test_rollback_does_what_the_notes_warn_of(shell, release):
 
 def test_a_second_installation_keeps_the_cluster(shell, release):
     [install] = [line for line in readme_commands("kubernetes").splitlines() if line.startswith("helm ")]
-    install = install.replace("--namespace millrace", f"--namespace {NAMESPACE}")
+    install = install.replace("--namespace millrace", f"--namespace {release.name}")
     shell.run(f"{install} --set cluster.enabled=true,cluster.name=shop", deadline_s=180)
     uid = release.get("brokercluster shop")["metadata"]["uid"]
     shell.run(install)
@@ -206,8 +195,8 @@ def test_a_second_installation_keeps_the_cluster(shell, release):
 
 
 def test_the_notes_of_a_release_without_a_cluster_work(shell, release):
-    shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} --create-namespace {IMAGE_VALUES}")
-    printed = follow_notes(shell)
+    shell.run(f"helm install millrace charts/millrace --namespace {release.name} {IMAGE_VALUES}")
+    printed = follow_notes(shell, release)
     consumed = next(out for command, out in printed.items() if "millrace consume" in command)
     assert consumed.splitlines()[0] == "hello", printed
     listed = next(out for command, out in printed.items() if "get millrace" in command)
@@ -216,7 +205,7 @@ def test_the_notes_of_a_release_without_a_cluster_work(shell, release):
     user = Namespace(shell, "default")
     user.kubectl("delete brokercluster main --cascade=foreground --timeout=60s", deadline_s=90)
     user.kubectl("delete pvc data-main-broker-0 --timeout=30s")
-    shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+    shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
     assert_nothing_left(release)
 
 
@@ -225,9 +214,9 @@ def test_uninstall_does_not_need_a_running_operator(shell, release):
     ours = "--set topics.ours.partitions=1 --set groups.ours.deletionPolicy=Delete"
     ours += " --set users.ours.login=Password,cluster.security.enabled=true,cluster.security.plaintext=false"
     values = f"{IMAGE_VALUES} --set cluster.enabled=true {ours} --set uninstall.timeoutSeconds=2"
-    shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} --create-namespace {values}")
+    shell.run(f"helm install millrace charts/millrace --namespace {release.name} {values}")
     release.wait_ready("brokercluster/main", "topic/ours", "consumergroup/ours", "user/ours")
-    assert "Phase:          Succeeded" in shell.run(f"helm test millrace --namespace {NAMESPACE} --timeout 60s")
+    assert "Phase:          Succeeded" in shell.run(f"helm test millrace --namespace {release.name} --timeout 60s")
     release.kubectl("wait --for=delete user/millrace-helm-test --timeout=30s")
     release.apply(user("theirs"))
     release.apply(schema("theirs", "string", deletionPolicy="Delete"))
@@ -236,8 +225,8 @@ def test_uninstall_does_not_need_a_running_operator(shell, release):
     release.wait_ready("topic/theirs", "consumergroup/readers", "user/theirs", "schema/theirs")
     release.kubectl("scale deployment millrace-operator --replicas=0")
     release.wait_for("pods", "are only the broker's", lambda pods: len(pods["items"]) == 1)
-    with check_hook_permissions(shell):
-        shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+    with check_hook_permissions(shell, release):
+        shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
     assert release.get("topic ours") is None and release.get("consumergroup ours") is None and release.get("user ours") is None
     for kept in ["topic theirs", "consumergroup readers", "user theirs", "schema theirs"]:
         assert not release.get(kept)["metadata"].get("finalizers"), kept
@@ -246,15 +235,15 @@ def test_uninstall_does_not_need_a_running_operator(shell, release):
 
 
 def test_uninstall_ignores_a_missing_watched_namespace(shell, release):
-    shell.run(f"kubectl create namespace {NAMESPACE} && kubectl create namespace chart-gone")
-    values = f"{IMAGE_VALUES} --set cluster.enabled=true --set 'operator.watchNamespaces={{chart-gone,{NAMESPACE}}}'"
-    shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} {values}")
+    shell.run("kubectl create namespace chart-gone")
+    values = f"{IMAGE_VALUES} --set cluster.enabled=true --set 'operator.watchNamespaces={{chart-gone,{release.name}}}'"
+    shell.run(f"helm install millrace charts/millrace --namespace {release.name} {values}")
     release.wait_ready("brokercluster/main")
     release.apply(topic("theirs", partitions=1))
     release.wait_ready("topic/theirs")
     assert release.get("topic theirs")["metadata"]["finalizers"]
     shell.run("kubectl delete namespace chart-gone --timeout=30s")
-    shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+    shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
     assert not release.get("topic theirs")["metadata"].get("finalizers")
     release.kubectl("delete topic theirs --timeout=10s")
     assert_nothing_left(release)
@@ -263,17 +252,17 @@ def test_uninstall_ignores_a_missing_watched_namespace(shell, release):
 def test_a_release_with_a_cluster_topics_and_groups(shell, release, tmp_path):
     values = tmp_path / "values.yaml"
     values.write_text(VALUES)
-    chart = f"charts/millrace --namespace {NAMESPACE} --values {values} {IMAGE_VALUES}"
-    shell.run(f"helm install millrace {chart} --create-namespace")
-    printed = follow_notes(shell)
+    chart = f"charts/millrace --namespace {release.name} --values {values} {IMAGE_VALUES}"
+    shell.run(f"helm install millrace {chart}")
+    printed = follow_notes(shell, release)
     assert next(out for command, out in printed.items() if "millrace consume" in command).splitlines()[0] == "hello"
     release.wait_ready("topic/orders", "topic/plain", "consumergroup/billing")
-    topics = 'kubectl -n chart exec main-broker-0 -- kafka-topics --bootstrap-server main-bootstrap.chart.svc:9092'
+    topics = f'kubectl -n {release.name} exec main-broker-0 -- kafka-topics --bootstrap-server main-bootstrap.{release.name}.svc:9092'
     assert "PartitionCount: 4" in shell.run(f"{topics} --describe --topic orders")
 
     # The test can be repeated.
     for _ in range(2):
-        tested = shell.run(f"helm test millrace --namespace {NAMESPACE} --timeout 60s")
+        tested = shell.run(f"helm test millrace --namespace {release.name} --timeout 60s")
         assert "Phase:          Succeeded" in tested, tested
     assert set(shell.run(f"{topics} --list").split()) - {"__consumer_offsets"} == {"greetings", "orders", "plain"}
 
@@ -284,9 +273,9 @@ def test_a_release_with_a_cluster_topics_and_groups(shell, release, tmp_path):
     release.wait_for("topic orders", "has 6 partitions", lambda topic: topic["status"].get("partitions") == 6)
     release.wait_for("topic plain", "is deleted", lambda topic: topic is None)
     assert release.get("pod main-broker-0")["metadata"]["uid"] == broker, "the broker was restarted"
-    assert read_in_a_pod(shell) == "hello"
+    assert read_in_a_pod(release) == "hello"
 
-    shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+    shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
     assert_nothing_left(release)
     claims = release.get("pvc")["items"]
     assert [claim["metadata"]["name"] for claim in claims] == ["data-main-broker-0"]
@@ -294,6 +283,6 @@ def test_a_release_with_a_cluster_topics_and_groups(shell, release, tmp_path):
     # A new release finds the old data.
     shell.run(f"helm install millrace {chart}")
     release.wait_ready("brokercluster/main", "topic/orders")
-    assert read_in_a_pod(shell) == "hello"
-    shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
-    shell.run(f"kubectl delete namespace {NAMESPACE} --timeout=60s", deadline_s=90)
+    assert read_in_a_pod(release) == "hello"
+    shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
+    shell.run(f"kubectl delete namespace {release.name} --timeout=60s", deadline_s=90)

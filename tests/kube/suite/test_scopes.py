@@ -11,21 +11,17 @@ from harness.paths import MILLRACE
 from harness.waiting import until
 from support.audit import used_permissions
 from support.kafka import CLUSTER, KafkaNamespace, group, resource, topic, user
-from support.shell import Namespace
 
-NAMESPACE = "scopes"
 FINALIZER = "millrace.dev/cleanup"
 TOPICS = "topics.millrace.dev"
 OPERATOR = MILLRACE.with_name("millrace-operator")
 
 
 @pytest.fixture
-def release(shell):
+def release(shell, namespace):
     """The namespace of a release, which is uninstalled afterwards."""
-    shell.run(f"kubectl create namespace {NAMESPACE}")
-    yield Namespace(shell, NAMESPACE)
-    shell.try_run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
-    shell.run(f"kubectl delete namespace {NAMESPACE} --timeout=60s", deadline_s=90)
+    yield namespace
+    shell.try_run(f"helm uninstall millrace --namespace {namespace.name} --wait --timeout 60s")
 
 
 @contextlib.contextmanager
@@ -43,7 +39,7 @@ def kafka_namespaces(shell, *names):
 
 def install(release, *values):
     sets = " ".join(f"--set {value}" for value in values)
-    release.shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} {IMAGE_VALUES} {sets}")
+    release.shell.run(f"helm install millrace charts/millrace --namespace {release.name} {IMAGE_VALUES} {sets}")
     release.kubectl("rollout status deployment/millrace-operator --timeout=60s")
 
 
@@ -74,16 +70,16 @@ def test_other_namespaces_are_not_changed(shell, release, audit):
         assert "millrace-" not in shell.run("kubectl get clusterroles,clusterrolebindings -o name")
         # A second release reports that the namespace is managed already.
         second_mark = audit.mark()
-        shell.run(f"helm install other charts/millrace --namespace {NAMESPACE} {IMAGE_VALUES} --set 'operator.watchNamespaces={{second}}'")
+        shell.run(f"helm install other charts/millrace --namespace {release.name} {IMAGE_VALUES} --set 'operator.watchNamespaces={{second}}'")
         notes = lambda: [note for reason, note in second.events("main") if reason == "ManagedByAnother"]
-        until(notes, lambda: any(f"managed by the operator {NAMESPACE}/millrace-operator" in note for note in notes()))
+        until(notes, lambda: any(f"managed by the operator {release.name}/millrace-operator" in note for note in notes()))
         second.apply(topic("second", partitions=1))
         second.wait_ready("topic/second")
         release.kubectl("scale deployment other-operator --replicas 0")
-        wrote = audit.writes(second_mark, f"system:serviceaccount:{NAMESPACE}:other-operator")
+        wrote = audit.writes(second_mark, f"system:serviceaccount:{release.name}:other-operator")
         assert not [what for what in wrote if not re.search("leases|events|customresourcedefinitions", what)], wrote
-        assert audit.denied(mark, f"system:serviceaccount:{NAMESPACE}:") == []
-        shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+        assert audit.denied(mark, f"system:serviceaccount:{release.name}:") == []
+        shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
         # Uninstalling leaves other namespaces alone, which may have another operator.
         for kafka in (first, second):
             assert not kafka.get("consumergroup readers")["metadata"].get("finalizers")
@@ -93,7 +89,7 @@ def test_other_namespaces_are_not_changed(shell, release, audit):
         release.kubectl("scale deployment other-operator --replicas 1")
         second.apply(topic("third", partitions=1))
         second.wait_ready("topic/third")
-        shell.run(f"helm uninstall other --namespace {NAMESPACE} --wait --timeout 60s")
+        shell.run(f"helm uninstall other --namespace {release.name} --wait --timeout 60s")
 
 
 def test_finalizers_in_a_removed_namespace_can_be_cleaned_up(shell, release):
@@ -108,7 +104,7 @@ def test_finalizers_in_a_removed_namespace_can_be_cleaned_up(shell, release):
         removed.wait_ready("brokercluster/main", "topic/orders", "consumergroup/readers")
 
         values = f"{IMAGE_VALUES} --set 'operator.watchNamespaces={{kept}}'"
-        shell.run(f"helm upgrade millrace charts/millrace --namespace {NAMESPACE} {values}")
+        shell.run(f"helm upgrade millrace charts/millrace --namespace {release.name} {values}")
         release.kubectl("rollout status deployment/millrace-operator --timeout=60s")
         release.wait_for("pods", "are only the new operator's", lambda pods: len(pods["items"]) == 1)
         removed.kubectl("delete topic/orders consumergroup/readers --wait=false")
@@ -121,7 +117,7 @@ def test_finalizers_in_a_removed_namespace_can_be_cleaned_up(shell, release):
         lease = lambda: release.get("lease millrace-operator")["metadata"]["uid"]
         before = lease()
         # Without --keep-lease, this command deletes the operator's Lease.
-        shell.run(f"{OPERATOR} clean-up --keep-lease --watch-namespaces=removed --namespace={NAMESPACE}")
+        shell.run(f"{OPERATOR} clean-up --keep-lease --watch-namespaces=removed --namespace={release.name}")
         assert lease() == before, "the Lease was deleted"
         for deleted in ["topic orders", "consumergroup readers"]:
             assert removed.get(deleted) is None, deleted
@@ -150,15 +146,15 @@ def test_the_operator_updates_the_definitions_if_permitted(shell, release):
         install_old_definition(shell)
         install(release)
         until("the definition is updated", lambda: "unmanagedConfig" in spec_fields(shell), 30)
-        shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+        shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
         install_old_definition(shell)
         # An operator for its own namespace has no permissions elsewhere, nor does its uninstall hook.
-        install(release, f"'operator.watchNamespaces={{{NAMESPACE}}}'", "cluster.enabled=true", "topics.orders.partitions=1")
+        install(release, f"'operator.watchNamespaces={{{release.name}}}'", "cluster.enabled=true", "topics.orders.partitions=1")
         release.wait_ready("brokercluster/main", "topic/orders")
         assert "unmanagedConfig" not in spec_fields(shell)
         assert "millrace-" not in shell.run("kubectl get clusterroles,clusterrolebindings -o name")
-        assert "ClusterRole" not in shell.run(f"helm get hooks millrace --namespace {NAMESPACE}")
-        shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+        assert "ClusterRole" not in shell.run(f"helm get hooks millrace --namespace {release.name}")
+        shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
         release.kubectl("delete pvc --all --timeout=30s")
     finally:
         shell.run("kubectl apply --server-side --force-conflicts -f crds")
@@ -166,8 +162,8 @@ def test_the_operator_updates_the_definitions_if_permitted(shell, release):
 
 def test_a_release_works_without_the_definition_of_user(shell, release):
     """As after an upgrade from a version without it, if the operator may not apply definitions."""
-    install(release, f"'operator.watchNamespaces={{{NAMESPACE}}}'", "cluster.enabled=true", "topics.orders.partitions=1")
-    upgrade = f"helm upgrade millrace charts/millrace --namespace {NAMESPACE} --reuse-values --wait --timeout 60s"
+    install(release, f"'operator.watchNamespaces={{{release.name}}}'", "cluster.enabled=true", "topics.orders.partitions=1")
+    upgrade = f"helm upgrade millrace charts/millrace --namespace {release.name} --reuse-values --wait --timeout 60s"
     without_users = "kubectl delete --timeout=60s -f crds/users.yaml"
     try:
         shell.run(without_users)
@@ -179,7 +175,7 @@ def test_a_release_works_without_the_definition_of_user(shell, release):
         release.apply(user("app"))
         release.kubectl("wait --for=jsonpath='{.status.conditions[0].reason}'=SecurityDisabled user/app --timeout=60s")
         shell.run(without_users)
-        shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+        shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
     finally:
         shell.run("kubectl apply --server-side --force-conflicts -f crds")
 
@@ -190,10 +186,10 @@ def test_the_operator_waits_for_missing_definitions(shell, release, local_node, 
     mark = audit.mark()
     values = f"{IMAGE_VALUES} --set operator.installCrds=false"
     try:
-        shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} --skip-crds {values}")
+        shell.run(f"helm install millrace charts/millrace --namespace {release.name} --skip-crds {values}")
         state = lambda pods: pods["items"][0]["status"].get("containerStatuses", [{}])[0] if pods["items"] else {}
         release.wait_for("pods", "are started", lambda pods: state(pods).get("started"))
-        early = shell.try_run(f"kubectl -n {NAMESPACE} wait pod --all --for=condition=Ready --timeout=6s")
+        early = shell.try_run(f"kubectl -n {release.name} wait pod --all --for=condition=Ready --timeout=6s")
         assert early.code != 0, "the operator is ready without definitions"
     finally:
         shell.run("kubectl apply --server-side --force-conflicts -f crds")
@@ -204,14 +200,14 @@ def test_the_operator_waits_for_missing_definitions(shell, release, local_node, 
     release.kubectl("delete brokercluster main --cascade=foreground --timeout=60s", deadline_s=90)
 
     # With permission, the operator installs missing definitions itself.
-    shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+    shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
     shell.run("kubectl delete --timeout=60s -f crds")
     try:
-        shell.run(f"helm install millrace charts/millrace --namespace {NAMESPACE} --skip-crds {IMAGE_VALUES}")
+        shell.run(f"helm install millrace charts/millrace --namespace {release.name} --skip-crds {IMAGE_VALUES}")
         release.kubectl("rollout status deployment/millrace-operator --timeout=60s")
         assert "unmanagedConfig" in spec_fields(shell)
     finally:
         shell.run("kubectl apply --server-side --force-conflicts -f crds")
     definitions = {(verb, "customresourcedefinitions.apiextensions.k8s.io") for verb in ("create", "watch")}
-    assert definitions <= used_permissions(audit, mark, f"system:serviceaccount:{NAMESPACE}:millrace-operator")
-    shell.run(f"helm uninstall millrace --namespace {NAMESPACE} --wait --timeout 60s")
+    assert definitions <= used_permissions(audit, mark, f"system:serviceaccount:{release.name}:millrace-operator")
+    shell.run(f"helm uninstall millrace --namespace {release.name} --wait --timeout 60s")
