@@ -15,13 +15,6 @@ from support.shell import Namespace, Shell, save_diagnostics
 IMAGES = ["millrace.tar", "clients.tar"]
 # Selects the image that was built from this checkout.
 IMAGE_VALUES = "--set image.repository=millrace"
-# Files and tests that get the mark `long`.
-LONG = [
-    "test_demo.py::test_the_demo_", "test_availability.py::test_clients_", "test_examples.py::test_autoscaling",
-    "test_gitops.py", "test_incidents.py", "test_ipv6.py", "test_leader.py", "test_listeners.py", "test_metrics.py::test_lag_",
-    "test_operator.py::test_a_thousand_", "test_pods.py", "test_pools.py", "test_rebalance.py", "test_recovery.py",
-    "test_scaling.py", "test_takeover.py", "test_upgrade.py",
-]  # fmt: skip
 SHELL = pytest.StashKey()
 FAILED = pytest.StashKey()
 _numbers = itertools.count(1)
@@ -42,8 +35,6 @@ def pytest_collection_modifyitems(items):
     for item in items:
         kind = "shared" if "operator" in item.fixturenames else "own"
         item.add_marker(pytest.mark.xdist_group(f"{item.path.stem}-{kind}"))
-        if any(name in item.nodeid for name in LONG):
-            item.add_marker(pytest.mark.long)
 
 
 @pytest.hookimpl(wrapper=True)

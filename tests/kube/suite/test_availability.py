@@ -90,6 +90,7 @@ def wait_settled(kafka, brokers):
     until(lambda: f"the cluster is settled: {state()}", is_settled, 240, 0.5)
 
 
+@pytest.mark.long
 def test_clients_work_while_pods_nodes_volumes_and_brokers_come_and_go(kafka, workers, record_property):
     kafka.apply(manifest(1))
     kafka.apply(topic("orders", partitions=6))

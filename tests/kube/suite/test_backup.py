@@ -11,8 +11,6 @@ from harness.waiting import until
 from support.kafka import KafkaNamespace, group, topic, user
 from support.seaweedfs import ENDPOINT, KEYS, POD_TEMPLATE, seaweedfs
 
-pytestmark = pytest.mark.long
-
 DEADLINE_S = 300
 INTERVAL_S = 10
 
@@ -91,6 +89,7 @@ def check_that_a_tiered_topic_keeps_its_store(shop):
     assert brokers() == before
 
 
+@pytest.mark.long
 def test_a_deleted_topic_and_a_deleted_namespace_come_back(shop, connect_store, audit):
     cluster = example("backup.yaml").replace("https://s3.example.com", ENDPOINT)
     cluster = cluster.replace("  security: {}\n", f"  security: {{}}\n  podTemplate: {json.dumps(POD_TEMPLATE)}\n")
@@ -158,6 +157,7 @@ def test_a_deleted_topic_and_a_deleted_namespace_come_back(shop, connect_store, 
     shop.shell.run(f"kubectl delete namespace {shop.name} --timeout={DEADLINE_S}s", deadline_s=DEADLINE_S + 30)
 
 
+@pytest.mark.long
 def test_a_cluster_that_cannot_read_the_store_does_not_start_empty(shop):
     store = {"url": "s3://backups/other", "endpoint": ENDPOINT, "credentialsSecret": "backup-keys", "restore": {"from": "latest"}}
     spec = {"objectStorage": store, "podTemplate": POD_TEMPLATE}

@@ -98,6 +98,7 @@ def user(tmp_path):
             production.accept()
 
 
+@pytest.mark.long
 def test_the_demo_shows_throughput_and_lag(local_node, user):
     remove = check_demo(user, f"make demo DEMO_ARCHIVE={ARCHIVE}", user.port)
     node = Path("/proc") / (STATE / "node" / "run" / "init").read_text()
@@ -105,6 +106,7 @@ def test_the_demo_shows_throughput_and_lag(local_node, user):
     assert not node.exists() and listening(user.port) == set() and list(STATE.glob("*")) == []
 
 
+@pytest.mark.long
 def test_the_demo_runs_in_a_named_context_and_leaves_the_rest_alone(shell, local_node, tmp_path):
     archive = REPOSITORY / "target" / "image" / "prometheus.tar"
     prometheus = shell.run(f"tests/kube/prometheus-image {archive}").strip()

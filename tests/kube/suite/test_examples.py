@@ -66,6 +66,7 @@ def test_offset_reset(kafka):
     assert sorted(read()) == sorted(records)
 
 
+@pytest.mark.long
 def test_autoscaling(kafka):
     """test_topic.py and test_group.py test the autoscalers under load."""
     kafka.apply(example("topic-autoscaling.yaml"))

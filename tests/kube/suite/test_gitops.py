@@ -64,6 +64,7 @@ def test_a_cluster_adopts_the_objects_that_its_predecessor_has_left(kafka):
     assert owners() == {one: [uid] for one in before} and kafka.get("pod main-broker-0")["metadata"]["uid"] == pod
 
 
+@pytest.mark.long
 def test_a_namespace_keeps_the_topic_that_it_has_retained(kafka, operator, shell, tmp_path):
     shop, bank = (KafkaNamespace(shell, f"{kafka.name}-{name}") for name in ["shop", "bank"])
     shell.run(f"kubectl create namespace {shop.name} && kubectl create namespace {bank.name}")
@@ -98,6 +99,7 @@ def test_a_namespace_keeps_the_topic_that_it_has_retained(kafka, operator, shell
         shell.run(f"kubectl delete namespace {shop.name} {bank.name} --wait=false")
 
 
+@pytest.mark.long
 def test_clients_keep_their_settings_when_a_release_is_installed_again(shell, namespace, local_node, tmp_path):
     kafka = KafkaNamespace(shell, namespace.name)
     users = {"password": {"acls": EVERYTHING}, "certificate": {"acls": EVERYTHING, "login": "Certificate"}}
@@ -116,6 +118,7 @@ def test_clients_keep_their_settings_when_a_release_is_installed_again(shell, na
         kafka.wait_for("pod main-broker-0", "is deleted", lambda pod: pod is None)
 
 
+@pytest.mark.long
 def test_the_cas_of_a_company_sign_for_brokers_and_users(kafka, tmp_path):
     clients = Clients(kafka, tmp_path)
     root = clients.issue("/CN=root")
@@ -153,6 +156,7 @@ def test_the_cas_of_a_company_sign_for_brokers_and_users(kafka, tmp_path):
         assert clients.run(port, keystore, "kafka-topics --list").code != 0
 
 
+@pytest.mark.long
 def test_a_secret_that_is_deleted_or_changed_is_noticed_within_seconds(kafka, tmp_path):
     kafka.apply(cluster(security={}) + topic("orders") + user("app", acls=EVERYTHING))
     kafka.wait_ready("topic/orders", "users.millrace.dev/app", deadline_s=120)
@@ -165,6 +169,7 @@ def test_a_secret_that_is_deleted_or_changed_is_noticed_within_seconds(kafka, tm
     assert visible(kafka, second, tmp_path) == {"orders"} and "SASL_AUTHENTICATION_FAILED" in visible(kafka, first, tmp_path)
 
 
+@pytest.mark.long
 def test_a_password_comes_from_a_secret_that_the_operator_only_reads(kafka, tmp_path):
     kafka.apply(cluster(security={}) + topic("orders"))
     settle(kafka)
@@ -191,6 +196,7 @@ def test_a_password_comes_from_a_secret_that_the_operator_only_reads(kafka, tmp_
     assert kafka.get("secret main-cluster-ca") == ca and files(kafka, "vault")["database"] == "other"
 
 
+@pytest.mark.long
 def test_the_secret_of_a_user_works_with_the_certificate_of_a_listener_and_with_further_names(kafka, shell, tmp_path):
     clients = Clients(kafka, tmp_path)
     node = shell.run("kubectl get node node -o jsonpath='{.status.addresses[0].address}'")
@@ -206,6 +212,7 @@ def test_the_secret_of_a_user_works_with_the_certificate_of_a_listener_and_with_
     assert [shell.try_run(f"{verify} {name}.example.com </dev/null").code == 0 for name in ["kafka", "other"]] == [True, False]
 
 
+@pytest.mark.long
 def test_the_runbook_ends_a_namespace_that_held_the_operator_and_a_user(shell, namespace):
     kafka = KafkaNamespace(shell, namespace.name)
     shell.run(f"helm install millrace charts/millrace --namespace {kafka.name} {IMAGE_VALUES} --set 'operator.watchNamespaces={{{kafka.name}}}'")
@@ -219,6 +226,7 @@ def test_the_runbook_ends_a_namespace_that_held_the_operator_and_a_user(shell, n
     shell.run(f"kubectl wait --for=delete namespace/{kafka.name} --timeout=90s")
 
 
+@pytest.mark.long
 def test_a_condition_says_whether_namespaces_can_bypass_their_limits(kafka, tmp_path):
     kafka.apply(cluster(security={}, allowedNamespaces=["*"]) + topic("orders"))
     kafka.wait_condition("brokercluster main", "NamespacesIsolated", "False", "AnonymousAllowed", 120)
@@ -230,6 +238,7 @@ def test_a_condition_says_whether_namespaces_can_bypass_their_limits(kafka, tmp_
     assert anonymous() == set()
 
 
+@pytest.mark.long
 def test_a_roll_waits_for_the_budget_of_a_user_and_a_topic_says_when_writes_fail(kafka):
     pods = lambda: {pod["metadata"]["uid"] for pod in kafka.all("pods") if "deletionTimestamp" not in pod["metadata"]}
     kafka.apply(cluster(replicas=3))
@@ -256,6 +265,7 @@ def test_a_roll_waits_for_the_budget_of_a_user_and_a_topic_says_when_writes_fail
     kafka.wait_ready("topic/strict", deadline_s=120)
 
 
+@pytest.mark.long
 def test_a_converted_user_keeps_its_password_and_secret(kafka, tmp_path):
     def strimzi(kind, name, spec):
         metadata = {"name": name, "labels": {"strimzi.io/cluster": "main"}}

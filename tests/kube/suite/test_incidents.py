@@ -13,6 +13,8 @@ from support.cluster import NODE_RUN, call
 from support.kafka import KafkaNamespace, kafka_namespace, topic
 from support.operator import crash
 
+pytestmark = pytest.mark.long
+
 CLUSTER = "brokercluster main"
 STORAGE = {"size": "1Gi", "retainOnDelete": False}
 DEADLINE_S = 180

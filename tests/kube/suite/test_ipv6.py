@@ -8,6 +8,8 @@ from support.cluster import LocalNode
 from support.kafka import KafkaNamespace, topic
 from support.shell import Shell
 
+pytestmark = pytest.mark.long
+
 CLUSTER = """
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster

@@ -10,6 +10,8 @@ from harness.waiting import until
 from support.kafka import kafka_namespace, topic
 from support.operator import api_server_unavailable, crash, disconnected, leader
 
+pytestmark = pytest.mark.long
+
 LOST = "the Lease was lost: it could not be renewed in time"
 
 

@@ -10,6 +10,8 @@ from harness.paths import MILLRACE
 from harness.waiting import until
 from support.kafka import KafkaNamespace, topic
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 240
 RECORDS = 100
 # Unused addresses, which a cloud provider would assign.

@@ -110,6 +110,7 @@ print([one.get(10).offset for one in sent])
 """
 
 
+@pytest.mark.long
 def test_lag_in_seconds_is_the_age_of_the_next_record(kafka, prometheus):
     """Also if that record is in the middle of a batch."""
     kafka.apply(topic("aged", partitions=1))

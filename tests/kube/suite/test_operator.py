@@ -103,6 +103,7 @@ def wait_until_idle(audit):
     until("the operator is idle", is_idle, 90, 1)
 
 
+@pytest.mark.long
 def test_a_thousand_topics(kafka, operator, shell, audit):
     """They are Ready within 20 s, need less than 64 MiB and cause few requests when idle."""
     kafka.kubectl("delete topics --all --timeout=120s", deadline_s=150)
@@ -146,12 +147,14 @@ def test_a_thousand_topics(kafka, operator, shell, audit):
     assert peak_bytes(operator) < RESIDENT_BYTES_MAX
 
 
+@pytest.mark.long
 def test_a_thousand_topics_can_be_deleted(kafka):
     kafka.kubectl("delete topics --all --wait=false", deadline_s=150)
     until("all topics are deleted", lambda: not kafka.all("topics"), 60, interval_s=0.5)
     assert kafka.topics() == set()
 
 
+@pytest.mark.long
 def test_a_thousand_groups(kafka, operator, local_node):
     """The number of requests to the brokers does not grow with the number of groups."""
     kafka.apply(topic("read", partitions=1))

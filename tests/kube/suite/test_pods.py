@@ -12,6 +12,8 @@ from support.kafka import KafkaNamespace, topic
 from support.operator import process_of
 from test_admission import LOAD_BALANCER, NODE_PORT, check
 
+pytestmark = pytest.mark.long
+
 CONFIG = {"group.initial.rebalance.delay.ms": 0}
 # The image of the brokers, which has a shell.
 IMAGE = "millrace:0.1.0"

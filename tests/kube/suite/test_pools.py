@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from harness.waiting import until
 from support.continuous import ContinuousClient, violations
 from support.kafka import kafka_namespace, topic
@@ -40,6 +42,7 @@ def change(kafka, manifest, nodes, voters):
     assert sorted(int(line.split()[0]) for line in described.splitlines() if line.split()[-1] in ("Leader", "Follower")) == voters
 
 
+@pytest.mark.long
 def test_pools_replace_the_first_brokers_and_give_way_to_them_again(operator, shell, local_node):
     with kafka_namespace(shell, "pools", manifest(3)) as kafka:
         kafka.apply(topic("orders", partitions=6))
@@ -77,6 +80,7 @@ def test_pools_replace_the_first_brokers_and_give_way_to_them_again(operator, sh
             client.kill()
 
 
+@pytest.mark.long
 def test_a_secured_cluster_of_pools_replaces_its_cas_and_a_lost_disk(operator, shell):
     spec = manifest(0, CONTROLLERS, LARGE, security={"caGracePeriodSeconds": 0})
     with kafka_namespace(shell, "secured-pools", spec) as kafka:

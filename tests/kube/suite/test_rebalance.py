@@ -2,9 +2,13 @@
 
 import json
 
+import pytest
+
 from harness.waiting import until
 from support.kafka import kafka_namespace
 from support.operator import crash
+
+pytestmark = pytest.mark.long
 
 LARGE_BYTES = 8_000_000
 

@@ -8,6 +8,8 @@ from harness.paths import REPOSITORY
 from support.kafka import kafka_namespace, topic
 from test_incidents import quota_refuses
 
+pytestmark = pytest.mark.long
+
 CLUSTER = """
 apiVersion: millrace.dev/v1alpha1
 kind: BrokerCluster

@@ -17,6 +17,8 @@ from support.kafka import CLUSTER, KafkaNamespace, group, kafka_namespace, resou
 from support.operator import crash, metrics
 from support.shell import Namespace, Shell
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 180
 # It commits each record, and hangs on the message -1.
 FRAGILE = """

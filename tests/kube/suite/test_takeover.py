@@ -97,6 +97,7 @@ def clients():
         client.kill()
 
 
+@pytest.mark.long
 def test_a_secured_cluster_is_taken_over_although_the_operator_is_killed_in_each_phase(operator, namespace, local_node, clients):
     it = Takeover(operator, namespace, [("nodes", ["controller", "broker"], 3)], secured=True)
     kafka, strimzi = it.kafka, it.strimzi
@@ -167,6 +168,7 @@ def test_a_secured_cluster_is_taken_over_although_the_operator_is_killed_in_each
     kafka.wait_for(f"service {BOOTSTRAP}", "has lost a port", lambda service: [one["port"] for one in service["spec"]["ports"]] == [9091, 9094])
 
 
+@pytest.mark.long
 def test_the_partitions_return_to_kafka_and_dedicated_controllers_are_replaced_at_the_second_attempt(operator, namespace, local_node, clients):
     it = Takeover(operator, namespace, [("controllers", ["controller"], 1), ("brokers", ["broker"], 2)], secured=False)
     clients.append(client := ContinuousClient(it.shell, "app", "orders", it.strimzi.bootstrap("plain")))
@@ -215,6 +217,7 @@ def check_that_an_earlier_pause_does_not_count(takeover: Takeover) -> None:
 
 
 @pytest.mark.usefixtures("local_node")
+@pytest.mark.long
 def test_the_same_clients_work_after_a_restore(operator: Namespace, namespace: Namespace, tmp_path: Path) -> None:
     acls = [{"resource": {"type": "topic", "name": "old"}, "operations": ["Read"]}]
     bob = json.dumps({
@@ -272,6 +275,7 @@ def test_the_same_clients_work_after_a_restore(operator: Namespace, namespace: N
 
 
 @pytest.mark.usefixtures("operator")
+@pytest.mark.long
 def test_a_later_manifest_cannot_drop_what_was_inherited(namespace: Namespace) -> None:
     kafka = KafkaNamespace(namespace.shell, namespace.name)
     spec = {"storage": {"size": "1Gi"}, "security": {"plaintext": False, "serviceAccountTokens": False}}

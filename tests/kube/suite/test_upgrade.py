@@ -14,6 +14,8 @@ from support.continuous import ContinuousClient, violations
 from support.kafka import KafkaNamespace, topic
 from support.operator import crash
 
+pytestmark = pytest.mark.long
+
 NAMESPACE = "upgrade"
 IMAGE, NEXT_IMAGE = "millrace:0.1.0", "millrace:next"
 # The previous release. See tests/kube/previous-image.
