@@ -89,6 +89,22 @@ def check_that_a_tiered_topic_keeps_its_store(shop):
     assert brokers() == before
 
 
+def test_a_broker_without_a_volume_comes_back_from_its_backup(shop: KafkaNamespace) -> None:
+    spec = {"objectStorage": object_storage(), "podTemplate": POD_TEMPLATE}
+    cluster = json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})
+    shop.apply(keys() + cluster + topic("orders", partitions=2))
+    shop.wait_ready("brokercluster/main", "topic/orders", deadline_s=DEADLINE_S)
+    millrace(shop, "produce orders", "".join(f"{number:01000}\n" for number in range(4000)))
+    orders = records(shop, "orders")
+    wait_for_restore_point(shop)
+    shop.wait_condition("brokercluster main", "BackedUp", "True", "Current", DEADLINE_S)
+    shop.kubectl("delete brokercluster main --cascade=foreground")
+    shop.apply(cluster)
+    shop.wait_condition("brokercluster main", "Restored", "True", "Restored", DEADLINE_S)
+    shop.wait_ready("brokercluster/main", "topic/orders", deadline_s=DEADLINE_S)
+    assert len(orders) == 4000 and records(shop, "orders") == orders
+
+
 @pytest.mark.long
 def test_a_deleted_topic_and_a_deleted_namespace_come_back(shop, connect_store, audit):
     cluster = example("backup.yaml").replace("https://s3.example.com", ENDPOINT)

@@ -1,12 +1,14 @@
 """The manifests in charts/examples, each applied as it is."""
 
+import json
 import re
 
 import pytest
 
 from harness.paths import MILLRACE, REPOSITORY
 from harness.waiting import until
-from support.kafka import kafka_namespace
+from support.kafka import KafkaNamespace, kafka_namespace
+from test_pools import change, millrace
 
 EXAMPLES = REPOSITORY / "charts" / "examples"
 DEADLINE_S = 180
@@ -83,6 +85,17 @@ def test_queue(kafka):
     kafka.wait_ready("consumergroup/thumbnails", deadline_s=DEADLINE_S)
     kafka.produce("uploads", "cat.png")
     until("a worker has done the job", lambda: "cat.png" in kafka.shell.try_run(f"kubectl -n {kafka.name} logs deployment/thumbnails").out, DEADLINE_S, 1)
+
+
+def test_a_pool_joins_the_production_cluster_and_is_drained(kafka: KafkaNamespace) -> None:
+    spec = kafka.get("brokercluster main")["spec"] | {"pools": [{"name": "extra", "firstId": 100, "replicas": 1}]}
+    with_pool = {"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}
+    change(kafka, json.dumps(with_pool), [0, 1, 2, 100], [0, 1, 2])
+    kafka.tool("kafka-topics --create --topic pooled --replica-assignment 100")
+    records = [f"{number:01000}" for number in range(4000)]
+    kafka.produce("pooled", *records)
+    change(kafka, example("production.yaml"), [0, 1, 2], [0, 1, 2])
+    assert millrace(kafka, "consume pooled --from-beginning --until-end").split() == records
 
 
 def test_outside_listener(kafka, local_node, tmp_path):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.paths import MILLRACE, REPOSITORY
+from harness.paths import MILLRACE, REPOSITORY, kafka_libs
 from harness.waiting import until
 from support.continuous import ContinuousClient, violations
 from support.kafka import KafkaNamespace, topic, user
@@ -28,9 +28,9 @@ OLD_RECORDS = [f"{number} {'x' * 1000}" for number in range(12_000)]
 class Takeover:
     """A Kafka with the topics `old` and `orders`, and the BrokerCluster that `millrace-operator convert` writes for it."""
 
-    def __init__(self, operator, namespace, pools, secured, users=()):
+    def __init__(self, operator, namespace, pools, secured, users=(), libs=None):
         self.operator, self.shell, self.kafka = operator, namespace.shell, KafkaNamespace(namespace.shell, namespace.name)
-        self.strimzi = Strimzi(namespace, pools, secured)
+        self.strimzi = Strimzi(namespace, pools, secured, libs)
         self.strimzi.start()
         # With the times at which they began.
         self.phases = []
@@ -95,6 +95,20 @@ def clients():
     yield started
     for client in started:
         client.kill()
+
+
+@pytest.mark.usefixtures("local_node")
+def test_one_node_is_taken_over_while_a_client_works(operator: Namespace, namespace: Namespace, clients: list[ContinuousClient]) -> None:
+    """It has the version of Kafka that tests/setup installs, so that CI downloads no other."""
+    takeover = Takeover(operator, namespace, [("nodes", ["controller", "broker"], 1)], secured=False, libs=kafka_libs())
+    clients.append(client := ContinuousClient(takeover.shell, "app", "orders", takeover.strimzi.bootstrap("plain")))
+    takeover.prepare()
+    client.wait_continues()
+    takeover.change("Finish", podTemplate={"terminationGracePeriodSeconds": 5})
+    takeover.wait("Completed", 360)
+    takeover.strimzi.delete()
+    takeover.kafka.wait_ready("brokercluster/main", deadline_s=DEADLINE_S)
+    takeover.assert_all_records(client)
 
 
 @pytest.mark.long

@@ -5,6 +5,8 @@ import json
 import re
 import shlex
 import time
+from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
@@ -15,6 +17,8 @@ from harness.waiting import until
 from support.kafka import KafkaNamespace, kafka_namespace, resource, topic, user
 from support.operator import metrics
 from support.prometheus import Prometheus
+from support.shell import Done
+from test_http import post
 from test_readme import readme_commands
 
 OPERATOR = "system:serviceaccount:millrace:millrace-operator"
@@ -27,6 +31,7 @@ LOGINS = {
 SPEC = {
     "security": {"plaintext": False, "caGracePeriodSeconds": 0, "users": [{"namespace": "users-shop", "prefixes": ["shop-"]}]},
     "allowedNamespaces": ["users-shop"],
+    "http": {},
     "config": {"group.initial.rebalance.delay.ms": 0},
     "podTemplate": {"terminationGracePeriodSeconds": 5},
 }
@@ -126,6 +131,16 @@ def test_java_uses_client_properties(secured, tmp_path, name):
     program, *rest = java.command(java.TOOLS["kafka-topics"], *arguments)
     allowed = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls=file://{tmp_path}/token"
     assert secured.shell.run(shlex.join([program, allowed, *rest])).split() == [name]
+
+
+def test_a_user_has_the_same_rights_over_http(secured: KafkaNamespace, millrace: Callable[[str], Done], tmp_path: Path) -> None:
+    url, files = secured.get("brokercluster main")["status"]["httpUrl"], secret(secured, "password")
+    (tmp_path / "ca.crt").write_text(files["ca.crt"])
+    trust = f"--cacert {tmp_path}/ca.crt"
+    login = f"{trust} --user '{files['username']}:{files['password']}'"
+    requests = [("password", login), ("other", login), ("password", trust)]
+    assert [post(secured, f"{url}/topics/{name}", "Grüße", options, "text/plain")[0] for name, options in requests] == [200, 403, 401]
+    assert output(millrace("consume password --from-beginning --until-end")).splitlines().count("Grüße") == 1
 
 
 def test_a_token_needs_the_audience_and_the_account(secured, millrace, tmp_path):
