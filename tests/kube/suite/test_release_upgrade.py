@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -49,6 +50,7 @@ def release(namespace: Namespace, local_node: LocalNode, tmp_path: Path) -> Iter
     """The namespace in which the last release runs, with its own resource definitions."""
     output = call(REPOSITORY / "tests" / "kube" / "last-release")
     if not RELEASED.exists():
+        assert not os.environ.get("CI"), output
         pytest.skip(output)
     local_node.load(RELEASED / "image.tar")
     shell, release = namespace.shell, KafkaNamespace(namespace.shell, namespace.name)
