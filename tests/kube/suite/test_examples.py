@@ -88,7 +88,7 @@ def test_queue(kafka):
 
 
 def test_a_pool_joins_the_production_cluster_and_is_drained(kafka: KafkaNamespace) -> None:
-    spec = kafka.get("brokercluster main")["spec"] | {"pools": [{"name": "extra", "firstId": 100, "replicas": 1}]}
+    spec = kafka.get("brokercluster main")["spec"] | {"pools": [{"name": "extra", "firstId": 100, "replicas": 1, "resources": {"requests": {"memory": "128Mi"}}}]}
     with_pool = {"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}
     change(kafka, json.dumps(with_pool), [0, 1, 2, 100], [0, 1, 2])
     kafka.tool("kafka-topics --create --topic pooled --replica-assignment 100")
