@@ -40,7 +40,8 @@ pub const WOULD_CHANGE: &str = "WouldChange";
 pub const PAUSED: &str = "Paused";
 const USER_SKIPPED: &str =
     "skipped: its Secret needs Kubernetes; use millrace users create and millrace users grant instead";
-const NO_KEY_ORDER: &str = "the topic is left alone, because keepKeyOrder needs Kubernetes; remove it to add partitions without keeping the order";
+const NO_KEY_ORDER: &str = "the topic is left alone, because keepKeyOrder needs Kubernetes; remove it to add partitions without keeping \
+                            the order, or set the config held.partitions and grow the topic with millrace topics";
 const NO_AUTOSCALING: &str = "; autoscaling needs Kubernetes";
 
 /// The resources of one cluster, in the order of their manifests.
