@@ -166,6 +166,13 @@ pub(super) async fn with_claims(
     let (namespace, name) = (&cluster.key.namespace, &cluster.key.name);
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), namespace);
     let stateful_set = sets.get_opt(&names::broker(name)).await?;
+    // The StatefulSet of a deleted predecessor can vanish during this pass, which would have skipped the checks of a new cluster.
+    if let Some(set) = &stateful_set
+        && let Some(reason) = ownership_conflict(&set.metadata, &cluster.owner.uid)
+    {
+        let message = format!("StatefulSet {} exists already: {reason}", set.name_any());
+        return Err(ReconcileError::NameConflict(message));
+    }
     let labels = label_query(name);
     let mut pool_sets: Vec<StatefulSet> = list(client, namespace, &format!("{labels},{POOL_LABEL}")).await?;
     pool_sets

@@ -306,9 +306,10 @@ def test_a_later_manifest_cannot_drop_what_was_inherited(namespace: Namespace) -
         kafka.wait_for("pvc data-main-broker-0", "is secured", lambda claim: "Secured" in claim["metadata"]["annotations"].values(), DEADLINE_S)
     opened = kafka.shell.try_run(f"kubectl -n {kafka.name} apply -f -", cluster(**spec, inherited={"strimzi": "old"}))
     assert "authorization cannot be removed" in opened.err
-    kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
+    # The next BrokerCluster can still meet the StatefulSet of this one.
+    kafka.kubectl(f"delete {CLUSTER}")
     kafka.apply(cluster(**spec))
-    assert "apply it with spec.inherited" in kafka.wait_condition(CLUSTER, "Ready", "False", "ApplyFailed")["message"]
+    kafka.wait_for(CLUSTER, "is refused", lambda found: "apply it with spec.inherited" in str(found["status"]), DEADLINE_S)
     kafka.kubectl(f"delete {CLUSTER} --cascade=foreground")
     kafka.apply(cluster(**spec, inherited={"strimzi": "old"}))
     assert "add spec.inherited.authorization" in kafka.wait_condition(CLUSTER, "Ready", "False", "InvalidMigration")["message"]
