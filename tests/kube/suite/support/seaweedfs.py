@@ -7,9 +7,11 @@ import uuid
 
 from harness.paths import CACHE, require
 from harness.waiting import until
+from support.cluster import WORKER
 
 KEYS = {"AWS_ACCESS_KEY_ID": "test", "AWS_SECRET_ACCESS_KEY": "testtest"}
-PORTS = {"s3": 8333, "filer": 8888, "master": 9333, "volume": 8380}
+# SeaweedFS connects its parts through sockets in /tmp that are named after these ports, so each cluster needs its own.
+PORTS = {part: port + sum(WORKER.encode()) % 100 for part, port in {"s3": 8300, "filer": 8400, "master": 8500, "volume": 8600}.items()}
 ENDPOINT = f"http://127.0.0.1:{PORTS['s3']}"
 LISTENS = f"import socket; socket.create_connection(('127.0.0.1', {PORTS['s3']}))"
 POD_TEMPLATE = {
