@@ -50,6 +50,15 @@ impl Default for MetricsClient {
 }
 
 impl MetricsClient {
+    /// The bytes of these topics, as in [`MetricsClient::samples`].
+    pub async fn topic_bytes(
+        &self,
+        hosts: &[String],
+        topics: &BTreeSet<String>,
+    ) -> anyhow::Result<BTreeMap<String, TopicBytes>> {
+        Ok(self.samples(hosts, topics, &BTreeSet::new()).await?.bytes)
+    }
+
     /// The samples of these topics and groups, summed over all brokers. Fails if one broker fails, because a sum without
     /// it would look like a drop in throughput.
     pub async fn samples(
