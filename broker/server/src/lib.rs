@@ -10,6 +10,8 @@ mod lifecycle;
 mod replication;
 mod requests;
 mod restore;
+// It replaces the clock and the random numbers of the C library, which works only on Linux.
+#[cfg(target_os = "linux")]
 #[cfg(test)]
 mod simulation;
 mod startup;
