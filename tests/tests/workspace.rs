@@ -279,6 +279,41 @@ fn kafka_protocol_is_a_dev_dependency_only() {
     }
 }
 
+/// The features of each crate in a build of these packages, by its name and version.
+fn features_in_build(packages: &[&str]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    command.args(["tree", "--locked", "--edges=normal,no-proc-macro", "--prefix=none", "--format={p}|{f}|"]);
+    command.args(packages.iter().map(|package| format!("--package={package}")));
+    command.env_remove("CARGO_RESOLVER_FEATURE_UNIFICATION").current_dir(paths::repository());
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout).unwrap();
+    let crates = text.lines().filter_map(|line| line.rsplit_once('|')?.0.split_once('|'));
+    crates.map(|(name, features)| (name.into(), features.split(',').map(String::from).collect())).collect()
+}
+
+/// `make` builds both programs together, which unites their features. `cargo install` and pip build one alone.
+#[test]
+fn a_program_behaves_the_same_if_it_is_built_alone() {
+    // These crates and features only add items, or group other features.
+    const ADDITIONS: &str = "clap/unstable-ext clap_builder/unstable-ext either futures-channel futures-util hyper-rustls \
+        regex-automata/nfa regex-automata/perf ring/std rustix/stdio serde/alloc serde_json/alloc slab tokio-util tower tracing/log";
+    let programs = ["millrace", "millrace-operator"];
+    let together = features_in_build(&programs);
+    for program in programs {
+        let mut missing = Vec::new();
+        for (package, alone) in features_in_build(&[program]) {
+            let name = package.split(' ').next().unwrap();
+            let features = together[&package].difference(&alone).map(|feature| format!("{name}/{feature}"));
+            missing.extend(
+                features
+                    .filter(|feature| !ADDITIONS.split(' ').any(|known| known == name || known == feature)),
+            );
+        }
+        assert!(missing.is_empty(), "{program} alone lacks {missing:?}; name them in the root Cargo.toml");
+    }
+}
+
 /// The feature `simulation` is a default one, so every dependency outside tests must turn it off.
 #[test]
 fn programs_are_built_without_simulated_disks_and_streams() {
