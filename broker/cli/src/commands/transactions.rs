@@ -1,8 +1,14 @@
 //! `millrace transactions`.
 
+use std::collections::BTreeSet;
+
 use clap::{Args, Subcommand};
-use millrace_client::{ListTransactionsOptions, OpenTransaction, TopicPartition, TransactionDescription};
+use millrace_client::{
+    ListTransactionsOptions, OpenTransaction, Target, TopicPartition, TransactionDescription,
+};
+use millrace_metadata::acls::{AclFilter, ResourceKind};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_acls::DescribeAclsRequest;
 use serde_json::{Value, json};
 
 use super::failure::Failure;
@@ -11,6 +17,8 @@ use super::screen::{Screen, Tone};
 use super::session::{RetryLimit, Session, partitions_of};
 use super::table::{Cell, Table, left, right};
 use super::{completion, show_changes, units};
+
+const HIDDEN_IDS: &str = "you need the permission Describe on all transactional ids";
 
 /// `millrace transactions`.
 #[derive(Debug, Clone, Args)]
@@ -98,6 +106,12 @@ async fn show_open(session: &Session, topics: &[Selection], screen: &mut Screen<
             error.message_text()
         ));
     }
+    if open.iter().any(hangs_without_id) && !may_describe_all_ids(session).await? {
+        screen.warn(format!("it is unknown whether some transactions hang: {HIDDEN_IDS}"));
+        for transaction in open.iter_mut().filter(|transaction| hangs_without_id(transaction)) {
+            transaction.is_hanging = false;
+        }
+    }
     open.sort_by_key(|transaction| (!transaction.is_hanging, transaction.since_ms));
     if screen.is_json() {
         screen.json(&open.iter().map(open_json).collect::<Value>());
@@ -113,6 +127,34 @@ async fn show_open(session: &Session, topics: &[Selection], screen: &mut Screen<
         screen.note("no transaction is open");
     }
     Ok(())
+}
+
+/// A running transaction looks the same if its coordinator hides the id from the user.
+fn hangs_without_id(transaction: &OpenTransaction) -> bool {
+    transaction.is_hanging && transaction.transactional_id.is_none()
+}
+
+/// No request says whether a list is complete. So this describes an id that no ACL names, and ids for each name and prefix in an
+/// ACL. A user with Alter on the cluster, which an abort marker needs, may also list the ACLs.
+async fn may_describe_all_ids(session: &Session) -> Result<bool, Failure> {
+    let filter = AclFilter { kind: ResourceKind::TRANSACTIONAL_ID, ..AclFilter::ANY };
+    let acls = session.client().send(Target::Any, DescribeAclsRequest::from(&filter)).await?;
+    if acls.error_code == ErrorCode::SECURITY_DISABLED {
+        return Ok(true);
+    }
+    let unused = format!("~{:x}", fastrand::u64(..));
+    let names = acls.resources.into_iter().map(|resource| resource.resource_name);
+    let mut ids: BTreeSet<_> = names.flat_map(|name| [format!("{name}{unused}"), name]).collect();
+    ids.insert(unused);
+    for (_, described) in session.admin().describe_transactions(Vec::from_iter(ids)).await {
+        let Err(error) = described else { continue };
+        match error.code() {
+            Some(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) => {}
+            Some(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED) => return Ok(false),
+            _ => return Err(error.into()),
+        }
+    }
+    Ok(true)
 }
 
 fn state(transaction: &OpenTransaction) -> (&'static str, Tone) {
@@ -273,19 +315,19 @@ async fn abort_partition(
     let Some(shown) = blocking().await? else {
         return Err(Failure::new(format!("no transaction is open in {partition}")));
     };
+    // A marker in one partition would tear a transaction that still commits in the others.
+    let unknown = || Failure::new(format!("it is unknown whether the transaction in {partition} hangs"));
+    if hangs_without_id(&shown) && !may_describe_all_ids(session).await? {
+        return Err(unknown().hint(HIDDEN_IDS));
+    }
     match &shown.transactional_id {
         _ if shown.is_hanging => {}
         Some(id) if shown.timeout_ms.is_some() => return abort_id(session, id, args.yes, screen).await,
-        // A marker in one partition would tear a transaction that still commits in the others.
         _ => {
-            return Err(Failure::new(format!("it is unknown whether the transaction in {partition} hangs"))
-                .hint("a coordinator does not respond; `millrace cluster health` shows why"));
+            return Err(unknown().hint("a coordinator does not respond; `millrace cluster health` shows why"));
         }
     }
     let producer = shown.producer;
-    if shown.transactional_id.is_none() {
-        screen.warn("a running transaction also looks hanging if you may not describe its transactional id");
-    }
     let what = format!("the hanging transaction of producer {} in {partition}", producer.producer_id);
     screen.confirm(
         &format!("abort {what}, open for {}, and discard its records?", age(shown.since_ms)),

@@ -1,0 +1,56 @@
+"""Mistakes that would lose, skip, change or expose records are refused, or give a warning."""
+
+import json
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from harness.broker import MillraceBroker
+from harness.ports import free_port
+from harness.waiting import until
+from http_api.support import Api, basic, records
+
+from .support import Commands, allow, secure
+
+pytestmark = pytest.mark.xdist_group("safeguards")
+
+
+class Secured:
+    """A broker with ACLs, a backup and the HTTP API."""
+
+    def __init__(self, directory: Path, store: Path, settings: dict[str, str]) -> None:
+        self.store, self.api = store, Api([free_port()])
+        http = {"http.api.listen": f"127.0.0.1:{self.api.ports[0]}", "http.api.listener.name": "PLAINTEXT"}
+        self.broker = MillraceBroker(directory, {"object.storage.url": store.as_uri(), **http, **settings})
+        self.admin, self.shop = secure(self.broker)
+
+
+@pytest.fixture
+def node(broker_kind: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
+    if broker_kind != "millrace":
+        pytest.skip("Kafka lacks these safeguards")
+    node = Secured(tmp_path, tmp_path_factory.mktemp("store"), {})
+    yield node
+    node.broker.close()
+
+
+def test_a_transaction_with_a_hidden_id_is_not_taken_for_a_hanging_one(node: Secured) -> None:
+    admin, shop = node.admin, node.shop
+    admin.run("topics create paid --partitions 1")
+    admin.client("transactions", "paid", "open")
+    allow(admin, "Alter", "--cluster")
+    allow(admin, "Read", "--topic paid")
+
+    def is_refused() -> None:
+        assert "Describe on all transactional ids" in shop.error("transactions abort paid:0 --yes")
+        assert [json.loads(user.out("transactions -o json"))[0]["state"] for user in (shop, admin)] == ["unknown", "open"]
+
+    is_refused()
+    allow(admin, "Write", "--transactional-id *")
+    denial = "--deny-principal User:shop --operation Describe --transactional-id pa --resource-pattern-type prefixed"
+    admin.run(f"kafka-acls --add {denial}")
+    is_refused()
+    admin.run(f"kafka-acls --remove --force {denial}")
+    assert shop.out("transactions abort paid:0 --yes") == "aborted the transaction of paid\n"
