@@ -5,6 +5,7 @@ mod api;
 mod login;
 mod metrics;
 mod page;
+mod proxies;
 mod sites;
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -13,9 +14,9 @@ use std::sync::{Arc, OnceLock};
 
 use axum::extract::State;
 use axum::extract::connect_info::{ConnectInfo, Connected};
-use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::middleware::from_fn_with_state;
+use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::{from_fn_with_state, map_request};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::IncomingStream;
@@ -115,6 +116,7 @@ pub async fn serve(listener: LimitedListener, state: HttpState) {
         .merge(restricted)
         .merge(page::router())
         .route_layer(from_fn_with_state(Arc::clone(&state.hosts), sites::check))
+        .route_layer(map_request(proxies::mark))
         // Load balancers send all kinds of host names with their probes.
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))
@@ -214,11 +216,11 @@ async fn set_levels(
     ConnectInfo(client): ConnectInfo<Client>,
     State(state): State<HttpState>,
     Extension(access): Extension<Access>,
+    headers: HeaderMap,
     body: String,
 ) -> Response {
-    if !client.0.ip().to_canonical().is_loopback() {
-        let reason =
-            "log levels can only be changed from 127.0.0.1; in Kubernetes, use kubectl port-forward\n";
+    if !client.is_on_this_machine() || proxies::is_forwarded(&headers) {
+        let reason = "log levels can only be changed from 127.0.0.1, without a proxy; in Kubernetes, use kubectl port-forward\n";
         return (StatusCode::FORBIDDEN, reason).into_response();
     }
     if let Err(refusal) = login::check(&access, Operation::ALTER_CONFIGS, Resource::CLUSTER) {
@@ -280,9 +282,14 @@ mod tests {
         ];
         for (address, status) in cases {
             let client = ConnectInfo(Client(address.parse().unwrap()));
-            let response =
-                set_levels(client, State(state.clone()), Extension(Access::default()), "error".to_owned())
-                    .await;
+            let response = set_levels(
+                client,
+                State(state.clone()),
+                Extension(Access::default()),
+                HeaderMap::new(),
+                "error".to_owned(),
+            )
+            .await;
             assert_eq!(response.status(), status, "{address}");
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request, State};
@@ -23,7 +23,7 @@ use millrace_service::config::ServerConfig;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{Client, HttpState};
+use super::{Client, HttpState, proxies};
 
 /// The listener and the API in the audit log and in metrics.
 const HTTP: &str = "HTTP";
@@ -113,13 +113,14 @@ pub(super) async fn access(
     let (Some(header), Some(service)) = (headers.get(AUTHORIZATION), state.service.get()) else {
         return Ok(None);
     };
-    if !is_local(client, headers) {
+    if !may_send_password(client, headers) {
         service.metrics.observe_login(HTTP, Err("protocol"));
         let reason = "Passwords are accepted only from the broker's machine, because HTTP does not encrypt them. Open the \
-                      page at localhost, or use kubectl port-forward.\n";
+                      page at localhost, or use kubectl port-forward. A proxy needs TLS, and must send X-Forwarded-Proto.\n";
         return Err((StatusCode::FORBIDDEN, reason.to_owned()));
     }
-    let address = client.0.ip();
+    // An ACL for the host 127.0.0.1 is not meant for the clients of a proxy.
+    let address = if proxies::is_forwarded(headers) { Ipv4Addr::UNSPECIFIED.into() } else { client.0.ip() };
     let name = log_in(state, service, address, header.as_bytes()).await?;
     let identity = Identity { principal: Principal { kind: "User".to_owned(), name }, address };
     let access = service.authorization.as_ref().map(|it| it.access(&identity, HTTP.into(), HTTP));
@@ -207,9 +208,18 @@ pub(super) fn check(access: &Access, operation: Operation, resource: Resource<'_
     access.check(operation, resource).map_err(|_| (StatusCode::FORBIDDEN, reason()))
 }
 
-/// Whether the browser runs on this machine and has opened a page of this machine. The second check is for websites
-/// whose names resolve to 127.0.0.1 (DNS rebinding).
+/// Whether the browser runs on this machine and has opened a page of this machine.
 pub(super) fn is_local(client: Client, headers: &HeaderMap) -> bool {
+    uses_localhost(client, headers) && !proxies::is_forwarded(headers)
+}
+
+/// Whether a password crosses no network without TLS.
+pub(super) fn may_send_password(client: Client, headers: &HeaderMap) -> bool {
+    is_local(client, headers) || (uses_localhost(client, headers) && proxies::has_tls(headers))
+}
+
+/// The check of the name is for websites whose names resolve to 127.0.0.1 (DNS rebinding).
+fn uses_localhost(client: Client, headers: &HeaderMap) -> bool {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
     let is_local_name = host.is_some_and(|host| {
         let name = host.host().trim_start_matches('[').trim_end_matches(']');

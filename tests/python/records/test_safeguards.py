@@ -54,3 +54,35 @@ def test_a_transaction_with_a_hidden_id_is_not_taken_for_a_hanging_one(node: Sec
     is_refused()
     admin.run(f"kafka-acls --remove --force {denial}")
     assert shop.out("transactions abort paid:0 --yes") == "aborted the transaction of paid\n"
+
+
+def status_of(port: int, route: str, headers: dict[str, str], version: str = "1.1") -> int:
+    fields = {"Host": f"127.0.0.1:{port}", "Connection": "close", "Content-Length": "4", **headers}
+    lines = [f"{route} HTTP/{version}", *(f"{name}: {value}" for name, value in fields.items()), "", "info"]
+    with socket.create_connection(("127.0.0.1", port), timeout=60) as connection, connection.makefile("rb") as response:
+        connection.sendall("\r\n".join(lines).encode())
+        return int(response.readline().split()[1])
+
+
+def test_the_clients_of_a_proxy_are_not_local(cluster: Commands) -> None:
+    port = cluster.broker.http_port
+    for route in ["GET /api/records?topic=orders", "PUT /log-level"]:
+        assert status_of(port, route, {}) == 200
+        assert status_of(port, route, {}, "1.0") == 403, "this is how nginx forwards a request"
+        for name in ["Forwarded", "Via", "X-Forwarded-For", "X-Real-IP", "X-Envoy-Internal", "l5d-client-id"]:
+            assert status_of(port, route, {name: "127.0.0.1"}) == 403, name
+    assert status_of(port, "GET /api/status", {"Via": "1.1 proxy"}) == 200
+
+
+def test_a_login_through_a_proxy_needs_tls_and_has_no_local_address(node: Secured) -> None:
+    node.admin.run("produce salaries", "1\n")
+    node.admin.run("config set broker default http.records.enable=true")
+
+    def statuses() -> list[int]:
+        ways = [{}, {"X-Forwarded-Proto": "https"}, {"X-Forwarded-Proto": "http"}]
+        return [status_of(node.broker.http_port, "GET /api/records?topic=salaries", basic("shop", "secret") | way) for way in ways]
+
+    allow(node.admin, "Read", "--topic salaries --allow-host 127.0.0.1")
+    assert statuses() == [200, 403, 403]
+    allow(node.admin, "Read", "--topic salaries")
+    assert statuses() == [200, 200, 403]

@@ -378,7 +378,8 @@ fn a_website_that_resolves_to_this_machine_is_refused() {
         "main-broker-0.main-brokers.shop.svc.cluster.local.:9644",
         "host.docker.internal:9644",
     ] {
-        assert_eq!([THIS_MACHINE, ELSEWHERE].map(|from| statuses(from, host)), [[200; 6]; 2], "{host}");
+        assert_eq!(statuses(THIS_MACHINE, host), [200; 6], "{host}");
+        assert_eq!(statuses(ELSEWHERE, host), [200, 200, 200, 403, 200, 200], "{host}");
     }
 }
 

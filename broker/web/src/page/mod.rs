@@ -182,7 +182,7 @@ async fn get_status(
             let mut health = status::health(&service);
             let has_passwords = !service.config.sasl.http_users.is_empty();
             health["has_passwords"] = has_passwords.into();
-            health["can_log_in"] = (has_passwords && is_local(client, &headers)).into();
+            health["can_log_in"] = (has_passwords && login::may_send_password(client, &headers)).into();
             return Json(health).into_response();
         }
         Err(refusal) => return refusal.into_response(),
