@@ -86,3 +86,12 @@ def test_a_login_through_a_proxy_needs_tls_and_has_no_local_address(node: Secure
     assert statuses() == [200, 403, 403]
     allow(node.admin, "Read", "--topic salaries")
     assert statuses() == [200, 200, 403]
+
+
+def test_a_list_of_records_without_its_type_is_refused(node: Secured) -> None:
+    form = "application/x-www-form-urlencoded"
+    status, reply = node.api.call("/topics/sent", records("a", "b"), form)
+    assert (status, "application/vnd.kafka" in reply["message"]) == (415, True)
+    node.api.ok("/topics/sent", {"records": [1, 2]}, form)
+    node.api.ok("/topics/sent", records("c"), "application/json")
+    assert [json.loads(record["value"]) for record in node.api.read("sent")] == [{"records": [1, 2]}, records("c")]

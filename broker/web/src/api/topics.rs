@@ -144,6 +144,14 @@ fn records_of(media_type: &str, body: Bytes, normalizes_keys: bool) -> Result<Ve
                 "Content-Type: expected application/vnd.kafka.FORMAT.v2+json with json, text or binary";
             return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
         }
+        // curl sends this type if the header is forgotten.
+        None if media_type == "application/x-www-form-urlencoded"
+            && decode::<Box<RawValue>>(&body).is_ok() =>
+        {
+            let message = "Content-Type: a list of records needs application/vnd.kafka.FORMAT.v2+json with json, text or \
+                           binary; to store this body as one record, use application/json";
+            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        }
         None if body.is_empty() => return Err(ApiError::invalid("The body is empty.")),
         None => vec![NewRecord { value: Some(body.into()), ..NewRecord::default() }],
     };
