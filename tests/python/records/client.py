@@ -43,6 +43,10 @@ def transactions(topic, *steps):
         {"commit": producer.commit_transaction, "abort": producer.abort_transaction, "open": lambda: None}[step]()
 
 
+def commit(group: str, topic: str, offset: str) -> None:
+    Consumer({**SETTINGS, "group.id": group}).commit(offsets=[TopicPartition(topic, 0, int(offset))], asynchronous=False)
+
+
 def read(topic):
     """Prints the committed records of each partition: offset, timestamp, key, hash of the value, and headers."""
     consumer = Consumer({**SETTINGS, "group.id": "unused", "enable.auto.commit": False, "enable.partition.eof": True, "fetch.wait.max.ms": 10})
@@ -62,4 +66,4 @@ def read(topic):
 
 
 if __name__ == "__main__":
-    {"orders": orders, "transactions": transactions, "read": read}[sys.argv[1]](*sys.argv[2:])
+    {"orders": orders, "transactions": transactions, "commit": commit, "read": read}[sys.argv[1]](*sys.argv[2:])

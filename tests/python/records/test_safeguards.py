@@ -95,3 +95,18 @@ def test_a_list_of_records_without_its_type_is_refused(node: Secured) -> None:
     node.api.ok("/topics/sent", {"records": [1, 2]}, form)
     node.api.ok("/topics/sent", records("c"), "application/json")
     assert [json.loads(record["value"]) for record in node.api.read("sent")] == [{"records": [1, 2]}, records("c")]
+
+
+def test_a_commit_beyond_the_end_gives_a_warning(cluster: Commands) -> None:
+    cluster.run("topics create shortened --partitions 1")
+    cluster.run("produce shortened", "a\nb\n")
+    cluster.run("groups reset ahead --topic shortened --to earliest --yes")
+    cluster.client("commit", "ahead", "shortened", 5)
+
+    def warns(text: str) -> list[bool]:
+        results = map(cluster.run, ["groups describe ahead", "groups list", "cluster health --wait"])
+        return [text in done.stdout + done.stderr for done in results]
+
+    assert warns("can skip new records in 1 partition: it has committed offset 5 in shortened-0, which ends at 2") == [True] * 3
+    cluster.run("groups reset ahead --to latest --yes")
+    assert warns("can skip") == [False] * 3

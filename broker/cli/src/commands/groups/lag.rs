@@ -11,7 +11,7 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::groups::{self, GroupKind, Progress, lag_seconds};
 use serde::Serialize;
 
-use super::losses::loss_warnings;
+use super::losses::{Commit, loss_warnings, skip_warning};
 use super::share::share_lags;
 use crate::commands::failure::Failure;
 use crate::commands::session::Session;
@@ -74,18 +74,13 @@ impl GroupLag {
     }
 
     pub(super) fn warnings(&self) -> Vec<String> {
-        let group = &self.group.group;
-        // The end was read after the commit.
-        let beyond_end = self.partitions.iter().filter(|_| !self.is_share()).find_map(|lag| {
-            let (committed, end) = lag.committed.zip(lag.end).filter(|(committed, end)| committed > end)?;
-            Some(format!(
-                "group {group} has committed offset {committed} of {}, which ends at {end}; it will skip new records, and its \
-                 lag does not count them. Set its position with `millrace groups reset`",
-                lag.name(),
-            ))
-        });
-        let mut warnings = loss_warnings(group, self.topics.as_deref().unwrap_or_default());
-        warnings.extend(beyond_end);
+        let mut warnings = loss_warnings(&self.group.group, self.topics.as_deref().unwrap_or_default());
+        if !self.is_share() {
+            let commit = |lag: &PartitionLag| {
+                Some(Commit { partition: lag.name(), offset: lag.committed?, end: lag.end? })
+            };
+            warnings.extend(skip_warning(&self.group.group, self.partitions.iter().filter_map(commit)));
+        }
         warnings
     }
 

@@ -1,6 +1,9 @@
-//! Warnings about records that retention has deleted, or will soon delete, before a group has read them.
+//! Warnings about records that retention has deleted, or will soon delete, before a group has read them, and about
+//! offsets that would skip records.
 
-use millrace_client::{Admin, GroupTopic, ListGroupsOptions};
+use std::collections::{BTreeSet, HashMap};
+
+use millrace_client::{Admin, GroupTopic, IsolationLevel, ListGroupsOptions, OffsetSpec, TopicPartition};
 
 use crate::commands::units;
 
@@ -31,10 +34,48 @@ pub(super) fn loss_warnings(group: &str, topics: &[GroupTopic]) -> Vec<String> {
 /// The warnings about all groups that the user may describe and whose coordinator answers.
 pub(crate) async fn all_loss_warnings(admin: &Admin) -> Vec<String> {
     let Ok(listings) = admin.list_groups(ListGroupsOptions::default()).await else { return Vec::new() };
-    let names =
+    let names: Vec<_> =
         listings.groups.into_iter().filter(|group| !group.is_share()).map(|group| group.group).collect();
-    let groups = admin.list_group_topics(names).await.unwrap_or_default().into_iter();
+    let (groups, skips) =
+        tokio::join!(admin.list_group_topics(names.clone()), all_skip_warnings(admin, names));
+    let groups = groups.unwrap_or_default().into_iter();
     groups
         .flat_map(|(group, topics)| loss_warnings(&group, &topics.ok().flatten().unwrap_or_default()))
+        .chain(skips)
         .collect()
+}
+
+/// A committed offset, and the end offset that was read after it.
+pub(super) struct Commit {
+    pub(super) partition: TopicPartition,
+    pub(super) offset: i64,
+    pub(super) end: i64,
+}
+
+/// The warning about a group that is ahead of a partition, as after an unclean election. Its lag is 0 there.
+pub(super) fn skip_warning(group: &str, commits: impl Iterator<Item = Commit>) -> Option<String> {
+    let mut ahead = commits.filter(|commit| commit.offset > commit.end);
+    let Commit { partition, offset, end } = ahead.next()?;
+    Some(format!(
+        "group {group} can skip new records in {}: it has committed offset {offset} of {partition}, which ends at {end}; \
+         move it back with `millrace groups reset`",
+        units::plural(1 + ahead.count() as i64, "partition"),
+    ))
+}
+
+async fn all_skip_warnings(admin: &Admin, groups: Vec<String>) -> Vec<String> {
+    let groups = admin.list_offsets_of_groups(groups).await.unwrap_or_default().into_iter();
+    let groups: Vec<_> = groups.filter_map(|(group, offsets)| Some((group, offsets.ok()?))).collect();
+    let partitions: BTreeSet<_> = groups.iter().flat_map(|(_, offsets)| offsets.keys()).collect();
+    let specs = partitions.into_iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+    let ends = admin.list_offsets(specs, IsolationLevel::ReadUncommitted).await.unwrap_or_default();
+    let ends: HashMap<_, _> =
+        ends.into_iter().filter_map(|(partition, end)| Some((partition, end.ok()?.offset))).collect();
+    let warnings = groups.into_iter().filter_map(|(group, offsets)| {
+        let commits = offsets.into_iter().filter_map(|(partition, committed)| {
+            Some(Commit { offset: committed.ok()??.offset, end: *ends.get(&partition)?, partition })
+        });
+        skip_warning(&group, commits)
+    });
+    warnings.collect()
 }
