@@ -30,7 +30,7 @@ mod service;
 pub mod share;
 mod throttling;
 
-pub use self::append::{Append, Appender, Protocol, REGISTRY_MODE, STRANDED, Verification};
+pub use self::append::{Append, Appender, Protocol, REGISTRY_MODE, STRANDED, Verification, writes_registry};
 pub use self::handled::{Handled, HandlerResult};
 pub use self::identity::IdentityProblem;
 pub use self::principal::{ConnectionState, Principal, hash};

@@ -110,3 +110,13 @@ def test_a_commit_beyond_the_end_gives_a_warning(cluster: Commands) -> None:
     assert warns("can skip new records in 1 partition: it has committed offset 5 in shortened-0, which ends at 2") == [True] * 3
     cluster.run("groups reset ahead --to latest --yes")
     assert warns("can skip") == [False] * 3
+
+
+def test_the_topic_of_the_registry_is_neither_deleted_nor_left_out_of_the_backup(node: Secured) -> None:
+    assert node.api.ok("/subjects/a/versions", {"schema": '"string"'}) == {"id": 1}
+    assert "schema.registry.mode=follow" in node.admin.error("topics delete _schemas --yes")
+    assert "must stay in the backup" in node.admin.error("config set topic _schemas object.storage.backup.enable=false")
+    assert node.api.ok("/subjects/b/versions", {"schema": '"int"'}) == {"id": 2}
+    node.admin.run("config set broker default schema.registry.mode=follow")
+    node.admin.run("topics delete _schemas --yes")
+    assert node.api.call("/subjects/c/versions", {"schema": '"long"'})[0] == 422

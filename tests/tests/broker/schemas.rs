@@ -268,9 +268,11 @@ fn a_restored_topic_skips_the_lost_ids() {
     });
     let point_ms = records::now_ms();
     assert_eq!(register(api, "a", 2), (200, json!({"id": 2})));
+    run(&broker, "config set broker default schema.registry.mode=follow").unwrap();
     run(&broker, "topics delete _schemas --yes").unwrap();
     let from = format!("object.storage.restore.from=_schemas@{point_ms}");
     run(&broker, &format!("kafka-topics --create --topic _schemas --config {from}")).unwrap();
+    run(&broker, "config set broker default schema.registry.mode=write").unwrap();
     let id = until("the registry answers", || register(api, "a", 3).1["id"].as_u64());
     assert!(id > 100_000, "{id}");
     assert_eq!(call(api, "GET /schemas/ids/1"), (200, numbered(1)));

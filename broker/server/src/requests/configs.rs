@@ -4,9 +4,9 @@ use std::collections::{BTreeSet, HashSet};
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::config::{
-    ConfigDef, ConfigLayers, ConfigMap, ConfigSource, DEAD_LETTER_TOPIC, GROUP_KEYS, GroupKey, NO_EFFECT,
-    Resolved, SHARE_GROUP_KEYS, UpdateMode, broker_def, broker_defs, group_def, group_defs, listener_key,
-    may_be_secret, own_topic_defs, resolve, topic_defs,
+    BACKUP_ENABLE, ConfigDef, ConfigLayers, ConfigMap, ConfigSource, DEAD_LETTER_TOPIC, GROUP_KEYS, GroupKey,
+    NO_EFFECT, Resolved, SHARE_GROUP_KEYS, UpdateMode, broker_def, broker_defs, group_def, group_defs,
+    is_disabled, listener_key, may_be_secret, own_topic_defs, resolve, topic_defs,
 };
 use millrace_metadata::controller::{ApiError, validate_topic_name};
 use millrace_metadata::image::{ClusterImage, ResourceType};
@@ -124,6 +124,15 @@ fn check_value(access: &Access, resource_type: i8, key: &str, value: Option<&str
     })
 }
 
+fn check_backup_of_schemas(name: &str, key: &str, value: Option<&str>) -> Result<(), ApiError> {
+    if name == millrace_schemas::TOPIC && key == BACKUP_ENABLE && value.is_some_and(is_disabled) {
+        let message =
+            format!("{name} must stay in the backup, because restored records would lack their schemas.");
+        return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
+    }
+    Ok(())
+}
+
 /// Removes the resources that the client may not change from a request, and returns their results. `$is_stored` selects the
 /// entries whose value would be stored.
 macro_rules! take_denied {
@@ -134,7 +143,10 @@ macro_rules! take_denied {
             let access = &$context.access;
             let checked = check(access, Operation::ALTER_CONFIGS, resource_type, name).and_then(|()| {
                 let mut stored = resource.configs.iter().filter($is_stored);
-                stored.try_for_each(|it| check_value(access, resource_type, &it.name, it.value.as_deref()))
+                stored.try_for_each(|entry| {
+                    check_value(access, resource_type, &entry.name, entry.value.as_deref())?;
+                    check_backup_of_schemas(name, &entry.name, entry.value.as_deref())
+                })
             });
             let Err(error) = checked else {
                 return true;

@@ -31,6 +31,7 @@ use millrace_service::authorization::Access;
 use millrace_service::config::LiveConfig;
 use millrace_service::controller::{ControllerChannel, Origin};
 use millrace_service::metadata::MetadataView;
+use millrace_service::{REGISTRY_MODE, writes_registry};
 use tracing::{error, info};
 
 use super::context::RequestContext;
@@ -181,7 +182,8 @@ pub(super) async fn delete_topics(
     }
     let mut refused = Vec::new();
     request.topics.retain(|topic| {
-        let refusal = refuse_deletion(metadata, &context.access, topic);
+        let refusal = refuse_deletion(metadata, &context.access, topic)
+            .or_else(|| keep_schemas(metadata, config, topic));
         refusal.map(|refusal| refused.push(refusal)).is_none()
     });
     let mut response = DeleteTopicsResponse::default();
@@ -232,6 +234,26 @@ fn refuse_deletion(
         _ => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
     };
     Some(refusal(Some(name).filter(|_| may_describe || topic.name.is_some()), code))
+}
+
+/// The result for `_schemas` while the registry writes it.
+fn keep_schemas(
+    metadata: &MetadataView,
+    config: &LiveConfig,
+    topic: &DeleteTopicState,
+) -> Option<DeletableTopicResult> {
+    let image = metadata.load();
+    let schemas = image.topics.by_name(millrace_schemas::TOPIC)?;
+    let is_named = topic.name.as_deref() == Some(&schemas.name) || topic.topic_id == schemas.id;
+    (is_named && writes_registry(&image, &config.load()) == Some(true)).then(|| DeletableTopicResult {
+        name: topic.name.clone(),
+        topic_id: topic.topic_id,
+        error_code: ErrorCode::POLICY_VIOLATION,
+        error_message: Some(format!(
+            "The schema registry would give out its ids again, and stored records would be read with the wrong schemas. To \
+             delete its topic nevertheless, first set {REGISTRY_MODE}=follow for all brokers."
+        )),
+    })
 }
 
 fn delete_topics_error(

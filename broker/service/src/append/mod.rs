@@ -26,8 +26,8 @@ use millrace_runtime::blocking::CpuPool;
 use tokio::time::Instant;
 
 pub(crate) use self::backlog::FullPartitions;
-pub use self::schemas::REGISTRY_MODE;
-pub(crate) use self::schemas::{CONFLICT, writes_registry};
+pub(crate) use self::schemas::CONFLICT;
+pub use self::schemas::{REGISTRY_MODE, writes_registry};
 pub use self::verification::{Protocol, Verification};
 use crate::authorization::Access;
 use crate::config::LiveConfig;

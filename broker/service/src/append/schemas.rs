@@ -27,7 +27,7 @@ pub(crate) const CONFLICT: ErrorCode = ErrorCode::OFFSET_OUT_OF_RANGE;
 static CONDITION: Mutex<()> = Mutex::new(());
 
 /// Whether [`REGISTRY_MODE`] is `write`. `None` if it is not set.
-pub(crate) fn writes_registry(image: &ClusterImage, config: &ServerConfig) -> Option<bool> {
+pub fn writes_registry(image: &ClusterImage, config: &ServerConfig) -> Option<bool> {
     let layers = image.configs.broker_layers(&config.node_id.to_string(), &config.properties);
     Some(effective(broker_def(REGISTRY_MODE)?, &layers)?.to_string() == "write")
 }
