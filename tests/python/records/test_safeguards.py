@@ -120,3 +120,16 @@ def test_the_topic_of_the_registry_is_neither_deleted_nor_left_out_of_the_backup
     node.admin.run("config set broker default schema.registry.mode=follow")
     node.admin.run("topics delete _schemas --yes")
     assert node.api.call("/subjects/c/versions", {"schema": '"long"'})[0] == 422
+
+
+def test_a_restore_warns_of_revoked_access_and_of_topics_without_records(node: Secured, tmp_path: Path) -> None:
+    node.admin.run("topics create cache --config object.storage.backup.enable=false")
+    node.admin.run("topics create kept")
+    until("the backup has begun", lambda: any(node.store.glob("*/points/*")), 60)
+    node.admin.run("backup now")
+    node.broker.stop()
+    restored = Secured(tmp_path / "restored", node.store, {"object.storage.restore.from": "latest"}).broker
+    restored.stop()
+    log = restored.log.read_text()
+    assert "ACLs that were revoked after" in log
+    assert [f"topic {name} is restored without records" in log for name in ("cache", "kept")] == [True, False]

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use millrace_metadata::MetadataRecord;
+use millrace_metadata::config::{BACKUP_ENABLE, is_disabled};
 use millrace_metadata::controller::{
     Decision, check_restored_retention, finish_restores, intended_replicas, restorable_topics,
     restore_cluster, restore_requirements, restore_topics, usable_brokers,
 };
-use millrace_metadata::image::{ClusterImage, ClusterRestore, TopicImage, Unsupported};
+use millrace_metadata::image::{ClusterImage, ClusterRestore, ResourceType, TopicImage, Unsupported};
 use millrace_quorum::ControllerError;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
@@ -117,6 +118,20 @@ impl Restorer {
         let (name, time) = (&backup.name, show_time(point.time_ms));
         info!("restoring the cluster from restore point {} of backup {name}, taken at {time}", point.number);
         point.shortcomings().for_each(|shortcoming| warn!("the restore point is partial: {shortcoming}"));
+        if !old.acls.is_empty() || old.users.iter().next().is_some() {
+            warn!(
+                "users, passwords and ACLs that were revoked after {time} are valid again; revoke them again"
+            );
+        }
+        for topic in restorable_topics(&old) {
+            let setting = old.configs.of(ResourceType::Topic, &topic.name).get(BACKUP_ENABLE);
+            if setting.is_some_and(|value| is_disabled(value)) {
+                warn!(
+                    "topic {} is restored without records, because it has {BACKUP_ENABLE}=false",
+                    topic.name
+                );
+            }
+        }
         let origin = ClusterRestore { backup: name.clone(), point: point.number, point_ms: point.time_ms };
         let mut records = restore_cluster(&old, &origin);
         records.extend(restore_requirements(&old, old_default, broker_bytes));
