@@ -14,7 +14,7 @@ from http_api.support import Api, basic, records
 
 from .support import Commands, allow, secure
 
-pytestmark = pytest.mark.xdist_group("safeguards")
+pytestmark = pytest.mark.xdist_group("records")
 
 
 class Secured:

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Cluster, Partition, Quorum, RESPONSE_TIMEOUT, observe};
 use super::failure::Failure;
-use super::groups::losses::all_loss_warnings;
+use super::groups::losses::{all_loss_warnings, all_skip_warnings};
 use super::groups::share::{dead_letter_problems, share_groups};
 use super::replication::State;
 use super::screen::{Screen, Tone};
@@ -134,6 +134,10 @@ async fn check(session: &Session) -> Result<Report, Failure> {
     let (losses, of_queues) = tokio::join!(all_loss_warnings(&admin), admin.list_queue_problems());
     problems.extend(losses);
     problems.extend(of_queues.into_iter().flatten().map(|problem| problem.message));
+    // This asks all leaders, and must not delay the report of an outage.
+    if report.health() <= Health::Degraded {
+        problems.extend(all_skip_warnings(&admin).await);
+    }
     report.problems.extend(problems.into_iter().map(|problem| (Health::Healthy, problem)));
     check_backup(session, &mut report).await;
     Ok(report)

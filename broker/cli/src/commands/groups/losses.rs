@@ -33,16 +33,15 @@ pub(super) fn loss_warnings(group: &str, topics: &[GroupTopic]) -> Vec<String> {
 
 /// The warnings about all groups that the user may describe and whose coordinator answers.
 pub(crate) async fn all_loss_warnings(admin: &Admin) -> Vec<String> {
-    let Ok(listings) = admin.list_groups(ListGroupsOptions::default()).await else { return Vec::new() };
-    let names: Vec<_> =
-        listings.groups.into_iter().filter(|group| !group.is_share()).map(|group| group.group).collect();
-    let (groups, skips) =
-        tokio::join!(admin.list_group_topics(names.clone()), all_skip_warnings(admin, names));
-    let groups = groups.unwrap_or_default().into_iter();
+    let groups = admin.list_group_topics(consumer_groups(admin).await).await.unwrap_or_default().into_iter();
     groups
         .flat_map(|(group, topics)| loss_warnings(&group, &topics.ok().flatten().unwrap_or_default()))
-        .chain(skips)
         .collect()
+}
+
+async fn consumer_groups(admin: &Admin) -> Vec<String> {
+    let Ok(listings) = admin.list_groups(ListGroupsOptions::default()).await else { return Vec::new() };
+    listings.groups.into_iter().filter(|group| !group.is_share()).map(|group| group.group).collect()
 }
 
 /// A committed offset, and the end offset that was read after it.
@@ -63,8 +62,10 @@ pub(super) fn skip_warning(group: &str, commits: impl Iterator<Item = Commit>) -
     ))
 }
 
-async fn all_skip_warnings(admin: &Admin, groups: Vec<String>) -> Vec<String> {
-    let groups = admin.list_offsets_of_groups(groups).await.unwrap_or_default().into_iter();
+/// [`skip_warning`] for the same groups as [`all_loss_warnings`].
+pub(crate) async fn all_skip_warnings(admin: &Admin) -> Vec<String> {
+    let groups =
+        admin.list_offsets_of_groups(consumer_groups(admin).await).await.unwrap_or_default().into_iter();
     let groups: Vec<_> = groups.filter_map(|(group, offsets)| Some((group, offsets.ok()?))).collect();
     let partitions: BTreeSet<_> = groups.iter().flat_map(|(_, offsets)| offsets.keys()).collect();
     let specs = partitions.into_iter().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
