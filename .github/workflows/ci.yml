@@ -5,6 +5,8 @@ on:
   push:
     branches: [main]
   pull_request:
+  # A release waits for this workflow.
+  workflow_call:
 
 permissions:
   contents: read
@@ -54,6 +56,7 @@ jobs:
           target/release/millrace topics create numbers --partitions 1
           target/release/millrace produce numbers <sent
           target/release/millrace consume numbers --group readers --from-beginning --until-end | cmp - sent
+      - run: cargo check --locked --workspace --tests
       - run: cargo test --locked --package millrace-metadata --package millrace-log --lib
       - if: failure()
         run: cat broker.log

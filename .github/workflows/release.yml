@@ -7,15 +7,16 @@ on:
     tags: ["v*"]
 
 permissions:
-  contents: write
-  packages: write
+  contents: read
 
 env:
-  IMAGE: ghcr.io/${{ github.repository }}
   VERSION: ${{ github.ref_name }}
 
 jobs:
-  build:
+  ci:
+    uses: ./.github/workflows/ci.yml
+
+  linux:
     strategy:
       matrix:
         include:
@@ -26,8 +27,7 @@ jobs:
     container: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v4
-      - name: Compare the tag with the version in Cargo.toml
-        run: grep -qx "version = \"${VERSION#v}\"" Cargo.toml
+      - run: .ci/prepare-release "$VERSION" "$GITHUB_REPOSITORY"
       - name: Install Python for the image and the wheel
         run: apt-get update && apt-get install -y --no-install-recommends python3-venv
       - run: make image PROFILE=dist
@@ -44,15 +44,67 @@ jobs:
           name: ${{ matrix.arch }}
           path: dist
 
-  publish:
-    needs: build
-    runs-on: ubuntu-24.04
+  image:
+    needs: linux
+    strategy:
+      matrix:
+        include:
+          - { runner: ubuntu-24.04, arch: amd64 }
+          - { runner: ubuntu-24.04-arm, arch: arm64 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 10
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: ${{ matrix.arch }}
+      - name: Start the image, produce and consume
+        shell: bash
+        run: |
+          loaded=$(docker load --quiet --input "image-${{ matrix.arch }}.tar.gz")
+          docker run --detach --name millrace "${loaded##*: }"
+          docker exec millrace millrace cluster health --wait 1m
+          docker exec millrace millrace-operator --version
+          seq 300000 >sent
+          docker exec --interactive millrace millrace produce numbers <sent
+          docker exec millrace millrace consume numbers --from-beginning --until-end | cmp - sent
+      - if: failure()
+        run: docker logs millrace
+
+  macos:
+    strategy:
+      matrix:
+        runner: [macos-15, macos-15-intel]
+    runs-on: ${{ matrix.runner }}
     steps:
       - uses: actions/checkout@v4
+      - run: .ci/prepare-release "$VERSION" "$GITHUB_REPOSITORY"
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: make build archive PROFILE=dist DIST=dist
+      - run: MILLRACE_BIN=target/dist/millrace tests/bin/installation archive
+      - run: |
+          make wheel PROFILE=dist
+          cp target/wheels/millrace-*.whl dist
+          MILLRACE_WHEEL=$(echo dist/*.whl) tests/bin/installation wheel
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: dist
+
+  publish:
+    needs: [ci, image, macos]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+      packages: write
+    steps:
+      - uses: actions/checkout@v4
+      - run: .ci/prepare-release "$VERSION" "$GITHUB_REPOSITORY" >>"$GITHUB_ENV"
       - uses: actions/download-artifact@v4
         with:
           path: dist
           merge-multiple: true
+      - name: Build the wheel of the Python client
+        run: python3 -m pip wheel --no-deps --wheel-dir dist ./broker/python/client
       - name: Log in to the registry
         run: |
           echo "$TOKEN" | docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin
@@ -76,7 +128,7 @@ jobs:
       - name: Package and push the chart
         run: |
           helm package charts/millrace --version "${VERSION#v}" --app-version "${VERSION#v}" --destination dist
-          helm push "dist/millrace-${VERSION#v}.tgz" "oci://ghcr.io/$GITHUB_REPOSITORY_OWNER/charts"
+          helm push "dist/millrace-${VERSION#v}.tgz" "oci://${IMAGE%/*}/charts"
       - name: Create the release
         run: |
           rm dist/image-*.tar.gz
