@@ -29,7 +29,7 @@ INSTALL = {
 KIND_MIN = (0, 28)
 PROBE_TIMEOUT_S = 60
 API_TIMEOUT_S = 180
-BUILD_TIME = "the first build takes about eight minutes on two cores"
+BUILD_TIME = "the first build takes several minutes"
 
 
 class Failure(Exception):
