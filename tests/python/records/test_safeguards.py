@@ -107,7 +107,7 @@ def test_a_commit_beyond_the_end_gives_a_warning(cluster: Commands) -> None:
         results = map(cluster.run, ["groups describe ahead", "groups list", "cluster health --wait"])
         return [text in done.stdout + done.stderr for done in results]
 
-    assert warns("can skip new records in 1 partition: it has committed offset 5 in shortened-0, which ends at 2") == [True] * 3
+    assert warns("can skip new records in 1 partition: it has committed offset 5 of shortened-0, which ends at 2") == [True] * 3
     cluster.run("groups reset ahead --to latest --yes")
     assert warns("can skip") == [False] * 3
 
