@@ -7,6 +7,10 @@ spec:
   clusterRef:
     name: main
   partitions: 1
+  config:
+    # Unfinished jobs do not expire. At 1 GiB of them, a partition refuses new ones.
+    retention.queue: thumbnails
+    backlog.max.bytes: 1073741824
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: Topic
@@ -18,6 +22,8 @@ spec:
   partitions: 1
   config:
     errors.deadletterqueue.group.enable: true
+    retention.ms: -1
+    backlog.max.bytes: 1073741824
 ---
 apiVersion: millrace.dev/v1alpha1
 kind: ConsumerGroup

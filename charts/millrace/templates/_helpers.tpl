@@ -212,5 +212,9 @@ cluster, as in helm template, Helm lists no kinds, not even Deployment. A parent
 - apiGroups: [apps]
   resources: [deployments/scale]
   verbs: [get, patch]
+# To raise the deletion cost of workers that hold a job.
+- apiGroups: [""]
+  resources: [pods]
+  verbs: [patch]
 {{- end }}
 {{- end -}}

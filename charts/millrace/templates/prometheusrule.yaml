@@ -262,6 +262,21 @@ spec:
           annotations:
             summary: {{ "'records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had read them'" }}
             runbook_url: {{ $runbook }}#millraceunreadrecordsdeleted
+        - alert: MillraceJobsDeleted
+          expr: time() - max by (namespace, app_kubernetes_io_instance, group, topic) (max_over_time(millrace_share_group_last_loss_timestamp_seconds[1h])) < 3600
+          labels:
+            severity: critical
+          annotations:
+            summary: {{ "'jobs of {{ $labels.topic }} were deleted before queue {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had finished them'" }}
+            runbook_url: {{ $runbook }}#millracejobsdeleted
+        - alert: MillraceQueueLimitReached
+          expr: max by (namespace, app_kubernetes_io_instance, group, topic, limit) (millrace_share_group_limit_reached) > 0
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'a queue on {{ $labels.topic }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} has reached its limit for {{ $labels.limit }}'" }}
+            runbook_url: {{ $runbook }}#millracequeuelimitreached
         - alert: MillraceKeyOrderNotKept
           expr: >-
             max by (namespace, name) (millrace_resource_warning{condition="KeyOrderKept", reason=~"TimedOut|HoldRemoved"})

@@ -2,6 +2,7 @@
 //! and `scale` need Kubernetes; `crate::apply` uses the rest.
 
 pub mod autoscale;
+mod busy_workers;
 pub mod config;
 pub mod initialize;
 pub mod reconcile;

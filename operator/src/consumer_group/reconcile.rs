@@ -21,7 +21,7 @@ use super::status::{
     DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
 };
 use super::validate::{ValidatedGroup, ValidatedReset, group_id, stops_members, validate};
-use super::{config, initialize, warnings};
+use super::{busy_workers, config, initialize, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
@@ -131,7 +131,7 @@ impl EntityResource for ConsumerGroup {
         }
         // The status shows the lag even if the Deployment cannot be scaled.
         let (mut desired_replicas, mut failure) = (reconciler.status.desired_replicas, None);
-        match reconciler.scale(group, &readable, reset.as_ref(), start_known).await {
+        match reconciler.scale(monitor.admin(), group, &readable, reset.as_ref(), start_known).await {
             Ok((desired, rejection)) => (desired_replicas, problem) = (desired, problem.or(rejection)),
             Err(error) => failure = Some(error),
         }
@@ -365,6 +365,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
     /// Scales the Deployment. Returns the desired number of replicas, and the problem if it cannot be scaled.
     async fn scale(
         &self,
+        admin: &Admin,
         group: &ValidatedGroup,
         observation: &GroupObservation,
         reset: Option<&ResetState>,
@@ -413,6 +414,9 @@ impl EntityReconciler<'_, ConsumerGroup> {
         });
         if stop.is_some() {
             desired = 0;
+        } else if group.is_share && desired < current {
+            let busy = busy_workers::protect(client, admin, &group.id, &deployment).await;
+            desired = desired.max(busy.unwrap_or(current).min(current).min(spec.max_replicas));
         }
         if desired == current {
             return Ok((Some(desired), None));

@@ -493,6 +493,33 @@ tests:
               summary: 7 records wait for share group left of a/main, which has no members
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracesharegroupwithoutmembers
 
+  - name: A loss of jobs outlasts a restart of its broker, and a limit must last
+    interval: 1m
+    input_series:
+      - series: millrace_share_group_last_loss_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", group="mail", topic="jobs"}
+        values: _ 60 60 stale
+      - series: millrace_share_group_limit_reached{namespace="a", app_kubernetes_io_instance="main", group="mail", topic="jobs", partition="0", limit="retries"}
+        values: 1x20
+    alert_rule_test:
+      - eval_time: 30m
+        alertname: MillraceJobsDeleted
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: mail, topic: jobs, severity: critical }
+            exp_annotations:
+              summary: jobs of jobs were deleted before queue mail of a/main had finished them
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracejobsdeleted
+      - eval_time: 65m
+        alertname: MillraceJobsDeleted
+      - eval_time: 4m
+        alertname: MillraceQueueLimitReached
+      - eval_time: 10m
+        alertname: MillraceQueueLimitReached
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: mail, topic: jobs, limit: retries, severity: warning }
+            exp_annotations:
+              summary: a queue on jobs of a/main has reached its limit for retries
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracequeuelimitreached
+
   - name: Dead letters that wait for a moment are normal
     interval: 1m
     input_series:

@@ -75,6 +75,27 @@ def test_the_workers_of_one_partition_scale_from_zero_to_twenty_and_back(kafka):
     assert any("from 0 to 20: 200 records wait in 1 partitions" in message for _, message in kafka.events("workers"))
 
 
+def test_the_autoscaler_removes_only_idle_workers(kafka):
+    deployment = json.loads(workers(kafka).replace('"workers"', '"slow"'))
+    [container] = deployment["spec"]["template"]["spec"]["containers"]
+    container["args"] = ["consume", "films", "--queue", "slow", "-b", kafka.bootstrap, "--exec", "echo working; exec sleep 600"]
+    deployment["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = 2
+    scaling = {"targetRef": {"name": "slow"}, "maxReplicas": 5, "lagPerReplica": 100, "stabilizationSeconds": 1}
+    queue = lambda least: group("slow", type="Share", topics=["films"], autoscaling=scaling | {"minReplicas": least})
+    kafka.apply("\n".join([json.dumps(deployment), topic("films", partitions=1), queue(5)]))
+    wait_status(kafka, "slow", members=5, lagRecords=0)
+    kafka.produce("films", "a", "b")
+    working = lambda: set(re.findall(r"^\[pod/(\S+)/worker\] working$", kafka.kubectl("logs -l app=slow --prefix"), re.MULTILINE))
+    until("two workers are busy", lambda: len(working()) == 2, DEADLINE_S, 1)
+    busy = working()
+
+    kafka.apply(queue(0))
+    left = kafka.wait_for("pods --selector app=slow", "are fewer", lambda pods: len(pods["items"]) <= 2, DEADLINE_S)
+    assert {pod["metadata"]["name"] for pod in left["items"]} == busy
+    wait_status(kafka, "slow", desiredReplicas=2, lagRecords=2)
+    kafka.kubectl("delete consumergroup/slow deployment/slow --timeout=60s")
+
+
 def test_configs_dead_letters_reset_and_deletion(kafka, operator):
     spec = {"type": "Share", "topics": ["mails"], "deletionPolicy": "Delete"}
     limit, dead_letters = {"config": {"share.delivery.count.limit": 3}}, {"deadLetterTopic": "dlq.mails"}

@@ -97,6 +97,10 @@ rules:
   - apiGroups: [apps]
     resources: [deployments/scale]
     verbs: [get, patch]
+  # To raise the deletion cost of workers that hold a job.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [patch]
 ---
 # Source: millrace/templates/rbac.yaml
 # CustomResourceDefinitions are cluster-wide.

@@ -98,6 +98,10 @@ rules:
   - apiGroups: [apps]
     resources: [deployments/scale]
     verbs: [get, patch]
+  # To raise the deletion cost of workers that hold a job.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [patch]
 ---
 # Source: millrace/templates/rbac.yaml
 apiVersion: rbac.authorization.k8s.io/v1
@@ -185,6 +189,10 @@ rules:
   - apiGroups: [apps]
     resources: [deployments/scale]
     verbs: [get, patch]
+  # To raise the deletion cost of workers that hold a job.
+  - apiGroups: [""]
+    resources: [pods]
+    verbs: [patch]
 ---
 # Source: millrace/templates/rbac.yaml
 # The Lease of the leader election.
