@@ -130,6 +130,7 @@ def test_a_rolling_restart_repeats_no_job_of_a_busy_worker() -> None:
     assert {job.attempt for job in started} == {1}
 
 
+@pytest.mark.long
 def test_waiting_retries_hold_no_locks_and_health_names_their_limit(broker: Any) -> None:
     jobs, paused = Jobs(broker, "jobs"), 0
     jobs.add(24_100)

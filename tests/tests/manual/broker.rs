@@ -139,7 +139,8 @@ fn the_page_of_metrics_is_current() {
     secured.create_partitions("growing", 2, &[("held.partitions", "1:4102444800000")]);
     std::io::Write::write_all(&mut std::net::TcpStream::connect(tls).unwrap(), b"plaintext").unwrap();
 
-    // A group has lost one record, and the next one fills the topic.
+    secured.create_topic("full", &[("backlog.max.bytes", "0")]);
+    // A group and a queue have lost one record, and the next one fills the topic.
     let batch = records::batch(&[b"lost", b"at risk"]);
     secured.create_topic("short", &[("retention.bytes", &batch.len().to_string()), ("retention.ms", "-1")]);
     assert!(records::produce(&mut secured.connect(), "short", batch).error_code.is_ok());
@@ -148,6 +149,8 @@ fn the_page_of_metrics_is_current() {
         let partition = TopicPartition::new("short", 0);
         let offsets = vec![(partition.clone(), CommittedOffset::at(0))];
         admin.alter_group_offsets("slow", offsets).await.unwrap().remove(0).1.unwrap();
+        let starts = vec![(partition.clone(), 0)];
+        admin.alter_share_group_offsets("slow-queue", starts).await.unwrap().remove(0).1.unwrap();
         admin.delete_records(vec![(partition, 1)]).await.unwrap().remove(0).1.unwrap();
     });
 
