@@ -219,8 +219,9 @@ fn describe_inherited(old: &ClusterImage, name: &str, copy: &str) -> Vec<String>
         if key == HELD_PARTITIONS {
             return Some(format!("{copy} has {key}={value} too; unset it to read these partitions now"));
         }
-        (key.ends_with(".schema.validation") && value.trim().eq_ignore_ascii_case("true"))
-            .then(|| format!("{copy} has {key}=true too, but the subjects of {name} are not copied"))
+        let is_off = ["false", "none"].iter().any(|off| value.trim().eq_ignore_ascii_case(off));
+        (key.ends_with(".schema.validation") && !is_off)
+            .then(|| format!("{copy} has {key}={value} too, but the subjects of {name} are not copied"))
     };
     old.configs.of(ResourceType::Topic, name).iter().filter_map(warning).collect()
 }

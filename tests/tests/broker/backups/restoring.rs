@@ -373,7 +373,7 @@ fn a_restore_names_what_would_surprise_the_clients_of_the_topic() {
     let store = ObjectStore::directory();
     let node = Node::start(&store, &[]);
     node.produce(0, 1);
-    node.ok("topics create held --partitions 1 -c value.schema.validation=true");
+    node.ok("topics create held --partitions 1 -c value.schema.validation=record");
     node.ok("config set topic held held.partitions=1:4102444800000");
     node.next_point();
     node.warns("backup restore held --as copy --dry-run", "copy has held.partitions=1:");
