@@ -14,7 +14,7 @@ pub use clap_complete::CompleteEnv;
 pub use commands::{CliCommand, usage_error_text};
 pub use io::{Captured, Io};
 pub use kafka::{Tool, run_tool};
-pub use properties::{parse_properties, unescape};
+pub use millrace_client::config::file::{parse_properties, unescape};
 
 /// The settings of property tests, which try the same cases in every run.
 #[cfg(test)]

@@ -2,14 +2,12 @@
 //! which the modules may use each other.
 
 mod allocator;
-mod backup;
 mod cgroup;
 mod commands;
 mod descriptors;
 mod lifecycle;
 mod replication;
 mod requests;
-mod restore;
 // It replaces the clock and the random numbers of the C library, which works only on Linux.
 #[cfg(target_os = "linux")]
 #[cfg(test)]

@@ -1,34 +1,27 @@
 //! What a principal can do on any transport, and the parts of a node that this needs. `ARCHITECTURE.md` has the map, and the order
 //! in which the modules may use each other.
 
-mod append;
-pub mod authorization;
 pub mod backup;
 pub mod config;
-pub mod controller;
-pub mod coordinators;
 pub mod groups;
-mod handled;
 mod identity;
-pub mod jobs;
-pub mod lag;
 pub mod logging;
-pub mod metadata;
 pub mod metrics;
-mod principal;
-mod produce;
-pub mod quotas;
-mod read;
-mod reader;
-mod receive;
-mod registry;
+mod node;
+mod queues;
+mod records;
 pub mod report;
-pub mod restores;
 mod schemas;
 mod sender;
 mod service;
-pub mod share;
-mod throttling;
+
+// Code inside and outside this crate names these modules without their directory.
+pub use self::backup::progress as restores;
+pub use self::groups::lag;
+use self::node::{append, handled, principal, registry, throttling};
+pub use self::node::{authorization, controller, coordinators, metadata, quotas, share};
+pub use self::queues::jobs;
+use self::records::{produce, read, reader};
 
 pub use self::append::{Append, Appender, Protocol, REGISTRY_MODE, STRANDED, Verification, writes_registry};
 pub use self::handled::{Handled, HandlerResult};

@@ -40,8 +40,17 @@ const ALIASES: [(&str, &str); 14] = [
 ];
 
 /// The start of a target in filters and in the log, and the start of the module paths that it stands for. Users need not know
-/// which of the server's crates has a module.
-const CRATES: [(&str, &str); 2] = [("millrace::", "millrace_service::"), ("millrace::http", "millrace_web")];
+/// which crate or directory has a module. The first entry that matches a path names it.
+const CRATES: [(&str, &str); 8] = [
+    ("millrace::restore", "millrace_service::backup::restore"),
+    ("millrace::lag", "millrace_service::groups::lag"),
+    ("millrace::lifecycle", "millrace_service::node::metadata::waiting"),
+    ("millrace::", "millrace_service::node::"),
+    ("millrace::", "millrace_service::queues::"),
+    ("millrace::", "millrace_service::records::"),
+    ("millrace::", "millrace_service::"),
+    ("millrace::http", "millrace_web"),
+];
 
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -243,7 +252,7 @@ mod tests {
         let filter = with_aliases(&parse(levels).unwrap());
         let has_debug = |module| filter.would_enable(module, &tracing::Level::DEBUG);
         for module in [
-            "millrace_service::coordinators::load",
+            "millrace_service::node::coordinators::load",
             "millrace_partitions::fetcher",
             "millrace_quorum::driver",
         ] {
@@ -257,11 +266,14 @@ mod tests {
     #[test]
     fn filters_name_the_service_and_the_page_as_modules_of_millrace() {
         for (levels, module, has_debug) in [
-            ("millrace=debug", "millrace_service::share::queue", true),
-            ("millrace::share=debug", "millrace_service::share::queue", true),
-            ("millrace::share=debug", "millrace_service::coordinators", false),
+            ("millrace=debug", "millrace_service::node::share::queue", true),
+            ("millrace::share=debug", "millrace_service::node::share::queue", true),
+            ("millrace::share=debug", "millrace_service::node::coordinators", false),
             ("millrace::share=debug", "millrace_web", false),
-            ("millrace::controller=debug", "millrace_service::metadata::loader", true),
+            ("millrace::controller=debug", "millrace_service::node::metadata::loader", true),
+            ("millrace::backup=debug", "millrace_service::backup::points", true),
+            ("millrace::restore=debug", "millrace_service::backup::restore::topic", true),
+            ("millrace::jobs=debug", "millrace_service::queues::jobs::line", true),
             ("millrace::http=debug", "millrace_web", true),
             ("millrace::http=debug,millrace::http::page=warn", "millrace_web::page::view", false),
         ] {
@@ -272,8 +284,8 @@ mod tests {
 
     #[test]
     fn lines_have_the_targets_that_filters_use() {
-        let text = Line::new(LogFormat::Text, "millrace_service::share");
-        assert_eq!(text.rename("WARN millrace_service::share: a"), "WARN millrace::share: a");
+        let text = Line::new(LogFormat::Text, "millrace_service::node::share");
+        assert_eq!(text.rename("WARN millrace_service::node::share: a"), "WARN millrace::share: a");
         assert_eq!(
             Line::new(LogFormat::Json, "millrace_web")
                 .rename(r#"{"message":"millrace_web","target":"millrace_web"}"#),

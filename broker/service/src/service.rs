@@ -10,7 +10,7 @@ use millrace_runtime::blocking::CpuPool;
 
 use crate::append::{Append, Appender};
 use crate::authorization::Authorization;
-use crate::backup::BackupStatus;
+use crate::backup::status::BackupStatus;
 use crate::config::LiveConfig;
 use crate::controller::ControllerChannel;
 use crate::coordinators::{Groups, ShareStates, Transactions};

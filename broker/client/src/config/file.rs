@@ -1,40 +1,7 @@
-//! Settings from `.properties` files and from `KEY=VALUE` arguments.
+//! Parses `.properties` files, for the command line and the broker.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-
-use millrace_client::config::{check_key_length, secrets};
-use millrace_client::text::{self, Fallback};
-
-use crate::commands::failure::Failure;
-
-pub(crate) type Properties = BTreeMap<String, String>;
-
-/// Reads a `.properties` file; without a path there are no properties.
-pub(crate) fn load(path: Option<&Path>) -> Result<Properties, Failure> {
-    let Some(path) = path else { return Ok(Properties::new()) };
-    let text = text::read(path, Fallback::Latin1).map_err(|error| Failure::file(path, &error))?;
-    let properties = parse(&text).map_err(|error| Failure::new(format!("{}:{error}", path.display())))?;
-    Ok(properties.into_iter().map(|(_, key, value)| (key, value)).collect())
-}
-
-/// Parses an argument such as `acks=all`. The value may contain more equals signs.
-pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
-    match text.split_once('=') {
-        Some((key, value)) if !key.is_empty() => {
-            check_secrets(key, value).map(|()| (key.to_owned(), value.to_owned()))
-        }
-        _ => Err("expected KEY=VALUE".to_owned()),
-    }
-}
-
-/// Rejects an argument whose secret is in the wrong place, where later messages would show it.
-pub(crate) fn check_secrets(key: &str, value: &str) -> Result<(), String> {
-    if secrets::hidden(key.trim()) != key.trim() {
-        return Err("expected an equals sign after the key".to_owned());
-    }
-    secrets::check_value(key, value)
-}
+use super::{check_key_length, secrets};
+use crate::text::{self, Fallback};
 
 /// White space within a line, as Java defines it.
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
@@ -51,7 +18,8 @@ pub fn parse_properties(bytes: &[u8]) -> Result<Vec<(usize, String, String)>, St
     parse(&text::read_from(bytes, Fallback::Latin1).map_err(|error| format!(" {error}"))?)
 }
 
-fn parse(text: &str) -> Result<Vec<(usize, String, String)>, String> {
+/// As [`parse_properties`], for text that is decoded already.
+pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, String> {
     let mut lines = (1..).zip(text.lines().map(|line| line.trim_start_matches(is_blank)));
     let mut properties = Vec::new();
     while let Some((number, mut part)) = lines.next() {
@@ -161,6 +129,7 @@ pub fn unescape(text: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
 
     use super::*;
 
@@ -213,7 +182,7 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(crate::seeded())]
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
         fn reads_the_same_however_it_is_typed_and_saved(
@@ -246,11 +215,5 @@ mod tests {
                 prop_assert!(error.contains("U+") || text.contains('u'), "{error}");
             }
         }
-    }
-
-    #[test]
-    fn parses_arguments() {
-        assert_eq!(key_value("key.separator= = "), Ok(("key.separator".to_owned(), " = ".to_owned())));
-        assert!(key_value("=b").is_err() && key_value("a").is_err());
     }
 }

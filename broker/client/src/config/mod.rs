@@ -2,6 +2,7 @@
 //! and misspelled keys are errors; other unknown keys are returned for a warning.
 
 mod consumer;
+pub mod file;
 mod producer;
 mod properties;
 mod sasl;

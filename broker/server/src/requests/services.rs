@@ -7,14 +7,13 @@ use std::sync::Arc;
 use millrace_partitions::Fetchers;
 use millrace_runtime::Tasks;
 use millrace_service::Service;
+use millrace_service::backup::{BackupWriter, Restorer, Stores};
 use millrace_service::controller::ControllerChannel;
 use millrace_service::logging::LogLevels;
 use millrace_service::metadata::MetadataLoader;
 
 use super::TurnedAway;
-use crate::backup::{BackupWriter, Stores};
 use crate::lifecycle::BrokerLifecycle;
-use crate::restore::Restorer;
 
 pub(crate) struct Services {
     pub(crate) service: Arc<Service>,
@@ -33,13 +32,7 @@ pub(crate) struct Services {
 
 impl Services {
     pub(crate) fn restorer(&self) -> Restorer {
-        Restorer {
-            service: Arc::clone(&self.service),
-            controller: Arc::clone(&self.controller),
-            own: self.stores.own.clone(),
-            source: self.stores.source.clone(),
-            backup_writer: self.backup_writer.clone(),
-        }
+        Restorer::new(&self.service, &self.stores, self.backup_writer.clone())
     }
 }
 

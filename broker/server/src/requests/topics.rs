@@ -28,6 +28,7 @@ use millrace_protocol::messages::update_features::{
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::ControllerError;
 use millrace_service::authorization::Access;
+use millrace_service::backup::{BackupWriter, Restorer, is_restore};
 use millrace_service::config::LiveConfig;
 use millrace_service::controller::{ControllerChannel, Origin};
 use millrace_service::metadata::MetadataView;
@@ -37,8 +38,6 @@ use tracing::{error, info};
 use super::context::RequestContext;
 use super::mutations;
 use super::permissions::Refusable as _;
-use crate::backup::BackupWriter;
-use crate::restore::{Restorer, is_restore};
 
 /// The first version of DeleteTopics with TOPIC_DELETION_DISABLED.
 const FIRST_WITH_DELETION_DISABLED: i16 = 3;
@@ -99,9 +98,8 @@ async fn restore_topics(
     if !request.topics.iter().any(is_restore) {
         return Vec::new();
     }
-    let quorum = &restorer.service.quorum;
     let permission = access.check(Operation::ALTER, Resource::CLUSTER);
-    if permission.is_ok() && quorum.status().leader.is_some_and(|id| id != quorum.node_id()) {
+    if permission.is_ok() && restorer.has_other_controller() {
         return Vec::new();
     }
     let topics: Vec<_> = request.topics.extract_if(.., |topic| is_restore(topic)).collect();

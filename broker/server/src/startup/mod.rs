@@ -22,7 +22,7 @@ use millrace_runtime::Tasks;
 use millrace_runtime::blocking::{self, CpuPool};
 use millrace_runtime::clock::now_ms;
 use millrace_service::authorization::Authorization;
-use millrace_service::backup::BackupStatus;
+use millrace_service::backup::{BackupStatus, BackupWriter, Stores};
 use millrace_service::config::{LiveConfig, ServerConfig};
 use millrace_service::controller::{ActiveController, ControllerChannel};
 use millrace_service::coordinators::{Groups, ShareStates, Transactions};
@@ -41,7 +41,6 @@ use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tracing::{error, info, warn};
 
 use self::tls::Certificates;
-use crate::backup::{BackupWriter, Stores};
 use crate::descriptors;
 use crate::lifecycle::{self, BrokerLifecycle};
 use crate::requests::{Services, TurnedAway, answer_without_cluster, create_configured_topics};

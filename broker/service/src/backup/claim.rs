@@ -19,7 +19,7 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
 impl BackupWriter {
     /// Handles TakeOverBackup on the active controller. Returns the name of the backup.
-    pub(crate) async fn take_over(&self) -> Result<String, OwnerError> {
+    pub async fn take_over(&self) -> Result<String, OwnerError> {
         let image = self.service.metadata.load();
         if image.is_restoring_cluster() {
             return Err(OwnerError::Controller("the backup begins when the cluster is restored".to_owned()));

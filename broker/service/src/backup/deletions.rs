@@ -12,7 +12,6 @@ use millrace_metadata::image::{ClusterImage, ImageDelta, TRANSACTION_STATE_TOPIC
 use millrace_protocol::messages::backup::{BackupStepPartition, BackupStepRequest};
 use millrace_protocol::messages::delete_topics::DeleteTopicState;
 use millrace_protocol::{ErrorCode, Uuid};
-use millrace_service::metadata::MetadataPublisher;
 use millrace_storage::tail::{Tail, UPLOAD_MAX};
 use millrace_storage::upload::UploadError;
 use parking_lot::Mutex;
@@ -24,6 +23,7 @@ use tracing::{debug, warn};
 use super::BackupWriter;
 use super::cut::Round;
 use super::uploads::is_uploaded;
+use crate::metadata::MetadataPublisher;
 
 /// The longest time by which the hold delays a deletion, and then its response.
 const HOLD_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -113,17 +113,14 @@ impl MetadataPublisher for DeletionPublisher {
 }
 
 impl BackupWriter {
-    pub(crate) fn deletion_publisher(self: &Arc<Self>) -> Arc<dyn MetadataPublisher> {
+    /// Tells this writer about deleted topics.
+    pub fn deletion_publisher(self: &Arc<Self>) -> Arc<dyn MetadataPublisher> {
         Arc::new(DeletionPublisher(Arc::downgrade(self)))
     }
 
     /// Runs `delete`, which deletes these topics. On the active controller, all decided commits get their markers first, and no
     /// other is decided until the leaders have stopped. A commit could otherwise reach only some of its partitions.
-    pub(crate) async fn delete_topics<T>(
-        &self,
-        topics: &[DeleteTopicState],
-        delete: impl Future<Output = T>,
-    ) -> T {
+    pub async fn delete_topics<T>(&self, topics: &[DeleteTopicState], delete: impl Future<Output = T>) -> T {
         let image = self.service.metadata.load();
         let find = |topic: &DeleteTopicState| match &topic.name {
             Some(name) => image.topics.by_name(name).cloned(),

@@ -51,7 +51,7 @@ impl BackupWriter {
     }
 
     /// Lets the leaders check the objects with the keys `suspects`. Returns the report of each one that answers.
-    pub(crate) async fn ask_leaders(&self, suspects: &[String]) -> Vec<Option<BackupStepPartition>> {
+    pub async fn ask_leaders(&self, suspects: &[String]) -> Vec<Option<BackupStepPartition>> {
         let mark = |key: &String| {
             let (topic_id, partition_index) = layout::partition_of(key)?;
             let error_message = Some(layout::name(key).chars().take(100).collect());

@@ -1,15 +1,19 @@
 //! Writes the backup of the cluster. The active controller takes restore points (`points.rs`) by leading all brokers through
 //! their steps (`steps.rs`), and the leader of each partition uploads its records (`uploads.rs`). No node writes without a
 //! lease (`lease.rs`). No request of a producer or consumer, and no election, waits for any of these tasks. The
-//! replicas of a tiered topic delete segments that are in the backup (`tiering.rs`).
+//! replicas of a tiered topic delete segments that are in the backup (`tiering.rs`). `restore/` reads a backup.
 
 mod claim;
 mod cut;
 mod deletions;
+mod describe;
 mod health;
 mod lease;
 mod origin;
 mod points;
+pub mod progress;
+mod restore;
+pub(crate) mod status;
 mod steps;
 mod tiering;
 mod uploads;
@@ -21,8 +25,6 @@ use std::time::Duration;
 use anyhow::Context as _;
 use millrace_log::disk::OsDisk;
 use millrace_runtime::Tasks;
-use millrace_service::Service;
-use millrace_service::config::ObjectStorageConfig;
 use millrace_storage::{Store, StoreConfig};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -30,22 +32,26 @@ use tokio::sync::Notify;
 use self::deletions::Deletions;
 use self::lease::Lease;
 use self::origin::OriginFile;
+pub use self::restore::{Restorer, is_restore};
+pub use self::status::{BackupState, BackupStatus, Note};
 use self::uploads::Uploads;
+use crate::config::ObjectStorageConfig;
+use crate::service::Service;
 
 /// The object stores of a node.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Stores {
+pub struct Stores {
     /// The one at `object.storage.url`.
-    pub(crate) own: Option<Store>,
+    pub own: Option<Store>,
     /// The one from which the cluster is restored.
-    pub(crate) source: Option<Store>,
+    pub source: Option<Store>,
     /// The data directories are then simulated too.
     is_simulated: bool,
 }
 
 impl Stores {
     /// Sends no request, but blocks on the disk. A `simulated` store replaces all configured ones.
-    pub(crate) fn open(config: &ObjectStorageConfig, simulated: Option<&Store>) -> anyhow::Result<Self> {
+    pub fn open(config: &ObjectStorageConfig, simulated: Option<&Store>) -> anyhow::Result<Self> {
         let open = |config: &StoreConfig| match simulated {
             Some(store) => Ok(store.clone()),
             // Not the disk of the logs, because a store that hangs must not count as a data directory that hangs.
@@ -60,7 +66,7 @@ impl Stores {
 }
 
 /// This node's part in the backup.
-pub(crate) struct BackupWriter {
+pub struct BackupWriter {
     service: Arc<Service>,
     /// The store at `object.storage.url`.
     root: Store,
@@ -88,7 +94,7 @@ pub(crate) struct BackupWriter {
 
 impl BackupWriter {
     /// `None` if the cluster writes no backup.
-    pub(crate) fn new(service: &Arc<Service>, stores: &Stores) -> Option<Arc<Self>> {
+    pub fn new(service: &Arc<Service>, stores: &Stores) -> Option<Arc<Self>> {
         let config = &service.config.load().object_storage;
         let root = stores.own.clone().filter(|_| config.has_backup)?;
         service.partitions.remote_cache().enable(config.read_cache_bytes);
@@ -113,7 +119,8 @@ impl BackupWriter {
         }))
     }
 
-    pub(crate) fn spawn(self: &Arc<Self>, tasks: &Tasks) {
+    /// Starts the tasks that write the backup.
+    pub fn spawn(self: &Arc<Self>, tasks: &Tasks) {
         tasks.spawn(Arc::clone(self).renew_leases());
         tasks.spawn(Arc::clone(self).take_points());
         tasks.spawn(Arc::clone(self).upload_tails());

@@ -114,7 +114,7 @@ impl BackupWriter {
     }
 
     /// Takes a restore point soon, unless one has begun after this time, or the last attempt has failed and is repeated anyway.
-    pub(crate) fn request_point(&self, after_ms: i64) {
+    pub fn request_point(&self, after_ms: i64) {
         let now_ms = self.service.partitions.clock().now_ms();
         // A point of the same millisecond would not count for the client, which asks again.
         if after_ms < now_ms && self.point_began_ms.load(Ordering::Relaxed) <= after_ms {

@@ -21,7 +21,7 @@ fn step_of(topic: &str) -> i8 {
 
 impl BackupWriter {
     /// Handles BackupStep. Only `UPLOAD` depends on the store.
-    pub(crate) async fn step(&self, request: BackupStepRequest) -> BackupStepResponse {
+    pub async fn step(&self, request: BackupStepRequest) -> BackupStepResponse {
         let mut response = BackupStepResponse::default();
         match request.step {
             BackupStepRequest::PREPARE => {}

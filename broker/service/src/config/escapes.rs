@@ -2,7 +2,7 @@
 //! a backslash at the end of a line joins it with the next. Other values are written for a program that reads them as they are,
 //! and have backslashes that such a file would drop. The backslashes of a value show which kind it is.
 
-use millrace_cli::unescape;
+use millrace_client::config::file::unescape;
 use millrace_metadata::config::{ConfigDef, broker_def};
 use millrace_security::sasl::jaas::Modules;
 

@@ -6,7 +6,7 @@ use std::fmt;
 use std::mem::discriminant;
 use std::path::{Path, PathBuf};
 
-use millrace_cli::parse_properties;
+use millrace_client::config::file::parse_properties;
 use millrace_client::config::secrets;
 use millrace_client::text::{self, Fallback};
 use millrace_metadata::config::{

@@ -1,6 +1,7 @@
 //! Describes groups: on any broker, or for Kafka's APIs on the coordinator. Each operation needs DESCRIBE on the group.
 
 mod describe;
+pub mod lag;
 mod members;
 mod offsets;
 pub(crate) mod remote;

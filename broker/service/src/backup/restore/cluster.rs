@@ -14,9 +14,6 @@ use millrace_metadata::controller::{
 use millrace_metadata::image::{ClusterImage, ClusterRestore, ResourceType, TopicImage, Unsupported};
 use millrace_quorum::ControllerError;
 use millrace_runtime::clock::now_ms;
-use millrace_service::Service;
-use millrace_service::config::RestoreConfig;
-use millrace_service::restores::RestoreTask;
 use millrace_storage::point::Point;
 use millrace_storage::{Backup, Store};
 use tokio::time::{Instant, sleep, timeout};
@@ -24,7 +21,10 @@ use tracing::{error, info, warn};
 
 use super::Restorer;
 use super::survey::range_in;
-use crate::lifecycle::wait_until_caught_up;
+use crate::config::RestoreConfig;
+use crate::metadata::wait_until_caught_up;
+use crate::restores::RestoreTask;
+use crate::service::Service;
 
 /// The shortest and the longest time between two checks of a restore.
 const CHECK_MIN: Duration = Duration::from_millis(200);
@@ -47,7 +47,7 @@ impl Restorer {
     ///
     /// # Errors
     /// The backup cannot be read, or does not suit this node. The cluster is not created then.
-    pub(crate) async fn create_cluster(&self) -> anyhow::Result<()> {
+    pub async fn create_cluster(&self) -> anyhow::Result<()> {
         let Service { config, quorum, metadata, .. } = &*self.service;
         let Some(restore) = config.load().object_storage.restore.clone() else { return Ok(()) };
         loop {
@@ -221,7 +221,7 @@ impl Restorer {
     }
 
     /// Waits until a restore of the cluster, if any, has created all topics.
-    pub(crate) async fn wait_for_topics(&self) {
+    pub async fn wait_for_topics(&self) {
         let metadata = &self.service.metadata;
         if metadata.load().lacks_restored_topics() {
             info!("clients must wait until the active controller has created the topics of the backup");

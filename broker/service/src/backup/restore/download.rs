@@ -17,7 +17,6 @@ use millrace_protocol::messages::alter_partition::{
 use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, Batches, RecordsError};
 use millrace_runtime::blocking;
 use millrace_runtime::rate_limit::RateLimited;
-use millrace_service::restores::RestoreTask;
 use millrace_storage::point::Point;
 use millrace_storage::{Backup, Downloads, Gap};
 use tokio::sync::{Mutex, Semaphore};
@@ -28,6 +27,7 @@ use tracing::{debug, error, info, warn};
 use super::Restorer;
 use super::positions::Positions;
 use super::survey::range_in;
+use crate::restores::RestoreTask;
 
 /// How many partitions are downloaded at the same time, and how many manifests are read.
 const PARTITIONS_MAX: usize = 16;

@@ -15,29 +15,40 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use millrace_metadata::config::RESTORE_SKIP_DAMAGED;
 use millrace_runtime::Tasks;
-use millrace_service::Service;
-use millrace_service::controller::ControllerChannel;
 use millrace_storage::{Backup, Store};
 
-pub(crate) use self::topic::is_restore;
-use crate::backup::BackupWriter;
+pub use self::topic::is_restore;
+use crate::backup::{BackupWriter, Stores};
+use crate::controller::ControllerChannel;
+use crate::service::Service;
 
 /// This node's part in restores.
 #[derive(Clone)]
-pub(crate) struct Restorer {
-    pub(crate) service: Arc<Service>,
-    pub(crate) controller: Arc<ControllerChannel>,
+pub struct Restorer {
+    service: Arc<Service>,
+    controller: Arc<ControllerChannel>,
     /// The store with this cluster's backup, from which single topics are restored.
-    pub(crate) own: Option<Store>,
+    own: Option<Store>,
     /// The store from which the cluster is restored.
-    pub(crate) source: Option<Store>,
+    source: Option<Store>,
     /// `None` if the cluster writes no backup. Its tiered topics then stay on the disks.
-    pub(crate) backup_writer: Option<Arc<BackupWriter>>,
+    backup_writer: Option<Arc<BackupWriter>>,
 }
 
 impl Restorer {
+    /// `backup_writer` is `None` if the cluster writes no backup.
+    pub fn new(service: &Arc<Service>, stores: &Stores, backup_writer: Option<Arc<BackupWriter>>) -> Self {
+        Self {
+            service: Arc::clone(service),
+            controller: Arc::clone(&service.controller),
+            own: stores.own.clone(),
+            source: stores.source.clone(),
+            backup_writer,
+        }
+    }
+
     /// Starts the tasks, which wait until the metadata has a restore.
-    pub(crate) fn spawn(&self, tasks: &Tasks) {
+    pub fn spawn(&self, tasks: &Tasks) {
         let config = self.service.config.load();
         if config.cluster.quorum.is_voter {
             tasks.spawn(self.clone().advance_restores());
@@ -45,6 +56,12 @@ impl Restorer {
         if config.cluster.is_broker {
             tasks.spawn(download::run(self.clone()));
         }
+    }
+
+    /// Whether another node is the active controller, to which a request for a restore must be forwarded.
+    pub fn has_other_controller(&self) -> bool {
+        let quorum = &self.service.quorum;
+        quorum.status().leader.is_some_and(|id| id != quorum.node_id())
     }
 
     /// Whether the restore of the cluster leaves out the records of unusable objects.

@@ -16,7 +16,7 @@ const SEARCH_MAX: Duration = Duration::from_secs(5);
 
 impl Restorer {
     /// Fails if this broker's defaults would delete restored records, or if its disks cannot hold its share of them.
-    pub(crate) fn check_broker(&self, image: &ClusterImage) -> anyhow::Result<()> {
+    pub fn check_broker(&self, image: &ClusterImage) -> anyhow::Result<()> {
         let config = self.service.config.load();
         if !config.cluster.is_broker || !image.is_restoring_cluster() {
             return Ok(());

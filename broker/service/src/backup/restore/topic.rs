@@ -31,17 +31,13 @@ const SEARCH_MAX: Duration = Duration::from_secs(15);
 const SHOWN_MAX: usize = 20;
 
 /// Whether the request for a topic asks for a restore.
-pub(crate) fn is_restore(topic: &CreatableTopic) -> bool {
+pub fn is_restore(topic: &CreatableTopic) -> bool {
     topic.configs.iter().any(|config| config.name == RESTORE_FROM)
 }
 
 impl Restorer {
     /// Creates a topic whose leaders then download its records. This node must be the active controller.
-    pub(crate) async fn restore_topic(
-        &self,
-        topic: &CreatableTopic,
-        validate_only: bool,
-    ) -> CreatableTopicResult {
+    pub async fn restore_topic(&self, topic: &CreatableTopic, validate_only: bool) -> CreatableTopicResult {
         self.try_restore_topic(topic, validate_only).await.unwrap_or_else(|error| CreatableTopicResult {
             name: topic.name.clone(),
             error_code: error.code,

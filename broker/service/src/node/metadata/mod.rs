@@ -4,6 +4,8 @@
 mod config;
 mod loader;
 mod partitions;
+mod waiting;
 
 pub use loader::{MetadataLoader, MetadataPublisher, MetadataView};
 pub use partitions::PartitionPublisher;
+pub use waiting::{wait_for_majority, wait_until_caught_up};

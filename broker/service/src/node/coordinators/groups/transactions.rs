@@ -32,7 +32,7 @@ impl Groups {
     }
 
     /// Appends a marker to partition `index` of `__consumer_offsets`. Its offsets are valid from then on.
-    pub(in crate::coordinators) fn end_transaction(
+    pub(in crate::node::coordinators) fn end_transaction(
         &self,
         index: i32,
         end: &EndTransaction,

@@ -39,7 +39,7 @@ impl Wakeup {
 
 impl<S: CoordinatorShard> Runtime<S> {
     /// Runs until it is cancelled. `changed` is notified of every new image of the metadata.
-    pub(in crate::coordinators) async fn run<T>(&self, mut changed: watch::Receiver<T>) {
+    pub(in crate::node::coordinators) async fn run<T>(&self, mut changed: watch::Receiver<T>) {
         let mut image = (self.shared.image)();
         loop {
             tokio::select! {

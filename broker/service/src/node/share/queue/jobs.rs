@@ -15,7 +15,7 @@ use crate::share::Queues;
 impl Queue {
     /// Each acknowledgement has the reason for its dead letter. Those that succeed are confirmed when the commit resolves.
     /// `None` while the locks are not loaded.
-    pub(in crate::share) fn acknowledge_each(
+    pub(in crate::node::share) fn acknowledge_each(
         &self,
         queues: &Queues,
         acknowledgements: &[(SingleAcknowledgement, Option<Arc<str>>)],
@@ -49,7 +49,7 @@ impl Queue {
     }
 
     /// Resolves when a record may have become available. Unlike [`Queue::woken`], it takes no fetch's turn.
-    pub(in crate::share) fn changed(&self) -> Notified<'_> {
+    pub(in crate::node::share) fn changed(&self) -> Notified<'_> {
         self.watchers.notified()
     }
 }
@@ -71,12 +71,12 @@ impl Subscription {
     }
 
     /// Until then, it finds no records although there may be some.
-    pub(in crate::share) fn is_loaded(&self) -> bool {
+    pub(in crate::node::share) fn is_loaded(&self) -> bool {
         let state = self.queue.state.lock();
         state.delivery.is_some() && self.check <= state.checks_done && !state.awaits_store
     }
 
-    pub(in crate::share) fn has_available(&self, config: &ShareGroupConfig) -> bool {
+    pub(in crate::node::share) fn has_available(&self, config: &ShareGroupConfig) -> bool {
         matches!(self.first_available(config), Ok(Some(_))) && !self.queue.state.lock().awaits_store
     }
 }

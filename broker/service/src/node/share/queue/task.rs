@@ -45,7 +45,7 @@ pub(super) struct Stored {
 }
 
 impl Queue {
-    pub(in crate::share) async fn run(self: Arc<Self>, queues: Arc<Queues>) {
+    pub(in crate::node::share) async fn run(self: Arc<Self>, queues: Arc<Queues>) {
         let code = tokio::select! {
             biased;
             code = self.follow_log(&queues) => code,
