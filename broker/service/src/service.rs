@@ -15,6 +15,7 @@ use crate::config::LiveConfig;
 use crate::controller::ControllerChannel;
 use crate::coordinators::{Groups, ShareStates, Transactions};
 use crate::handled::Handled;
+use crate::leader::Leaders;
 use crate::metadata::MetadataView;
 use crate::metrics::Metrics;
 use crate::principal::Principal;
@@ -68,6 +69,10 @@ pub struct Service {
 }
 
 impl Service {
+    pub(crate) fn leaders(&self) -> Leaders<'_> {
+        Leaders::new(&self.partitions, &self.peers, self.quorum.node_id())
+    }
+
     /// Appends batches within `producer_byte_rate`. It needs WRITE on each topic, and on the transactional id if there is one.
     /// Unless a batch has to wait for a quota, a coordinator or its decompression, it is appended before this returns.
     pub fn append(&self, principal: Principal, append: Append) -> Handled<ProduceResponse> {

@@ -5,6 +5,7 @@ pub mod authorization;
 pub mod controller;
 pub mod coordinators;
 pub(crate) mod handled;
+pub(crate) mod leader;
 pub mod metadata;
 pub(crate) mod principal;
 pub mod quotas;

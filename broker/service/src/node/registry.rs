@@ -1,20 +1,17 @@
 //! This broker's copy of the schema registry. A request brings it up to the end of `_schemas`, so nothing runs in the background.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use millrace_client::net::ConnectionKind;
 use millrace_metadata::config::{ConfigValue, effective, topic_def};
 use millrace_metadata::controller::ControllerApi;
 use millrace_metadata::image::{ClusterImage, TopicImage};
 use millrace_network::Peers;
-use millrace_partitions::{Failure, FetchIsolation, Partitions, TopicRef};
+use millrace_partitions::{Failure, FetchIsolation, Partitions};
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use millrace_protocol::records::Batches;
-use millrace_protocol::{ErrorCode, Request, Uuid};
+use millrace_protocol::records::Batch;
+use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::blocking::{self, CpuPool};
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_schemas::{Registry, TOPIC};
@@ -25,15 +22,12 @@ use tracing::error;
 
 use crate::config::LiveConfig;
 use crate::controller::{ControllerChannel, Origin};
+use crate::leader::{self, Fetch, Leaders, Visibility};
 use crate::metadata::MetadataView;
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const READ_BYTES: usize = 1024 * 1024;
 /// Maximum size of a decompressed batch.
 const BATCH_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// The timestamps of ListOffsets that ask for the end and the start of a partition.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 /// A lookup by id uses a copy of this age without asking the leader, and waits so long for a newer one.
 const LOOKUP_AGE_MAX: Duration = Duration::from_secs(1);
 const LOOKUP_WAIT_MAX: Duration = Duration::from_millis(500);
@@ -175,7 +169,11 @@ impl Schemas {
         if known.as_of.is_some_and(|as_of| as_of > called) {
             return Ok(known);
         }
-        let (as_of, image) = (Some(Instant::now()), self.metadata.load());
+        let (as_of, mut image) = (Some(Instant::now()), self.metadata.load());
+        if image.topics.by_name(TOPIC).is_none() {
+            // A replaced controller does not know the topic either.
+            image = leader::retry(deadline, || self.controller.current_image()).await?;
+        }
         let view = match image.topics.by_name(TOPIC) {
             Some(topic) => self.read_to_end(&image, topic, known).await?,
             None => self.check_topic_is_missing(deadline).await.map(|()| View::default())?,
@@ -191,12 +189,8 @@ impl Schemas {
         topic: &TopicImage,
         mut view: View,
     ) -> Result<View, Failure> {
-        let end = self.offset(image, topic, LATEST).await?;
-        let start = if view.topic_id == Some(topic.id) && view.end == end {
-            end
-        } else {
-            self.offset(image, topic, EARLIEST).await?
-        };
+        let leaders = Leaders::new(&self.partitions, &self.peers, self.config.load().node_id);
+        let Range { start, end } = leaders.confirmed_offsets(&self.controller, image, topic, 0).await?;
         // Compaction may have removed tombstones that an older view has not seen.
         let kept_ms =
             self.topic_setting(image, "delete.retention.ms").and_then(|it| it.as_i64()).unwrap_or(0);
@@ -209,10 +203,15 @@ impl Schemas {
             view = View { topic_id: Some(topic.id), end: start, ..View::default() };
         }
         while view.end < end {
-            let bytes = self.read_batches(image, topic, view.end).await?;
-            let before = view.end;
-            view = blocking::run(move || replay(view, bytes)).await?;
-            if view.end == before {
+            let isolation = FetchIsolation::HighWatermark;
+            let fetch = Fetch { index: 0, offset: view.end, bytes_max: READ_BYTES, isolation };
+            let found = leaders.fetch(image, topic, fetch).await?;
+            if !found.is_empty() {
+                let batches = found.into_batches().await?;
+                view = blocking::run(move || replay(view, batches)).await?;
+            } else if found.high_watermark <= view.end {
+                return Err(ErrorCode::OFFSET_NOT_AVAILABLE.into());
+            } else {
                 // Compaction has removed the last records.
                 view.end = end;
             }
@@ -227,93 +226,12 @@ impl Schemas {
             &image.configs.topic_layers(TOPIC, &config.node_id.to_string(), &config.properties),
         )
     }
-
-    /// The leader of a partition, unless it is this broker.
-    pub(crate) fn other_leader(&self, topic: &TopicImage, index: i32) -> Result<Option<i32>, Failure> {
-        let leader = topic.partition(index).map(|partition| partition.leader).filter(|leader| *leader >= 0);
-        Ok(Some(leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?)
-            .filter(|leader| *leader != self.config.load().node_id))
-    }
-
-    pub(crate) async fn ask<R: Request>(
-        &self,
-        image: &ClusterImage,
-        broker: i32,
-        request: R,
-    ) -> Result<R::Response, Failure> {
-        let call = async {
-            let address = self.peers.known_address(image, broker)?;
-            self.peers.call(&address, ConnectionKind::Shared, request, CALL_TIMEOUT).await
-        };
-        call.await.map_err(|error| Failure::new(ErrorCode::NETWORK_EXCEPTION, error.to_string()))
-    }
-
-    /// A new leader refuses this until it knows which records are committed.
-    async fn offset(&self, image: &ClusterImage, topic: &TopicImage, timestamp: i64) -> Result<i64, Failure> {
-        let Some(leader) = self.other_leader(topic, 0)? else {
-            let partition = self.partitions.leader(TopicRef::Id(topic.id), 0)?;
-            if partition.is_stranded(false) {
-                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER.into());
-            }
-            let end = partition.latest_offset(FetchIsolation::HighWatermark)?;
-            return Ok(if timestamp == LATEST { end } else { partition.log_start_offset() });
-        };
-        let partitions = vec![ListOffsetsPartition { timestamp, ..ListOffsetsPartition::default() }];
-        let topics = vec![ListOffsetsTopic { name: TOPIC.to_owned(), partitions }];
-        let response = self
-            .ask(image, leader, ListOffsetsRequest { replica_id: -1, topics, ..Default::default() })
-            .await?;
-        let result = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
-        let result = result.ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-        if result.error_code.is_ok() { Ok(result.offset) } else { Err(result.error_code.into()) }
-    }
-
-    /// Committed batches from `offset` on, which is below the high watermark.
-    async fn read_batches(
-        &self,
-        image: &ClusterImage,
-        topic: &TopicImage,
-        offset: i64,
-    ) -> Result<Bytes, Failure> {
-        let Some(leader) = self.other_leader(topic, 0)? else {
-            let partition = self.partitions.leader(TopicRef::Id(topic.id), 0)?;
-            return blocking::run(move || {
-                // Known damage fails the read until it is repaired.
-                partition.verify(offset, READ_BYTES);
-                let range = partition.read(offset, READ_BYTES, true, FetchIsolation::HighWatermark)?;
-                Ok(range.map(|range| range.read_to_bytes()).transpose()?.unwrap_or_default())
-            })
-            .await;
-        };
-        let partition = FetchPartition {
-            fetch_offset: offset,
-            partition_max_bytes: READ_BYTES as i32,
-            ..Default::default()
-        };
-        let topics =
-            vec![FetchTopic { topic: TOPIC.to_owned(), topic_id: topic.id, partitions: vec![partition] }];
-        let response = self.ask(image, leader, FetchRequest { topics, ..FetchRequest::default() }).await?;
-        // A throttled response has no partition.
-        let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let data = data.ok_or(ErrorCode::THROTTLING_QUOTA_EXCEEDED)?;
-        let bytes = data.records.unwrap_or_default().in_memory().cloned().unwrap_or_default();
-        match data.error_code {
-            ErrorCode::NONE
-                if bytes.is_empty() && (data.high_watermark <= offset || response.throttle_time_ms > 0) =>
-            {
-                Err(ErrorCode::OFFSET_NOT_AVAILABLE.into())
-            }
-            ErrorCode::NONE => Ok(bytes),
-            code => Err(code.into()),
-        }
-    }
 }
 
-fn replay(mut view: View, bytes: Bytes) -> Result<View, Failure> {
+fn replay(mut view: View, batches: Vec<(Batch, Visibility)>) -> Result<View, Failure> {
     let damaged = |error| Failure::from_records(&error);
-    let (registry, before, is_empty) = (Arc::make_mut(&mut view.registry), view.end, bytes.is_empty());
-    for batch in Batches::new(bytes).complete() {
-        let batch = batch.map_err(damaged)?;
+    let (registry, before) = (Arc::make_mut(&mut view.registry), view.end);
+    for (batch, _) in batches {
         batch.check_crc().map_err(damaged)?;
         if !batch.header.attributes.is_control() {
             for record in batch.records(BATCH_BYTES_MAX).map_err(damaged)? {
@@ -332,5 +250,5 @@ fn replay(mut view: View, bytes: Bytes) -> Result<View, Failure> {
         }
         view.end = view.end.max(batch.header.next_offset());
     }
-    if view.end == before && !is_empty { Err(ErrorCode::CORRUPT_MESSAGE.into()) } else { Ok(view) }
+    if view.end == before { Err(ErrorCode::CORRUPT_MESSAGE.into()) } else { Ok(view) }
 }

@@ -12,15 +12,15 @@ use millrace_metadata::image::{QuotaKind, TopicImage, is_internal_topic};
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, BatchBuilder, BatchOptions, Header};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
+use crate::leader;
 use crate::principal::Principal;
 use crate::sender::{AVAILABLE_MAX, Sender, of_peer, unknown_partition};
 use crate::service::Service;
 
 /// How long a batch waits for the in-sync replicas.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Upper bounds for the lengths and numbers in an encoded record, and in each of its headers.
 const RECORD_OVERHEAD_BYTES: usize = 36;
 const HEADER_OVERHEAD_BYTES: usize = 10;
@@ -163,22 +163,13 @@ impl Service {
         batch: Batch,
         deadline: Instant,
     ) -> Result<i64, Failure> {
-        loop {
+        let attempt = || async {
             let topic = self.topic(name)?;
-            let result = self
-                .appender
-                .append_on_leader(principal, (&topic, index), batch.clone(), COMMIT_TIMEOUT)
-                .await;
-            match result.map_err(of_peer) {
-                Err(Failure {
-                    code: ErrorCode::LEADER_NOT_AVAILABLE | ErrorCode::NOT_LEADER_OR_FOLLOWER,
-                    ..
-                }) if Instant::now() < deadline => {
-                    sleep(RETRY_PAUSE).await;
-                }
-                result => return result,
-            }
-        }
+            let append =
+                self.appender.append_on_leader(principal, (&topic, index), batch.clone(), COMMIT_TIMEOUT);
+            append.await.map_err(of_peer)
+        };
+        leader::retry(deadline, attempt).await
     }
 }
 

@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{anyhow, bail, ensure};
 use futures_util::future::join_all;
 use millrace_client::net::Connection;
 use millrace_metadata::image::ClusterImage;
+use millrace_partitions::FetchIsolation::{self, HighWatermark, LastStable};
 use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
 use millrace_protocol::messages::group_topics::{GroupTopic, OffsetFetchRequest};
 use millrace_protocol::messages::list_groups::ListGroupsRequest;
-use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::{ErrorCode, Uuid};
 use tokio::time::{Instant, timeout_at};
 
@@ -23,6 +23,7 @@ pub use self::transactions::OpenTransaction;
 use crate::controller::Fetching;
 use crate::groups::{Group, remote};
 use crate::lag::has_transactions;
+use crate::leader::{CALL_TIMEOUT, EARLIEST, LATEST, Link, OffsetQuery};
 use crate::service::Service;
 
 /// How long a broker has for all requests of a report.
@@ -31,12 +32,6 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const GROUPS_MAX: usize = 5_000;
 const COMMITS_MAX: usize = 100_000;
 const GROUPS_PER_REQUEST: usize = 100;
-/// The timestamps of ListOffsets that ask for the end and the start of a partition.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
-/// The isolation levels of ListOffsets.
-const READ_UNCOMMITTED: i8 = 0;
-const READ_COMMITTED: i8 = 1;
 
 /// The log of a partition on its leader.
 #[derive(Debug, Clone, Copy)]
@@ -162,14 +157,14 @@ impl Report {
     async fn read(&mut self, service: &Service, image: &ClusterImage, id: i32) -> anyhow::Result<()> {
         let connection = service.peers.connect(image, id).await?;
         self.has_answered = true;
-        let mut starts = list_offsets(&connection, image, id, (EARLIEST, READ_UNCOMMITTED)).await?;
-        for (key, end) in list_offsets(&connection, image, id, (LATEST, READ_UNCOMMITTED)).await? {
+        let mut starts = list_offsets(&connection, image, id, (EARLIEST, HighWatermark)).await?;
+        for (key, end) in list_offsets(&connection, image, id, (LATEST, HighWatermark)).await? {
             if let Some(start) = starts.remove(&key) {
                 self.logs.insert(key, Log { leader: id, start, end, bytes: None });
             }
         }
         if has_transactions(image) {
-            self.stable_ends = list_offsets(&connection, image, id, (LATEST, READ_COMMITTED)).await?;
+            self.stable_ends = list_offsets(&connection, image, id, (LATEST, LastStable)).await?;
             self.stable_ends.retain(|key, stable| self.logs.get(key).is_some_and(|log| *stable < log.end));
         }
         self.read_disks(&connection, image).await?;
@@ -232,30 +227,17 @@ async fn list_offsets(
     connection: &Connection,
     image: &ClusterImage,
     leader: i32,
-    (timestamp, isolation_level): (i64, i8),
+    (timestamp, isolation): (i64, FetchIsolation),
 ) -> anyhow::Result<HashMap<(Uuid, i32), i64>> {
-    let topics = image.topics.iter().filter_map(|topic| {
+    let mut query = OffsetQuery { isolation, ..OffsetQuery::new(BTreeMap::new()) };
+    for topic in image.topics.iter() {
         let led = topic.partitions.iter().filter(|(_, partition)| partition.leader == leader);
-        let partitions: Vec<_> = led
-            .map(|(index, _)| ListOffsetsPartition {
-                partition_index: *index,
-                timestamp,
-                ..Default::default()
-            })
-            .collect();
-        (!partitions.is_empty()).then(|| ListOffsetsTopic { name: topic.name.to_string(), partitions })
-    });
-    let request = ListOffsetsRequest {
-        replica_id: -1,
-        isolation_level,
-        topics: topics.collect(),
-        ..Default::default()
-    };
-    let mut offsets = HashMap::new();
-    for topic in connection.send(request).await?.topics {
-        let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
-        let found = topic.partitions.iter().filter(|it| it.error_code.is_ok() && it.offset >= 0);
-        offsets.extend(found.map(|partition| ((id, partition.partition_index), partition.offset)));
+        query.timestamps.extend(led.map(|(index, _)| ((topic.id, *index), timestamp)));
     }
-    Ok(offsets)
+    let offsets = Link::Own(connection).offsets(image, query, CALL_TIMEOUT).await;
+    let offsets = offsets.map_err(|failure| anyhow!(failure.message.unwrap_or_default()))?;
+    Ok(offsets
+        .into_iter()
+        .filter_map(|(id, offset)| Some((id, offset.ok().filter(|offset| *offset >= 0)?)))
+        .collect())
 }

@@ -1,5 +1,6 @@
 //! Creates `_schemas` for the first write, and checks that Millrace may write to it.
 
+use millrace_client::net::ConnectionKind;
 use millrace_metadata::controller::auto_created_topic;
 use millrace_metadata::image::{GROUP_METADATA_TOPIC, ResourceType, TopicImage};
 use millrace_partitions::Failure;
@@ -16,6 +17,7 @@ use tracing::info;
 use super::reason;
 use crate::append::{REGISTRY_MODE, writes_registry};
 use crate::coordinators::partition_for;
+use crate::leader::{CALL_TIMEOUT, Location};
 use crate::service::Service;
 
 /// The group in which Confluent's registry and Karapace elect their writer.
@@ -94,17 +96,17 @@ impl Service {
         let members = async {
             let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) else { return Ok(0) };
             let index = partition_for(OTHER_REGISTRY, topic.partitions.len());
-            let group = match self.schemas.other_leader(topic, i32::try_from(index).unwrap_or(0))? {
-                None => self
+            let group = match self.leaders().locate(topic, i32::try_from(index).unwrap_or(0))? {
+                Location::Local => self
                     .groups
                     .read(OTHER_REGISTRY, |it| it.describe_group(OTHER_REGISTRY, DESCRIBE_VERSION))?,
-                Some(leader) => {
+                Location::Remote(leader) => {
                     let request = DescribeGroupsRequest {
                         groups: vec![OTHER_REGISTRY.to_owned()],
                         ..Default::default()
                     };
-                    self.schemas
-                        .ask(&image, leader, request)
+                    self.leaders()
+                        .call(&image, leader, ConnectionKind::Shared, request, CALL_TIMEOUT)
                         .await?
                         .groups
                         .pop()

@@ -17,14 +17,12 @@ use millrace_protocol::groups::{Progress, lag, lag_seconds};
 
 use self::queues::Queue;
 pub use self::retention::watch_retention;
+use crate::leader::{LATEST, Visibility};
 use crate::principal::Principal;
-use crate::reader::Visibility;
 use crate::service::Service;
 
 /// Timeout for the requests for end offsets, and for all fetches together.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// The timestamp that asks for the end of a partition.
-const LATEST: i64 = -1;
 /// The limits for reading from other brokers: the fetches of a scrape, the size of one unless the first batch is larger, and the
 /// size of all.
 const FETCHES_MAX: usize = 1000;
@@ -206,7 +204,7 @@ impl RecordTimes {
         let groups = &service.groups;
         let (starts, ends) = tokio::join!(
             groups.log_starts(&image, uncommitted),
-            groups.remote_offsets(&image, ends, TIMEOUT)
+            service.leaders().remote_offsets(&image, ends, TIMEOUT)
         );
         self.remote_ends.extend(ends.into_iter().filter_map(|(id, end)| Some((id, end.ok()?))));
         commits.extend(starts.iter().map(|((id, index), start)| (*id, *index, *start)));

@@ -85,7 +85,7 @@ impl Check<'_> {
         });
         let remote =
             slowest.keys().filter(|id| self.replica(**id).is_none()).map(|id| (*id, LATEST)).collect();
-        let remote_ends = groups.remote_offsets(self.image, remote, TIMEOUT).await;
+        let remote_ends = self.service.leaders().remote_offsets(self.image, remote, TIMEOUT).await;
         let (mut behind, mut retentions) = (Vec::new(), HashMap::new());
         let (mut remote_times, mut remote_sizes) = (BTreeMap::new(), Vec::new());
         for (id, offset) in slowest {
@@ -114,7 +114,8 @@ impl Check<'_> {
         }
         let ids = behind.iter().map(|(id, ..)| *id).collect();
         let starts = groups.log_starts(self.image, ids).await;
-        let remote_times = groups.remote_offsets(self.image, remote_times, SEARCH_TIMEOUT).await;
+        let remote_times =
+            self.service.leaders().remote_offsets(self.image, remote_times, SEARCH_TIMEOUT).await;
         let remote_sizes = self.remote_sizes(remote_sizes).await;
         let logs = behind.into_iter().filter_map(|(id, unread, safe_ms, bytes_max)| {
             let (start, end) = (*starts.get(&id)?, unread.end);

@@ -15,6 +15,7 @@ use millrace_protocol::records::Batch;
 
 use super::{ACKS_ALL, Append, Appender, FIRST_WITH_IDS};
 use crate::handled::HandlerResult;
+use crate::leader::{Leaders, Location};
 use crate::principal::Principal;
 
 /// How much longer than the timeout of an append another broker has to answer.
@@ -30,8 +31,7 @@ impl Appender {
         batch: Batch,
         timeout: Duration,
     ) -> Result<i64, Failure> {
-        let leader = topic.partition(index).map(|partition| partition.leader).filter(|leader| *leader >= 0);
-        let leader = leader.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+        let leaders = Leaders::new(&self.partitions, &self.peers, self.config.load().node_id);
         let bytes = batch.bytes.len();
         let partition_data = vec![PartitionProduceData { index, records: Some(batch.bytes) }];
         let request = ProduceRequest {
@@ -44,7 +44,7 @@ impl Appender {
                 partition_data,
             }],
         };
-        if leader == self.config.load().node_id {
+        let Location::Remote(leader) = leaders.locate(topic, index)? else {
             let append = Append { request, version: FIRST_WITH_IDS, bytes, is_admin: false };
             return match self.append(principal.clone(), append).wait().await {
                 HandlerResult::Response(response) | HandlerResult::WithFiles { response, .. } => {
@@ -53,15 +53,12 @@ impl Appender {
                 HandlerResult::Close(code, reason) => Err(Failure::new(code, reason)),
                 HandlerResult::None => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
             };
-        }
+        };
         principal.access.check_topic(Operation::WRITE, TopicRef::Name(&topic.name))?;
         principal.count(QuotaKind::Produce, bytes);
-        let call = async {
-            let address = self.peers.known_address(&self.metadata.load(), leader)?;
-            self.peers.call(&address, ConnectionKind::Produce, request, timeout + NETWORK_TIME).await
-        };
+        let image = self.metadata.load();
         let response =
-            call.await.map_err(|error| Failure::new(ErrorCode::NETWORK_EXCEPTION, error.to_string()))?;
+            leaders.call(&image, leader, ConnectionKind::Produce, request, timeout + NETWORK_TIME).await?;
         result(response).map_err(|failure| match failure.code {
             code @ ErrorCode::TOPIC_AUTHORIZATION_FAILED => {
                 Failure::new(code, format!("broker {leader} denies this broker WRITE on it"))

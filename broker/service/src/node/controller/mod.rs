@@ -3,6 +3,7 @@
 
 mod active;
 mod channel;
+mod current;
 mod elections;
 mod fetching;
 mod recovery;

@@ -29,12 +29,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 pub(crate) use self::losses::{Findings, Risks};
-pub(crate) use self::starts::PartitionId;
 use super::runtime::Runtime;
 use super::shard::{CoordinatorResult, CoordinatorShard, Producer, RuntimeSettings};
 use super::{ShareStates, internal_topic};
 use crate::config::{GroupsConfig, LiveConfig};
 use crate::controller::ControllerChannel;
+pub(crate) use crate::leader::PartitionId;
 use crate::metadata::MetadataView;
 
 static REBALANCE_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_millis(20));

@@ -3,29 +3,27 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_client::ClientError;
-use millrace_client::net::{ConnectionKind, RequestOptions};
+use millrace_client::net::ConnectionKind;
 use millrace_metadata::acls::Operation;
 use millrace_metadata::image::{QuotaKind, TopicImage};
 use millrace_network::BudgetPart;
 use millrace_partitions::{Failure, FetchIsolation};
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, FetchTopic};
 use millrace_protocol::messages::jobs::PlainRecord;
 use millrace_protocol::records::{Batch, RecordsError};
 use millrace_runtime::blocking;
-use millrace_storage::remote::RemoteError;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Found, Records, Visibility};
+use crate::leader::{self, Fetch, Found, Link, Location, Visibility, Wait};
 use crate::sender::{AVAILABLE_MAX, ReadBudget, Sender, of_peer, unknown_partition};
 use crate::service::Service;
 
 const RECORDS_MAX: usize = 10_000;
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// How long a read without a wait goes on to skip markers and aborted records.
+const SKIP_TIME: Duration = Duration::from_millis(50);
 /// The most bytes of a fetch that waits on another broker, unless the first batch is larger.
-const WAITING_BYTES_MAX: i32 = 1024 * 1024;
+const WAITING_BYTES_MAX: usize = 1024 * 1024;
 /// How often a read asks another broker if it cannot wait there.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -64,35 +62,12 @@ impl Service {
         self.throttle(sender, QuotaKind::Fetch).await?;
         let (started, mut next_offset) = (Instant::now(), offset);
         loop {
-            let topic = self.topic(name)?;
-            let leader =
-                topic.partition(index).ok_or_else(|| unknown_partition("partition", &topic, index))?.leader;
-            if self.partitions.holds().get(topic.id, index).is_some() {
-                let Some(left) = wait.checked_sub(started.elapsed()).filter(|left| !left.is_zero()) else {
-                    return Ok(RecordsAt { next_offset, ..RecordsAt::default() });
-                };
-                sleep(left.min(POLL_INTERVAL)).await;
-                continue;
-            }
-            let found = if leader == self.config.load().node_id {
-                self.read_here(&topic, index, next_offset, (bytes_max, budget), started + wait).await
-            } else {
-                self.read_there(leader, (&topic, index), next_offset, (bytes_max, budget), started + wait)
-                    .await
-            };
-            let (found, memory) = match found.map_err(of_peer) {
+            let fetch =
+                Fetch { index, offset: next_offset, bytes_max, isolation: FetchIsolation::LastStable };
+            let attempt = || self.read_on_leader(name, fetch, budget, started + wait);
+            let (found, memory) = match leader::retry_read(started + AVAILABLE_MAX, attempt).await {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(RecordsAt { next_offset, ..RecordsAt::default() }),
-                Err(Failure {
-                    code:
-                        ErrorCode::LEADER_NOT_AVAILABLE
-                        | ErrorCode::NOT_LEADER_OR_FOLLOWER
-                        | ErrorCode::REQUEST_TIMED_OUT,
-                    ..
-                }) if started.elapsed() < AVAILABLE_MAX => {
-                    sleep(RETRY_PAUSE).await;
-                    continue;
-                }
                 Err(Failure { code: code @ ErrorCode::OFFSET_OUT_OF_RANGE, .. }) => {
                     let message = format!(
                         "offset: {next_offset} is before the start or after the end of {name}-{index}"
@@ -111,7 +86,7 @@ impl Service {
             let read = read.map_err(|error| Failure::new(ErrorCode::CORRUPT_MESSAGE, error.to_string()))?;
             if !read.records.is_empty()
                 || read.next_offset == next_offset
-                || started.elapsed() >= wait.max(RETRY_PAUSE)
+                || started.elapsed() >= wait.max(SKIP_TIME)
             {
                 return Ok(RecordsAt { memory: Some(memory), ..read });
             }
@@ -119,24 +94,50 @@ impl Service {
         }
     }
 
+    /// Waits until `deadline` for records, and for the end of a hold.
+    async fn read_on_leader(
+        &self,
+        name: &str,
+        fetch: Fetch,
+        budget: &ReadBudget,
+        deadline: Instant,
+    ) -> Result<Reserved, Failure> {
+        let topic = loop {
+            let topic = self.topic(name)?;
+            topic
+                .partition(fetch.index)
+                .ok_or_else(|| unknown_partition("partition", &topic, fetch.index))?;
+            if self.partitions.holds().get(topic.id, fetch.index).is_none() {
+                break topic;
+            }
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Ok(None);
+            }
+            sleep(left.min(POLL_INTERVAL)).await;
+        };
+        let found = match self.leaders().locate(&topic, fetch.index)? {
+            Location::Local => self.read_here(&topic, fetch, budget, deadline).await,
+            Location::Remote(leader) => self.read_there(leader, &topic, fetch, budget, deadline).await,
+        };
+        found.map_err(of_peer)
+    }
+
     async fn read_here(
         &self,
         topic: &TopicImage,
-        index: i32,
-        offset: i64,
-        (bytes_max, budget): (usize, &ReadBudget),
+        fetch: Fetch,
+        budget: &ReadBudget,
         deadline: Instant,
     ) -> Result<Reserved, Failure> {
         loop {
-            let partition = self.partitions.leader(topic.id, index)?;
-            let (end, read) = (partition.upper_bound(FetchIsolation::LastStable), partition.clone());
-            if let Some((range, aborted)) =
-                blocking::run(move || read.read_committed(offset, bytes_max, true)).await?
-            {
-                let memory = budget.take(self.config.load().node_id, bytes_max).await?;
-                return Ok(Some((Found { records: Records::File(range), aborted: Some(aborted) }, memory)));
+            let partition = self.partitions.leader(topic.id, fetch.index)?;
+            let (end, replica) = (partition.upper_bound(fetch.isolation), partition.clone());
+            let found = blocking::run(move || fetch.read(&replica)).await?;
+            if !found.is_empty() {
+                return Ok(Some((found, budget.take(self.quorum.node_id(), fetch.bytes_max).await?)));
             }
-            let has_changed = || partition.upper_bound(FetchIsolation::LastStable) != end;
+            let has_changed = || partition.upper_bound(fetch.isolation) != end;
             if Instant::now() >= deadline
                 || timeout_at(deadline, partition.wait_for_change(has_changed)).await.is_err()
             {
@@ -148,31 +149,19 @@ impl Service {
     async fn read_there(
         &self,
         leader: i32,
-        (topic, partition): (&TopicImage, i32),
-        fetch_offset: i64,
-        (bytes_max, budget): (usize, &ReadBudget),
+        topic: &TopicImage,
+        fetch: Fetch,
+        budget: &ReadBudget,
         deadline: Instant,
     ) -> Result<Reserved, Failure> {
         let image = self.metadata.load();
-        let address = self.peers.address(&image, leader).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-        let max_bytes = i32::try_from(bytes_max).unwrap_or(i32::MAX);
-        let partitions = vec![FetchPartition {
-            partition,
-            fetch_offset,
-            partition_max_bytes: max_bytes,
-            ..Default::default()
-        }];
-        let topics = vec![FetchTopic { topic: topic.name.to_string(), topic_id: topic.id, partitions }];
-        let request = FetchRequest { topics, isolation_level: 1, ..Default::default() };
-        let remote_offset = image.is_tiered(&topic.name).then_some(fetch_offset);
+        let link = self.leaders().link(&image, leader, ConnectionKind::Acquire)?;
         let (wait, _permit) = loop {
-            let memory = budget.take(leader, bytes_max).await?;
-            let found =
-                self.peers.call(&address, ConnectionKind::Acquire, request.clone(), AVAILABLE_MAX).await;
-            let (found, wait) =
-                (found_in(found, remote_offset)?, deadline.saturating_duration_since(Instant::now()));
-            if found.is_some() || wait.is_zero() {
-                return Ok(found.map(|found| (found, memory)));
+            let memory = budget.take(leader, fetch.bytes_max).await?;
+            let found = link.fetch(&image, topic, fetch, Wait::Never, AVAILABLE_MAX).await?;
+            let wait = deadline.saturating_duration_since(Instant::now());
+            if !found.is_empty() || wait.is_zero() {
+                return Ok((!found.is_empty()).then_some((found, memory)));
             }
             drop(memory);
             match WAITING_FETCHES.try_acquire() {
@@ -180,38 +169,19 @@ impl Service {
                 Err(_) => sleep(wait.min(POLL_INTERVAL)).await,
             }
         };
-        // On a connection of its own, because the responses of a connection are in order.
         let waiting = async {
-            let max_wait_ms = i32::try_from(wait.as_millis()).unwrap_or(i32::MAX);
-            let (request, options) = (
-                FetchRequest { max_wait_ms, min_bytes: 1, max_bytes: WAITING_BYTES_MAX, ..request },
-                RequestOptions::with_timeout(wait + AVAILABLE_MAX),
-            );
-            self.peers.connect(&image, leader).await?.send_with(options, |_| request).await
+            let connection = self.leaders().connect(&image, leader).await?;
+            let fetch = Fetch { bytes_max: fetch.bytes_max.min(WAITING_BYTES_MAX), ..fetch };
+            Link::Own(&connection)
+                .fetch(&image, topic, fetch, Wait::ForRecords(wait), wait + AVAILABLE_MAX)
+                .await
         };
-        let Some(found) = found_in(Box::pin(waiting).await, remote_offset)? else { return Ok(None) };
-        Ok(Some((found, budget.take(leader, bytes_max).await?)))
+        let found = Box::pin(waiting).await?;
+        if found.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some((found, budget.take(leader, fetch.bytes_max).await?)))
     }
-}
-
-/// `remote_offset` is that of the fetch if its records may be in the object store.
-fn found_in(
-    response: Result<FetchResponse, ClientError>,
-    remote_offset: Option<i64>,
-) -> Result<Option<Found>, Failure> {
-    let response =
-        response.map_err(|error| Failure::new(ErrorCode::LEADER_NOT_AVAILABLE, error.to_string()))?;
-    let data = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let data = data.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-    if data.error_code.is_err() {
-        return Err(data.error_code.into());
-    }
-    let bytes = data.records.unwrap_or_default().in_memory().filter(|bytes| !bytes.is_empty()).cloned();
-    if bytes.is_none() && remote_offset.is_some_and(|offset| offset < data.last_stable_offset) {
-        return Err(RemoteError::Pending.into());
-    }
-    let aborted = Some(data.aborted_transactions.unwrap_or_default());
-    Ok(bytes.map(|bytes| Found { records: Records::Bytes(bytes), aborted }))
 }
 
 /// `budget` limits the size of one batch after decompression.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_coordinator::{Client, Input, ShareCommand, ShareInput};
-use millrace_metadata::image::{ClusterImage, TopicImage};
+use millrace_metadata::image::TopicImage;
 use millrace_protocol::groups::{Progress, lag};
 use millrace_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequestTopic as RequestTopic,
@@ -24,9 +24,6 @@ use super::Groups;
 
 /// The wait before the result of a command is passed to its shard again.
 const RETRY: Duration = Duration::from_millis(100);
-/// The timestamps of ListOffsets that ask for the end and the start of a partition.
-const LATEST: i64 = -1;
-const EARLIEST: i64 = -2;
 /// A start offset or lag that is not known.
 const UNKNOWN: i64 = -1;
 
@@ -162,14 +159,18 @@ impl Groups {
         summaries.extend(added.iter().map(|key| (*key, at_start.clone())));
         let started: Vec<Key> =
             summaries.iter().filter(|(_, summary)| has_lag(summary)).map(|(key, _)| *key).collect();
-        let list = |timestamp| self.list_offsets(&image, &started, timestamp, deadline);
-        let (starts, ends) = tokio::join!(list(EARLIEST), list(LATEST));
+        let (leaders, timeout) = (self.leaders(), deadline.saturating_duration_since(Instant::now()));
+        let (starts, ends) =
+            tokio::join!(leaders.starts(&image, &started, timeout), leaders.ends(&image, &started, timeout));
         let topics = topics.into_iter().map(|RequestTopic { topic_name, partitions }| {
             let topic_id = image.topics.by_name(&topic_name).map_or(Uuid::ZERO, |topic| topic.id);
             let partitions = partitions.into_iter().map(|index| {
                 let exists = existing.get(&topic_id).is_some_and(|existing| existing.contains(&index));
                 let key = (topic_id, index);
-                let log = starts.get(&key).zip(ends.get(&key)).map(|(start, end)| *start..*end);
+                let log = starts
+                    .get(&key)
+                    .zip(ends.get(&key))
+                    .and_then(|(start, end)| Some(start.ok()?..end.ok()?));
                 describe(index, exists, summaries.get(&key), log)
             });
             let partitions = partitions
@@ -193,8 +194,9 @@ impl Groups {
         let mut summaries = timeout_at(deadline, self.summaries(group, &topics)).await.unwrap_or_default();
         summaries.retain(|_, summary| has_lag(summary));
         let mut keys: Vec<Key> = summaries.keys().copied().collect();
-        let starts = self.list_offsets(&self.metadata.load(), &keys, EARLIEST, deadline).await;
-        keys.retain(|key| starts.get(key).is_some_and(|start| summaries[key].start_offset < *start));
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let starts = self.leaders().starts(&self.metadata.load(), &keys, timeout).await;
+        keys.retain(|key| matches!(starts.get(key), Some(Ok(start)) if summaries[key].start_offset < *start));
         keys
     }
 
@@ -217,34 +219,6 @@ impl Groups {
             summaries.extend(topic.partitions.into_iter().map(|it| ((topic.topic_id, it.partition), it)));
         }
         summaries
-    }
-
-    /// The starts or high watermarks of the partitions whose leaders answer in time.
-    async fn list_offsets(
-        &self,
-        image: &ClusterImage,
-        keys: &[Key],
-        timestamp: i64,
-        deadline: Instant,
-    ) -> BTreeMap<Key, i64> {
-        let mut offsets = BTreeMap::new();
-        let mut remote = BTreeMap::new();
-        for &(id, partition_index) in keys {
-            if let Ok(partition) = self.partitions.leader(id, partition_index) {
-                let offset = if timestamp == LATEST {
-                    partition.high_watermark()
-                } else {
-                    partition.log_start_offset()
-                };
-                offsets.insert((id, partition_index), offset);
-            } else {
-                remote.insert((id, partition_index), timestamp);
-            }
-        }
-        let remote =
-            self.remote_offsets(image, remote, deadline.saturating_duration_since(Instant::now())).await;
-        offsets.extend(remote.into_iter().filter_map(|(key, offset)| Some((key, offset.ok()?))));
-        offsets
     }
 }
 

@@ -1,35 +1,26 @@
 //! Answers OffsetFetch with the log start offset where a group must not skip records. The client then does not use its
 //! `auto.offset.reset`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use millrace_client::net::ConnectionKind;
 use millrace_coordinator::Shard;
 use millrace_metadata::config::earliest_topics;
 use millrace_metadata::image::{ClusterImage, ResourceType};
-use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::offset_fetch_v10::OffsetFetchResponseTopics;
-use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::rate_limit::RateLimited;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::Groups;
+use crate::leader::{Leaders, PartitionId};
 
-/// The timestamp of ListOffsets that asks for the start of a partition.
-const EARLIEST: i64 = -2;
 /// How long a request waits for leaders. The heartbeats of its connection wait as long.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// After this time without a response, the connection to a leader is closed.
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(100);
 
 static NO_START_LOG_LIMIT: RateLimited = RateLimited::new(Duration::from_secs(10));
-
-/// A topic id and the number of a partition.
-pub(crate) type PartitionId = (Uuid, i32);
 
 impl Groups {
     /// Completes the response to an OffsetFetch that has named its partitions. Errors of partitions stay. Commits stay too,
@@ -88,21 +79,14 @@ impl Groups {
         }
     }
 
-    /// The log start offsets on the leaders that answer. A follower applies retention at other times than its leader.
+    /// The log start offsets on the leaders that answer.
     pub(crate) async fn log_starts(
         &self,
         image: &ClusterImage,
         ids: Vec<PartitionId>,
     ) -> HashMap<PartitionId, i64> {
-        let (mut starts, mut remote) = (HashMap::new(), BTreeMap::new());
-        for id in ids {
-            if let Ok(partition) = self.partitions.leader(id.0, id.1) {
-                starts.insert(id, partition.log_start_offset());
-            } else {
-                remote.insert(id, EARLIEST);
-            }
-        }
-        for (id, listed) in self.remote_offsets(image, remote, TIMEOUT).await {
+        let mut starts = HashMap::new();
+        for (id, listed) in self.leaders().starts(image, &ids, TIMEOUT).await {
             let start = match listed {
                 // With ACLs, a broker may have the permission to copy a topic but not to describe it.
                 Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
@@ -115,46 +99,8 @@ impl Groups {
         starts
     }
 
-    /// Asks other brokers for the offsets at these timestamps. The partitions of a leader that does not answer are missing.
-    pub(crate) async fn remote_offsets(
-        &self,
-        image: &ClusterImage,
-        timestamps: BTreeMap<PartitionId, i64>,
-        timeout: Duration,
-    ) -> HashMap<PartitionId, Result<i64, ErrorCode>> {
-        let is_search = timestamps.values().any(|timestamp| *timestamp >= 0);
-        let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<ListOffsetsPartition>>> = BTreeMap::new();
-        for ((id, partition_index), timestamp) in timestamps {
-            let Some(topic) = image.topics.by_id(id) else { continue };
-            let Some(partition) = topic.partition(partition_index) else { continue };
-            let partitions =
-                by_leader.entry(partition.leader).or_default().entry(topic.name.to_string()).or_default();
-            partitions.push(ListOffsetsPartition { partition_index, timestamp, ..Default::default() });
-        }
-        by_leader.remove(&self.config.load().node_id);
-        let requests = by_leader.into_iter().map(|(leader, topics)| async move {
-            let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic { name, partitions });
-            let request =
-                ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
-            if is_search {
-                // A search reads from the disk, and would delay the other requests on a shared connection.
-                let search = async { self.peers.connect(image, leader).await?.send(request).await };
-                return tokio::time::timeout(timeout, search).await.ok()?.ok();
-            }
-            let address = self.peers.address(image, leader)?;
-            let call = self.peers.call(&address, ConnectionKind::Shared, request, CALL_TIMEOUT);
-            tokio::time::timeout(timeout, call).await.ok()?.ok()
-        });
-        let mut offsets = HashMap::new();
-        for topic in join_all(requests).await.into_iter().flatten().flat_map(|response| response.topics) {
-            let Some(id) = image.topics.by_name(&topic.name).map(|topic| topic.id) else { continue };
-            offsets.extend(topic.partitions.into_iter().map(|listed| {
-                let offset =
-                    if listed.error_code.is_ok() { Ok(listed.offset) } else { Err(listed.error_code) };
-                ((id, listed.partition_index), offset)
-            }));
-        }
-        offsets
+    pub(super) fn leaders(&self) -> Leaders<'_> {
+        Leaders::new(&self.partitions, &self.peers, self.config.load().node_id)
     }
 }
 
