@@ -17,23 +17,29 @@ use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression, Header
 use millrace_tests::{
     Cluster, DEADLINE, Millrace, Process, local_address, partition, paths, records, until, wait_for_replicas,
 };
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 const TOPIC: &str = "_schemas";
 
 /// Sends `METHOD PATH`. Returns the status and the reply, or 0 if there is none.
 fn call_with(at: SocketAddr, route: &str, headers: &str, body: &Value) -> (u16, Value) {
-    let exchange = || {
-        let (mut stream, body) = (TcpStream::connect(at).ok()?, body.to_string());
-        stream.set_read_timeout(Some(DEADLINE)).unwrap();
-        let head =
-            format!("{route} HTTP/1.0\r\nhost: localhost\r\n{headers}content-length: {}\r\n\r\n", body.len());
-        stream.write_all((head + &body).as_bytes()).ok()?;
-        let response = std::io::read_to_string(stream).ok()?;
-        let (head, body) = response.split_once("\r\n\r\n")?;
-        Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
-    };
-    exchange().unwrap_or_default()
+    send(at, route, headers, body).and_then(receive).unwrap_or_default()
+}
+
+fn send(at: SocketAddr, route: &str, headers: &str, body: &Value) -> Option<TcpStream> {
+    let (mut stream, body) = (TcpStream::connect(at).ok()?, body.to_string());
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
+    let head =
+        format!("{route} HTTP/1.0\r\nhost: localhost\r\n{headers}content-length: {}\r\n\r\n", body.len());
+    stream.write_all((head + &body).as_bytes()).ok()?;
+    Some(stream)
+}
+
+fn receive(stream: TcpStream) -> Option<(u16, Value)> {
+    let response = std::io::read_to_string(stream).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
+    Some((head.split(' ').nth(1)?.parse().ok()?, serde_json::from_str(body).ok()?))
 }
 
 fn call(at: SocketAddr, route: &str) -> (u16, Value) {
@@ -529,8 +535,66 @@ fn ids_survive_a_killed_leader() {
     register_while_leaders_are_killed(1);
 }
 
+/// Three brokers, and the addresses of their registries by node id.
+fn start_cluster() -> (Cluster, impl Fn(i32) -> SocketAddr) {
+    let apis = [(); 3].map(|()| local_address());
+    let cluster = Cluster::start_with(3, |id| vec![format!("http.api.listen={}", apis[id - 1])]);
+    (cluster, move |id| apis[usize::try_from(id - 1).unwrap()])
+}
+
+/// The first of the `replicas` leads the topic, and has the registry at `api`.
+fn register_first_schema(cluster: &Cluster, replicas: &[i32], api: SocketAddr) {
+    let leader = cluster.broker(replicas[0]);
+    let assignment = Vec::from_iter(replicas.iter().map(i32::to_string)).join(":");
+    let options = format!("--replica-assignment {assignment} --config cleanup.policy=compact");
+    run(leader, "config set broker default schema.registry.mode=write").unwrap();
+    run(leader, &format!("kafka-topics --create --topic {TOPIC} {options}")).unwrap();
+    wait_for_replicas(leader.address, TOPIC, replicas);
+    assert_eq!(register(api, "first", 1), (200, json!({"id": 1})));
+}
+
+/// The requests wait in the sockets of the paused leader, so that it gets them before it learns of its successor.
+fn read_from_a_replaced_leader(is_controller: bool) {
+    let (cluster, api) = start_cluster();
+    let controller = until("a controller is active", || cluster.controller(1));
+    let paused = if is_controller { controller } else { controller % 3 + 1 };
+    let others = [paused % 3 + 1, (paused + 1) % 3 + 1];
+    register_first_schema(&cluster, &[paused, others[0], others[1]], api(paused));
+
+    cluster.broker(paused).process.signal(Signal::STOP);
+    wait_for_replicas(cluster.broker(others[0]).address, TOPIC, &others);
+    assert_eq!(register(api(others[0]), "second", 2), (200, json!({"id": 2})));
+    let requests = ["GET /schemas/ids/2", "GET /subjects"]
+        .map(|route| send(api(paused), route, "", &Value::Null).unwrap());
+    cluster.broker(paused).process.signal(Signal::CONT);
+    let [schema, subjects] = requests.map(|request| receive(request).unwrap());
+    assert!(schema == (200, numbered(2)), "{schema:?}");
+    assert_eq!(subjects, (200, json!(["first", "second"])));
+}
+
+#[test]
+fn a_replaced_leader_and_controller_serves_the_ids_of_its_successor() {
+    read_from_a_replaced_leader(true);
+}
+
+#[test]
+fn the_replicas_confirm_their_leader_while_most_controllers_are_down() {
+    let api = local_address();
+    let mut cluster =
+        Cluster::start_with(4, |id| Vec::from_iter((id == 4).then(|| format!("http.api.listen={api}"))));
+    register_first_schema(&cluster, &[4, 3], api);
+    (1..=2).for_each(|id| cluster.broker_mut(id).process.kill());
+    assert_eq!(register(api, "second", 2), (200, json!({"id": 2})));
+    assert_eq!(call(api, "GET /schemas/ids/3").0, 404);
+}
+
 mod long {
     use super::*;
+
+    #[test]
+    fn a_replaced_leader_serves_the_ids_of_its_successor() {
+        read_from_a_replaced_leader(false);
+    }
 
     #[test]
     fn a_slow_check_ends_and_does_not_delay_other_topics() {

@@ -39,10 +39,17 @@ pub(super) fn admit(appender: &Appender, access: &Access, topics: &mut [TopicApp
         if partition.topic() != TOPIC {
             continue;
         }
-        let is_ours = writes_registry(&appender.metadata.load(), &appender.config.load()) == Some(true);
+        let image = appender.metadata.load();
+        let is_ours = writes_registry(&image, &appender.config.load()) == Some(true);
         match records {
             Records::Batch(batch) if is_ours && batch.header.base_offset > 0 && access.is_node() => {
-                *records = Records::Conditional(batch.clone());
+                // A new leader can append before Metadata names its epoch, on which the confirmation of a leader relies.
+                let known = image.topics.by_name(TOPIC).and_then(|topic| topic.partition(0));
+                if known.is_some_and(|known| known.leader_epoch == partition.leader_epoch()) {
+                    *records = Records::Conditional(batch.clone());
+                } else {
+                    append.input = Err(CONFLICT.into());
+                }
             }
             _ if is_ours => {
                 let message = format!("Only the brokers write to {TOPIC}, because {REGISTRY_MODE} is write");
