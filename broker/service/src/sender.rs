@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 use tracing::info;
 
+use crate::authorization::Access;
 use crate::controller::Origin;
 use crate::principal::{ConnectionState, Principal};
 use crate::quotas::Caller;
@@ -82,13 +83,29 @@ impl Sender {
 impl Service {
     /// The sender of a request on `listener`. The audit log names `HTTP` as its API.
     pub fn sender(&self, identity: Identity, listener: &Arc<str>) -> Sender {
-        let access = self.authorization.as_ref().map(|it| it.access(&identity, Arc::clone(listener), "HTTP"));
+        let access = self.http_access(&identity, listener);
         let connection = Arc::<ConnectionState>::default();
         let meter = (self.metadata.has_quotas()).then(|| {
             connection.quotas.meter(&self.quotas, &identity.principal.name, CLIENT_ID, Caller::Client)
         });
         let meter = meter.flatten().map(Arc::new);
-        Sender { principal: Principal { access: access.unwrap_or_default(), meter, connection }, identity }
+        Sender { principal: Principal { access, meter, connection }, identity }
+    }
+
+    /// The permissions of an HTTP client on `listener`.
+    pub fn http_access(&self, identity: &Identity, listener: &Arc<str>) -> Access {
+        let Some(authorization) = &self.authorization else { return Access::default() };
+        authorization.access(identity, Arc::clone(listener), "HTTP")
+    }
+
+    /// Waits for a part of `queued.max.request.bytes`. `None` if the broker stops.
+    pub async fn reserve_memory(&self, bytes: usize) -> Option<BudgetPart> {
+        self.connections.budget.take(bytes).await.ok()
+    }
+
+    /// Runs work that would hold up other connections.
+    pub async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        self.cpu_pool.run(work).await
     }
 
     /// Waits until the quota `kind` and `request_percentage` are out of debt. Muting the connection would not do, because HTTP

@@ -138,7 +138,7 @@ async fn ready(State(state): State<HttpState>) -> Response {
     let Some(service) = state.service.get().filter(|_| state.metrics.is_ready()) else {
         return (StatusCode::SERVICE_UNAVAILABLE, "not ready\n").into_response();
     };
-    let partitions = &service.partitions;
+    let partitions = service.replicas();
     let (status, mut text) = if partitions.has_readable_dir() {
         (StatusCode::OK, "ok\n".to_owned())
     } else {
@@ -151,7 +151,7 @@ async fn ready(State(state): State<HttpState>) -> Response {
     }
     // The replicas on a failed disk do not catch up before it is replaced.
     if !has_error && !state.has_caught_up.load(Ordering::Relaxed) {
-        let behind = replicas_behind(&service.metadata.load(), service.quorum.node_id());
+        let behind = replicas_behind(&service.image(), service.node_id());
         if behind > 0 {
             let text = format!("not ready: {behind} replicas are not in sync yet\n");
             return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();

@@ -114,7 +114,7 @@ pub(super) async fn access(
         return Ok(None);
     };
     if !may_send_password(client, headers) {
-        service.metrics.observe_login(HTTP, Err("protocol"));
+        service.counters().observe_login(HTTP, Err("protocol"));
         let reason = "Passwords are accepted only from the broker's machine, because HTTP does not encrypt them. Open the \
                       page at localhost, or use kubectl port-forward. A proxy needs TLS, and must send X-Forwarded-Proto.\n";
         return Err((StatusCode::FORBIDDEN, reason.to_owned()));
@@ -123,8 +123,7 @@ pub(super) async fn access(
     let address = if proxies::is_forwarded(headers) { Ipv4Addr::UNSPECIFIED.into() } else { client.0.ip() };
     let name = log_in(state, service, address, header.as_bytes()).await?;
     let identity = Identity { principal: Principal { kind: "User".to_owned(), name }, address };
-    let access = service.authorization.as_ref().map(|it| it.access(&identity, HTTP.into(), HTTP));
-    Ok(Some(access.unwrap_or_default()))
+    Ok(Some(service.http_access(&identity, &HTTP.into())))
 }
 
 /// Returns the name of the user.
@@ -136,16 +135,16 @@ async fn log_in(
 ) -> Result<String, Refusal> {
     // One at a time, which limits the CPU time.
     let mut attempts = state.attempts.lock().await;
-    let image = std::sync::Arc::clone(&service.metadata.load());
+    let image = service.image();
     // Without an await, so that a client cannot avoid the count by leaving.
     let result = blocking::in_place(|| {
-        let sasl = &service.config.sasl;
+        let sasl = service.login_settings();
         let excluded = sasl.variable_users.only_for_brokers.as_deref();
         check_password(header, &sasl.http_users, &UsersExcept { cluster: &*image, excluded })
     });
     let name = result.as_deref().unwrap_or_else(|failure| failure.user.as_deref().unwrap_or_default());
     let Some(user) = attempts.of(name, Instant::now()) else {
-        service.metrics.observe_login(HTTP, Err("too_many"));
+        service.counters().observe_login(HTTP, Err("too_many"));
         return Err((
             StatusCode::TOO_MANY_REQUESTS,
             "Too many logins have failed. Try again in a minute.\n".to_owned(),
@@ -153,14 +152,14 @@ async fn log_in(
     };
     let Err(failure) = &result else {
         if !std::mem::replace(&mut user.has_succeeded, true) {
-            service.metrics.observe_login(HTTP, Ok("Basic"));
+            service.counters().observe_login(HTTP, Ok("Basic"));
             info!(target: "audit", principal = format!("User:{name}"), %address, listener = %HTTP, mechanism = %"Basic", "logged in");
         }
         return Ok(name.to_owned());
     };
     user.failures += 1;
     let failures = user.failures;
-    service.metrics.observe_login(HTTP, Err("credentials"));
+    service.counters().observe_login(HTTP, Err("credentials"));
     // Made-up names must not fill the log.
     let is_logged = failure.cause == Cause::WrongPassword || attempts.by_name.contains_key(name);
     if is_logged && [1, FAILURES_MAX].contains(&failures) {

@@ -1,14 +1,36 @@
-//! The backup and the running restores, for DescribeBackup.
+//! The backup and the running restores, for DescribeBackup, the metrics and the status page.
 
 use std::time::Duration;
 
 use millrace_protocol::messages::describe_backup_v1::DescribeBackupResponse;
+use millrace_storage::RequestCount;
 use millrace_storage::owner::{Note, Ownership};
 use millrace_storage::point::PointSummary;
 
+use super::BackupState;
 use crate::service::Service;
 
 impl Service {
+    /// The backup as this node has last seen it.
+    pub fn backup_state(&self) -> BackupState {
+        self.backup.load()
+    }
+
+    /// The requests of this process to object stores.
+    pub fn store_request_counts(&self) -> impl Iterator<Item = RequestCount> {
+        self.backup.request_counts()
+    }
+
+    /// What this broker still has to download for restores.
+    pub fn restore_bytes_remaining(&self) -> u64 {
+        self.restores.remaining_bytes()
+    }
+
+    /// What hinders this node's part of a restore.
+    pub fn restore_error(&self) -> Option<String> {
+        self.restores.error()
+    }
+
     /// What this node knows about the backup, without its own downloads.
     pub fn describe_backup(&self) -> DescribeBackupResponse {
         let (config, image, state) = (self.config.load(), self.metadata.load(), self.backup.load());

@@ -195,7 +195,7 @@ fn too_large() -> ApiError {
 }
 
 async fn reserve(api: &Api, bytes: usize) -> Option<BudgetPart> {
-    timeout(BUDGET_WAIT_MAX, api.service.connections.budget.take(bytes)).await.ok()?.ok()
+    timeout(BUDGET_WAIT_MAX, api.service.reserve_memory(bytes)).await.ok()?
 }
 
 /// A response that holds its part of the budget until it is sent.

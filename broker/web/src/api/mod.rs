@@ -54,7 +54,7 @@ struct Api {
 impl Api {
     /// Runs `work` on the CPU pool if `bytes` of JSON would hold up other connections.
     async fn compute<T: Send + 'static>(&self, bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
-        if bytes <= SMALL_BYTES_MAX { work() } else { Box::pin(self.service.cpu_pool.run(work)).await }
+        if bytes <= SMALL_BYTES_MAX { work() } else { Box::pin(self.service.compute(work)).await }
     }
 
     /// Ends a wait for records when the broker stops.

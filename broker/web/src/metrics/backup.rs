@@ -8,12 +8,12 @@ use millrace_service::backup::Note;
 use super::exposition::{Exposition, Labels};
 
 pub(super) fn write_metrics(exposition: &mut Exposition, service: &Service, now_ms: i64) {
-    let config = &service.config.load().object_storage;
+    let config = &service.settings().object_storage;
     if config.store.is_none() && config.restore.is_none() {
         return;
     }
     let mut requests = BTreeMap::<_, u64>::new();
-    for it in service.backup.request_counts() {
+    for it in service.store_request_counts() {
         *requests.entry((it.operation, it.result)).or_default() += it.count;
     }
     exposition.start_counter("millrace_object_storage_requests_total", "Requests to the object store.");
@@ -23,21 +23,22 @@ pub(super) fn write_metrics(exposition: &mut Exposition, service: &Service, now_
     exposition.write_gauge(
         "millrace_restore_remaining_bytes",
         "What this broker still has to download for restores, in bytes.",
-        service.restores.remaining_bytes(),
+        service.restore_bytes_remaining(),
     );
     exposition.write_gauge(
         "millrace_restore_stalled",
         "1 while a restore on this node repeats a step that has failed, or waits for brokers.",
-        i32::from(service.restores.error().is_some()),
+        i32::from(service.restore_error().is_some()),
     );
     // A cluster that is being restored has the metrics too, because it accepts records and has no restore point yet.
     if !config.has_backup {
         return;
     }
-    let state = service.backup.load();
-    let image = service.metadata.load();
+    let state = service.backup_state();
+    let image = service.image();
     let complete_ms = state.complete_point_ms().filter(|_| Note::Damage.of::<String>(&image).is_none());
-    let created_ms = state.cluster.as_ref().map_or(service.metrics.started_ms, |cluster| cluster.created_ms);
+    let created_ms =
+        state.cluster.as_ref().map_or(service.counters().started_ms, |cluster| cluster.created_ms);
     exposition.write_gauge(
         "millrace_backup_point_age_seconds",
         "Age of the newest complete restore point. While there is none, the age of the backup or of this process.",
@@ -91,6 +92,6 @@ pub(super) fn write_metrics(exposition: &mut Exposition, service: &Service, now_
     exposition.write_gauge(
         "millrace_tiering_cache_bytes",
         "Memory that holds records of tiered topics from the object store.",
-        service.partitions.remote_cache().used_bytes(),
+        service.replicas().remote_cache().used_bytes(),
     );
 }

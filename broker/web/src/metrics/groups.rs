@@ -104,9 +104,9 @@ impl GroupMetrics {
     /// May read from the disk.
     pub(super) fn read(service: &Service, lookup: &mut Lookup<'_>, now_ms: i64) -> Self {
         let (mut groups, broker) = (Vec::new(), Principal::broker());
-        let mut notable = service.groups.notable_topics();
+        let mut notable = service.own_group_topics();
         let losses = write_losses(&notable);
-        service.groups.for_each_summary(|group| {
+        service.for_each_group(|group| {
             if group.kind == GroupKind::Share {
                 return;
             }
@@ -127,7 +127,7 @@ impl GroupMetrics {
                 }
             }
         }
-        Self { cluster: Arc::clone(&service.metadata.load().cluster_id), groups, losses }
+        Self { cluster: Arc::clone(&service.image().cluster_id), groups, losses }
     }
 
     /// The number of groups and committed offsets.

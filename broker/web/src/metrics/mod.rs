@@ -53,17 +53,17 @@ pub(super) fn scrape(
     topics(&mut exposition, metrics);
     let Some(service) = service else { return Ok((text + &exposition.into_text()).into()) };
     broker(&mut exposition, service);
-    tls::write_metrics(&mut exposition, &service.connections, certificates);
-    tokens::write_metrics(&mut exposition, &service.config.sasl);
-    disks(&mut exposition, &service.partitions);
-    repairs(&mut exposition, &service.partitions);
+    tls::write_metrics(&mut exposition, service, certificates);
+    tokens::write_metrics(&mut exposition, service.login_settings());
+    disks(&mut exposition, service.replicas());
+    repairs(&mut exposition, service.replicas());
     backup::write_metrics(&mut exposition, service, now_ms());
     disk_io(&mut exposition);
-    let (image, config) = (service.metadata.load(), service.config.load());
-    quorum::write_metrics(&mut exposition, &service.quorum, &image, config.authorizer.is_some());
-    let is_controller = service.quorum.is_active();
+    let (image, config) = (service.image(), service.settings());
+    quorum::write_metrics(&mut exposition, service, &image, config.authorizer.is_some());
+    let is_controller = service.quorum_report().is_active;
     let partitions =
-        partitions::write_metrics(&mut exposition, &image, &service.partitions, &config, is_controller);
+        partitions::write_metrics(&mut exposition, &image, service.replicas(), &config, is_controller);
     let mut transactions = Exposition::default();
     transactions::write_metrics(&mut transactions, service, now_ms());
     let mut lookup = record_times.start_scrape(&image);
@@ -145,34 +145,31 @@ fn topics(exposition: &mut Exposition, metrics: &Metrics) {
 }
 
 fn broker(exposition: &mut Exposition, service: &Service) {
+    let usage = service.usage();
     for name in ["kafka_server_socket_server_metrics_connection_count", "millrace_connections"] {
-        exposition.write_gauge(name, "Number of open connections.", service.connections.open());
+        exposition.write_gauge(name, "Number of open connections.", usage.connections);
     }
     exposition.write_gauge(
         "millrace_request_bytes",
         "Memory of requests and large responses, in bytes.",
-        service.connections.budget.in_use_bytes(),
+        usage.request_bytes,
     );
     exposition.write_gauge(
         "millrace_parked_fetches",
         "Number of fetches that wait for records.",
-        service.partitions.waiting_fetches(),
+        usage.waiting_fetches,
     );
     exposition.write_gauge(
         "millrace_fetch_sessions",
         "Number of incremental fetch sessions.",
-        service.fetch_sessions.count(),
+        usage.fetch_sessions,
     );
     exposition.write_gauge(
         "kafka_server_brokermetadatametrics_last_applied_record_offset",
         "Offset of the last record of the metadata log that this broker has applied.",
-        service.metadata.end_offset() - 1,
+        service.quorum_report().applied_end_offset - 1,
     );
-    exposition.write_gauge(
-        "millrace_open_files",
-        "Number of open log files.",
-        service.partitions.logs().pool().open_count(),
-    );
+    exposition.write_gauge("millrace_open_files", "Number of open log files.", usage.open_files);
 }
 
 fn repairs(exposition: &mut Exposition, partitions: &Partitions) {

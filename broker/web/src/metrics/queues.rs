@@ -43,7 +43,7 @@ impl QueueMetrics {
             }
             members.push((queue.name, queue.members));
         }
-        let (statistics, mut out) = (service.queues.statistics(), Exposition::default());
+        let (statistics, mut out) = (service.queue_statistics(), Exposition::default());
         out.start_counter(
             "millrace_share_acknowledgements_total",
             "Records that members of share groups have acknowledged, by type: accept, release, reject or renew.",
@@ -65,7 +65,7 @@ impl QueueMetrics {
             "millrace_share_group_refused_consumer",
             "1 if a Kafka consumer has tried to join this share group in the last five minutes. It needs another group.id.",
         );
-        for group in service.groups.groups_with_refused_consumers() {
+        for group in service.queues_with_refused_consumers() {
             out.write_sample(&Labels::new(&[("group", &group)]), 1);
         }
         write_problems(&mut out, service);

@@ -2,21 +2,20 @@
 
 use millrace_metadata::image::ClusterImage;
 use millrace_metadata::image::Unsupported;
-use millrace_quorum::Quorum;
+use millrace_service::Service;
+use millrace_service::report::QuorumReport;
 
 use super::exposition::{Exposition, Labels};
 
 pub(super) fn write_metrics(
     exposition: &mut Exposition,
-    quorum: &Quorum,
+    service: &Service,
     image: &ClusterImage,
     has_authorizer: bool,
 ) {
-    let node_id = quorum.node_id();
-    let status = quorum.status();
-    let is_voter = quorum.voters().contains(&quorum.replica());
+    let QuorumReport { status, voters, is_voter, repairs, .. } = service.quorum_report();
     let state = match status.leader {
-        Some(leader) if leader == node_id => "leader",
+        Some(leader) if leader == service.node_id() => "leader",
         _ if !is_voter => "observer",
         Some(_) => "follower",
         None => "unattached",
@@ -43,7 +42,7 @@ pub(super) fn write_metrics(
         (
             "kafka_server_raftmetrics_log_end_offset",
             "End of this node's metadata log.",
-            quorum.storage().end().offset,
+            service.metadata_log_end(),
         ),
         (
             "millrace_controller_connected",
@@ -56,12 +55,12 @@ pub(super) fn write_metrics(
     exposition.write_gauge(
         "millrace_quorum_voters",
         "Number of nodes that elect the active controller.",
-        quorum.voters().keys.len(),
+        voters.keys.len(),
     );
     exposition.write_gauge(
         "millrace_metadata_log_repairs",
         "How often this node has started with a damaged or incomplete metadata log or vote, since its disk was new.",
-        quorum.storage().replacement().map_or(0, |replacement| replacement.repairs),
+        repairs,
     );
     let unsupported = image.unsupported_on(has_authorizer);
     let acls = usize::from(unsupported.contains(&Unsupported::Acls));

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use millrace_network::{Connections, ListenerTls};
+use millrace_network::ListenerTls;
+use millrace_service::Service;
 
 use super::exposition::{Exposition, Labels};
 
 pub(super) fn write_metrics(
     exposition: &mut Exposition,
-    connections: &Connections,
+    service: &Service,
     certificates: &[Arc<ListenerTls>],
 ) {
     exposition
         .start_counter("millrace_connections_refused_total", "Connections that the broker has refused.");
-    for ((listener, reason), count) in connections.refusals.counts() {
+    for ((listener, reason), count) in service.refused_connections() {
         exposition.write_sample(&Labels::new(&[("listener", &listener), ("reason", &reason)]), count);
     }
     exposition.start_gauge(

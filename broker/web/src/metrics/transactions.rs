@@ -12,16 +12,16 @@ pub(super) fn write_metrics(exposition: &mut Exposition, service: &Service, now_
         "millrace_transactions_total",
         "Transactions that this broker has ended as their coordinator: by commit, abort or timeout.",
     );
-    for (result, count) in service.transactions.counts() {
+    for (result, count) in service.transaction_counts() {
         exposition.write_sample(&Labels::new(&[("result", &result)]), count);
     }
     exposition.start_gauge(
         "millrace_open_transaction_age_seconds",
         "Age of the oldest open transaction of a partition, if it has one. Consumers with read_committed wait for it.",
     );
-    let late_ms = i64::from(service.config.load().transactions.timeout_max_ms) + LATE_AFTER_MS;
+    let late_ms = i64::from(service.settings().transactions.timeout_max_ms) + LATE_AFTER_MS;
     let mut late = 0;
-    for partition in service.partitions.all().iter().filter(|it| it.leadership().is_leader) {
+    for partition in service.replicas().all().iter().filter(|it| it.leadership().is_leader) {
         let Some(open) = partition.oldest_open_transaction() else { continue };
         // Kafka uses the timestamp of the last record, so that applications that process old records cause alerts.
         let age_ms = now_ms.saturating_sub(open.started_ms).max(0);

@@ -86,10 +86,10 @@ fn state(broker: &BrokerImage, view: &View) -> &'static str {
 
 fn local_disks(service: &Service) -> Disks {
     let mut disks = Disks::default();
-    for data_dir in service.partitions.data_dirs() {
+    for data_dir in service.replicas().data_dirs() {
         let (size, free) =
             data_dir.space().map_or((-1, -1), |space| (space.size_bytes, space.usable_bytes()));
-        disks.add(size, free, service.partitions.disk_error(data_dir).is_some());
+        disks.add(size, free, service.replicas().disk_error(data_dir).is_some());
     }
     disks
 }

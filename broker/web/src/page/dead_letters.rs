@@ -3,19 +3,13 @@
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use millrace_protocol::messages::read_share_group_state::{
-    PartitionData, ReadShareGroupStateRequest, ReadShareGroupStateResponse, ReadStateData,
-};
+use millrace_protocol::Uuid;
 use millrace_service::Service;
 use millrace_service::lag::queues::{CONCURRENT_GROUPS_MAX, TIMEOUT};
+use millrace_service::report::PendingDeadLetters;
 use tokio::time::{Instant, timeout_at};
 
 use super::view::View;
-
-/// The delivery state of a record whose dead letter is not stored yet.
-const ARCHIVING: i8 = 3;
-/// A read with this leader epoch does not fence the partition's leader.
-const NO_LEADER_EPOCH: i32 = -1;
 
 /// The records of one group in one partition.
 #[derive(Debug, Clone)]
@@ -30,73 +24,59 @@ pub(super) struct Waiting {
 
 /// Adds the waiting records to the share groups that have a dead-letter topic and a lag.
 pub(super) async fn find(service: &Service, view: &mut View, previous: Option<&View>) {
-    let (defaults, mut requests) = (service.config.load().groups.share.defaults, Vec::new());
+    let (defaults, mut requests) = (service.settings().groups.share.defaults, Vec::new());
     for group in view.groups.values_mut().filter(|group| group.is_queue()) {
         group.dead_letter_topic = defaults.of(&view.image, &group.name).dead_letter_topic;
         let topics =
             group.commits.chunk_by(|commit, next| commit.topic == next.topic).filter_map(|commits| {
                 let behind =
                     commits.iter().filter(|commit| commit.offset >= 0 && commit.unfinished != Some(0));
-                let partitions: Vec<_> = behind
-                    .map(|commit| PartitionData { partition: commit.index, leader_epoch: NO_LEADER_EPOCH })
-                    .collect();
+                let partitions: Vec<_> = behind.map(|commit| commit.index).collect();
                 let topic_id = view.image.topics.by_name(&commits[0].topic)?.id;
-                (!partitions.is_empty()).then_some(ReadStateData { topic_id, partitions })
+                (!partitions.is_empty()).then_some((topic_id, partitions))
             });
         let topics: Vec<_> = topics.collect();
         if group.dead_letter_topic.is_some() && !topics.is_empty() {
-            requests.push(ReadShareGroupStateRequest { group_id: group.name.to_string(), topics });
+            requests.push((group.name.to_string(), topics));
         }
     }
     if requests.is_empty() {
         return;
     }
-    let mut failing = service.queues.statistics().partitions;
+    let mut failing = service.queue_statistics().partitions;
     failing.retain(|queue| queue.dead_letters_fail);
     let deadline = Instant::now() + TIMEOUT;
     let mut responses = stream::iter(requests)
         .map(|request| read(service, request, deadline))
         .buffer_unordered(CONCURRENT_GROUPS_MAX);
-    while let Some((name, response)) = responses.next().await {
+    while let Some((name, pending)) = responses.next().await {
         let Some(group) = view.groups.get_mut(name.as_str()) else { continue };
         let before =
             previous.and_then(|view| view.groups.get(name.as_str())).map_or(&[][..], |it| &it.dead_letters);
-        for result in response.results {
-            let Some(topic) = view.image.topics.by_id(result.topic_id).map(|topic| &topic.name) else {
-                continue;
-            };
-            for partition in result.partitions {
-                let batches =
-                    partition.state_batches.iter().filter(|batch| batch.delivery_state == ARCHIVING);
-                let Some(first_offset) = batches.clone().map(|batch| batch.first_offset).min() else {
-                    continue;
-                };
-                let index = partition.partition;
-                let is_stuck = failing
-                    .iter()
-                    .any(|it| it.group == name && *it.topic == **topic && it.partition == index)
+        for PendingDeadLetters { topic_id, index, first_offset, records, .. } in pending {
+            let Some(topic) = view.image.topics.by_id(topic_id).map(|topic| &topic.name) else { continue };
+            let is_stuck =
+                failing.iter().any(|it| it.group == name && *it.topic == **topic && it.partition == index)
                     || before
                         .iter()
                         .any(|it| (&it.topic, it.index, it.first_offset) == (topic, index, first_offset));
-                let records = batches.map(|batch| batch.last_offset - batch.first_offset + 1).sum();
-                group.dead_letters.push(Waiting {
-                    topic: Arc::clone(topic),
-                    index,
-                    records,
-                    first_offset,
-                    is_stuck,
-                });
-            }
+            group.dead_letters.push(Waiting {
+                topic: Arc::clone(topic),
+                index,
+                records,
+                first_offset,
+                is_stuck,
+            });
         }
     }
 }
 
-/// The group and its state, which is empty after the deadline.
+/// The group and its waiting records, of which there are none after the deadline.
 async fn read(
     service: &Service,
-    request: ReadShareGroupStateRequest,
+    (group, topics): (String, Vec<(Uuid, Vec<i32>)>),
     deadline: Instant,
-) -> (String, ReadShareGroupStateResponse) {
-    let group = request.group_id.clone();
-    (group, timeout_at(deadline, service.share_states.read(request)).await.unwrap_or_default())
+) -> (String, Vec<PendingDeadLetters>) {
+    let pending = timeout_at(deadline, service.pending_dead_letters(&group, topics)).await;
+    (group, pending.unwrap_or_default())
 }

@@ -22,7 +22,7 @@ const ROWS_MAX: usize = 1000;
 
 /// The partitions and settings of a topic; `None` if it does not exist.
 pub(super) fn topic(service: &Service, view: &View, name: &str, access: &Access) -> Option<Value> {
-    let image = service.metadata.load();
+    let image = service.image();
     let topic = image.topics.by_name(name)?;
     let partitions = topic.partitions.iter().take(ROWS_MAX).map(|(index, partition)| {
         let (log, in_sync) = (view.log(name, *index), view.reachable_isr(partition));

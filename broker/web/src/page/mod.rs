@@ -180,7 +180,7 @@ async fn get_status(
         Ok(Some(access)) => access,
         Ok(None) => {
             let mut health = status::health(&service);
-            let has_passwords = !service.config.sasl.http_users.is_empty();
+            let has_passwords = !service.login_settings().http_users.is_empty();
             health["has_passwords"] = has_passwords.into();
             health["can_log_in"] = (has_passwords && login::may_send_password(client, &headers)).into();
             return Json(health).into_response();
@@ -200,7 +200,7 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
     // In a task of its own, so that the work is not lost if this browser leaves while others wait.
     let refresh = tokio::spawn(async move {
         let previous = cache.status.take().map(|cached| cached.status);
-        let image = service.metadata.load();
+        let image = service.image();
         let (mut reports, queues, fetching, queue_problems) = tokio::join!(
             service.reports(&image),
             queues::read(&service),
@@ -326,7 +326,7 @@ async fn get_records(
         return refusal.into_response();
     }
     let Some(service) = state.service.get().cloned() else { return starting() };
-    if !service.config.load().http_records && !is_local(client, &headers) {
+    if !service.settings().http_records && !is_local(client, &headers) {
         return only_local();
     }
     let asked_at = Instant::now();
@@ -357,7 +357,7 @@ async fn get_search(
     Query(query): Query<SearchQuery>,
 ) -> Response {
     let Some(service) = state.service.get().cloned() else { return starting() };
-    if !service.config.load().http_records && !is_local(client, &headers) {
+    if !service.settings().http_records && !is_local(client, &headers) {
         return only_local();
     }
     let turn = Arc::clone(&state.page.search).lock_owned().await;

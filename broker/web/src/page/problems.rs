@@ -70,11 +70,11 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
 
 /// The active controller. Without a majority of the controllers, this node may remember one that has ended.
 pub(super) fn active_controller(service: &Service, view: &View) -> Option<i32> {
-    let quorum = &service.quorum;
-    let voters = quorum.voters();
+    let quorum = service.quorum_report();
+    let voters = quorum.voters;
     let unreachable = voters.voters.iter().filter(|voter| view.is_unreachable(voter.voter_id)).count();
     let has_majority = unreachable == 0 || 2 * unreachable < voters.voters.len();
-    quorum.status().leader.filter(|id| has_majority && !view.is_unreachable(*id))
+    quorum.status.leader.filter(|id| has_majority && !view.is_unreachable(*id))
 }
 
 impl Problems {
@@ -83,8 +83,8 @@ impl Problems {
     }
 
     fn of_this_broker(&mut self, service: &Service) {
-        let partitions = &service.partitions;
-        if !service.metrics.is_ready() {
+        let partitions = service.replicas();
+        if !service.counters().is_ready() {
             self.add(ERROR, "The broker is stopping", "Clients connect again when it has started.");
         }
         for data_dir in partitions.data_dirs() {
@@ -154,7 +154,7 @@ impl Problems {
     }
 
     fn of_controller(&mut self, service: &Service, view: &View) {
-        if service.config.load().cluster.ignores_zookeeper && view.image.brokers.len() <= 1 {
+        if service.settings().cluster.ignores_zookeeper && view.image.brokers.len() <= 1 {
             self.add(WARNING, OWN_CLUSTER, OWN_CLUSTER_HELP);
         }
         if let Some(problem) = service.identity_problem() {
@@ -164,7 +164,7 @@ impl Problems {
             let help = format!(
                 "Topics, settings and leaders cannot change until a majority of the controllers ({}) runs. Leaders and \
                  in-sync replicas on this page are the last known ones.",
-                service.quorum.voters().ids()
+                service.quorum_report().voters.ids()
             );
             self.add(ERROR, "no controller is active", &help);
         }
@@ -172,9 +172,9 @@ impl Problems {
 
     /// Running controllers that are not voters.
     fn of_votes(&mut self, service: &Service, view: &View) {
-        let voters = service.quorum.voters();
+        let voters = service.quorum_report().voters;
         // If an operator chooses the voters, it keeps their number odd, and other brokers have the role in reserve.
-        let must_vote = service.config.load().cluster.quorum.auto_join || voters.keys.len().is_multiple_of(2);
+        let must_vote = service.settings().cluster.quorum.auto_join || voters.keys.len().is_multiple_of(2);
         for &id in &view.fetching.observers {
             // The registration of a controller remains when its node continues as a broker.
             let is_controller = view.image.controller(id).is_some_and(|controller| {
@@ -193,7 +193,7 @@ impl Problems {
     }
 
     fn of_holds(&mut self, service: &Service, view: &View) {
-        for (topic_id, hold) in service.partitions.holds().all() {
+        for (topic_id, hold) in service.replicas().holds().all() {
             let Some(topic) = view.image.topics.by_id(topic_id) else { continue };
             let help =
                 "Their records count as lag. Consumers get them when the setting held.partitions is removed.";
@@ -283,20 +283,20 @@ impl Problems {
     }
 
     fn of_backup(&mut self, service: &Service) {
-        if let Some(error) = service.restores.error() {
+        if let Some(error) = service.restore_error() {
             self.add(
                 ERROR,
                 "a restore makes no progress",
                 &format!("The broker keeps trying. Cause: {error}."),
             );
         }
-        let (state, config) = (service.backup.load(), service.config.load());
+        let (state, config) = (service.backup_state(), service.settings());
         if !config.object_storage.has_backup {
             return;
         }
-        let age_ms = now_ms() - state.complete_point_ms().unwrap_or(service.metrics.started_ms);
+        let age_ms = now_ms() - state.complete_point_ms().unwrap_or(service.counters().started_ms);
         let is_old = age_ms > 0 && age_ms as u128 > 3 * config.object_storage.interval.as_millis();
-        let image = service.metadata.load();
+        let image = service.image();
         if let Some(cause) = Note::NotLatest.of::<String>(&image) {
             let help = format!("Move the other backups away, or name this one in a restore. Cause: {cause}.");
             self.add(WARNING, "this backup is not the latest at its location", &help);

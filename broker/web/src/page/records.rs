@@ -51,7 +51,7 @@ pub(super) async fn last_records(
     view: &View,
     query: &RecordsQuery,
 ) -> Result<Value, Failure> {
-    let (image, topic, before) = (service.metadata.load(), query.topic.as_str(), query.before);
+    let (image, topic, before) = (service.image(), query.topic.as_str(), query.before);
     let partitions = image.topics.by_name(topic).into_iter().flat_map(|topic| topic.partitions.iter());
     let partitions: Vec<_> =
         partitions.filter(|(index, _)| query.partition.is_none_or(|it| it == **index)).collect();
@@ -102,7 +102,7 @@ pub(super) async fn last_records(
     }
     let read = sources.len();
     let schemas = service.readable_schemas(principal).await;
-    let records = service.cpu_pool.run(move || decode(&sources, &mut schemas.decoder())).await?;
+    let records = service.compute(move || decode(&sources, &mut schemas.decoder())).await?;
     Ok(json!({
         "partitions_read": read + empty,
         "partitions_unavailable": unavailable,

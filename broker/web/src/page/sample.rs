@@ -131,15 +131,15 @@ impl Sample {
 
     /// Reads the counters of the topics and groups.
     pub(super) fn take(service: &Service) -> Self {
-        let partitions = &service.partitions;
-        let topics = service.metrics.partitions.topics().into_iter().map(|(name, counters)| {
+        let partitions = service.replicas();
+        let topics = service.counters().partitions.topics().into_iter().map(|(name, counters)| {
             let [messages_in, bytes_in, bytes_out] =
                 [&counters.messages_in, &counters.bytes_in, &counters.bytes_out]
                     .map(|counter| counter.load(Ordering::Relaxed));
             (name, TopicTotals { messages_in, bytes_in, bytes_out })
         });
         let mut groups = HashMap::new();
-        service.groups.for_each_summary(|group| {
+        service.for_each_group(|group| {
             groups.insert(Arc::clone(&group.group), group_totals(&group, partitions));
         });
         Self {
@@ -147,7 +147,7 @@ impl Sample {
             process: Process::read(),
             topics: topics.collect(),
             groups,
-            produce_buckets: service.metrics.request_buckets(ApiKey::Produce),
+            produce_buckets: service.counters().request_buckets(ApiKey::Produce),
         }
     }
 

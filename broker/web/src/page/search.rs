@@ -10,13 +10,12 @@ use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::ClusterImage;
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::records::Batch;
 use millrace_runtime::blocking;
 use millrace_service::{Principal, ReadableSchemas, Reader, Service, Visibility};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 
 use super::may_describe_topic;
 use super::records::{DECOMPRESSED_BYTES_MAX, FETCH_TIMEOUT, READ_BYTES_MAX, RECORDS_MAX, record_json};
@@ -117,7 +116,7 @@ impl Search {
     /// Does the next step.
     pub(super) async fn step(&self, service: &Service, principal: &Principal, view: &View) -> Value {
         let schemas = service.readable_schemas(principal).await;
-        let (image, deadline) = (service.metadata.load(), Instant::now() + STEP_TIME);
+        let (image, deadline) = (service.image(), Instant::now() + STEP_TIME);
         let (partitions, denied) = blocking::in_place(|| self.partitions(&image, principal));
         let position = self.cursor.as_ref().map(|cursor| (cursor.topic.as_str(), cursor.index));
         let left = &partitions[partitions.partition_point(|partition| Some(*partition) < position)..];
@@ -216,17 +215,7 @@ impl Search {
                 let mut offsets = self.offsets_in(log);
                 // Without an answer the search only takes longer, because the filter compares the times too.
                 if let Some(from_ms) = self.query.from_ms.filter(|ms| *ms > 0 && !offsets.is_empty()) {
-                    let found = match replica {
-                        Some(it) => {
-                            let found = it
-                                .read_before(Instant::now() + FETCH_TIMEOUT, move |it| it.offset_at(from_ms));
-                            found.await.ok().map(|it| it.map(|it| it.offset))
-                        }
-                        None => timeout(FETCH_TIMEOUT, ask_leader(service, view, (topic, index), from_ms))
-                            .await
-                            .ok()
-                            .flatten(),
-                    };
+                    let found = reader.offset_at((topic, index), from_ms, FETCH_TIMEOUT).await;
                     offsets.start = offsets.start.max(found.map_or(0, |found| found.unwrap_or(offsets.end)));
                 }
                 offsets
@@ -239,10 +228,8 @@ impl Search {
                 (Arc::clone(&self.filter), offsets.clone(), RECORDS_MAX - step.records.len());
             let schemas = step.schemas.clone();
             let limits = Limits { records: room, decompressed_bytes_max, deadline };
-            let (records, position) = service
-                .cpu_pool
-                .run(move || select(&filter, &schemas, index, &batches, range, &limits))
-                .await?;
+            let (records, position) =
+                service.compute(move || select(&filter, &schemas, index, &batches, range, &limits)).await?;
             step.records.extend(records.into_iter().map(|mut record| {
                 record["topic"] = topic.into();
                 record
@@ -254,21 +241,6 @@ impl Search {
         }
         Ok(offsets)
     }
-}
-
-/// The first offset at or after a time, which is `Some(None)` if all records are older.
-async fn ask_leader(
-    service: &Service,
-    view: &View,
-    (topic, index): (&str, i32),
-    timestamp: i64,
-) -> Option<Option<i64>> {
-    let connection = service.peers.connect(&view.image, view.log(topic, index)?.leader).await.ok()?;
-    let partitions = vec![ListOffsetsPartition { partition_index: index, timestamp, ..Default::default() }];
-    let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions }];
-    let response = connection.send(ListOffsetsRequest { replica_id: -1, topics, ..Default::default() }).await;
-    let found = response.ok()?.topics.pop()?.partitions.pop().filter(|it| it.error_code.is_ok())?;
-    Some((found.offset >= 0).then_some(found.offset))
 }
 
 struct Limits {

@@ -66,16 +66,16 @@ pub(super) enum TopicOrder {
 
 /// What everybody may see without a login: numbers from its metadata, and no names.
 pub(super) fn health(service: &Service) -> Value {
-    let image = service.metadata.load();
+    let image = service.image();
     let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
     json!({
         "restricted": true,
-        "node": service.quorum.node_id(),
-        "has_controller": service.quorum.status().follows_controller(),
+        "node": service.node_id(),
+        "has_controller": service.quorum_report().status.follows_controller(),
         "fenced_brokers": image.brokers.values().filter(|broker| broker.fenced).count(),
         "offline_partitions": partitions().filter(|partition| partition.leader < 0).count(),
         "under_replicated_partitions": partitions().filter(|it| it.isr.len() + it.adding_replicas.len() < it.replicas.len()).count(),
-        "failed_disks": service.partitions.data_dirs().iter().filter_map(|dir| service.partitions.disk_error(dir)).count(),
+        "failed_disks": service.replicas().data_dirs().iter().filter_map(|dir| service.replicas().disk_error(dir)).count(),
     })
 }
 
@@ -113,9 +113,9 @@ impl Status {
             "process": process(service, local_rates),
             "controller": problems::active_controller(service, &view),
             "brokers": brokers::rows(service, &view),
-            "backup": service.config.load().object_storage.has_backup.then(|| {
-                let is_intact = Note::Damage.of::<String>(&service.metadata.load()).is_none();
-                json!({ "point_ms": service.backup.load().complete_point_ms().filter(|_| is_intact) })
+            "backup": service.settings().object_storage.has_backup.then(|| {
+                let is_intact = Note::Damage.of::<String>(&service.image()).is_none();
+                json!({ "point_ms": service.backup_state().complete_point_ms().filter(|_| is_intact) })
             }),
             "bytes_in": throughput.bytes_in.round(),
             "bytes_out": throughput.bytes_out.round(),
@@ -130,7 +130,7 @@ impl Status {
                 "bytes_out": curve().map(|rate| rate.bytes_out.round()).collect::<Vec<_>>(),
             },
             "first_command": user_topics().next().is_none().then(|| {
-                commands::first_records(&view.image, &service.config.load())
+                commands::first_records(&view.image, &service.settings())
             }),
         });
         let problems = problems::list(service, &view, &topics);
@@ -234,7 +234,7 @@ impl TopicRow {
             // The replicas that a reassignment adds do not count.
             if in_sync < partition.replication_factor() {
                 let min = in_sync_min
-                    .get_or_insert_with(|| min_insync(&view.image, &topic.name, &service.config.load()));
+                    .get_or_insert_with(|| min_insync(&view.image, &topic.name, &service.settings()));
                 row.under_replicated += 1;
                 row.under_min_isr += usize::from(in_sync < *min);
             }
@@ -275,8 +275,8 @@ impl TopicRow {
 /// Whether a partition has no leader, or this broker leads it but cannot serve it because of a disk error.
 pub(super) fn is_offline(service: &Service, (topic, index): (&str, i32), partition: &PartitionImage) -> bool {
     let is_unusable =
-        || service.partitions.replica(topic, index).ok().is_none_or(|replica| replica.is_offline());
-    partition.leader < 0 || (partition.leader == service.quorum.node_id() && is_unusable())
+        || service.replicas().replica(topic, index).ok().is_none_or(|replica| replica.is_offline());
+    partition.leader < 0 || (partition.leader == service.node_id() && is_unusable())
 }
 
 /// The process of this broker.
@@ -286,7 +286,7 @@ fn process(service: &Service, rates: Option<Rates<'_>>) -> Value {
         let seconds = (sample.at - base.at).as_secs_f64().max(0.001);
         Some((sampled.cpu_seconds? - base.process.cpu_seconds?) / seconds)
     });
-    let disks = service.partitions.data_dirs().iter().map(|data_dir| {
+    let disks = service.replicas().data_dirs().iter().map(|data_dir| {
         let space = data_dir.space();
         json!({
             "path": data_dir.path().display().to_string(),
@@ -296,10 +296,10 @@ fn process(service: &Service, rates: Option<Rates<'_>>) -> Value {
     });
     json!({
         "version": env!("CARGO_PKG_VERSION"),
-        "started_ms": service.metrics.started_ms,
+        "started_ms": service.counters().started_ms,
         "memory": sampled.memory_bytes,
         "cpu": cpu,
-        "connections": service.connections.open(),
+        "connections": service.usage().connections,
         "disks": disks.collect::<Vec<_>>(),
     })
 }

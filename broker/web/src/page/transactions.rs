@@ -136,7 +136,7 @@ impl Transaction {
         let separator = if topic.starts_with('-') { "-- " } else { "" };
         let command =
             |server| format!("{} transactions abort -b {server} {separator}{topic}:{index}", program());
-        let server = bootstrap_server(&service.metadata.load(), &service.config.load());
+        let server = bootstrap_server(&service.image(), &service.settings());
         json!({
             "level": "warning",
             "what": format!("{name} of producer {producer_id} blocks {topic}-{index}{since}"),

@@ -106,14 +106,14 @@ impl View {
         mut reports: BTreeMap<i32, Report>,
         queues: Vec<Queue>,
     ) -> Self {
-        let node_id = service.config.load().node_id;
+        let node_id = service.settings().node_id;
         let (mut logs, mut groups, mut stable_ends) = (Logs::new(), BTreeMap::new(), HashMap::new());
         for report in reports.values_mut() {
             stable_ends.extend(std::mem::take(&mut report.stable_ends));
             logs.extend(std::mem::take(&mut report.logs));
             groups.extend(report.groups.drain(..).map(Group::from).map(|it| (Arc::clone(&it.name), it)));
         }
-        for partition in service.partitions.all().iter().filter(|it| it.leadership().is_leader) {
+        for partition in service.replicas().all().iter().filter(|it| it.leadership().is_leader) {
             let (start, end) = (partition.log_start_offset(), partition.high_watermark());
             let log = Log { leader: node_id, start, end, bytes: Some(partition.size_bytes()) };
             let key = (partition.topic_id(), partition.index());
@@ -121,8 +121,8 @@ impl View {
             let stable_end = partition.upper_bound(FetchIsolation::LastStable);
             stable_ends.extend((stable_end < end).then_some((key, stable_end)));
         }
-        let is_loaded = service.groups.read_all(|_| ()).is_ok();
-        service.groups.for_each_summary(|summary| {
+        let is_loaded = service.has_loaded_groups();
+        service.for_each_group(|summary| {
             let (name, commits) = (Arc::clone(&summary.group), commits(&summary.offsets));
             let group = Group::new(name, summary.kind, summary.state.name(), summary.members, commits);
             groups.insert(summary.group, group);
@@ -227,7 +227,7 @@ impl View {
         };
         let from = log.start.max(offset);
         let search = if self.is_in_sync(topic, *index) {
-            let partition = service.partitions.replica(&**topic, *index);
+            let partition = service.replicas().replica(&**topic, *index);
             partition.map_or(Search::at(from), |partition| lookup.search(&partition, from))
         } else {
             self.remote.get(self.image.topics.by_name(topic)?.id, *index, from)
