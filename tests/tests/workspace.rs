@@ -76,7 +76,6 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "millrace-service",
         &[
-            "millrace-cli",
             "millrace-client",
             "millrace-coordinator",
             "millrace-http",
@@ -104,7 +103,6 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "millrace-network",
             "millrace-partitions",
             "millrace-protocol",
-            "millrace-quorum",
             "millrace-runtime",
             "millrace-schemas",
             "millrace-security",
@@ -158,6 +156,7 @@ const SERVICE_MODULES: &[&str] = &[
     "authorization",
     "quotas",
     "controller",
+    "leader",
     "coordinators",
     "handled",
     "principal",
@@ -165,18 +164,22 @@ const SERVICE_MODULES: &[&str] = &[
     "registry",
     "append",
     "share",
-    "backup",
+    "node",
+    "backup::status",
     "restores",
     "service",
+    "backup",
     "identity",
     "sender",
     "produce",
     "read",
     "reader",
+    "records",
     "receive",
     "lag",
     "groups",
     "jobs",
+    "queues",
     "report",
     "schemas",
     "lib",
@@ -189,8 +192,6 @@ const SERVER_MODULES: &[&str] = &[
     "descriptors",
     "lifecycle",
     "replication",
-    "backup",
-    "restore",
     "watchdog",
     "requests",
     "startup",
@@ -394,8 +395,22 @@ fn files_begin_with_a_module_comment() {
 
 /// The module of the crate in `directory` that a file belongs to.
 fn module_in<'a>(directory: &str, path: &'a Path) -> Option<&'a str> {
-    let first = path.strip_prefix(paths::repository().join(directory)).ok()?.iter().next()?;
-    Some(first.to_str()?.trim_end_matches(".rs"))
+    let file = path.strip_prefix(paths::repository().join(directory)).ok()?.to_str()?;
+    Some(layer(file.trim_end_matches(".rs").trim_end_matches("/mod").split('/')))
+}
+
+/// The name of a module in the lists above, from the segments of its path. Some directories of the service have several layers.
+fn layer<'a>(mut segments: impl Iterator<Item = &'a str>) -> &'a str {
+    match (segments.next().unwrap_or_default(), segments.next()) {
+        ("node" | "records" | "queues", Some(module)) | ("groups", Some(module @ "lag"))
+            if !module.is_empty() =>
+        {
+            module
+        }
+        ("backup", Some("status")) => "backup::status",
+        ("backup", Some("progress")) => "restores",
+        (module, _) => module,
+    }
 }
 
 #[test]
@@ -414,20 +429,70 @@ fn check_order(directory: &str, modules: &[&str]) {
         let Some(own) = position(module_in(directory, path)?) else {
             return Some("its module is missing in ARCHITECTURE.md and in this test".into());
         };
-        // In a file directly below src/, `super` is the crate, except in its tests.
+        // In a file directly below src/ or src/node/, `super` has the other layers, except in its tests.
         let outside_tests = text.split("#[cfg(test)]\nmod tests {").next()?;
         let depth = path.strip_prefix(paths::repository().join(directory)).ok()?.iter().count();
-        let root = "super::".repeat(depth - usize::from(path.ends_with("mod.rs")));
+        let is_in_node = module_in("broker/service/src/node", path).is_some_and(|module| module != "mod");
+        let root = "super::".repeat(depth - usize::from(path.ends_with("mod.rs")) - usize::from(is_in_node));
         let paths = text.split("crate::").skip(1).chain(outside_tests.split(&root).skip(1));
         let mut used = paths.flat_map(|rest| match rest.strip_prefix('{') {
             Some(list) => list.split(';').next().unwrap().split(',').collect(),
             None => vec![rest],
         });
         let upper = used.find_map(|rest| {
-            let module = rest.trim_start().split(|it: char| !it.is_alphanumeric() && it != '_').next()?;
+            let is_end = |letter: char| !letter.is_alphanumeric() && !"_:".contains(letter);
+            let module = layer(rest.trim_start().split(is_end).next()?.split("::"));
             (position(module)? > own).then_some(module)
         });
         upper.map(|module| format!("uses {module}"))
+    });
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| !letter.is_alphanumeric() && letter != '_')
+}
+
+#[test]
+fn web_builds_no_kafka_request() {
+    let messages =
+        sources().into_iter().filter(|path| module_in("broker/protocol/src/messages", path).is_some());
+    let messages: String = messages.map(|path| std::fs::read_to_string(path).unwrap()).collect();
+    let names = messages.split("pub struct ").skip(1).filter_map(|rest| words(rest).next());
+    let requests: BTreeSet<_> = names.filter(|name| name.ends_with("Request")).collect();
+    assert!(requests.contains("ListOffsetsRequest"));
+    check_sources(|path, text| {
+        module_in("broker/web/src", path)?;
+        let is_kafkas = |word: &&str| requests.contains(word) && !text.contains(&format!("struct {word} "));
+        words(text).find(is_kafkas).map(|request| format!("names {request}; add an operation to Service"))
+    });
+}
+
+/// The fields are public only because released versions have them.
+#[test]
+fn web_uses_no_field_of_the_service() {
+    let service = std::fs::read_to_string(paths::repository().join("broker/service/src/service.rs")).unwrap();
+    let fields: BTreeSet<_> =
+        service.lines().filter_map(|line| Some(line.strip_prefix("    pub ")?.split_once(": ")?.0)).collect();
+    assert!(fields.contains("peers"));
+    check_sources(|path, text| {
+        module_in("broker/web/src", path)?;
+        let text = Vec::from_iter(text.split_whitespace()).join(" ").replace(" .", ".");
+        text.split("service.").skip(1).find_map(|rest| {
+            let name = words(rest).next()?;
+            (fields.contains(name) && !rest[name.len()..].starts_with('('))
+                .then(|| format!("uses the field {name}; add an operation to Service"))
+        })
+    });
+}
+
+/// `read` and `throttling` serve Fetch, and `controller` sends it for the metadata log.
+#[test]
+fn only_the_leader_client_asks_for_records_and_offsets() {
+    check_sources(|path, text| {
+        let is_allowed =
+            ["leader", "read", "throttling", "controller"].contains(&module_in("broker/service/src", path)?);
+        let request = words(text).find(|word| ["FetchRequest", "ListOffsetsRequest"].contains(word))?;
+        (!is_allowed && !path.ends_with("fixture.rs")).then(|| format!("names {request}; use node/leader"))
     });
 }
 
