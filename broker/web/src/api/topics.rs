@@ -177,7 +177,8 @@ async fn produce(
     let (Path(Target { topic, partition }), Query(query)) = (path?, query?);
     let media_type = headers.get(CONTENT_TYPE).map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
     let normalizes_keys = api
-        .service.settings()
+        .service
+        .settings()
         .properties
         .get(NORMALIZE_KEYS)
         .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
