@@ -10,6 +10,7 @@ from harness.waiting import until
 from support.audit import permissions_of, role_rules, used_permissions
 from support.kafka import group, kafka_namespace, schema, topic, user
 from support.operator import metrics
+from test_queues import workers
 
 OPERATOR = "system:serviceaccount:millrace:millrace-operator"
 SETTLED_S = 60
@@ -143,6 +144,21 @@ def test_the_operator_uses_all_its_permissions(kafka, audit, operator, python):
     kafka.wait_condition("consumergroup active", "Ready", "True", "Consuming")
     kafka.kubectl("delete consumergroup active --wait=false")
     kafka.wait_condition("consumergroup active", "Ready", "False", "DeletionBlocked")
+    # Marks the worker that holds a job before it removes the other one.
+    deployment = json.loads(workers(kafka))
+    pod = deployment["spec"]["template"]["spec"]
+    pod["containers"][0]["args"] = ["consume", "jobs", "--queue", "workers", "-b", kafka.bootstrap, "--exec", "echo working; exec sleep 600"]
+    pod["terminationGracePeriodSeconds"] = 1
+    scaling = {"targetRef": {"name": "workers"}, "maxReplicas": 2, "lagPerReplica": 10, "stabilizationSeconds": 1}
+    queue = lambda least: group("workers", type="Share", topics=["jobs"], autoscaling=scaling | {"minReplicas": least})
+    kafka.apply(json.dumps(deployment) + topic("jobs", partitions=1) + queue(0))
+    kafka.wait_ready("topic/jobs", "consumergroup/workers")
+    kafka.apply(queue(2))
+    kafka.wait_for("consumergroup workers", "has two members", lambda found: found["status"].get("members") == 2, 120)
+    kafka.produce("jobs", "long")
+    until("a worker is busy", lambda: "working" in kafka.shell.try_run(f"kubectl -n {kafka.name} logs -l app=workers").out, 120, 1)
+    kafka.apply(queue(1))
+    kafka.wait_for("deployment workers", "has shrunk", lambda found: found["spec"]["replicas"] == 1, 120)
     # Reads the BrokerCluster before it adopts an object again.
     kafka.kubectl("""patch service main-bootstrap --type merge -p '{"metadata": {"ownerReferences": null}}'""")
     # Deletes Services and network policies, evicts a pod, and tries to expand the volume.
