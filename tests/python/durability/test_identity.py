@@ -1,6 +1,7 @@
 """A node that loses its disk does not create a second cluster unnoticed."""
 
 import json
+import re
 import shutil
 import subprocess
 import urllib.request
@@ -92,7 +93,7 @@ def test_health_reports_a_second_cluster_and_its_remedy_works(
     with urllib.request.urlopen(f"http://127.0.0.1:{first.http_port}/api/status") as page:
         assert "two clusters use one address" in page.read().decode()
     # Until then, the only replica of a new topic can be placed on the lost broker.
-    until("broker 0 is fenced", lambda: any("has expired broker=0" in node.log.read_text() for node in nodes[1:]), DEADLINE_S)
+    until("broker 0 is fenced", lambda: any(re.search("broker fenced.* broker=0", node.log.read_text()) for node in nodes[1:]), DEADLINE_S)
     # The requests of the other cluster stop neither side.
     for node in nodes[:2]:
         millrace(node, "produce greetings", "hello\n")
