@@ -111,22 +111,25 @@ def test_a_rolling_restart_repeats_no_job_of_a_busy_worker() -> None:
 
         def handle(job: Any) -> None:
             started.append(job)
-            is_restarted.wait(600 if job is started[0] else 0.1)
+            is_restarted.wait(600 if job is started[0] else 0)
 
-        jobs.add(3000)
+        jobs.add(200_000)
         worker = queues.Worker([jobs.queue], handle, threads=4)
         running = pool.submit(worker.run)
         try:
             until("jobs run", lambda: len(started) > 10, 90)
             list(restart_one_by_one(jobs))
-            assert len(started) < 3000
-            is_restarted.set()
-            until("all jobs are finished", lambda: jobs.lag() == 0, 600, 2)
+            before = len(started)
+            until("further jobs run", lambda: len(started) > before + 20, 90)
         finally:
             is_restarted.set()
             worker.stop()
         running.result()
-    assert sorted(int(job.value) for job in started) == list(range(1, 3001))
+        assert jobs.lag() == 200_000 - len(started)
+    # A gap would be a job that is locked, but has reached no worker.
+    for partition in range(3):
+        offsets = sorted(job.offset for job in started if job.partition == partition)
+        assert offsets == list(range(len(offsets)))
     assert {job.attempt for job in started} == {1}
 
 

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
-use std::pin::pin;
 use std::time::Duration;
 
 use axum::extract::rejection::PathRejection;
@@ -274,15 +273,15 @@ async fn receive(
     let only_accepts =
         acknowledgements.jobs.iter().all(|job| job.acknowledge_type == AcknowledgeType::Accept as i8);
     let applied = Box::pin(acknowledgements.apply(&api, &sender, &group));
-    let mut received = pin!(api.until_stopped(queue.receive(max, wait)));
+    let received = Box::pin(queue.receive(max, wait));
     // Then one write can store both the accepts and the new locks. A released job must be back before the search.
     let (results, received) = if only_accepts && !wait.is_zero() {
-        join(applied, received.as_mut()).await
+        join(applied, received).await
     } else {
         (applied.await, received.await)
     };
     let results = results?;
-    let received = match received.and_then(|it| Ok(it?)) {
+    let received = match received.map_err(ApiError::from) {
         Ok(received) => received,
         Err(error) if results.is_empty() => return Err(error),
         // The worker must learn the results. Its next request gets the error.

@@ -51,6 +51,8 @@ pub(super) struct Line {
     /// Whether the last leader had more records than it was asked for. New workers then need not wait for their turn.
     has_backlog: AtomicBool,
     is_new: AtomicBool,
+    /// Held for reading while a leader may be locking jobs for a worker.
+    pub(super) acquiring: tokio::sync::RwLock<()>,
     /// By leader.
     watches: tokio::sync::Mutex<BTreeMap<i32, Watch>>,
 }
@@ -84,6 +86,7 @@ impl Line {
             last_used: Mutex::new(Instant::now()),
             has_backlog: AtomicBool::new(false),
             is_new: AtomicBool::new(true),
+            acquiring: tokio::sync::RwLock::default(),
             watches: tokio::sync::Mutex::default(),
         }
     }
@@ -231,6 +234,7 @@ impl Line {
             Ok(memory) => Some(memory),
             Err(failure) => return Found::Failed(failure),
         };
+        let _acquiring = self.acquiring.read().await;
         let here = |request: &AcquireJobsRequest| service.queues.acquire_jobs(request, &service.cpu_pool);
         let AcquireJobsResponse { error_code, error_message, has_more, holder, jobs } =
             match ask(service, leader, ConnectionKind::Acquire, request, here).await {

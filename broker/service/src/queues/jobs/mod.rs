@@ -240,7 +240,7 @@ impl OpenQueue<'_> {
     /// Locks up to `jobs_max` records within `consumer_byte_rate`, as soon as there is one.
     ///
     /// # Errors
-    /// No job was found, and a leader was not available, so there may be some.
+    /// No job was found, and a leader was not available, so there may be some. Or this broker is stopping.
     pub async fn receive(&self, jobs_max: u16, wait: Duration) -> Result<Received, Failure> {
         let Self { jobs, sender, line } = self;
         let deadline = Instant::now() + wait;
@@ -252,7 +252,16 @@ impl OpenQueue<'_> {
         };
         let bytes_max = sender.principal.meter.as_ref().map_or(i32::MAX, |meter| meter.fetch_bytes_max());
         let limits = (jobs_max.into(), bytes_max.clamp(1, RECEIVE_BYTES_MAX));
-        let received = line.receive(&jobs.service, limits, deadline, &check).await?;
+        // A stop lets acquisitions finish. Their locks are stored, so their jobs would lose an attempt without running.
+        let stopped = async {
+            jobs.stopping.cancelled().await;
+            line.acquiring.write().await
+        };
+        let received = tokio::select! {
+            biased;
+            received = line.receive(&jobs.service, limits, deadline, &check) => received?,
+            _ = stopped => return Err(Failure::new(ErrorCode::BROKER_NOT_AVAILABLE, "The broker is stopping.")),
+        };
         sender
             .principal
             .count(QuotaKind::Fetch, received.jobs.iter().map(|job| job.record.size_bytes()).sum());
