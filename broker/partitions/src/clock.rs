@@ -40,6 +40,13 @@ impl ClusterClock {
         self.range_ms().map(|range| *range.start())
     }
 
+    /// As [`ClusterClock::confirmed_ms`], but not even a few seconds ahead if the system's clock is. It can step back by the
+    /// delay of the network.
+    pub fn median_ms(&self) -> Option<i64> {
+        let source = *self.0.lock();
+        source.expected_ms(steady_ms()).or_else(|| source.time_ms(now_ms(), steady_ms()))
+    }
+
     /// The time for timestamps from which an expiry counts: the latest one, or else the system's.
     pub fn now_ms(&self) -> i64 {
         self.range_ms().map_or_else(now_ms, |range| *range.end())
