@@ -183,4 +183,5 @@ for_each_api!(
     AcquireJobs = 1010, jobs::AcquireJobsRequest;
     AcknowledgeJobs = 1011, jobs::AcknowledgeJobsRequest;
     SchemaRegistry = 1020, schema_registry::SchemaRegistryRequest;
+    ScheduledJobs = 1030, scheduled_jobs::ScheduledJobsRequest;
 );

@@ -40,6 +40,14 @@ const READ_BYTES_MIN: usize = 1024 * 1024;
 pub struct ReadBudget(Mutex<BTreeMap<i32, ByteBudget>>);
 
 impl ReadBudget {
+    /// The memory for one page of scheduled jobs. All their coordinators share one budget.
+    ///
+    /// # Errors
+    /// Other requests use all of it for too long.
+    pub async fn take_for_scheduled_jobs(&self) -> Result<Arc<BudgetPart>, Failure> {
+        self.take(i32::MIN, READ_BYTES_MIN).await
+    }
+
     pub(crate) async fn take(&self, leader: i32, bytes: usize) -> Result<Arc<BudgetPart>, Failure> {
         let budget = self.0.lock().entry(leader).or_insert_with(|| ByteBudget::new(READ_BYTES_MAX)).clone();
         match timeout(AVAILABLE_MAX, budget.take(bytes.max(READ_BYTES_MIN))).await {

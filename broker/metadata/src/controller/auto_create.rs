@@ -3,7 +3,10 @@
 use millrace_protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
 use super::ControllerSettings;
-use crate::image::{ClusterImage, GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::image::{
+    ClusterImage, GROUP_METADATA_TOPIC, SCHEDULED_JOBS_PARTITIONS, SCHEDULED_JOBS_TOPIC,
+    SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
 
 /// The CreateTopics entry for a topic that does not exist yet: the broker's defaults, the `offsets.topic.*` settings for
 /// `__consumer_offsets`, the `transaction.state.log.*` settings for `__transaction_state`, or the
@@ -33,6 +36,7 @@ pub fn auto_created_topic(
             "share.coordinator.state.topic.segment.bytes",
             "producer",
         ),
+        SCHEDULED_JOBS_TOPIC => return scheduled_jobs_topic(image, settings),
         _ => {
             let name = name.to_owned();
             return CreatableTopic {
@@ -85,4 +89,21 @@ pub fn auto_created_topic(
         assignments: Vec::new(),
         configs,
     }
+}
+
+/// `__scheduled_jobs` is replicated like the state of the queues that receive its jobs.
+fn scheduled_jobs_topic(image: &ClusterImage, settings: &ControllerSettings<'_>) -> CreatableTopic {
+    let mut topic = auto_created_topic(image, SHARE_GROUP_STATE_TOPIC, settings);
+    (topic.name, topic.num_partitions) = (SCHEDULED_JOBS_TOPIC.to_owned(), SCHEDULED_JOBS_PARTITIONS.into());
+    for (name, value) in [
+        ("cleanup.policy", "compact"),
+        ("unclean.leader.election.enable", "false"),
+        // The limit of a job is that of its own topic.
+        ("max.message.bytes", "16777216"),
+        ("segment.bytes", "33554432"),
+    ] {
+        topic.configs.retain(|config| config.name != name);
+        topic.configs.push(CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_owned()) });
+    }
+    topic
 }

@@ -14,7 +14,8 @@ use super::tiering::check_topics_of_kafka;
 use super::{ControllerSettings, Decision};
 use crate::image::{
     CORDONED_DIRS_LEVEL, ClusterImage, ELR_LEVEL, ELR_VERSION, KRAFT_VERSION, METADATA_VERSION,
-    SUBNET_ACLS_LEVEL, TIERING_VERSION, UNREGISTER_CONTROLLER_LEVEL, supported_levels,
+    SCHEDULE_VERSION, SCHEDULED_JOBS_TOPIC, SUBNET_ACLS_LEVEL, TIERING_VERSION, UNREGISTER_CONTROLLER_LEVEL,
+    supported_levels,
 };
 
 /// Values of `FeatureUpdateKey::upgrade_type` (Kafka's `FeatureUpdate.UpgradeType`).
@@ -66,6 +67,7 @@ pub fn update_features_in(
             .and_then(|()| check_nodes(image, update, quorum.voters, settings.node_id))
             .and_then(|()| check_change(update, current, metadata_version))
             .and_then(|()| check_tiered_topics(image, update))
+            .and_then(|()| check_scheduled_jobs(image, update))
             .map_err(|reason| format!("Invalid update version {level} for feature {feature}. {reason}"))
             .and_then(|()| check_records_are_kept(update, current));
         if let Err(reason) = checked {
@@ -175,6 +177,17 @@ fn check_tiered_topics(image: &ClusterImage, update: &FeatureUpdateKey) -> Resul
     let ends_tiering = update.feature == TIERING_VERSION && update.max_version_level == 0;
     let tiered = image.topics.iter().find(|topic| ends_tiering && image.is_tiered(&topic.name));
     tiered.map_or(Ok(()), |topic| Err(format!("The topic {} has remote.storage.enable=true.", topic.name)))
+}
+
+/// Refuses to let in brokers that would never send the scheduled jobs.
+fn check_scheduled_jobs(image: &ClusterImage, update: &FeatureUpdateKey) -> Result<(), String> {
+    let ends_scheduling = update.feature == SCHEDULE_VERSION && update.max_version_level == 0;
+    if ends_scheduling && image.topics.by_name(SCHEDULED_JOBS_TOPIC).is_some() {
+        return Err(format!(
+            "Delete the topic {SCHEDULED_JOBS_TOPIC} first, which discards all scheduled jobs."
+        ));
+    }
+    Ok(())
 }
 
 /// Refuses a level of `metadata.version` whose records lack something that the current ones have.

@@ -48,6 +48,10 @@ pub const STREAMS_VERSION: &str = "streams.version";
 /// ApiVersions lists it only from then on.
 pub const TIERING_VERSION: &str = "tiering.version";
 
+/// The feature whose level 1 keeps out brokers that would not send scheduled jobs. Only Millrace has it. The first such job
+/// raises it.
+pub const SCHEDULE_VERSION: &str = "schedule.version";
+
 /// The feature that brokers register if they follow `held.partitions` and `retention.queue`. Only Millrace has it. Its level
 /// stays 0, because these settings change no stored data.
 pub(crate) const HOLD_VERSION: &str = "hold.version";
@@ -72,7 +76,11 @@ pub fn supported_levels(feature: &str) -> Option<(i16, i16)> {
 
 /// [`SUPPORTED_FEATURES`], and those that only Millrace has.
 pub fn registered_features() -> impl Iterator<Item = (&'static str, i16, i16)> {
-    SUPPORTED_FEATURES.into_iter().chain([(TIERING_VERSION, 0, 1), (HOLD_VERSION, 0, 1)])
+    SUPPORTED_FEATURES.into_iter().chain([
+        (TIERING_VERSION, 0, 1),
+        (HOLD_VERSION, 0, 1),
+        (SCHEDULE_VERSION, 0, 1),
+    ])
 }
 
 /// Whether a node that supports [`METADATA_VERSION`] from this level on is one of Millrace. All releases of Apache Kafka up to

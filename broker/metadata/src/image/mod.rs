@@ -25,9 +25,9 @@ pub use self::configs::{ConfigsImage, ResourceType};
 pub(crate) use self::features::HOLD_VERSION;
 pub use self::features::{
     CORDONED_DIRS_LEVEL, ELR_LEVEL, ELR_VERSION, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION,
-    METADATA_VERSION_LEVEL, METADATA_VERSION_MAX, METADATA_VERSION_MIN, SHARE_VERSION, STREAMS_VERSION,
-    SUBNET_ACLS_LEVEL, SUPPORTED_FEATURES, TIERING_VERSION, TRANSACTION_VERSION, UNREGISTER_CONTROLLER_LEVEL,
-    is_millrace, registered_features, supported_levels,
+    METADATA_VERSION_LEVEL, METADATA_VERSION_MAX, METADATA_VERSION_MIN, SCHEDULE_VERSION, SHARE_VERSION,
+    STREAMS_VERSION, SUBNET_ACLS_LEVEL, SUPPORTED_FEATURES, TIERING_VERSION, TRANSACTION_VERSION,
+    UNREGISTER_CONTROLLER_LEVEL, is_millrace, registered_features, supported_levels,
 };
 pub use self::quotas::{ClientQuota, QuotaEntity, QuotaKind, QuotasImage};
 pub(crate) use self::replay::NO_LEADER_CHANGE;
@@ -51,6 +51,10 @@ pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 /// Topic with the state of share groups.
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
+/// Topic with delayed and periodic jobs. Only Millrace has it.
+pub const SCHEDULED_JOBS_TOPIC: &str = "__scheduled_jobs";
+/// The number of partitions of [`SCHEDULED_JOBS_TOPIC`] that are used.
+pub const SCHEDULED_JOBS_PARTITIONS: u8 = 6;
 /// The metadata log. Clients do not see it.
 pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 /// The id of the metadata log in Fetch requests (Kafka's `Uuid.METADATA_TOPIC_ID`).
@@ -59,7 +63,10 @@ pub const CLUSTER_METADATA_TOPIC_ID: Uuid = Uuid(1_u128.to_be_bytes());
 /// Whether a topic is internal (Kafka's `Topic.isInternal`).
 #[must_use]
 pub fn is_internal_topic(name: &str) -> bool {
-    matches!(name, GROUP_METADATA_TOPIC | TRANSACTION_STATE_TOPIC | SHARE_GROUP_STATE_TOPIC)
+    matches!(
+        name,
+        GROUP_METADATA_TOPIC | TRANSACTION_STATE_TOPIC | SHARE_GROUP_STATE_TOPIC | SCHEDULED_JOBS_TOPIC
+    )
 }
 
 /// The metadata of a cluster. Cheap to clone.

@@ -99,6 +99,7 @@ pub mod renew_delegation_token;
 pub mod resign_replicas;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
+pub mod scheduled_jobs;
 pub mod schema_registry;
 pub mod share_acknowledge;
 pub mod share_details;

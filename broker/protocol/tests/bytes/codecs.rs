@@ -76,6 +76,7 @@ macro_rules! requests_and_responses {
                 ApiKey::AcquireJobs => m::jobs::AcquireJobsRequest::decode(&mut reader, version).map(drop),
                 ApiKey::AcknowledgeJobs => m::jobs::AcknowledgeJobsRequest::decode(&mut reader, version).map(drop),
                 ApiKey::SchemaRegistry => m::schema_registry::SchemaRegistryRequest::decode(&mut reader, version).map(drop),
+                ApiKey::ScheduledJobs => m::scheduled_jobs::ScheduledJobsRequest::decode(&mut reader, version).map(drop),
                 ApiKey::ResignReplicas => m::resign_replicas::ResignReplicasRequest::decode(&mut reader, version).map(drop),
                 ApiKey::BackupStep => m::backup::BackupStepRequest::decode(&mut reader, version).map(drop),
                 ApiKey::DescribeBackup => m::describe_backup_v1::DescribeBackupRequest::decode(&mut reader, version).map(drop),

@@ -9,7 +9,7 @@ use millrace_metadata::controller::{
 use millrace_network::Dispatched;
 use millrace_protocol::ApiKey;
 use millrace_protocol::wire::{DecodeError, Reader};
-use millrace_service::Handled as H;
+use millrace_service::{Handled as H, Sender};
 
 use super::context::{RequestContext, Session};
 use super::execute::execute;
@@ -150,6 +150,7 @@ apis! {
     ShareAcknowledge:             Broker,     Never,    Window,  PerResource,               |s, c, r| s.acknowledge(&c.principal(), &r).map(move |r| current_leader::add_to_share_acknowledge(&s.quorum, &s.metadata, &c, r));
     AcquireJobs:                  Broker,     Never,    Window,  Node,                      |s, _, r| s.queues.acquire_jobs(&r, &s.cpu_pool);
     AcknowledgeJobs:              Broker,     Never,    Window,  Node,                      |s, _, r| s.queues.acknowledge_jobs(&r);
+    ScheduledJobs:                Broker,     Never,    Debt,    PerResource,               |s, c, r| s.service.scheduled_jobs(Sender { principal: c.principal(), identity: c.client().clone() }, r);
     DescribeShareGroupOffsets:    Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::describe(&s.service, &c.principal(), r).await });
     AlterShareGroupOffsets:       Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::alter(&s.groups, &c.access, r).await });
     DeleteShareGroupOffsets:      Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::delete(&s.groups, &c.access, r).await });

@@ -46,6 +46,7 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     tasks.spawn(watch_retention(Arc::clone(&services.service)));
     tasks.spawn(Arc::clone(&services.transactions).run_timers());
     tasks.spawn(Arc::clone(&services.share_states).run_timers());
+    tasks.spawn(Arc::clone(&services.service).send_scheduled_jobs());
     tasks.spawn(Arc::clone(&services.queues).resume_dead_letters());
     tasks.spawn(watch_backlogs(Arc::clone(&services.service)));
     tasks.spawn(watch_deleted_jobs(Arc::clone(&services.service)));

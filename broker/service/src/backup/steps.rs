@@ -1,6 +1,8 @@
 //! A broker's part in a restore point: it holds commits, and reports the offsets of the partitions that it leads.
 
-use millrace_metadata::image::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
+use millrace_metadata::image::{
+    GROUP_METADATA_TOPIC, SCHEDULED_JOBS_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC,
+};
 use millrace_partitions::{FetchIsolation, Partition};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::backup::{BackupStepPartition, BackupStepRequest, BackupStepResponse};
@@ -13,7 +15,8 @@ fn step_of(topic: &str) -> i8 {
     match topic {
         TRANSACTION_STATE_TOPIC => BackupStepRequest::HOLD,
         GROUP_METADATA_TOPIC => BackupStepRequest::MARK_GROUPS,
-        SHARE_GROUP_STATE_TOPIC => BackupStepRequest::MARK_QUEUES,
+        // A job that the point has as sent must be in its topic.
+        SHARE_GROUP_STATE_TOPIC | SCHEDULED_JOBS_TOPIC => BackupStepRequest::MARK_QUEUES,
         SCHEMAS_TOPIC => BackupStepRequest::RELEASE,
         _ => BackupStepRequest::MARK_RECORDS,
     }

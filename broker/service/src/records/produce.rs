@@ -95,7 +95,7 @@ impl Service {
         Ok(results)
     }
 
-    fn build_batches(
+    pub(crate) fn build_batches(
         &self,
         topic: &TopicImage,
         records: Vec<NewRecord>,

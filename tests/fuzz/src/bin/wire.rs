@@ -37,6 +37,7 @@ fn decode_frame(frame: &[u8]) {
         AcquireJobs = 0, jobs::AcquireJobsRequest;
         AcknowledgeJobs = 0, jobs::AcknowledgeJobsRequest;
         SchemaRegistry = 0, schema_registry::SchemaRegistryRequest;
+        ScheduledJobs = 0, scheduled_jobs::ScheduledJobsRequest;
     );
 }
 

@@ -622,6 +622,15 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::TakeOverBackup => c.send(CLUSTER, new!(backup::TakeOverBackupRequest {})),
         ApiKey::FetchLocalStart => c.send(CLUSTER, new!(fetch_local_start::FetchLocalStartRequest {})),
         ApiKey::ResignReplicas => c.send(CLUSTER, new!(resign_replicas::ResignReplicasRequest {})),
+        ApiKey::ScheduledJobs => {
+            for operation in 0..=2 {
+                c.send(
+                    TOPIC,
+                    new!(scheduled_jobs::ScheduledJobsRequest { operation: operation, topic: n() }),
+                );
+            }
+            c.send(CLUSTER, new!(scheduled_jobs::ScheduledJobsRequest { is_forwarded: true }));
+        }
         ApiKey::SchemaRegistry => {
             for method in ["GET", "POST"] {
                 let (method, target) = (text(method), format!("/subjects/{name}-value/versions"));

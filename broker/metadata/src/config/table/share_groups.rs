@@ -1,6 +1,6 @@
 //! Broker settings of share groups, dead letters and `__share_group_state`, with the names and bounds of Kafka 4.4.
 
-use super::super::def::ConfigType::{Boolean, Int, Short, String};
+use super::super::def::ConfigType::{Boolean, Int, Long, Short, String};
 use super::super::def::Validator::{Any, AtLeast, Between};
 use super::super::def::{ConfigDef, UpdateMode, broker};
 
@@ -235,4 +235,21 @@ pub(super) static SHARE_GROUPS: &[ConfigDef] = &[
         AtLeast(1),
         "How long a change waits until the in-sync replicas of __share_group_state have it.",
     ),
+    broker(
+        "scheduled.jobs.max.per.topic",
+        Int,
+        Some("1000000"),
+        AtLeast(0),
+        "Millrace only: the most delayed and periodic jobs that wait for one topic. Each needs about 100 bytes of \
+         memory on one broker. 0 refuses all new ones.",
+    )
+    .dynamic(UpdateMode::ClusterWide),
+    broker(
+        "scheduled.jobs.max.bytes.per.topic",
+        Long,
+        Some("1073741824"),
+        AtLeast(0),
+        "Millrace only: the most bytes of delayed and periodic jobs that wait for one topic.",
+    )
+    .dynamic(UpdateMode::ClusterWide),
 ];

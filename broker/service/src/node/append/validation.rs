@@ -7,12 +7,12 @@ use millrace_metadata::config::{SchemaCheck, Validation};
 use millrace_metadata::image::ClusterImage;
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::records::{Compression, RecordRef, legacy};
+use millrace_protocol::records::{Batch, Compression, RecordRef, legacy};
 use millrace_runtime::blocking::CpuPool;
 use millrace_schemas::{KEY_HEADER, Registry, SubjectCheck, VALUE_HEADER};
 use tokio::time::{Instant, timeout_at};
 
-use super::{PartitionAppend, Records, TopicAppends};
+use super::{Appender, PartitionAppend, Records, TopicAppends};
 use crate::registry::Schemas;
 
 /// How long a batch waits for the registry before it gets a retriable error.
@@ -95,6 +95,23 @@ pub(super) async fn finish(
     );
     unchecked(&mut topics).for_each(|append| append.input = Err(failure.clone()));
     topics
+}
+
+impl Appender {
+    /// Checks an uncompressed batch that will be appended later, with all earlier registrations.
+    pub(crate) async fn check_schemas(
+        &self,
+        topic: String,
+        batch: Batch,
+        validation: Validation,
+    ) -> Result<(), Failure> {
+        let registry = self.schemas.catch_up(Instant::now() + REGISTRY_WAIT_MAX).await?.registry;
+        let run = move || {
+            let (mut budget, deadline) = (batch.bytes.len(), std::time::Instant::now() + CHECK_TIME_MAX);
+            check(&registry, &topic, &Records::Batch(batch), validation, &mut budget, Some(deadline))
+        };
+        self.schemas.checkers.run(run).await
+    }
 }
 
 fn unchecked(topics: &mut [TopicAppends]) -> impl Iterator<Item = &mut PartitionAppend> {

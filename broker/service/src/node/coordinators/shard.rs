@@ -20,6 +20,8 @@ pub(super) trait CoordinatorShard: Sized + Send + 'static {
     /// Whether a shard that has failed is loaded again without a request. A shard with commands needs this, to issue those again
     /// that were dropped.
     const RELOADS_EAGERLY: bool;
+    /// Records that are not atomic are split into batches of this size.
+    const BATCH_BYTES_MAX: usize = usize::MAX;
 
     /// Shared by all shards of the topic: the configuration, and whatever executes commands.
     type Context: Send + Sync + 'static;

@@ -36,6 +36,7 @@ pub(crate) use self::sessions::{CLOSING_EPOCH, OPENING_EPOCH};
 use self::workers::HttpWorkers;
 use crate::config::LiveConfig;
 use crate::coordinators::ShareStates;
+use crate::coordinators::scheduler::Scheduler;
 use crate::metadata::MetadataView;
 
 /// A topic id and a partition.
@@ -47,6 +48,8 @@ type GroupQueues = BTreeMap<PartitionKey, Arc<Queue>>;
 pub struct Queues {
     /// Lets an acknowledgement start its queue.
     this: Weak<Self>,
+    /// Has the jobs that are not due yet.
+    pub(crate) scheduler: Arc<Scheduler>,
     partitions: Arc<Partitions>,
     states: Arc<ShareStates>,
     dead_letters: DeadLetters,
@@ -105,6 +108,7 @@ impl Queues {
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
+            scheduler: Scheduler::new(Arc::clone(&partitions), metadata.clone(), Arc::clone(&config)),
             partitions,
             states,
             dead_letters,
@@ -202,6 +206,7 @@ impl Queues {
 
     /// Ends all queues and their waiting requests, because the broker is stopping.
     pub fn close(&self) {
+        self.scheduler.close();
         self.tasks.cancel();
         self.all().iter().for_each(|queue| queue.end(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }

@@ -9,6 +9,7 @@ mod confirmation;
 mod line;
 mod membership;
 mod problems;
+mod scheduled;
 mod setup;
 
 use std::collections::{BTreeMap, HashMap, HashSet};

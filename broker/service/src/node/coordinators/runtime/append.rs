@@ -53,7 +53,7 @@ pub(super) fn append_and_replay<S: CoordinatorShard>(
             .for_each(|(offset, record)| shard.replay(offset, producer, record));
         Ok::<_, Failure>(appended.end)
     };
-    let (limit, now_ms) = (record_bytes_max(partition), now_ms());
+    let (limit, now_ms) = (record_bytes_max(partition).min(S::BATCH_BYTES_MAX), now_ms());
     let (mut batch, mut first) = (new_batch(), 0);
     for (at, record) in records.iter().enumerate() {
         let (key, value) = S::encode(record)
