@@ -48,7 +48,9 @@ impl From<Failure> for ApiError {
             ErrorCode::TOPIC_AUTHORIZATION_FAILED
             | ErrorCode::GROUP_AUTHORIZATION_FAILED
             | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => StatusCode::FORBIDDEN,
-            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID => StatusCode::NOT_FOUND,
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            | ErrorCode::UNKNOWN_TOPIC_ID
+            | ErrorCode::RESOURCE_NOT_FOUND => StatusCode::NOT_FOUND,
             ErrorCode::INVALID_RECORD_STATE
             | ErrorCode::INCONSISTENT_GROUP_PROTOCOL
             | ErrorCode::TOPIC_ALREADY_EXISTS => StatusCode::CONFLICT,

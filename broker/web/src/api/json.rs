@@ -6,6 +6,7 @@ use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 
 use axum::Json;
+use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use millrace_protocol::messages::jobs::PlainRecord;
@@ -137,6 +138,17 @@ impl Format {
         }
     }
 
+    /// As [`Format::of_media_type`]. It refuses the Bridge's other types, because no format would store what the client means.
+    pub(super) fn of_body(media_type: &str) -> Result<Option<Self>, ApiError> {
+        let format = Self::of_media_type(media_type);
+        if format.is_none() && media_type.to_ascii_lowercase().starts_with("application/vnd.kafka") {
+            let message =
+                "Content-Type: expected application/vnd.kafka.FORMAT.v2+json with json, text or binary";
+            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
+        }
+        Ok(format)
+    }
+
     /// The schemas for records in this format. Decoding has no bound in their bytes, so it always needs the CPU pool.
     pub(super) async fn schemas(
         self,
@@ -171,7 +183,7 @@ impl Format {
     }
 
     /// Bytes that do not fit are in base64, with the name of that encoding. An error would block the queue.
-    fn show(self, bytes: Option<&[u8]>) -> (Option<Data<'_>>, Option<&'static str>) {
+    pub(super) fn show(self, bytes: Option<&[u8]>) -> (Option<Data<'_>>, Option<&'static str>) {
         let Some(bytes) = bytes else { return (None, None) };
         let data = match self {
             Self::Text => str::from_utf8(bytes).ok().map(|text| Data::Text(text.into())),
@@ -186,7 +198,7 @@ impl Format {
 
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Data<'a> {
+pub(super) enum Data<'a> {
     Text(Cow<'a, str>),
     Json(&'a RawValue),
     Decoded(Box<RawValue>),

@@ -7,6 +7,7 @@ mod guard;
 mod json;
 mod queues;
 mod registry;
+mod scheduled;
 mod topics;
 
 use std::pin::pin;
@@ -74,6 +75,7 @@ fn router(api: Api) -> Router {
         .route(DESCRIPTION_PATH, get(async || ([(CONTENT_TYPE, json::JSON)], include_str!("openapi.json"))))
         .merge(topics::routes())
         .merge(queues::routes())
+        .merge(scheduled::routes())
         .merge(registry::routes())
         .method_not_allowed_fallback(refuse(
             StatusCode::METHOD_NOT_ALLOWED,

@@ -24,8 +24,8 @@ use super::guard::BODY_BYTES_MAX;
 use super::json::{Format, List, Shown, WAIT_MS_MAX, compact, parse, within};
 use super::{Api, bridge_keys};
 
-const RECORDS_MAX: usize = 10_000;
-const HEADERS_MAX: usize = 1000;
+pub(super) const RECORDS_MAX: usize = 10_000;
+pub(super) const HEADERS_MAX: usize = 1000;
 const READ_BYTES_DEFAULT: usize = 1024 * 1024;
 const NORMALIZE_KEYS: &str = "http.api.json.keys.normalize";
 /// Accepts what the Bridge's decoder accepts.
@@ -78,14 +78,14 @@ struct Record<D: Data> {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RecordHeader {
-    key: String,
+pub(super) struct RecordHeader {
+    pub(super) key: String,
     #[serde(deserialize_with = "Option::deserialize")]
-    value: Option<Base64>,
+    pub(super) value: Option<Base64>,
 }
 
 /// A key or a value in one of the formats.
-trait Data: DeserializeOwned {
+pub(super) trait Data: DeserializeOwned {
     fn into_bytes(self) -> Vec<u8>;
 }
 
@@ -101,7 +101,7 @@ impl Data for Box<RawValue> {
     }
 }
 
-struct Base64(Vec<u8>);
+pub(super) struct Base64(Vec<u8>);
 
 impl Data for Base64 {
     fn into_bytes(self) -> Vec<u8> {
@@ -131,19 +131,13 @@ fn decode<D: Data>(body: &[u8]) -> Result<Vec<NewRecord>, ApiError> {
 
 /// The records in a body of any media type.
 fn records_of(media_type: &str, body: Bytes, normalizes_keys: bool) -> Result<Vec<NewRecord>, ApiError> {
-    let records = match Format::of_media_type(media_type) {
+    let records = match Format::of_body(media_type)? {
         Some(Format::Text) => decode::<String>(&body)?,
         Some(Format::Json | Format::Schema) if normalizes_keys => {
             normalize_keys(decode::<Box<RawValue>>(&body)?)?
         }
         Some(Format::Json | Format::Schema) => decode::<Box<RawValue>>(&body)?,
         Some(Format::Binary) => decode::<Base64>(&body)?,
-        // As one record, it would not be what the client means.
-        None if media_type.to_ascii_lowercase().starts_with("application/vnd.kafka") => {
-            let message =
-                "Content-Type: expected application/vnd.kafka.FORMAT.v2+json with json, text or binary";
-            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
-        }
         // curl sends this type if the header is forgotten.
         None if media_type == "application/x-www-form-urlencoded"
             && decode::<Box<RawValue>>(&body).is_ok() =>

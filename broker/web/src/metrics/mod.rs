@@ -6,6 +6,7 @@ mod groups;
 mod partitions;
 mod queues;
 mod quorum;
+mod scheduled;
 mod tls;
 mod tokens;
 mod transactions;
@@ -58,6 +59,7 @@ pub(super) fn scrape(
     disks(&mut exposition, service.replicas());
     repairs(&mut exposition, service.replicas());
     backup::write_metrics(&mut exposition, service, now_ms());
+    scheduled::write_metrics(&mut exposition, service);
     disk_io(&mut exposition);
     let (image, config) = (service.image(), service.settings());
     quorum::write_metrics(&mut exposition, service, &image, config.authorizer.is_some());
