@@ -40,6 +40,7 @@ pub(crate) mod produce;
 mod rebalance;
 mod replication;
 mod scan;
+mod scheduled;
 mod schemas;
 mod screen;
 mod search;
@@ -61,6 +62,7 @@ use serde_json::Value;
 
 use crate::io::Io;
 pub use failure::usage_error_text;
+pub use scheduled::ScheduledCommand;
 
 use failure::Failure;
 use screen::{OutputArgs, Screen};

@@ -10,7 +10,7 @@ use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use millrace_cli::{CliCommand, CompleteEnv, Io, Tool, usage_error_text, without_secrets};
+use millrace_cli::{CliCommand, CompleteEnv, Io, ScheduledCommand, Tool, usage_error_text, without_secrets};
 
 const VERSION: &str = if cfg!(quick_build) {
     concat!(env!("CARGO_PKG_VERSION"), " (quick build)")
@@ -47,6 +47,11 @@ enum Command {
     /// Check certificates
     #[command(subcommand, after_help = "Examples:\n  millrace certs check server.properties")]
     Certs(certs::Certs),
+    /// Add, list and cancel delayed and periodic jobs
+    #[command(
+        after_help = "Examples:\n  millrace scheduled add jobs 'remind 7' --in 2h\n  millrace scheduled list jobs"
+    )]
+    Scheduled(ScheduledCommand),
     #[command(flatten)]
     Cli(CliCommand),
 }
@@ -82,6 +87,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Arguments { command: Command::Dev(dev) }) => dev.run(),
         Ok(Arguments { command: Command::RecoverQuorum(recover) }) => recover.run(),
         Ok(Arguments { command: Command::Certs(certs) }) => certs.run(),
+        Ok(Arguments { command: Command::Scheduled(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Cli(command) }) => command.run(&mut Io::standard()).into(),
         Err(error) => {
             let error = without_secrets(error, arguments.get(1..).unwrap_or_default());
