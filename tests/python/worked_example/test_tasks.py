@@ -202,11 +202,11 @@ def test_a_record_can_only_run_a_task_that_the_worker_has_loaded(project):
 @both_frameworks
 def test_what_the_backend_cannot_do_fails_at_once(project):
     lines = project.shell("""
-from datetime import datetime, UTC
+from datetime import datetime
 backend = echo.get_backend()
 print(backend.supports_async_task, backend.supports_defer, backend.supports_get_result, backend.supports_priority)
 for attempt in [
-    lambda: echo.using(run_after=datetime.now(UTC)), lambda: echo.using(priority=1), lambda: echo.using(queue_name="other"),
+    lambda: echo.using(run_after=datetime.now()), lambda: echo.using(priority=1), lambda: echo.using(queue_name="other"),
     renamed.enqueue, lambda: echo.get_result("1"), lambda: echo.enqueue(datetime.now()), lambda: echo.enqueue(float("nan")),
     lambda: echo.enqueue("x" * 2_000_000), lambda: echo.enqueue("x" * 20_000_000),
 ]:
@@ -215,7 +215,7 @@ for attempt in [
     except Exception as error:
         print(type(error).__name__.replace("TaskError", "Task"))
 """)
-    assert lines == ["True False False False", *["InvalidTask"] * 4, "NotImplementedError", "TypeError", "ValueError", *["RefusedError"] * 2]
+    assert lines == ["True True False False", *["InvalidTask"] * 4, "NotImplementedError", "TypeError", "ValueError", *["RefusedError"] * 2]
 
 
 def test_mistakes_end_the_worker_with_a_reason(project):

@@ -8,7 +8,8 @@ import sys
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, field, fields, replace
+from datetime import datetime
 from functools import lru_cache
 from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
@@ -27,7 +28,7 @@ from millrace.django.framework import (
     TaskResultStatus,
     signals,
 )
-from millrace.queues import Client, Limits, Queue
+from millrace.queues import Client, Limits, Queue, Schedule
 from millrace.queues.attempts import ATTEMPTS_MAX, check_delay, check_timeout
 
 P = ParamSpec("P")
@@ -59,10 +60,11 @@ class Options:
     TASK_TIMEOUT: float | None = None
     RESULTS: bool = False
     RESULT_DAYS: float | None = 14
+    SCHEDULES: Mapping[str, Any] | None = field(default=None, compare=False)
 
     @classmethod
     def parse(cls, options: Mapping[str, Any]) -> Options:
-        known = [field.name for field in fields(cls)]
+        known = [option.name for option in fields(cls)]
         if unknown := [name for name in options if name not in known]:
             raise ValueError(f"{unknown[0]!r} is not one of {', '.join(known)}")
         if not options.get("URL"):
@@ -98,6 +100,7 @@ class Options:
             ("IMPORTS", are_texts(self.IMPORTS), "a list of modules"),
             ("RESULTS", self.RESULTS in (True, False), "True or False"),
             ("RESULT_DAYS", has_days, f"None, or a positive number up to {RESULT_DAYS_MAX}"),
+            ("SCHEDULES", self.SCHEDULES is None or isinstance(self.SCHEDULES, Mapping), "a dictionary of schedules by name"),
         ]:
             if not is_valid:
                 raise ValueError(f"{name} must be {expected}")
@@ -107,7 +110,7 @@ class MillraceBackend(BaseTaskBackend):
     """Each of Django's queues is a share group and a topic. With the option RESULTS, tasks are also rows of a table."""
 
     supports_async_task = True
-    supports_defer = False
+    supports_defer = True
     supports_get_result = False
     supports_priority = False
 
@@ -148,13 +151,36 @@ class MillraceBackend(BaseTaskBackend):
         it = self.settings
         return Queue(self.client, it.PREFIX + name, attempts=it.ATTEMPTS, retry_delay=it.RETRY_DELAY, create=it.CREATE_QUEUES)
 
-    def send(self, name: str, record: str) -> None:
-        """Stores a record in a queue, or fails after ENQUEUE_TIMEOUT."""
+    def _queue_for_enqueue(self, name: str) -> Queue:
         queue = copy(self.queue(name))
         # A subclass can give a queue another client.
         if queue.client is self.client:
             queue.client = self.enqueue_client
-        queue.send(record)
+        return queue
+
+    def send(self, name: str, record: str) -> None:
+        """Stores a record in a queue or in its schedule, or fails after ENQUEUE_TIMEOUT."""
+        queue = self._queue_for_enqueue(name)
+        # Most records need no parsing.
+        if '"run_after"' in record and "run_after" in (task := json.loads(record)):
+            queue.prepare()
+            Schedule(queue.client, queue.topic).add(record, at=datetime.fromisoformat(task["run_after"]), job_id=task["id"])
+        else:
+            queue.send(record)
+
+    def cancel(self, result_id: str, queue_name: str | None = None) -> bool:
+        """Cancels a task with `run_after`, by default in any of QUEUES. False means that it is unknown, or may have started."""
+
+        def remove(name: str) -> bool:
+            queue = self._queue_for_enqueue(name)
+            return Schedule(queue.client, queue.topic).cancel(str(result_id))
+
+        if self.settings.RESULTS:
+            from millrace.django.results import store
+
+            if store.with_id(result_id).exists():
+                return store.cancel(result_id, remove)
+        return any(map(remove, [queue_name] if queue_name else sorted(self.queues) or ["default"]))
 
     def enqueue(self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
         """Returns when the brokers have stored the task. With RESULTS, the task is part of the current transaction instead."""
@@ -176,6 +202,8 @@ class MillraceBackend(BaseTaskBackend):
             worker_ids=[],
         )
         record = {"task": task.module_path, "args": result.args, "kwargs": result.kwargs, "id": result.id}
+        if when := task.run_after:
+            record["run_after"] = (when if timezone.is_aware(when) else timezone.make_aware(when, timezone.get_default_timezone())).isoformat()
         text = json.dumps(record, allow_nan=False)
         if self.settings.RESULTS:
             # Models can be imported only if their application is installed.

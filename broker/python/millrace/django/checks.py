@@ -7,6 +7,7 @@ from typing import Any
 from django.apps import apps
 from django.core import checks
 
+from millrace.django import schedules
 from millrace.django.backend import MillraceBackend
 from millrace.django.decorators import LimitsError
 from millrace.django.framework import task_backends
@@ -28,8 +29,10 @@ def _check(backend: MillraceBackend) -> Iterator[checks.CheckMessage]:
             yield checks.Error(f"PREFIX and QUEUES give the invalid topic name {name!r}.", hint, place, "millrace.E001")
     if options.RESULTS and not apps.is_installed("millrace.django.results"):
         yield checks.Error("RESULTS needs 'millrace.django.results' in INSTALLED_APPS.", None, place, "millrace.E002")
+    has_tasks = False
     try:
         backend.load_tasks()
+        has_tasks = True
     except Exception as error:
         # Python reports an unknown keyword with the function's name.
         if isinstance(error, LimitsError) or (isinstance(error, TypeError) and str(error).startswith("limits()")):
@@ -39,6 +42,14 @@ def _check(backend: MillraceBackend) -> Iterator[checks.CheckMessage]:
             yield checks.Error(f"IMPORTS cannot be imported: {error}.", None, place, "millrace.E003")
         else:
             yield checks.Warning(f"A worker could not import its tasks: {error!r}.", None, place, "millrace.W002")
+    for name, entry in (options.SCHEDULES or {}).items():
+        try:
+            if has_tasks:
+                schedules.parse(backend, name, entry)
+            else:
+                schedules.parse_timing(name, entry)
+        except ValueError as error:
+            yield checks.Error(f"SCHEDULES[{name!r}]: {error}.", None, place, "millrace.E005")
     allowed = int(options.ATTEMPTS or DEFAULT_ATTEMPTS)
     for path, limits in backend.task_limits().items():
         if limits.attempts and limits.attempts > allowed:

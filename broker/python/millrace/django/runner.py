@@ -17,7 +17,9 @@ from django.utils import timezone, translation
 
 from millrace.django.backend import MillraceBackend, find_task
 from millrace.django.framework import TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
+from millrace.django.schedules import run_id
 from millrace.queues import Job, Limits, Reject
+from millrace.queues.schedule import ID_HEADER
 from millrace.queues.worker import check_has_run
 
 T = TypeVar("T")
@@ -56,8 +58,10 @@ class Runner:
                 # Models can be imported only if their application is installed.
                 from millrace.django.results import store
 
+                if result.id == _run_id(job):
+                    _reconnecting(lambda: store.add_run(result))
                 if not _reconnecting(lambda: store.start(result, job)):
-                    logger.info("task %s with id %r has succeeded before, and does not run again", result.task.module_path, result.id)
+                    logger.info("task %s with id %r has succeeded before or is cancelled, and does not run", result.task.module_path, result.id)
                     return
             self._run(result, is_last_attempt=job.attempt >= job.attempts_max)
         finally:
@@ -74,7 +78,7 @@ class Runner:
             raise Reject(f"the record is not JSON: {error}") from None
         if not isinstance(record, dict):
             raise Reject("the record is not a JSON object")
-        record = {"task": None, "args": [], "kwargs": {}, "id": f"{job.topic}-{job.partition}-{job.offset}", **record}
+        record = {"task": None, "args": [], "kwargs": {}, "id": _run_id(job) or f"{job.topic}-{job.partition}-{job.offset}", **record}
         for field, kind, name in [("task", str, "a string"), ("args", list, "a list"), ("kwargs", dict, "an object"), ("id", str, "a string")]:
             if not isinstance(record[field], kind):
                 raise Reject(f"the record's field {field} is not {name}")
@@ -152,6 +156,11 @@ class Runner:
         object.__setattr__(result, "status", status)
         object.__setattr__(result, "finished_at", timezone.now())
         signals.task_finished.send_robust(type(self._backend), task_result=result)
+
+
+def _run_id(job: Job) -> str | None:
+    header = dict(job.headers).get(ID_HEADER)
+    return run_id(header) if header else None
 
 
 def _task_error(error: BaseException) -> TaskError:

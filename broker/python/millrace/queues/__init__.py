@@ -4,6 +4,7 @@ from millrace.queues.attempts import Limits, TimeLimitExceeded, is_lock_lost
 from millrace.queues.client import ApiError, Client, Position, RefusedError, UnavailableError
 from millrace.queues.processes import ProcessWorker
 from millrace.queues.queue import Job, Queue
+from millrace.queues.schedule import Schedule, ScheduledJob
 from millrace.queues.worker import Reject, Worker
 
 __all__ = [
@@ -16,6 +17,8 @@ __all__ = [
     "Queue",
     "RefusedError",
     "Reject",
+    "Schedule",
+    "ScheduledJob",
     "TimeLimitExceeded",
     "UnavailableError",
     "Worker",

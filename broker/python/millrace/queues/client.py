@@ -16,6 +16,7 @@ from http.client import HTTPConnection, HTTPException, HTTPMessage, HTTPResponse
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlsplit
 
+BINARY = "application/vnd.kafka.binary.v2+json"
 IDLE_CONNECTIONS_MAX = 16
 # Firewalls and load balancers forget idle connections without closing them.
 IDLE_SECONDS_MAX = 30.0
@@ -126,13 +127,8 @@ class Client:
         headers: Mapping[str, str | bytes] | None = None,
     ) -> Position:
         """Stores a record on all in-sync replicas. If a broker fails meanwhile, it may be stored twice."""
-        record: dict[str, object] = {"value": _base64(value)}
-        if key is not None:
-            record["key"] = _base64(key)
-        if headers:
-            record["headers"] = [{"key": name, "value": _base64(it)} for name, it in headers.items()]
-        path, body = f"/topics/{quote(topic, safe='')}", {"records": [record]}
-        [stored] = self.request("POST", path, body, "application/vnd.kafka.binary.v2+json")["offsets"]
+        path, body = f"/topics/{quote(topic, safe='')}", {"records": [encode_record(value, key, headers)]}
+        [stored] = self.request("POST", path, body, BINARY)["offsets"]
         return Position(stored["partition"], stored["offset"])
 
     def request(self, method: str, path: str, body: object, content_type: str = "application/json") -> Any:
@@ -153,7 +149,7 @@ class Client:
         self, method: str, path: str, body: object, timeout: float, content_type: str = "application/json"
     ) -> Any:
         """Asks one broker. If that is unavailable, the next request goes to another one."""
-        address, data, login = self._current, json.dumps(body).encode(), self._login
+        address, data, login = self._current, b"" if body is None else json.dumps(body).encode(), self._login
         if self._token is not None:
             # A file with a token often ends with a line break.
             token = (self._token if isinstance(self._token, str) else self._token()).strip()
@@ -239,6 +235,15 @@ class Client:
             others = self._addresses[self._addresses.index(address) :] + self._addresses
             self._current = next((it for it in others if it != address), address)
         return UnavailableError(message, retry_after)
+
+
+def encode_record(value: str | bytes, key: str | bytes | None, headers: Mapping[str, str | bytes] | None) -> dict[str, object]:
+    record: dict[str, object] = {"value": _base64(value)}
+    if key is not None:
+        record["key"] = _base64(key)
+    if headers:
+        record["headers"] = [{"key": name, "value": _base64(it)} for name, it in headers.items()]
+    return record
 
 
 def _parse(url: str) -> _Address:

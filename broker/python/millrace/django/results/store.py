@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 from uuid import UUID
@@ -20,6 +20,12 @@ from millrace.queues.attempts import ATTEMPTS_MAX
 TRACEBACK_CHARACTERS_MAX = 20_000
 # MariaDB refuses a statement above 16 MiB by default, and the task would then run again.
 RETURN_VALUE_BYTES_MAX = 4 * 2**20
+# In the place of a position, because Django has no status for it.
+CANCELLED = "cancelled"
+
+
+class CancelledError(Exception):
+    """The error of a task that was cancelled before it started."""
 
 
 def with_id(result_id: object) -> QuerySet[StoredTask]:
@@ -50,13 +56,32 @@ def to_result(row: StoredTask, task: Task[..., Any]) -> TaskResult[..., Any]:
     return result
 
 
+def add_run(result: TaskResult[..., Any]) -> None:
+    """Inserts the row of a periodic task's run, unless an earlier delivery has done so."""
+    record = json.dumps({"task": result.task.module_path, "args": result.args, "kwargs": result.kwargs, "id": result.id})
+    columns = {"task": result.task.module_path, "backend": result.backend, "queue": result.task.queue_name, "record_json": record}
+    rows().get_or_create(id=result.id, defaults={**columns, "enqueued_at": result.enqueued_at})
+
+
+def cancel(result_id: str, remove_job: Callable[[str], object]) -> bool:
+    """Marks a task as failed unless it has started, and removes its job from its queue's schedule after the commit."""
+    selected = with_id(result_id)
+    with transaction.atomic(using=selected.db):
+        if not selected.filter(started_at=None).update(position=CANCELLED):
+            return False
+        give_up(selected, CancelledError, "the task was cancelled")
+        queue = selected.values_list("queue", flat=True).get()
+        transaction.on_commit(lambda: remove_job(queue), using=selected.db)
+    return True
+
+
 def start(result: TaskResult[..., Any], job: Job) -> bool:
-    """Commits the start of an attempt. Returns False if the task has succeeded before."""
+    """Commits the start of an attempt. Returns False if the task has succeeded before, or is cancelled."""
     selected = with_id(result.id)
     with _locked(selected) as row:
         if row is None:
             return True
-        if row.status == TaskResultStatus.SUCCESSFUL:
+        if row.status == TaskResultStatus.SUCCESSFUL or row.position == CANCELLED:
             return False
         if job.attempts_max == 1 and row.started_at:
             raise Reject("the task has one attempt, which has started before; its outcome may be unknown")

@@ -19,8 +19,10 @@ from django.utils import timezone
 from millrace.django.backend import MillraceBackend
 from millrace.django.results import outbox, store
 from millrace.django.results.models import rows
+from millrace.django.schedules import run_id
 from millrace.queues import Queue, RefusedError
 from millrace.queues.attempts import logger
+from millrace.queues.schedule import ID_HEADER
 from millrace.queues.worker import WARNING_INTERVAL_SECONDS
 
 INTERVAL_SECONDS = 5
@@ -118,15 +120,16 @@ class Sweeper:
 
 
 def _mark_failed(letter: Any) -> None:
-    try:
-        result_id = json.loads(base64.b64decode(letter["value"]))["id"]
-    except (ValueError, TypeError, KeyError, RecursionError):
-        logger.warning("dead letter %s of %s has no task id, so it changes no result", letter["offset"], letter["topic"])
-        return
     headers = {
         header["key"].removeprefix("__dlq.errors."): base64.b64decode(header["value"] or "").decode(errors="replace")
         for header in letter["headers"]
     }
+    try:
+        record = json.loads(base64.b64decode(letter["value"]))
+        result_id = record["id"] if "id" in record else run_id(headers[ID_HEADER].encode())
+    except (ValueError, TypeError, KeyError, RecursionError):
+        logger.warning("dead letter %s of %s has no task id, so it changes no result", letter["offset"], letter["topic"])
+        return
     # A task that was sent back and has started again has another position.
     selected = store.with_id(result_id).filter(position__in=["", f"{headers.get('partition')}:{headers.get('offset')}"])
     store.give_up(selected, DeadLetterError, headers.get("reason", "the last attempt has ended without an answer from its worker"))

@@ -5,6 +5,8 @@ from __future__ import annotations
 import logging
 import os
 import sys
+import threading
+import time
 from contextlib import ExitStack
 from typing import Any
 
@@ -14,8 +16,11 @@ from django.db import connections
 from millrace.django.backend import MillraceBackend
 from millrace.django.framework import task_backends
 from millrace.django.runner import Runner, logger
-from millrace.queues import ProcessWorker, RefusedError, Worker, child
+from millrace.django.schedules import synchronize
+from millrace.queues import ApiError, ProcessWorker, RefusedError, Worker, child
 from millrace.queues.processes import FirstStartError
+
+SCHEDULES_PAUSE_SECONDS = 10
 
 
 class Command(BaseCommand):
@@ -57,6 +62,8 @@ class Command(BaseCommand):
             return
         queues = [backend.queue(name) for name in names]
         logger.info("working on %s", ", ".join(queue.name for queue in queues))
+        if backend.settings.SCHEDULES is not None:
+            threading.Thread(target=_store_schedules, args=(backend, names), name="millrace-schedules", daemon=True).start()
         try:
             with ExitStack() as stack:
                 if backend.settings.RESULTS:
@@ -94,6 +101,19 @@ class Command(BaseCommand):
         if not processes and (limited := _tasks_with_time_limits(backend)):
             raise CommandError(f"{limited[0]} has a time limit, which needs a worker with child processes")
         return processes
+
+
+def _store_schedules(backend: MillraceBackend, names: list[str]) -> None:
+    """Other tasks keep running while the brokers refuse the schedules."""
+    while True:
+        try:
+            for change in synchronize(backend, names):
+                logger.info("%s", change)
+        except (ApiError, OSError) as error:
+            logger.error("cannot store SCHEDULES yet, so their changes have no effect: %s", error)
+            time.sleep(SCHEDULES_PAUSE_SECONDS)
+        else:
+            return
 
 
 def _tasks_with_time_limits(backend: MillraceBackend) -> list[str]:

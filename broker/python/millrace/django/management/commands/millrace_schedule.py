@@ -1,0 +1,26 @@
+"""`manage.py millrace_schedule`."""
+
+from typing import Any
+
+from django.core.management.base import BaseCommand, CommandError
+
+from millrace.django.backend import MillraceBackend
+from millrace.django.framework import task_backends
+from millrace.django.schedules import synchronize
+from millrace.queues import ApiError
+
+
+class Command(BaseCommand):
+    help = "Stores the periodic tasks of SCHEDULES in the brokers, and removes former ones. A worker does this when it starts."
+
+    def handle(self, *_: Any, **options: Any) -> None:
+        backends = [backend for backend in task_backends.all() if isinstance(backend, MillraceBackend)]
+        if not backends:
+            raise CommandError("TASKS has no backend with BACKEND millrace.django.backend.MillraceBackend")
+        for backend in backends:
+            backend.load_tasks()
+            try:
+                changes = synchronize(backend, sorted(backend.queues))
+            except (ApiError, ValueError) as error:
+                raise CommandError(f"cannot store SCHEDULES: {error}") from error
+            self.stdout.write("\n".join(changes) or f"the schedules of backend {backend.alias} are up to date")
