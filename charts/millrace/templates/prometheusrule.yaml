@@ -341,6 +341,14 @@ spec:
           annotations:
             summary: {{ "'{{ $value }} dead letters of share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} cannot be stored'" }}
             runbook_url: {{ $runbook }}#millracedeadletterswaiting
+        - alert: MillraceScheduledJobsLate
+          expr: max by (namespace, app_kubernetes_io_instance, topic) (millrace_scheduled_overdue_seconds > 60 or millrace_scheduled_unloaded_partitions > 0)
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'Scheduled jobs of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} are not sent'" }}
+            runbook_url: {{ $runbook }}#millracescheduledjobslate
         {{- /* helm upgrade --reuse-values does not add the defaults of new values. */}}
         {{- $days := int ($rules.certificateDays | default 14) }}
         - alert: MillraceCertificateExpiring

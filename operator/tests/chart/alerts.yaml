@@ -538,6 +538,24 @@ tests:
               summary: 3 dead letters of share group blocked of a/main cannot be stored
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracedeadletterswaiting
 
+  - name: Scheduled jobs that stay overdue are reported
+    interval: 1m
+    input_series:
+      - series: millrace_scheduled_overdue_seconds{namespace="a", app_kubernetes_io_instance="main", topic="refusing"}
+        values: 0+60x20
+      - series: millrace_scheduled_overdue_seconds{namespace="a", app_kubernetes_io_instance="main", topic="busy"}
+        values: 1x20
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceScheduledJobsLate
+      - eval_time: 10m
+        alertname: MillraceScheduledJobsLate
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, topic: refusing, severity: warning }
+            exp_annotations:
+              summary: Scheduled jobs of a/main are not sent
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracescheduledjobslate
+
   - name: A resource that is not Ready is reported with its own namespace
     interval: 1m
     input_series:

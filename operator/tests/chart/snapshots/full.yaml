@@ -827,6 +827,14 @@ spec:
           annotations:
             summary: '{{ $value }} dead letters of share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} cannot be stored'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracedeadletterswaiting
+        - alert: MillraceScheduledJobsLate
+          expr: max by (namespace, app_kubernetes_io_instance, topic) (millrace_scheduled_overdue_seconds > 60 or millrace_scheduled_unloaded_partitions > 0)
+          for: 5m
+          labels:
+            severity: warning
+          annotations:
+            summary: 'Scheduled jobs of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} are not sent'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracescheduledjobslate
         - alert: MillraceCertificateExpiring
           expr: min by (namespace, app_kubernetes_io_instance, listener, store) (millrace_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
           for: 10m
