@@ -24,6 +24,7 @@ class Broker:
     stop_deadline_s = 30.0
 
     def __init__(self, directory: Path, overrides=None):
+        self.environment = {}
         self.directory = directory
         self.data = directory / "data"
         self.log = directory / "broker.log"
@@ -37,7 +38,7 @@ class Broker:
         raise NotImplementedError
 
     def spawn(self, argv) -> Process:
-        return Process(argv, self.log, cwd=self.directory)
+        return Process(argv, self.log, env=self.environment, cwd=self.directory)
 
     def launch(self):
         """Starts the process without waiting for it."""

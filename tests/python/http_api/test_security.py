@@ -57,6 +57,18 @@ def acl(cluster, action, user, operation, *resource):
     cluster.command("kafka-acls", *action.split(), "--allow-principal", f"User:{user}", "--operation", operation, *resource)
 
 
+def test_scheduled_jobs_need_write_and_their_list_needs_read(secured):
+    user, path, jobs = new_user(secured, "planner"), "/topics/later/scheduled", {"records": [{"id": "a", "value": "v", "delayMs": 10**8}]}
+    secured.ok(path, jobs)
+    assert [user.call(path, jobs)[0], user.call(path, method="GET")[0], user.call(f"{path}/a", method="DELETE")[0]] == [403] * 3
+    acl(secured, "--add", "planner", "Write", "--topic", "later")
+    everywhere(user, 200, path, jobs)
+    assert user.call(path, method="GET")[0] == 403
+    user.ok(f"{path}/a", method="DELETE")
+    user.ok(path, {"records": [{"value": "now", "delayMs": 0}]})
+    until(lambda: secured.read("later"))
+
+
 def test_each_request_needs_the_current_password(secured):
     guest, user = Api(secured.ports, secured.tls), new_user(secured, "leaver")
     routes = [("POST", "/topics/t"), ("GET", READ), ("PUT", "/queues/q"), ("POST", "/queues/q/receive"), ("POST", "/queues/q/acknowledge")]

@@ -7,6 +7,7 @@ import time
 
 import pytest
 
+from . import scheduled  # noqa: F401 (adds an operation)
 from .application import PRODUCERS, Application
 from .checks import audit, check_lag
 from .operations import OPERATIONS

@@ -9,6 +9,7 @@ use millrace_client::{
 use millrace_protocol::ApiKey;
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
 use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use millrace_protocol::messages::scheduled_jobs::{ScheduledJob, ScheduledJobsRequest};
 use millrace_tests::manual::{check_page, metrics_table, table};
 use millrace_tests::{
     Cluster, Connection, Millrace, Pki, RawProducer, http_get, local_address, records, until,
@@ -140,6 +141,10 @@ fn the_page_of_metrics_is_current() {
     std::io::Write::write_all(&mut std::net::TcpStream::connect(tls).unwrap(), b"plaintext").unwrap();
 
     secured.create_topic("full", &[("backlog.max.bytes", "0")]);
+    let jobs = vec![ScheduledJob { delay_ms: 86_400_000, ..Default::default() }];
+    let schedule = ScheduledJobsRequest { topic: "growing".to_owned(), jobs, ..Default::default() };
+    assert!(secured.connect().request(&schedule, 0).error_code.is_ok());
+
     // A group and a queue have lost one record, and the next one fills the topic.
     let batch = records::batch(&[b"lost", b"at risk"]);
     secured.create_topic("short", &[("retention.bytes", &batch.len().to_string()), ("retention.ms", "-1")]);

@@ -92,6 +92,7 @@ fn the_guide_to_http_works_as_written() {
     let api = local_address().to_string();
     let broker = Millrace::start(&[&format!("http.api.listen={api}")]);
     follow(&read("http.md").replace("localhost:8081", &api), broker.address);
+    follow(&read("scheduled.md").replace("localhost:8081", &api), broker.address);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Restores of whole clusters and of single topics from a backup.
 
+mod scheduled;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

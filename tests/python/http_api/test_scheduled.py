@@ -1,0 +1,235 @@
+"""Delayed and periodic jobs over HTTP and on the command line."""
+
+import base64
+import contextlib
+import json
+import subprocess
+import time
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from harness import clocks
+from harness.broker import MillraceBroker
+from harness.cluster import Cluster
+from harness.credentials import metric
+from harness.jobs import queues
+from harness.paths import MILLRACE
+from harness.ports import free_port
+
+from .support import Api, until
+
+pytestmark = pytest.mark.xdist_group("scheduled")
+DAY_MS = 86_400_000
+
+
+class Brokers(Api):
+    """Prepares brokers that are not started yet."""
+
+    def __init__(self, brokers: list[MillraceBroker]) -> None:
+        super().__init__([free_port() for _ in brokers])
+        self.brokers, self.client = brokers, queues.Client([f"http://127.0.0.1:{port}" for port in self.ports])
+        for broker, port in zip(brokers, self.ports, strict=True):
+            broker.overrides["http.api.listen"] = f"127.0.0.1:{port}"
+            clocks.make_adjustable(broker)
+
+    def command(self, line: str, status: int | None = 0) -> str:
+        argv = [MILLRACE, *line.split(), "--bootstrap-server", self.brokers[0].bootstrap]
+        done = subprocess.run(argv, capture_output=True, encoding="utf-8", timeout=120, check=False)
+        assert status in (None, done.returncode), done.stdout + done.stderr
+        return done.stdout + done.stderr
+
+    def attempt(self, topic: str, *jobs: dict[str, Any]) -> tuple[int, Any]:
+        return self.call(f"/topics/{topic}/scheduled", {"records": [{"value": "v", **job} for job in jobs]})
+
+    def add(self, topic: str, *jobs: dict[str, Any]) -> Any:
+        status, reply = self.attempt(topic, *jobs)
+        assert status == 200, reply
+        return reply["records"]
+
+    def waiting(self, topic: str) -> list[str]:
+        return [job.id for job in queues.Schedule(self.client, topic).jobs()]
+
+    def sent(self, topic: str) -> list[str]:
+        return [base64.b64decode(record["headers"][-1]["value"]).decode() for record in self.read(topic)]
+
+    def skip_days(self, days: int) -> None:
+        for broker in self.brokers:
+            clocks.set_ahead(broker, days * 86_400)
+
+
+@pytest.fixture(scope="module")
+def three(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Brokers]:
+    with contextlib.closing(Cluster(tmp_path_factory.mktemp("scheduled"))) as cluster:
+        brokers = Brokers(cluster.brokers)
+        cluster.start()
+        yield brokers
+
+
+@pytest.fixture
+def one(tmp_path: Path) -> Iterator[Brokers]:
+    (tmp_path / "backup").mkdir()
+    settings = {"object.storage.url": f"file://{tmp_path}/backup", "log.cleaner.backoff.ms": 200}
+    with contextlib.closing(MillraceBroker(tmp_path / "broker", settings)) as broker:
+        brokers = Brokers([broker])
+        broker.start()
+        yield brokers
+
+
+def test_jobs_are_listed_in_order_replaced_and_cancelled(three: Brokers) -> None:
+    names = [f"für/{number} 🏔" for number in range(2500)]
+    three.add("pages", *({"id": name, "value": "x" * 1000, "delayMs": DAY_MS - number} for number, name in enumerate(names)))
+    assert three.waiting("pages") == names[::-1]
+    schedule = queues.Schedule(three.client, "pages")
+    assert [schedule.cancel(names[0]), schedule.cancel(names[0])] == [True, False]
+    schedule.add(b"\xff", job_id=names[1], at=datetime.now(UTC) - timedelta(days=30), key="Zürich", headers={"trace": "7"})
+    [record] = until(lambda: three.read("pages"))
+    assert (record["key"], record["value"], record["headers"][0]) == ("Zürich", "/w==", {"key": "trace", "value": "Nw=="})
+    assert record["timestamp"] > time.time() * 1000 - DAY_MS
+    until(lambda: three.waiting("pages") == names[:1:-1])
+    assert [job["id"] for job in json.loads(three.command("scheduled list pages -n 5000 -o json"))] == names[:1:-1]
+    assert "only the first 100 jobs" in three.command("scheduled list pages")
+    assert sum(metric(broker, "millrace_scheduled_jobs", topic="pages") for broker in three.brokers) == 2498
+
+
+def test_a_bad_job_names_its_field_and_stores_nothing(three: Brokers) -> None:
+    cron = {"id": "a", "cron": "0 7 * * *", "timeZone": "UTC"}
+    for field, jobs in {
+        "deliverAt": [{}, {"deliverAt": "2030-01-01T12:00"}, {"deliverAt": 1}, {"deliverAt": "9000-01-01T00:00Z"}, {**cron, "delayMs": 1}],
+        "delayMs": [{"delayMs": -1}, {"delayMs": 2**64 - 1}],
+        "everyMs": [{"id": "a", "everyMs": 0}, {"id": "a", "everyMs": 999}],
+        "cron": [{**cron, "cron": text} for text in ["", "* * * * * *", "60 * * * *", "*/0 * * * *", "0 0 30 2 *", "0 0 * märz *"]],
+        "timeZone": [{**cron, "timeZone": None}, {**cron, "timeZone": "Europe/Berlim"}, {"delayMs": 1, "timeZone": "UTC"}],
+        "id": [{"everyMs": 1000}, *({"id": name, "delayMs": 1} for name in ["good", "a\n", "ü" * 101])],
+        "skipMissed": [{"delayMs": 1, "skipMissed": True}],
+        "partition": [{"delayMs": 1, "partition": 1}],
+        "eta": [{"eta": 1}],
+    }.items():
+        for job in jobs:
+            status, reply = three.attempt("bad", {"id": "good", "delayMs": DAY_MS}, job)
+            assert status in (404, 422) and reply["message"].startswith(f"records[1].{field}"), (job, reply)
+    assert three.attempt("bad", {"delayMs": 1, "value": "x" * 2**21})[0] == 413
+    assert three.waiting("bad") == []
+    assert three.attempt("__scheduled_jobs", {"delayMs": 1})[0] == three.call("/topics/__scheduled_jobs", "x", "text/plain")[0] == 422
+    assert "use --in" in three.command("scheduled add bad v --at 2h", 2)
+
+
+@pytest.mark.parametrize("ahead_s", [8, pytest.param(30 * 86_400, marks=pytest.mark.long)])
+def test_a_coordinator_whose_clock_is_ahead_sends_nothing_early(three: Brokers, ahead_s: int) -> None:
+    topic = f"clock-{ahead_s}"
+    three.add(topic, {"id": "tomorrow", "delayMs": DAY_MS})
+    [coordinator] = [broker for broker in three.brokers if metric(broker, "millrace_scheduled_jobs", topic=topic)]
+    clocks.set_ahead(coordinator, ahead_s)
+    due = datetime.now(UTC) + timedelta(seconds=4)
+    three.add(topic, {"id": "soon", "deliverAt": due.isoformat()})
+    assert until(lambda: three.sent(topic)) == ["soon"]
+    assert datetime.now(UTC) >= due
+    clocks.set_ahead(coordinator, 0)
+
+
+@pytest.mark.parametrize(
+    ("day", "nightly"),
+    [("2036-03-29", ["03-30T01:00", "03-31T00:30"]), ("2036-10-25", ["10-26T00:30", "10-27T01:30"])],
+    ids=["to summer time", "to winter time"],
+)
+def test_each_run_arrives_once_across_a_change_of_the_clocks(one: Brokers, day: str, nightly: list[str]) -> None:
+    start, [broker] = datetime.fromisoformat(f"{day}T12:10Z"), one.brokers
+    clocks.set_ahead(broker, start.timestamp() - time.time())
+    patterns = {"night": "30 2 * * *", "hour": "0 * * * *", "once": "0 * * * *"}
+    jobs = [{"id": name, "cron": cron, "timeZone": "Europe/Berlin", "skipMissed": name == "once"} for name, cron in patterns.items()]
+    one.add("jobs", *jobs)
+    broker.kill()
+    clocks.set_ahead(broker, (start + timedelta(days=2)).timestamp() - time.time())
+    broker.start()
+    # A deployment declares them again while runs are overdue.
+    one.add("jobs", *jobs)
+    hours = [f"hour@{start + timedelta(hours=hour):%FT%H}:00:00Z" for hour in range(1, 49)]
+    until(lambda: hours[-1] in one.sent("jobs"))
+    assert sorted(one.sent("jobs")) == [*hours, *(f"night@2036-{run}:00Z" for run in nightly), f"once@{day}T13:00:00Z"]
+
+
+def test_a_refused_job_waits_visibly_and_holds_up_no_other(one: Brokers) -> None:
+    sizes = {"first": 1, "large": 5000, "unwanted": 5000, "last": 1}
+    one.add("jobs", *({"id": name, "value": "x" * size, "delayMs": DAY_MS} for name, size in sizes.items()))
+    one.command("config set topic jobs max.message.bytes=2000")
+    one.skip_days(2)
+    until(lambda: "2 scheduled job(s) cannot be sent to topic jobs" in one.command("cluster health"))
+    assert one.sent("jobs") == ["first", "last"]
+    assert metric(one.brokers[0], "millrace_scheduled_overdue_seconds") > 80_000
+    assert "may have been sent" in one.command("scheduled cancel jobs unwanted", 1)
+    one.command("scheduled cancel jobs unwanted --force")
+    one.command("config unset topic jobs max.message.bytes")
+    until(lambda: not one.waiting("jobs"))
+    assert one.sent("jobs") == ["first", "last", "large"]
+    assert "scheduled" not in one.command("cluster health")
+
+
+def test_limits_and_the_rules_of_a_topic_apply_on_entry(one: Brokers) -> None:
+    one.brokers[0].overrides |= {"scheduled.jobs.max.per.topic": 2, "scheduled.jobs.max.bytes.per.topic": 1000}
+    one.brokers[0].restart()
+    first, second, third = ({"id": name, "delayMs": DAY_MS} for name in "abc")
+    one.add("jobs", first, second)
+    one.add("jobs", second)
+    for job, setting in [(third, "max.per.topic"), ({**first, "value": "x" * 1000}, "max.bytes.per.topic")]:
+        status, reply = one.attempt("jobs", job)
+        assert status == 429 and setting in reply["message"] and setting in one.command("cluster health")
+    for topic, setting in [("compacted", "cleanup.policy=compact"), ("validated", "confluent.value.schema.validation=true")]:
+        one.command(f"topics create {topic} --config {setting}")
+        assert one.attempt(topic, first)[0] == 422
+
+
+def test_jobs_follow_an_undelete_but_not_a_new_topic_of_the_same_name(one: Brokers) -> None:
+    for topic in ["undeleted", "recreated"]:
+        one.add(topic, {"id": "old", "delayMs": DAY_MS})
+    one.command("backup now")
+    one.command("topics delete undeleted recreated --yes")
+    until(lambda: "the deleted topic undeleted has 1 scheduled" in one.command("cluster health"))
+    one.command("backup restore undeleted")
+    one.add("recreated", {"id": "new", "delayMs": DAY_MS})
+    one.brokers[0].restart()
+    one.skip_days(2)
+    until(lambda: (one.sent("undeleted"), one.sent("recreated")) == (["old"], ["new"]))
+    assert "deleted topic recreated" in one.command("scheduled list")
+    one.skip_days(8)
+    until(lambda: metric(one.brokers[0], "millrace_scheduled_finished_total", result="discarded") == 1)
+    assert one.sent("recreated") == ["new"]
+
+
+def test_jobs_survive_compaction_and_added_partitions(one: Brokers) -> None:
+    def stored_bytes() -> int:
+        return sum(log["bytes"] for log in json.loads(one.command("topics describe __scheduled_jobs -o json"))[0]["partitions"])
+
+    one.add("jobs", {"id": "first", "delayMs": DAY_MS, "key": "a"})
+    one.command("config set topic __scheduled_jobs segment.bytes=1048576")
+    for _ in range(12):
+        one.add("jobs", {"id": "replaced", "delayMs": DAY_MS, "key": "a", "value": "x" * 500_000})
+    until(lambda: stored_bytes() < 3_000_000)
+    for topic in ["jobs", "__scheduled_jobs"]:
+        one.command(f"topics alter {topic} --partitions 7")
+    one.brokers[0].restart()
+    one.skip_days(2)
+    until(lambda: not one.waiting("jobs"))
+    assert one.sent("jobs") == ["first", "replaced"]
+    [direct] = one.ok("/topics/jobs?key=a", "v", "text/plain")["offsets"]
+    assert direct["offset"] == 2 and direct["partition"] != 0
+
+
+def test_only_the_first_job_changes_the_cluster_and_that_can_be_undone(one: Brokers) -> None:
+    def features(line: str) -> str:
+        argv = [MILLRACE, "kafka-features", "--bootstrap-server", one.brokers[0].bootstrap, *line.split()]
+        return subprocess.run(argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False).stdout
+
+    one.command("topics create jobs")
+    assert one.waiting("jobs") == [] and one.call("/topics/jobs/scheduled/a", method="DELETE")[0] == 404
+    assert "schedule" not in one.command("cluster health") + one.command("topics list --all") + features("describe")
+    one.command("scheduled add jobs v --in 1h")
+    assert "schedule.version" in features("describe")
+    assert "Delete the topic" in features("disable --feature schedule.version")
+    one.command("topics delete __scheduled_jobs --yes")
+    features("disable --feature schedule.version")
+    assert "schedule" not in features("describe")
+    one.add("jobs", {"id": "again", "delayMs": 0})
+    until(lambda: one.sent("jobs") == ["again"])
