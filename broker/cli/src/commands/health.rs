@@ -131,8 +131,11 @@ async fn check(session: &Session) -> Result<Report, Failure> {
     let shares = share_groups(session).await.unwrap_or_default().into_iter().map(|group| group.group);
     let mut problems = dead_letter_problems(session, shares.collect()).await;
     let admin = session.failing_fast(RESPONSE_TIMEOUT);
-    let (losses, of_queues, of_schedules) =
-        tokio::join!(all_loss_warnings(&admin), admin.list_queue_problems(), super::scheduled::problems(session));
+    let (losses, of_queues, of_schedules) = tokio::join!(
+        all_loss_warnings(&admin),
+        admin.list_queue_problems(),
+        super::scheduled::problems(session)
+    );
     problems.extend(losses);
     problems.extend(of_queues.into_iter().flatten().map(|problem| problem.message));
     // This asks all leaders, and must not delay the report of an outage.

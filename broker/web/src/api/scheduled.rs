@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::Api;
 use super::error::ApiError;
 use super::json::{self, Format, List, parse, within};
-use super::topics::{Base64, Data, HEADERS_MAX, RECORDS_MAX, RecordHeader};
+use super::topics::{Base64, Data, HEADERS_MAX, RECORDS_MAX, RecordHeader, normalize_key, normalizes_keys};
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
@@ -91,6 +91,14 @@ fn decode<D: Data>(body: &[u8]) -> Result<Vec<ScheduledJob>, ApiError> {
     parse::<NewJobs<D>>(body)?.records.0.into_iter().enumerate().map(convert).collect()
 }
 
+fn decode_with_normal_keys(body: &[u8]) -> Result<Vec<ScheduledJob>, ApiError> {
+    let mut jobs = decode::<Box<RawValue>>(body)?;
+    for (position, job) in jobs.iter_mut().enumerate() {
+        job.key = normalize_key(position, job.key.as_deref())?.map(Bytes::from);
+    }
+    Ok(jobs)
+}
+
 async fn store(
     State(api): State<Api>,
     Extension(sender): Extension<Sender>,
@@ -103,6 +111,7 @@ async fn store(
     let decode = match Format::of_body(media_type)? {
         Some(Format::Text) => decode::<String>,
         Some(Format::Binary) => decode::<Base64>,
+        _ if normalizes_keys(&api) => decode_with_normal_keys,
         _ => decode::<Box<RawValue>>,
     };
     let jobs = api.compute(body.len(), move || decode(&body)).await?;

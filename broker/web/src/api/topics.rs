@@ -152,10 +152,22 @@ fn records_of(media_type: &str, body: Bytes, normalizes_keys: bool) -> Result<Ve
     Ok(records)
 }
 
+pub(super) fn normalizes_keys(api: &Api) -> bool {
+    api.service
+        .settings()
+        .properties
+        .get(NORMALIZE_KEYS)
+        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+pub(super) fn normalize_key(position: usize, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, ApiError> {
+    let key = key.map(bridge_keys::normalize).transpose();
+    key.map_err(|error| ApiError::invalid(format!("records[{position}].key: {error}")))
+}
+
 fn normalize_keys(mut records: Vec<NewRecord>) -> Result<Vec<NewRecord>, ApiError> {
     for (position, record) in records.iter_mut().enumerate() {
-        let key = record.key.as_deref().map(bridge_keys::normalize).transpose();
-        record.key = key.map_err(|error| ApiError::invalid(format!("records[{position}].key: {error}")))?;
+        record.key = normalize_key(position, record.key.as_deref())?;
     }
     Ok(records)
 }
@@ -170,12 +182,7 @@ async fn produce(
 ) -> Result<Response, ApiError> {
     let (Path(Target { topic, partition }), Query(query)) = (path?, query?);
     let media_type = headers.get(CONTENT_TYPE).map(|it| String::from_utf8_lossy(it.as_bytes()).into_owned());
-    let normalizes_keys = api
-        .service
-        .settings()
-        .properties
-        .get(NORMALIZE_KEYS)
-        .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let normalizes_keys = normalizes_keys(&api);
     let mut records = api
         .compute(body.len(), move || records_of(&media_type.unwrap_or_default(), body, normalizes_keys))
         .await?;

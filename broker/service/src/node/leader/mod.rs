@@ -141,7 +141,7 @@ fn is_leader_change(code: ErrorCode) -> bool {
     )
 }
 
-async fn retry_while<T, F: Future<Output = Result<T, Failure>>>(
+pub(crate) async fn retry_while<T, F: Future<Output = Result<T, Failure>>>(
     is_retriable: fn(ErrorCode) -> bool,
     deadline: Instant,
     mut attempt: impl FnMut() -> F,

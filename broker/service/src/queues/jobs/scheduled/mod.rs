@@ -19,12 +19,13 @@ use millrace_protocol::messages::scheduled_jobs::{
     ScheduledJob, ScheduledJobsRequest, ScheduledJobsResponse, ScheduledTopic,
 };
 use millrace_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use self::delivery::{ID_HEADER, batch_of, headers_of};
 use crate::controller::Origin;
 use crate::coordinators::scheduler::{JOBS_MAX, ScheduleStatistics, Slot, limit, size_bytes};
 use crate::handled::{Handled, HandlerResult};
+use crate::leader::retry_while;
 use crate::principal::Principal;
 use crate::produce::NewRecord;
 use crate::sender::{AVAILABLE_MAX, Sender, of_peer};
@@ -36,7 +37,6 @@ const REQUEST_JOBS_MAX: usize = 10_000;
 const REQUEST_CRON_JOBS_MAX: usize = 100;
 /// The time of a commit, and of the network.
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::INVALID_REQUEST, message.into())
@@ -294,11 +294,11 @@ impl Service {
         if broker == self.config.load().node_id {
             return self.queues.scheduler.handle(request).await;
         }
-        let address =
-            self.peers.address(&self.metadata.load(), broker).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-        let response = self.peers.call(&address, ConnectionKind::Produce, request, CALL_TIMEOUT).await;
-        let response = response
-            .map_err(|error| Failure::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, error.to_string()))?;
+        let image = self.metadata.load();
+        let response =
+            self.leaders().call(&image, broker, ConnectionKind::Produce, request, CALL_TIMEOUT).await;
+        let response =
+            response.map_err(|failure| Failure { code: ErrorCode::COORDINATOR_NOT_AVAILABLE, ..failure })?;
         match response.error_code {
             ErrorCode::NONE => Ok(response),
             code => Err(of_peer(Failure { message: response.error_message, ..code.into() })),
@@ -308,20 +308,15 @@ impl Service {
 
 /// Repeats an attempt while the coordinator changes.
 async fn patiently<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn() -> F) -> Result<T, Failure> {
-    let deadline = Instant::now() + AVAILABLE_MAX;
-    loop {
-        match attempt().await {
-            Err(Failure {
-                code:
-                    ErrorCode::NOT_COORDINATOR
-                    | ErrorCode::COORDINATOR_NOT_AVAILABLE
-                    | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
-                ..
-            }) if Instant::now() < deadline => {}
-            result => return result,
-        }
-        sleep(RETRY_PAUSE).await;
-    }
+    let is_change = |code| {
+        matches!(
+            code,
+            ErrorCode::NOT_COORDINATOR
+                | ErrorCode::COORDINATOR_NOT_AVAILABLE
+                | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+        )
+    };
+    retry_while(is_change, Instant::now() + AVAILABLE_MAX, attempt).await
 }
 
 fn forwarded(operation: i8, topic: &TopicImage) -> ScheduledJobsRequest {
