@@ -201,17 +201,19 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
     let refresh = tokio::spawn(async move {
         let previous = cache.status.take().map(|cached| cached.status);
         let image = service.image();
-        let (mut reports, queues, fetching, queue_problems) = tokio::join!(
+        let (mut reports, queues, fetching, queue_problems, troubled_schedules) = tokio::join!(
             service.reports(&image),
             queues::read(&service),
             service.fetching(),
-            service.all_queue_problems(&image)
+            service.all_queue_problems(&image),
+            service.troubled_schedules()
         );
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
         let group_topics = service.group_topics(&image, &mut reports).await;
         let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
         view.add_group_topics(group_topics);
         view.troubled_queues = queue_problems.into_iter().map(|problem| problem.topic).collect();
+        view.troubled_schedules = troubled_schedules;
         view.fetching = fetching.unwrap_or_default();
         let previous_view = previous.as_ref().map(|status| &status.view);
         view.search_remote(&service, previous_view).await;

@@ -51,6 +51,7 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_holds(service, view);
     problems.of_dead_letters(view);
     problems.of_queues(view);
+    problems.of_schedules(view);
     problems.of_groups(
         view,
         |topic| topic.has_recent_loss(now_ms()),
@@ -265,6 +266,16 @@ impl Problems {
             help: "The command millrace cluster health names each queue, the cause and the remedy."
                 .to_owned(),
             example: Some((topic.clone(), format!(", such as in {topic}"))),
+        });
+    }
+
+    fn of_schedules(&mut self, view: &View) {
+        let Some(topic) = view.troubled_schedules.first() else { return };
+        self.0.push(Problem {
+            level: WARNING,
+            what: "scheduled jobs are late or refused".to_owned(),
+            help: "The command millrace scheduled list names each topic and the cause.".to_owned(),
+            example: Some((topic.clone(), format!(", such as those of {topic}"))),
         });
     }
 

@@ -95,6 +95,8 @@ pub(super) struct View {
     pub(super) fetching: Fetching,
     /// The topic of each limit that a queue has reached, and of each recent loss.
     pub(super) troubled_queues: Vec<String>,
+    /// The topics whose scheduled jobs are late or refused.
+    pub(super) troubled_schedules: Vec<String>,
     remote: RemoteSearches,
 }
 
@@ -157,6 +159,7 @@ impl View {
             transactions,
             fetching,
             troubled_queues: Vec::new(),
+            troubled_schedules: Vec::new(),
             remote,
         }
     }

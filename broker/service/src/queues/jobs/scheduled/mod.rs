@@ -19,7 +19,7 @@ use millrace_protocol::messages::scheduled_jobs::{
     ScheduledJob, ScheduledJobsRequest, ScheduledJobsResponse, ScheduledTopic,
 };
 use millrace_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use self::delivery::{ID_HEADER, batch_of, headers_of};
 use crate::controller::Origin;
@@ -37,6 +37,7 @@ const REQUEST_JOBS_MAX: usize = 10_000;
 const REQUEST_CRON_JOBS_MAX: usize = 100;
 /// The time of a commit, and of the network.
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
+const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::INVALID_REQUEST, message.into())
@@ -131,7 +132,7 @@ impl Service {
     ///
     /// # Errors
     /// A coordinator is not available. It is not asked again.
-    pub async fn scheduled_topics(&self, principal: &Principal) -> Result<Vec<ScheduledTopic>, Failure> {
+    async fn scheduled_topics(&self, principal: &Principal) -> Result<Vec<ScheduledTopic>, Failure> {
         let image = self.metadata.load();
         let Some(stored) = image.topics.by_name(SCHEDULED_JOBS_TOPIC) else { return Ok(Vec::new()) };
         let count = stored.partition_count().min(SCHEDULED_JOBS_PARTITIONS.into());
@@ -154,6 +155,13 @@ impl Service {
         topics.retain(|topic| principal.access.allows(Operation::DESCRIBE, Resource::topic(&topic.name)));
         topics.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(topics)
+    }
+
+    /// The existing topics whose scheduled jobs have a problem, for the status page, which reports silent brokers itself.
+    pub async fn troubled_schedules(&self) -> Vec<String> {
+        let topics = timeout(PAGE_TIMEOUT, self.scheduled_topics(&Principal::broker())).await;
+        let topics = topics.ok().and_then(Result::ok).unwrap_or_default().into_iter();
+        topics.filter(|topic| topic.problem.is_some() && !topic.is_deleted).map(|topic| topic.name).collect()
     }
 
     /// `None` if the cluster has never had a scheduled job.
