@@ -159,6 +159,7 @@ def test_a_refused_job_waits_visibly_and_holds_up_no_other(one: Brokers) -> None
     until(lambda: "2 scheduled job(s) cannot be sent to topic jobs" in one.command("cluster health"))
     assert one.sent("jobs") == ["first", "last"]
     assert metric(one.brokers[0], "millrace_scheduled_overdue_seconds") > 80_000
+    until(lambda: "scheduled jobs are late" in str(Api([one.brokers[0].http_port]).ok("/api/status", method="GET")))
     assert "may have been sent" in one.command("scheduled cancel jobs unwanted", 1)
     one.command("scheduled cancel jobs unwanted --force")
     one.command("config unset topic jobs max.message.bytes")

@@ -15,6 +15,7 @@ pub(super) struct Exposition {
 
 /// Encoded labels: `{topic="logs",partition="0"}`.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Default)]
 pub(super) struct Labels(String);
 
 impl Labels {
