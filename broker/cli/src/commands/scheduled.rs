@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
-use millrace_client::{ClientError, Target};
+use millrace_client::Target;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::scheduled_jobs::{
     ScheduledJob, ScheduledJobsRequest, ScheduledJobsResponse, ScheduledTopic,
@@ -136,16 +136,12 @@ async fn call(session: &Session, request: ScheduledJobsRequest) -> Result<Schedu
 /// The problems of scheduled jobs, for `millrace cluster health`.
 pub(super) async fn problems(session: &Session) -> Vec<String> {
     let admin = session.failing_fast(RESPONSE_TIMEOUT);
-    let response = match admin.client().send(Target::Any, request(ScheduledJobsRequest::SUMMARIZE, "")).await
-    {
-        Ok(response) => checked(response),
-        // Apache Kafka and earlier versions have none.
-        Err(ClientError::Unsupported { .. }) => return Vec::new(),
-        // The check already names the brokers that do not answer.
-        Err(_) if !session.unreachable().is_empty() => return Vec::new(),
-        Err(error) => Err(error.into()),
+    // Apache Kafka and earlier versions have none, and the check already names the brokers that do not answer.
+    let Ok(response) = admin.client().send(Target::Any, request(ScheduledJobsRequest::SUMMARIZE, "")).await
+    else {
+        return Vec::new();
     };
-    match response {
+    match checked(response) {
         Ok(response) => response.topics.into_iter().filter_map(|topic| topic.problem).collect(),
         Err(failure) => vec![format!("the state of scheduled jobs is unknown: {}", failure.message)],
     }

@@ -51,7 +51,7 @@ enum Command {
     #[command(
         after_help = "Examples:\n  millrace scheduled add jobs 'remind 7' --in 2h\n  millrace scheduled list jobs"
     )]
-    Scheduled(ScheduledCommand),
+    Scheduled(Box<ScheduledCommand>),
     #[command(flatten)]
     Cli(CliCommand),
 }

@@ -14,8 +14,7 @@ pub(super) struct Exposition {
 }
 
 /// Encoded labels: `{topic="logs",partition="0"}`.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[derive(Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Labels(String);
 
 impl Labels {

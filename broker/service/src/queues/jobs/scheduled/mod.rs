@@ -37,7 +37,8 @@ const REQUEST_JOBS_MAX: usize = 10_000;
 const REQUEST_CRON_JOBS_MAX: usize = 100;
 /// The time of a commit, and of the network.
 const CALL_TIMEOUT: Duration = Duration::from_secs(7);
-const PAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Shorter than the time for which the health check waits.
+const SUMMARY_TIMEOUT: Duration = Duration::from_secs(1);
 
 fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(ErrorCode::INVALID_REQUEST, message.into())
@@ -145,7 +146,8 @@ impl Service {
         };
         let (mut topics, mut loaded) = (Vec::new(), 0);
         for leader in leaders {
-            let response = self.ask_scheduler(leader, request.clone()).await?;
+            let response = timeout(SUMMARY_TIMEOUT, self.ask_scheduler(leader, request.clone())).await;
+            let response = response.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE)??;
             topics.extend(response.topics);
             loaded += response.coordinators;
         }
@@ -159,8 +161,7 @@ impl Service {
 
     /// The existing topics whose scheduled jobs have a problem, for the status page, which reports silent brokers itself.
     pub async fn troubled_schedules(&self) -> Vec<String> {
-        let topics = timeout(PAGE_TIMEOUT, self.scheduled_topics(&Principal::broker())).await;
-        let topics = topics.ok().and_then(Result::ok).unwrap_or_default().into_iter();
+        let topics = self.scheduled_topics(&Principal::broker()).await.unwrap_or_default().into_iter();
         topics.filter(|topic| topic.problem.is_some() && !topic.is_deleted).map(|topic| topic.name).collect()
     }
 
