@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use futures_util::{StreamExt as _, stream};
 use millrace_client::partition_for_key;
 use millrace_metadata::image::TopicImage;
 use millrace_partitions::Failure;
@@ -13,6 +12,7 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::scheduled_jobs::ScheduledJob;
 use millrace_protocol::records::{Batch, BatchBuilder, BatchOptions, Header};
 use millrace_runtime::rate_limit::RateLimited;
+use tokio::task::JoinSet;
 use tracing::warn;
 
 use super::timing::{next_run_ms, run_id};
@@ -42,13 +42,20 @@ struct Outcome {
 impl Service {
     /// Sends the scheduled jobs that this broker coordinates, until it is cancelled.
     pub async fn send_scheduled_jobs(self: Arc<Self>) {
-        let scheduler = &self.queues.scheduler;
-        let rounds = stream::unfold((), |()| async { Some((scheduler.next_round().await?, ())) });
-        join(scheduler.run_timers(), rounds.for_each_concurrent(ROUNDS_MAX, |round| self.run_round(round)))
-            .await;
+        join(self.queues.scheduler.run_timers(), Arc::clone(&self).run_rounds()).await;
     }
 
-    async fn run_round(&self, round: Round) {
+    async fn run_rounds(self: Arc<Self>) {
+        let mut running = JoinSet::new();
+        while let Some(round) = self.queues.scheduler.next_round().await {
+            running.spawn(Arc::clone(&self).run_round(round));
+            if running.len() >= ROUNDS_MAX {
+                running.join_next().await;
+            }
+        }
+    }
+
+    async fn run_round(self: Arc<Self>, round: Round) {
         let outcome = self.send_round(&round).await;
         let Outcome { finished, failure } =
             outcome.unwrap_or_else(|failure| Outcome { finished: Vec::new(), failure: Some(failure) });
@@ -100,7 +107,8 @@ impl Service {
         // The leader closes the connection after a request that is too large.
         let bytes_max = self.config.load().limits.request_bytes_max.saturating_sub(1024);
         while let Some(mut jobs) = parts.pop() {
-            let appended = match batch_of(jobs.iter().map(|(job, _)| job), now_ms) {
+            let batch = batch_of(jobs.iter().map(|(job, _)| job), now_ms);
+            let appended = match batch {
                 Ok(batch) if batch.bytes.len() > bytes_max => Err(ErrorCode::MESSAGE_TOO_LARGE.into()),
                 Ok(batch) => {
                     self.appender
