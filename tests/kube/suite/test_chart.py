@@ -58,7 +58,7 @@ def note_commands(shell, release, namespace):
 def release(shell, namespace):
     """The namespace of a release, which is uninstalled afterwards."""
     yield namespace
-    shell.try_run(f"helm uninstall millrace --namespace {namespace.name} --wait --timeout 60s")
+    shell.try_run(f"helm uninstall millrace --namespace {namespace.name} --wait --timeout 240s", deadline_s=600)
 
 
 def follow_notes(shell, release):
