@@ -13,7 +13,14 @@ import pytest
 
 from harness.paths import REPOSITORY
 from harness.waiting import until
-from support.kafka import CLUSTER, KafkaNamespace, group, kafka_namespace, resource, topic
+from support.kafka import (
+    CLUSTER,
+    KafkaNamespace,
+    group,
+    kafka_namespace,
+    resource,
+    topic,
+)
 from support.operator import crash, metrics
 from support.shell import Namespace, Shell
 
@@ -76,7 +83,7 @@ def produce(kafka: KafkaNamespace, target: str, numbers: Iterable[int], broker: 
 
 def received(kafka: KafkaNamespace, name: str) -> list[int]:
     log = kafka.shell.try_run(f"kubectl -n {kafka.name} logs --selector app={name} --tail=-1").out
-    return [int(number) for number in re.findall(r"INFO (\d+)$", log, re.M)]
+    return [int(number) for number in re.findall(r"INFO (\d+)$", log, re.MULTILINE)]
 
 
 def wait_received(kafka: KafkaNamespace, name: str, numbers: Iterable[int]) -> None:
@@ -115,8 +122,8 @@ def test_growth_and_scaling_from_zero_deliver_every_record_despite_crashes(kafka
     def describe() -> str:
         return str(kafka.shell.try_run(f"kubectl -n {kafka.name} exec main-broker-0 -- millrace groups describe running").out)
 
-    until(lambda: f"the member has committed: {describe()}", lambda: re.search(r"^logss +0 +0 ", describe(), re.M), DEADLINE_S, 1)
-    coordinator = int(re.findall(r"^coordinator +(\d+)", describe(), re.M)[0])
+    until(lambda: f"the member has committed: {describe()}", lambda: re.search(r"^logss +0 +0 ", describe(), re.MULTILINE), DEADLINE_S, 1)
+    coordinator = int(re.findall(r"^coordinator +(\d+)", describe(), re.MULTILINE)[0])
     other = (coordinator + 1) % 3
     assert kafka.get("deployment sleeping")["spec"]["replicas"] == 0
 

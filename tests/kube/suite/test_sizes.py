@@ -9,7 +9,14 @@ import pytest
 from support.audit import Audit
 from support.kafka import KafkaNamespace
 from support.shell import Namespace, Shell
-from test_incidents import CLUSTER, DEADLINE_S, DISK_MIB, manifest, on_node, storage_class
+from test_incidents import (
+    CLUSTER,
+    DEADLINE_S,
+    DISK_MIB,
+    manifest,
+    on_node,
+    storage_class,
+)
 
 pytestmark = pytest.mark.long
 
