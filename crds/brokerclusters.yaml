@@ -2272,6 +2272,9 @@ spec:
               message: migration cannot be added or removed, and neither can inherited, because they name the listeners between the nodes; inherited can replace a complete migration
               rule: (has(oldSelf.migration) || has(oldSelf.inherited)) == (has(self.migration) || has(self.inherited))
             - fieldPath: .inherited
+              message: authorization cannot be removed, because every client could then do everything
+              rule: '!has(oldSelf.inherited) || !has(oldSelf.inherited.authorization) || (has(self.inherited) && has(self.inherited.authorization)) || (has(self.migration) && has(self.migration.authorization))'
+            - fieldPath: .inherited
               message: set migration or inherited, not both
               rule: '!has(self.migration) || !has(self.inherited)'
             - fieldPath: .inherited
