@@ -13,7 +13,6 @@ mod topic;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use millrace_metadata::config::RESTORE_SKIP_DAMAGED;
 use millrace_runtime::Tasks;
 use millrace_storage::{Backup, Store};
 
@@ -69,7 +68,7 @@ impl Restorer {
         let config = self.service.config.load();
         config
             .properties
-            .get(RESTORE_SKIP_DAMAGED)
+            .get("object.storage.restore.skip.damaged")
             .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
 
