@@ -26,7 +26,7 @@ const UNSTABLE: [(&str, &str); 8] = [
 const WITHDRAWN: (&str, &str) = ("ShareFetchRequest", "partition_max_bytes");
 
 /// The files with messages that Kafka does not have.
-const OWN: [&str; 12] = [
+const OWN: [&str; 13] = [
     "backup.rs",
     "describe_backup_v1.rs",
     "describe_replicas.rs",
@@ -38,6 +38,7 @@ const OWN: [&str; 12] = [
     "share_details.rs",
     "write_share_group_state_details.rs",
     "resign_replicas.rs",
+    "scheduled_jobs.rs",
     "schema_registry.rs",
 ];
 
