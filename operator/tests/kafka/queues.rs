@@ -109,7 +109,10 @@ pub(crate) fn a_queue_starts_before_its_first_member(cluster: &Fixture) {
     cluster.add_partitions("jobs", 2);
     until("the partition exists", || (cluster.partitions("jobs") == 2).then_some(()));
     cluster.produce("jobs", 1, 5);
-    assert!(cluster.apply(&[]).out.contains("+ jobs-1: 0"), "an added partition starts at its first record");
+    // Millrace starts an added partition at its first record by itself. Kafka needs the operator for that.
+    let has_start = observe(cluster, &workers).lag_records() == Some(12);
+    let applied = cluster.apply(&[]);
+    assert_eq!(applied.out.contains("+ jobs-1: 0"), !has_start, "{}", applied.out);
     until_lag(cluster, &workers, 12);
 
     cluster.wait(groups::delete(&cluster.admin, "workers")).unwrap();
