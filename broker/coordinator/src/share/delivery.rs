@@ -20,7 +20,7 @@ pub use self::stored::Changes;
 
 /// The longest time between two attempts, unless the first pause is longer.
 const BACKOFF_MAX_MS: i64 = 3_600_000;
-/// So many records can wait for a retry without counting as locks. Their state must fit into one record of the coordinator.
+/// The most records that wait for a retry without counting as locks. Their state must fit into one record of the coordinator.
 pub const DELAYED_MAX: usize = 10_000;
 
 /// The settings of a group that [`Delivery`] uses. They can change between two calls.

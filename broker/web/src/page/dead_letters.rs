@@ -71,7 +71,7 @@ pub(super) async fn find(service: &Service, view: &mut View, previous: Option<&V
     }
 }
 
-/// The group and its waiting records, of which there are none after the deadline.
+/// The group and its waiting records. After the deadline, it returns no records.
 async fn read(
     service: &Service,
     (group, topics): (String, Vec<(Uuid, Vec<i32>)>),
