@@ -11,7 +11,7 @@ use millrace_protocol::messages::offset_commit::{
 };
 use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression, Header, ProducerState};
 use millrace_tests::records::{PRODUCE_VERSION, produce_request, read_all};
-use millrace_tests::{Cluster, free_port, local_address, until};
+use millrace_tests::{Cluster, free_port, local_address, paths, until};
 
 use crate::contents::{contents, coordinator, leader};
 use crate::data_directories::{archive, start, wait_in_sync};
@@ -199,28 +199,40 @@ fn record() {
         .current_dir(directory.path()));
 }
 
-/// A cluster that uses no new feature can go back to the last release.
-#[test]
-#[ignore = "needs the binary of a release in MILLRACE_RELEASE_BIN"]
-fn a_release_opens_the_directories_of_this_version() {
-    let release = std::env::var("MILLRACE_RELEASE_BIN").unwrap();
-    let controllers = [(); 3].map(|()| local_address());
-    let directory = tempfile::tempdir().unwrap();
-    let settings =
-        [&features::SETTINGS[..], &["offsets.topic.replication.factor=3", "log.cleaner.backoff.ms=100"]]
-            .concat();
-    let mut cluster = start(&[], directory.path(), &controllers, &settings);
-    fill(&cluster, directory.path());
-    features::fill(&cluster);
-    wait_in_sync(&cluster, &[1, 2, 3]);
-    let expected = (contents(&cluster), features::contents(&cluster));
-    cluster.brokers.iter_mut().for_each(|broker| assert_eq!(broker.process.terminate(), Some(0)));
-    drop(cluster);
+/// The broker of the last release. The first call on a machine compiles it.
+fn last_release() -> Option<String> {
+    let output = Command::new(paths::repository().join("tests/bin/released-programs")).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().lines().next().map(|directory| format!("{directory}/millrace"))
+}
 
-    // The launcher replaces the program, which is its first argument.
-    let launcher = ["sh", "-c", "shift; exec \"$0\" \"$@\"", &release];
-    let cluster = start(&launcher, directory.path(), &controllers, &settings);
-    wait_in_sync(&cluster, &[1, 2, 3]);
-    assert_eq!((contents(&cluster), features::contents(&cluster)), expected);
-    features::continue_to_work(&cluster);
+mod long {
+    use super::*;
+
+    /// A cluster that uses no new feature can go back to the last release.
+    #[test]
+    fn a_release_opens_the_directories_of_this_version() {
+        let Some(release) = std::env::var("MILLRACE_RELEASE_BIN").ok().or_else(last_release) else {
+            return paths::report_skipped("downgrade", "this clone has no history of the last release");
+        };
+        let controllers = [(); 3].map(|()| local_address());
+        let directory = tempfile::tempdir().unwrap();
+        let settings =
+            [&features::SETTINGS[..], &["offsets.topic.replication.factor=3", "log.cleaner.backoff.ms=100"]]
+                .concat();
+        let mut cluster = start(&[], directory.path(), &controllers, &settings);
+        fill(&cluster, directory.path());
+        features::fill(&cluster);
+        wait_in_sync(&cluster, &[1, 2, 3]);
+        let expected = (contents(&cluster), features::contents(&cluster));
+        cluster.brokers.iter_mut().for_each(|broker| assert_eq!(broker.process.terminate(), Some(0)));
+        drop(cluster);
+
+        // The launcher replaces the program, which is its first argument.
+        let launcher = ["sh", "-c", "shift; exec \"$0\" \"$@\"", &release];
+        let cluster = start(&launcher, directory.path(), &controllers, &settings);
+        wait_in_sync(&cluster, &[1, 2, 3]);
+        assert_eq!((contents(&cluster), features::contents(&cluster)), expected);
+        features::continue_to_work(&cluster);
+    }
 }
