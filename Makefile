@@ -137,9 +137,9 @@ soak: export CI = true
 soak: export MILLRACE_BIN = $(BIN)
 soak: export MILLRACE_FAULTS_SECONDS = $(SECONDS)
 soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each with three, five and five secured brokers), then none, then 50 kills under Kafka Streams, then soak-hour for SECONDS
-	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture --include-ignored lose_nothing
+	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
-	$(CARGO) test --package millrace-tests --test faults -- --nocapture --ignored defaults::
+	$(CARGO) test --package millrace-tests --test faults -- --nocapture defaults::
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) MILLRACE_STREAMS_KILLS=50 tests/run --no-setup --jobs 0 -- -s streams
 	$(MAKE) --no-print-directory soak-hour SECONDS=$(SECONDS)
 

@@ -84,7 +84,6 @@ def has_records(servers="localhost:9092"):
     return run(MILLRACE, "consume", "t", "-b", servers, "--from-beginning", "--until-end") == RECORDS
 
 
-@pytest.mark.short
 def test_the_commands_of_the_manual_work():
     page = (REPOSITORY / "broker" / "docs" / "container.md").read_text()
     # The first command builds the image, which needs a registry.
@@ -95,16 +94,16 @@ def test_the_commands_of_the_manual_work():
 @pytest.mark.parametrize(
     "options",
     [
-        "-v kd:/var/lib/millrace",
-        "-v kd:/var/lib/millrace --user 1234:0",
-        pytest.param("-v kd:/var/lib/kafka/data --user 1234:0", marks=pytest.mark.short),
-        "-v kd:/var/lib/kafka/data",
-        "-v kd:/var/lib/kafka/data -e KAFKA_LOG_DIRS=/var/lib/kafka/data",
-        "-v kd:/var/lib/kafka",
-        "-v kd:/bitnami/kafka -e KAFKA_CFG_NODE_ID=0",
-        "-v kd:/bitnami --user 1001",
-        "-v kd:/tmp/kraft-combined-logs",
-        "-v kd:/kafka",
+        pytest.param("-v kd:/var/lib/millrace", marks=pytest.mark.long),
+        pytest.param("-v kd:/var/lib/millrace --user 1234:0", marks=pytest.mark.long),
+        "-v kd:/var/lib/kafka/data --user 1234:0",
+        pytest.param("-v kd:/var/lib/kafka/data", marks=pytest.mark.long),
+        pytest.param("-v kd:/var/lib/kafka/data -e KAFKA_LOG_DIRS=/var/lib/kafka/data", marks=pytest.mark.long),
+        pytest.param("-v kd:/var/lib/kafka", marks=pytest.mark.long),
+        pytest.param("-v kd:/bitnami/kafka -e KAFKA_CFG_NODE_ID=0", marks=pytest.mark.long),
+        pytest.param("-v kd:/bitnami --user 1001", marks=pytest.mark.long),
+        pytest.param("-v kd:/tmp/kraft-combined-logs", marks=pytest.mark.long),
+        pytest.param("-v kd:/kafka", marks=pytest.mark.long),
     ],
 )
 def test_records_survive_the_container(options):
@@ -114,6 +113,7 @@ def test_records_survive_the_container(options):
     assert has_records()
 
 
+@pytest.mark.long
 def test_existing_data_wins_over_another_volume():
     start("-v own:/var/lib/millrace")
     produce()
@@ -122,7 +122,6 @@ def test_existing_data_wins_over_another_volume():
     assert re.search("WARN.*/var/lib/kafka/data", logs()), logs()
 
 
-@pytest.mark.short
 def test_a_directory_of_another_user_is_an_error_with_a_remedy(tmp_path):
     # Docker would create it for root like this, and Podman not at all.
     (tmp_path / "new").mkdir()
@@ -133,6 +132,7 @@ def test_a_directory_of_another_user_is_an_error_with_a_remedy(tmp_path):
     start(f"-v {mount}")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("directory", ["/mnt/shared/config", "/bitnami/kafka/config", "/opt/kafka/config"])
 def test_a_mounted_properties_file_applies(directory, tmp_path):
     file = tmp_path / "server.properties"
@@ -144,6 +144,7 @@ def test_a_mounted_properties_file_applies(directory, tmp_path):
     assert "PartitionCount: 3" in run(MILLRACE, "kafka-topics", "--bootstrap-server", "localhost:9092", "--describe")
 
 
+@pytest.mark.long
 def test_existing_data_wins_over_a_mounted_properties_file(tmp_path):
     (tmp_path / "server.properties").write_text("log.dirs=/tmp/kraft-combined-logs\n")
     start("-v own:/var/lib/millrace")
@@ -153,6 +154,7 @@ def test_existing_data_wins_over_a_mounted_properties_file(tmp_path):
     assert re.search("WARN.*ignoring log.dirs", logs()), logs()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "script",
     [
@@ -171,13 +173,14 @@ def test_the_start_scripts_of_compose_files_start_the_broker(script):
     assert has_records()
 
 
+@pytest.mark.long
 def test_bitnamis_variable_replaces_the_advertised_host_of_the_image():
     start("-e KAFKA_CFG_ADVERTISED_HOST_NAME=kafka")
     brokers = run("docker", "exec", "kafka", "kafka-broker-api-versions", "--bootstrap-server", "localhost:9092")
     assert brokers.startswith("kafka:9092 ") and "WARN" not in logs()
 
 
-@pytest.mark.parametrize("command", [pytest.param("serve", marks=pytest.mark.short), "/etc/kafka/docker/run"])
+@pytest.mark.parametrize("command", ["serve", pytest.param("/etc/kafka/docker/run", marks=pytest.mark.long)])
 def test_variables_with_dots_and_hyphens_reach_the_broker(command):
     start("-e KAFKA_NUM.PARTITIONS=3 -e KAFKA_MY-PLUGIN_URL=a", command)
     assert "ignoring my-plugin.url" in logs(), logs()
@@ -189,7 +192,6 @@ def with_zookeeper(node_id, zookeeper="zookeeper:2181"):
     return f"-e KAFKA_BROKER_ID={node_id} -e KAFKA_ZOOKEEPER_CONNECT={zookeeper}"
 
 
-@pytest.mark.short
 def test_brokers_for_one_zookeeper_do_not_become_separate_clusters():
     for node_id in [1, 2, 3]:
         launch(f"kafka-{node_id}", with_zookeeper(node_id))
@@ -200,6 +202,7 @@ def test_brokers_for_one_zookeeper_do_not_become_separate_clusters():
         assert re.search("also has zookeeper.connect=zookeeper:2181.*controller.quorum", logs(name)), logs(name)
 
 
+@pytest.mark.long
 def test_single_brokers_for_zookeeper_start_beside_each_other():
     # This broker has data before it meets the others.
     start(f"{with_zookeeper(2)} -v kd:/var/lib/kafka/data")
@@ -218,6 +221,7 @@ def test_single_brokers_for_zookeeper_start_beside_each_other():
     assert has_records()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "command"),
     [("", "serve"), ("-e KAFKA_HTTP_LISTEN=0.0.0.0:8000", "serve"), ("", "serve --http-port 8000")],
@@ -235,12 +239,14 @@ def test_the_health_check_finds_the_status_port(options, command):
     assert not is_healthy("waiting")
 
 
+@pytest.mark.long
 def test_a_container_without_a_broker_is_healthy_unless_it_has_listeners():
     launch("tools", "", "sleep", "600")
     launch("preparing", "-e KAFKA_LISTENERS=PLAINTEXT://:9092", "sleep", "600")
     assert (is_healthy("tools"), is_healthy("preparing")) == (True, False)
 
 
+@pytest.mark.long
 def test_the_health_checks_of_compose_files_tell_whether_the_broker_is_up():
     start(with_zookeeper(1))
     launch("zookeeper", "", "sleep", "600")
@@ -262,8 +268,8 @@ def test_the_health_checks_of_compose_files_tell_whether_the_broker_is_up():
 @pytest.mark.parametrize(
     ("file", "servers", "killed"),
     [
-        pytest.param("compose.yaml", "localhost:9092", None, marks=pytest.mark.short),
-        ("compose-cluster.yaml", "localhost:9093,localhost:9094", "kafka-1"),
+        ("compose.yaml", "localhost:9092", None),
+        pytest.param("compose-cluster.yaml", "localhost:9093,localhost:9094", "kafka-1", marks=pytest.mark.long),
     ],
 )
 def test_the_compose_files_keep_their_records(file, servers, killed):
@@ -302,6 +308,7 @@ with KafkaContainer(sys.argv[1]) as kafka:
 """
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("language", ["python", "go", "apache", "confluent"])
 def test_testcontainers_starts_the_image(language, tmp_path):
     if language == "python":

@@ -246,7 +246,6 @@ fn a_login_that_fails_is_reported_and_does_not_delay_acls(cluster: &mut Secured)
 
 mod long {
     #[test]
-    #[ignore = "long: make test-long"]
     fn a_thousand_settled_users_cause_no_writes() {
         super::settled_users_cause_no_writes(&super::Secured::start(), 1000);
     }

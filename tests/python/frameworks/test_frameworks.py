@@ -1,4 +1,4 @@
-"""Kafka Connect and Flink write each record exactly once, although they are killed. Only `make test-frameworks` runs this."""
+"""Kafka Connect and Flink write each record exactly once, although they are killed."""
 
 import json
 import subprocess
@@ -12,6 +12,8 @@ from harness.ports import free_port
 from harness.process import Process
 from harness.tools import OurTools
 from harness.waiting import until
+
+pytestmark = pytest.mark.long
 
 SOURCES = TESTS / "java/frameworks"
 DEADLINE_S = 240

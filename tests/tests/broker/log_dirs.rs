@@ -32,7 +32,6 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn a_replica_moves_between_directories_while_it_is_used() {
         let root = tempfile::tempdir().unwrap();
         let dir = |name: &str| root.path().join(name).display().to_string();

@@ -39,18 +39,6 @@ const SETTINGS: &[&str] = &[
 const KAFKA: i32 = 1;
 const MILLRACE: i32 = 11;
 
-/// Starting Kafka takes long, so these tests share a cluster.
-#[test]
-fn millrace_replicates_with_kafka_and_takes_over_its_partitions() {
-    let Some(mut brokers) = Brokers::start() else { return };
-    brokers.create_a_topic_with_kafkas_tool("tool", MILLRACE);
-    super::quotas::check_in_mixed_cluster(brokers.kafka.address, brokers.millrace.address);
-    brokers.follow_kafka();
-    brokers.lead_kafka();
-    brokers.move_a_group();
-    brokers.replace_the_controller_under_load();
-}
-
 #[test]
 fn controllers_of_millrace_continue_without_that_of_kafka() {
     let addresses = [1, 2].map(|id| (id, local_address()));
@@ -262,4 +250,20 @@ fn produce(addresses: &str, topic: &str, numbers: impl Iterator<Item = usize>) -
         producer.flush().await.unwrap();
         count
     })
+}
+
+mod long {
+    use super::*;
+
+    /// Starting Kafka takes long, so these tests share a cluster.
+    #[test]
+    fn millrace_replicates_with_kafka_and_takes_over_its_partitions() {
+        let Some(mut brokers) = Brokers::start() else { return };
+        brokers.create_a_topic_with_kafkas_tool("tool", MILLRACE);
+        crate::quotas::check_in_mixed_cluster(brokers.kafka.address, brokers.millrace.address);
+        brokers.follow_kafka();
+        brokers.lead_kafka();
+        brokers.move_a_group();
+        brokers.replace_the_controller_under_load();
+    }
 }

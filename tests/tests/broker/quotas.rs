@@ -412,7 +412,6 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn a_new_producer_gets_its_turn_although_the_debt_remains() {
         let broker = Millrace::start(&[]);
         broker.create_topic("t", &[]);

@@ -121,7 +121,6 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn kafka_keeps_its_replicas_while_a_streams_group_has_members() {
         let Some(cluster) = MixedCluster::start_4_4(local_address(), SETTINGS) else {
             return paths::report_skipped("streams-groups", "Kafka's jars are not installed");

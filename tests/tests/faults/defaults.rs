@@ -17,42 +17,6 @@ use super::{GROUP, RECOVERY_MAX, SETTINGS, TOPIC, check_clients};
 /// A topic whose only replica is on the broker that fails.
 const SINGLE: &str = "single";
 
-#[test]
-#[ignore = "compares client libraries; make soak runs it"]
-fn only_sarama_needs_settings_on_kafka() {
-    if !network::isolate("defaults::only_sarama_needs_settings_on_kafka") {
-        return;
-    }
-    network::connect(0);
-    let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
-        return paths::report_skipped("defaults", "Kafka's jars are not installed");
-    };
-    let mut kafka = [1, 2, 3].map(|id| cluster.start_kafka(id));
-    let directory = paths::repository().join("target/tests-output/faults/defaults-kafka");
-    std::fs::create_dir_all(&directory).unwrap();
-    restart_broker_3(kafka.each_ref().map(|broker| broker.address), &directory, |is_running| {
-        if is_running { cluster.start_again(&mut kafka[2]) } else { kafka[2].process.kill() }
-    });
-}
-
-#[test]
-#[ignore = "compares client libraries; make soak runs it"]
-fn only_sarama_needs_settings_on_millrace() {
-    if !network::isolate("defaults::only_sarama_needs_settings_on_millrace") {
-        return;
-    }
-    let layout = Layout {
-        settings: &|_| SETTINGS.iter().map(|each| (*each).to_owned()).collect(),
-        ..Layout::default()
-    };
-    let Some(mut brokers) = Brokers::start("defaults-millrace", &layout) else { return };
-    let addresses = [1, 2, 3].map(|id| brokers.cluster.broker(id).address);
-    restart_broker_3(addresses, &brokers.directory.clone(), |is_running| {
-        if is_running { brokers.respawn(3) } else { brokers.kill(3) }
-    });
-    brokers.finish();
-}
-
 /// `set_running` kills broker 3, or starts it again.
 fn restart_broker_3(brokers: [SocketAddr; 3], directory: &Path, mut set_running: impl FnMut(bool)) {
     let mut connection = Connection::open(brokers[0]);
@@ -91,4 +55,42 @@ fn restart_broker_3(brokers: [SocketAddr; 3], directory: &Path, mut set_running:
     clients.iter_mut().chain(continuing).for_each(Client::wait_progress);
     wait_for_replicas(brokers[0], TOPIC, &[1, 2, 3]);
     check_clients(clients, &target(TOPIC, GROUP));
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn only_sarama_needs_settings_on_kafka() {
+        if !network::isolate("defaults::long::only_sarama_needs_settings_on_kafka") {
+            return;
+        }
+        network::connect(0);
+        let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
+            return paths::report_skipped("defaults", "Kafka's jars are not installed");
+        };
+        let mut kafka = [1, 2, 3].map(|id| cluster.start_kafka(id));
+        let directory = paths::repository().join("target/tests-output/faults/defaults-kafka");
+        std::fs::create_dir_all(&directory).unwrap();
+        restart_broker_3(kafka.each_ref().map(|broker| broker.address), &directory, |is_running| {
+            if is_running { cluster.start_again(&mut kafka[2]) } else { kafka[2].process.kill() }
+        });
+    }
+
+    #[test]
+    fn only_sarama_needs_settings_on_millrace() {
+        if !network::isolate("defaults::long::only_sarama_needs_settings_on_millrace") {
+            return;
+        }
+        let layout = Layout {
+            settings: &|_| SETTINGS.iter().map(|each| (*each).to_owned()).collect(),
+            ..Layout::default()
+        };
+        let Some(mut brokers) = Brokers::start("defaults-millrace", &layout) else { return };
+        let addresses = [1, 2, 3].map(|id| brokers.cluster.broker(id).address);
+        restart_broker_3(addresses, &brokers.directory.clone(), |is_running| {
+            if is_running { brokers.respawn(3) } else { brokers.kill(3) }
+        });
+        brokers.finish();
+    }
 }

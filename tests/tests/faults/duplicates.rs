@@ -19,15 +19,6 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(10);
 /// When the slow link passes its latest request. It accepts no other one while this is locked.
 static LAST_TURN: Mutex<Option<Instant>> = Mutex::new(None);
 
-/// The producer is not idempotent, and sends all its records without waiting. If the leader accepts them faster than the
-/// followers read, these fall out of sync, and the producer repeats what the leader has already stored.
-#[test]
-fn slow_followers_slow_down_a_producer() {
-    if network::isolate("duplicates::slow_followers_slow_down_a_producer") {
-        outrun_followers();
-    }
-}
-
 fn outrun_followers() {
     const RECORDS: usize = 9000;
     let Some(mut command) = clients::python("confluent-kafka", "burst_confluent.py") else { return };
@@ -54,15 +45,6 @@ fn outrun_followers() {
         assert!(stored.iter().map(|value| value.parse::<usize>().unwrap()).eq(0..RECORDS));
     }
     brokers.finish();
-}
-
-/// While a follower is away, the leader refuses a batch with NOT_ENOUGH_REPLICAS. If the follower returns before the next batch
-/// arrives, OUT_OF_ORDER_SEQUENCE_NUMBER would make librdkafka take a new epoch, and repeat batches that are already stored.
-#[test]
-fn a_restarting_follower_causes_no_duplicates() {
-    if network::isolate("duplicates::a_restarting_follower_causes_no_duplicates") {
-        restart_follower();
-    }
 }
 
 fn restart_follower() {
@@ -153,4 +135,26 @@ fn read_frame(from: &mut TcpStream) -> io::Result<Vec<u8>> {
     frame.resize(4 + u32::from_be_bytes(length) as usize, 0);
     from.read_exact(&mut frame[4..])?;
     Ok(frame)
+}
+
+mod long {
+    use super::*;
+
+    /// The producer is not idempotent, and sends all its records without waiting. If the leader accepts them faster than the
+    /// followers read, these fall out of sync, and the producer repeats what the leader has already stored.
+    #[test]
+    fn slow_followers_slow_down_a_producer() {
+        if network::isolate("duplicates::long::slow_followers_slow_down_a_producer") {
+            outrun_followers();
+        }
+    }
+
+    /// While a follower is away, the leader refuses a batch with NOT_ENOUGH_REPLICAS. If the follower returns before the next batch
+    /// arrives, OUT_OF_ORDER_SEQUENCE_NUMBER would make librdkafka take a new epoch, and repeat batches that are already stored.
+    #[test]
+    fn a_restarting_follower_causes_no_duplicates() {
+        if network::isolate("duplicates::long::a_restarting_follower_causes_no_duplicates") {
+            restart_follower();
+        }
+    }
 }

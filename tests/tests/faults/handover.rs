@@ -30,13 +30,6 @@ fn producers_leave_a_hung_disk_with_2_threads() {
     }
 }
 
-#[test]
-fn producers_leave_a_hung_disk_with_8_threads() {
-    if network::isolate("handover::producers_leave_a_hung_disk_with_8_threads") {
-        freeze_disks(8);
-    }
-}
-
 fn freeze_disks(threads: usize) {
     let layout = Layout { environment: &[&format!("TOKIO_WORKER_THREADS={threads}")], ..Layout::default() };
     fail_leaders(
@@ -120,5 +113,16 @@ fn assert_continue(producers: &mut [Client], wait_max: Duration) {
         let waited = producer.take_longest_wait();
         println!("{} has waited for {waited:.1?}", producer.name);
         assert!(waited <= wait_max, "{} has waited for {waited:.1?}", producer.name);
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn producers_leave_a_hung_disk_with_8_threads() {
+        if network::isolate("handover::long::producers_leave_a_hung_disk_with_8_threads") {
+            freeze_disks(8);
+        }
     }
 }

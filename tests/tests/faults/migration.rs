@@ -12,14 +12,6 @@ use super::{GROUP, PARTITIONS, SETTINGS, TOPIC, check_clients, network};
 const KAFKA: [i32; 3] = [1, 2, 3];
 const MILLRACE: [i32; 3] = [11, 12, 13];
 
-#[test]
-fn clients_continue_while_partitions_move_to_millrace_and_back() {
-    if network::isolate("migration::clients_continue_while_partitions_move_to_millrace_and_back") {
-        network::connect(0);
-        migrate();
-    }
-}
-
 fn migrate() {
     let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
         return paths::report_skipped("migration", "Kafka's jars are not installed");
@@ -69,4 +61,16 @@ fn unregister(id: i32, through: SocketAddr) {
     tool.args(["kafka-cluster", "unregister", "--bootstrap-server", &through.to_string()]);
     let output = tool.args(["--id", &id.to_string()]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn clients_continue_while_partitions_move_to_millrace_and_back() {
+        if network::isolate("migration::long::clients_continue_while_partitions_move_to_millrace_and_back") {
+            network::connect(0);
+            migrate();
+        }
+    }
 }

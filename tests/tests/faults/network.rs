@@ -43,7 +43,7 @@ pub(super) fn isolate(test: &str) -> bool {
     let confirmation = tempfile::NamedTempFile::new().unwrap();
     let mut command = unshare();
     command.args(["sh", "-c", IN_PROCESS_NAMESPACE, "sh"]).arg(std::env::current_exe().unwrap());
-    command.args(["--exact", test, "--include-ignored", "--nocapture"]).env(ISOLATED, confirmation.path());
+    command.args(["--exact", test, "--nocapture"]).env(ISOLATED, confirmation.path());
     assert!(command.status().unwrap().success(), "see above");
     assert_eq!(std::fs::read_to_string(confirmation).unwrap(), test, "no test has this name");
     false

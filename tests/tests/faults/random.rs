@@ -59,14 +59,6 @@ fn five_secured_brokers_lose_nothing() {
     }
 }
 
-#[test]
-#[ignore = "the secured cluster has five brokers too; make soak runs it"]
-fn five_brokers_lose_nothing() {
-    if network::isolate("random::five_brokers_lose_nothing") {
-        inject_faults(5, None);
-    }
-}
-
 fn inject_faults(brokers: Host, security: Option<Security>) {
     let seed = setting("SEED").unwrap_or_else(|| fastrand::u64(..));
     let duration = Duration::from_secs(setting("SECONDS").unwrap_or(30));
@@ -427,4 +419,15 @@ fn links(broker: Host, fault: &Fault) -> Vec<(Host, Host)> {
     let Fault::Cut { hosts, sent, received } = fault else { return Vec::new() };
     let sent = hosts.iter().filter(|_| *sent).map(|host| (broker, *host));
     sent.chain(hosts.iter().filter(|_| *received).map(|host| (*host, broker))).collect()
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn five_brokers_lose_nothing() {
+        if network::isolate("random::long::five_brokers_lose_nothing") {
+            inject_faults(5, None);
+        }
+    }
 }

@@ -60,7 +60,6 @@ const EPOCHS: &str = r"
 ";
 
 #[test]
-#[ignore = "long: make test-long"]
 fn share_groups_are_read_and_changed() {
     let Some(mut brokers) = Brokers::start_4_4() else { return };
     brokers.compare(&[("offsets.csv", "jobs,0,2\n")], SCRIPT);

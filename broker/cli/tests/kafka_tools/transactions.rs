@@ -59,7 +59,6 @@ mod long {
     use crate::java_tools::JavaTools;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn kafkas_tool_finds_a_hanging_transaction_on_each_replica_and_aborts_it() {
         let mut java = JavaTools::start(&paths::kafka_4_1_libs().unwrap());
         // Without the verification, a broker accepts batches of transactions that no coordinator knows.

@@ -100,7 +100,6 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn older_transaction_protocol_against_kafka() {
         let cluster = Cluster::kafka().expect("Kafka's jars are not there; run tests/setup");
         transactions::use_older_protocol(&cluster.broker);

@@ -48,7 +48,6 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn a_group_with_members_never_expires() {
         let mut shard = loaded(false);
         let written = shard.log.len();
@@ -58,7 +57,6 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn an_empty_group_expires_with_its_offsets() {
         let (mut shard, settings) = (loaded(true), Settings::default());
         let written = shard.log.len();
@@ -71,7 +69,6 @@ mod long {
     }
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn the_group_ends_before_its_id_is_deleted_or_gets_another_kind() {
         type End = fn(&mut TestShard);
         let delete: End = |shard| {

@@ -552,13 +552,11 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn points_are_whole_with_many_seeds() {
         simulate("backups::complete_points_have_whole_transactions_and_no_group_is_ahead", 20, whole_points);
     }
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn points_stay_restorable_with_many_seeds() {
         simulate("backups::each_kept_point_stays_restorable_while_records_and_topics_expire", 20, expiry);
     }

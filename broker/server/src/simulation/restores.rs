@@ -946,7 +946,6 @@ fn a_deleted_topic_and_an_earlier_state_are_restored_into_a_running_cluster() {
 
 mod long {
     #[test]
-    #[ignore = "long: make test-long"]
     fn pipelines_continue_after_many_disasters() {
         // The process of each seed runs the test with this name, which must not be ignored.
         super::simulate("restores::pipelines_and_restores_survive_random_faults", 60, super::disaster);

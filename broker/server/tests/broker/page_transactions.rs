@@ -156,7 +156,6 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn the_page_names_a_transaction_after_a_minute_and_its_command_ends_it() {
         let (broker, page) = start_with(&[]);
         broker.create_topic("-orders", &[]);

@@ -948,63 +948,72 @@ fn a_listener_for_controllers_serves_only_what_kafkas_does() {
     assert_eq!(Vec::from_iter(ApiKey::ALL.iter().filter(differs).map(|key| key.name())), [""; 0]);
 }
 
-#[test]
-fn kafka_refuses_with_the_same_errors() {
-    let settings = |_: &str| vec![AUTHORIZER.to_owned(), OPEN_AT_FIRST.to_owned()];
-    let Some(kafka) = Kafka::start_at(local_address(), settings) else {
-        return paths::report_skipped("acls", "Kafka's jars are not installed");
-    };
-    let (broker, _) = start();
-    let mut sides = [kafka.address, broker.address]
-        .map(|address| (prepare(address), Caller::new(GUEST, address, false, false)));
-    let served = sides[0].1.connection.request(&m::api_versions::ApiVersionsRequest::default(), 0).api_keys;
-    let mut differences = Vec::new();
-    let mut compare = |sides: &mut [(Uuid, Caller); 2], keys: &[ApiKey], name: &str| {
-        for &key in keys {
-            let Some(api) = served.iter().find(|api| api.api_key == key.number()) else { continue };
-            // Kafka lists versions of Produce that it does not serve.
-            let first = if key == ApiKey::Produce { 3 } else { api.min_version };
-            for version in versions(key).filter(|version| (first..=api.max_version).contains(version)) {
-                let [theirs, ours] =
-                    sides.each_mut().map(|(id, caller)| call(caller, key, version, name, *id));
-                for ((error, theirs), (_, ours)) in theirs.iter().zip(&ours) {
-                    if *error != OPEN && errors(theirs) != errors(ours) {
-                        differences.push(format!("{} {version}\nKafka: {theirs}\n here: {ours}", key.name()));
+mod long {
+    use super::*;
+
+    #[test]
+    fn kafka_refuses_with_the_same_errors() {
+        let settings = |_: &str| vec![AUTHORIZER.to_owned(), OPEN_AT_FIRST.to_owned()];
+        let Some(kafka) = Kafka::start_at(local_address(), settings) else {
+            return paths::report_skipped("acls", "Kafka's jars are not installed");
+        };
+        let (broker, _) = start();
+        let mut sides = [kafka.address, broker.address]
+            .map(|address| (prepare(address), Caller::new(GUEST, address, false, false)));
+        let served =
+            sides[0].1.connection.request(&m::api_versions::ApiVersionsRequest::default(), 0).api_keys;
+        let mut differences = Vec::new();
+        let mut compare = |sides: &mut [(Uuid, Caller); 2], keys: &[ApiKey], name: &str| {
+            for &key in keys {
+                let Some(api) = served.iter().find(|api| api.api_key == key.number()) else { continue };
+                // Kafka lists versions of Produce that it does not serve.
+                let first = if key == ApiKey::Produce { 3 } else { api.min_version };
+                for version in versions(key).filter(|version| (first..=api.max_version).contains(version)) {
+                    let [theirs, ours] =
+                        sides.each_mut().map(|(id, caller)| call(caller, key, version, name, *id));
+                    for ((error, theirs), (_, ours)) in theirs.iter().zip(&ours) {
+                        if *error != OPEN && errors(theirs) != errors(ours) {
+                            differences
+                                .push(format!("{} {version}\nKafka: {theirs}\n here: {ours}", key.name()));
+                        }
                     }
                 }
             }
-        }
-    };
-    compare(&mut sides, ApiKey::ALL, SECRET);
+        };
+        compare(&mut sides, ApiKey::ALL, SECRET);
 
-    // A client that may use the groups and describe the topics.
-    for address in [kafka.address, broker.address] {
-        let acls = [
-            allow(GUEST, Operation::ALL, ResourceKind::GROUP, "*"),
-            allow(GUEST, Operation::DESCRIBE, ResourceKind::TOPIC, "*"),
+        // A client that may use the groups and describe the topics.
+        for address in [kafka.address, broker.address] {
+            let acls = [
+                allow(GUEST, Operation::ALL, ResourceKind::GROUP, "*"),
+                allow(GUEST, Operation::DESCRIBE, ResourceKind::TOPIC, "*"),
+            ];
+            crate::acls::create_acls(&mut connect(ADMIN, address), &acls);
+            until("the ACLs apply", || {
+                metadata(&mut connect(GUEST, address), Some(SECRET)).topics[0]
+                    .error_code
+                    .is_ok()
+                    .then_some(())
+            });
+        }
+        let keys = [
+            ApiKey::Produce,
+            ApiKey::Fetch,
+            ApiKey::InitProducerId,
+            ApiKey::ListOffsets,
+            ApiKey::DeleteRecords,
+            ApiKey::DescribeProducers,
+            ApiKey::Metadata,
+            ApiKey::DescribeTopicPartitions,
+            ApiKey::CreateTopics,
+            ApiKey::DeleteTopics,
+            ApiKey::CreatePartitions,
+            ApiKey::OffsetCommit,
+            ApiKey::OffsetFetch,
         ];
-        super::create_acls(&mut connect(ADMIN, address), &acls);
-        until("the ACLs apply", || {
-            metadata(&mut connect(GUEST, address), Some(SECRET)).topics[0].error_code.is_ok().then_some(())
-        });
+        compare(&mut sides, &keys, SECRET);
+        compare(&mut sides, &keys, ABSENT);
+        compare(&mut sides, &[ApiKey::OffsetDelete], SECRET);
+        assert!(differences.is_empty(), "{}", differences.join("\n"));
     }
-    let keys = [
-        ApiKey::Produce,
-        ApiKey::Fetch,
-        ApiKey::InitProducerId,
-        ApiKey::ListOffsets,
-        ApiKey::DeleteRecords,
-        ApiKey::DescribeProducers,
-        ApiKey::Metadata,
-        ApiKey::DescribeTopicPartitions,
-        ApiKey::CreateTopics,
-        ApiKey::DeleteTopics,
-        ApiKey::CreatePartitions,
-        ApiKey::OffsetCommit,
-        ApiKey::OffsetFetch,
-    ];
-    compare(&mut sides, &keys, SECRET);
-    compare(&mut sides, &keys, ABSENT);
-    compare(&mut sides, &[ApiKey::OffsetDelete], SECRET);
-    assert!(differences.is_empty(), "{}", differences.join("\n"));
 }

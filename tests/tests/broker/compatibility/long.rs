@@ -1,4 +1,5 @@
-//! A producer's last epoch, after which it gets a new id. Reaching it takes 32,766 requests.
+//! The slow comparisons with Kafka: all of `expected.txt`, and a producer's last epoch, after which it gets a new id. Reaching
+//! that epoch takes 32,766 requests.
 
 use std::net::SocketAddr;
 
@@ -6,6 +7,7 @@ use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
 use millrace_tests::{Connection, Kafka, Millrace, paths};
 
 use super::transactions::run;
+use super::{compare, expected, expected_file, is_selected, run_all};
 use crate::transactions::producer::{Producer, Protocol, Target};
 
 const LAST_EPOCH: i16 = i16::MAX - 1;
@@ -58,7 +60,6 @@ fn responses(address: SocketAddr) -> [String; CASES.len()] {
 }
 
 #[test]
-#[ignore = "long: make test-long"]
 fn the_last_epoch_ends_as_in_kafka() {
     let Some(kafka) = Kafka::start() else {
         return paths::report_skipped(
@@ -73,4 +74,22 @@ fn the_last_epoch_ends_as_in_kafka() {
     assert!(kafkas[0].contains(refused), "{kafkas:#?}");
     kafkas[0] = kafkas[0].replace(refused, accepted);
     assert!(ours == kafkas, "Millrace: {ours:#?}\nKafka: {kafkas:#?}");
+}
+
+/// Checks `expected.txt` against Kafka, or updates it.
+#[test]
+fn kafka_gives_the_expected_responses() {
+    let Some(kafka) = Kafka::start() else {
+        paths::report_skipped("kafka-compatibility", "Kafka's jars are not installed (run tests/setup)");
+        return;
+    };
+    let responses = run_all(kafka.address);
+    if std::env::var_os("MILLRACE_BLESS").is_some() {
+        let mut all = expected();
+        all.retain(|name, _| !is_selected(name));
+        all.extend(responses.iter().map(|(name, response)| ((*name).to_owned(), response.clone())));
+        let lines: String = all.iter().map(|(name, response)| format!("{name} => {response}\n")).collect();
+        std::fs::write(expected_file(), lines).unwrap();
+    }
+    compare(&responses);
 }

@@ -185,7 +185,6 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn kafka_compacts_and_joins_transactions_as_expected() {
         let Some(kafka) = Kafka::start_at(local_address(), |_| SETTINGS.map(str::to_owned).into()) else {
             return paths::report_skipped(

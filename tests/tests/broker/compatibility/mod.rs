@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use millrace_protocol::ErrorCode;
-use millrace_tests::{Connection, Kafka, Millrace, paths, records};
+use millrace_tests::{Connection, Millrace, paths, records};
 
 mod configs;
 mod consumer_groups;
@@ -146,22 +146,4 @@ fn compare(responses: &BTreeMap<&str, String>) {
 fn millrace_responds_like_kafka() {
     let broker = Millrace::start(&[]);
     compare(&run_all(broker.address));
-}
-
-/// Checks `expected.txt` against Kafka, or updates it.
-#[test]
-fn kafka_gives_the_expected_responses() {
-    let Some(kafka) = Kafka::start() else {
-        paths::report_skipped("kafka-compatibility", "Kafka's jars are not installed (run tests/setup)");
-        return;
-    };
-    let responses = run_all(kafka.address);
-    if std::env::var_os("MILLRACE_BLESS").is_some() {
-        let mut all = expected();
-        all.retain(|name, _| !is_selected(name));
-        all.extend(responses.iter().map(|(name, response)| ((*name).to_owned(), response.clone())));
-        let lines: String = all.iter().map(|(name, response)| format!("{name} => {response}\n")).collect();
-        std::fs::write(expected_file(), lines).unwrap();
-    }
-    compare(&responses);
 }

@@ -1,8 +1,7 @@
-//! Transactions and a group with the consumer protocol continue while their coordinators move between Apache Kafka and Millrace.
+//! Transactions and a group with the consumer protocol continue while their partitions and coordinators move between Apache Kafka
+//! and Millrace.
 
-use millrace_tests::{MixedCluster, local_address, paths};
-
-use super::{Client, KAFKA, MILLRACE, SETTINGS};
+use super::*;
 
 mod commands;
 mod handover;
@@ -11,7 +10,6 @@ const TRANSACTIONS: &str = "__transaction_state";
 const GROUPS: &str = "__consumer_offsets";
 
 #[test]
-#[ignore = "long: make test-long"]
 fn coordinators_move_between_kafka_and_millrace() {
     let heartbeats =
         ["group.consumer.heartbeat.interval.ms=500", "group.consumer.min.heartbeat.interval.ms=500"];
@@ -63,4 +61,58 @@ fn coordinators_move_between_kafka_and_millrace() {
                 .expect("read", &format!("{committed:?} {committed:?} offset {}", committed.last().unwrap()));
         }
     }
+}
+
+#[test]
+fn consumers_read_the_same_transactions_as_from_kafka() {
+    let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
+        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+    };
+    let kafka = cluster.start_kafka(KAFKA);
+    let mut writer = Client::start("TransactionalClient", &["write"], kafka.address);
+    writer.wait_for("written");
+    cluster.disable_features(kafka.address);
+    writer.continue_to("open");
+    let expected = read_committed(kafka.address);
+    assert_eq!(expected.iter().filter(|line| line.contains(" committed-")).count(), 6000);
+    assert_eq!(expected.len(), 6002, "only committed records and two ends");
+    check_offsets(kafka.address, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+
+    let mut millrace = cluster.start_millrace(MILLRACE);
+    TOPICS.iter().for_each(|topic| cluster.reassign(millrace.address, topic, &[MILLRACE]));
+    // The partition is larger than every fetch limit: the largest is 55 MiB.
+    assert!(files(&millrace.data, "events", &["log"]).len() > 15);
+    check_offsets(millrace.address, Err(ErrorCode::UNSTABLE_OFFSET_COMMIT));
+    assert_same(&read_committed(millrace.address), &expected);
+
+    let arguments = ["describe-producers", "--topic", "events", "--partition", "0"];
+    let producers =
+        cluster.run_tool("org.apache.kafka.tools.TransactionsCommand", millrace.address, &arguments);
+    let starts = producers.lines().skip(1).filter_map(|line| line.split_whitespace().last());
+    let open: Vec<_> =
+        starts.filter(|start| *start != "None").map(|start| format!("end events {start}")).collect();
+    assert!(open.len() == 1 && expected.contains(&open[0]), "{producers}");
+
+    let arguments = ["--alter", "--topic", "table", "--delete-config", "min.compaction.lag.ms"];
+    let _output = cluster.run_tool("kafka.admin.ConfigCommand", millrace.address, &arguments);
+    until("the table is compacted", || millrace.process.output().contains("log compacted").then_some(()));
+    assert_eq!(millrace.process.terminate(), Some(0));
+    let kinds = ["log", "index", "timeindex", "txnindex", "snapshot"];
+    let dump = cluster.dump_log(&TOPICS.map(|topic| files(&millrace.data, topic, &kinds)).concat());
+    assert!(dump.contains("lastStableOffset") && !dump.contains("isvalid: false"));
+    millrace.restart();
+    let compacted = read_committed(millrace.address);
+    assert_eq!(compacted.len(), 3000 + 100 + 2);
+    assert_eq!(last_values(&compacted), last_values(&expected));
+
+    // Kafka's coordinator writes the markers to Millrace.
+    writer.continue_to("committed");
+    until("the transaction ends", || (stable_offset(millrace.address, "pending") == Ok(3000)).then_some(()));
+    TOPICS.iter().for_each(|topic| cluster.reassign(kafka.address, topic, &[KAFKA]));
+    until("Kafka has loaded the offsets", || stable_offset(kafka.address, "pending").ok());
+    check_offsets(kafka.address, Ok(3000));
+    let (open, others): (Vec<_>, Vec<_>) =
+        read_committed(kafka.address).into_iter().partition(|line| line.ends_with(" open"));
+    assert_eq!(open.len(), 200);
+    assert!(others.iter().all(|line| line.starts_with("end ") || compacted.contains(line)));
 }

@@ -144,7 +144,6 @@ mod long {
 
     /// The share coordinator stays on one broker, so that each group coordinator also sends its commands to the other kind.
     #[test]
-    #[ignore = "long: make test-long"]
     fn the_coordinator_moves_between_kafka_and_millrace_while_members_run() {
         let settings = [
             "offsets.topic.num.partitions=1",

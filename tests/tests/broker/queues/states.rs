@@ -245,7 +245,6 @@ mod long {
     use super::*;
 
     #[test]
-    #[ignore = "long: make test-long"]
     fn kafka_and_millrace_use_each_others_coordinator_and_records() {
         let own = [
             "offsets.topic.replication.factor=1",

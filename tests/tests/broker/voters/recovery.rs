@@ -144,7 +144,6 @@ mod long {
 
     /// A node cannot truncate its snapshot. It writes one at most every 30 seconds.
     #[test]
-    #[ignore = "long: make test-long"]
     fn a_broker_with_a_snapshot_of_the_lost_metadata_follows_the_recovered_controller() {
         let mut cluster =
             cluster_with_stopped_controller(&["metadata.log.max.record.bytes.between.snapshots=100"]);

@@ -346,7 +346,6 @@ fn no_partition_has_two_owners_and_the_group_converges() {
 
 mod long {
     #[test]
-    #[ignore = "long: make test-long"]
     fn no_partition_has_two_owners_and_the_group_converges() {
         super::run_all(100..3000);
     }

@@ -182,7 +182,6 @@ fn falsify(broker: &Millrace, topic: &str) {
 }
 
 #[test]
-#[ignore = "long: make test-long"]
 fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
     let settings =
         ["log.retention.check.interval.ms=500", "log.cleaner.backoff.ms=500", "log.retention.hours=1000"];
@@ -306,7 +305,6 @@ fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
 }
 
 #[test]
-#[ignore = "long: make test-long"]
 fn only_one_command_runs_and_only_with_the_plan_of_an_administrator() {
     let Some(kafka) = Kafka::start() else {
         return paths::report_skipped("mixed", "Kafka's jars are not installed");
@@ -374,7 +372,6 @@ fn only_one_command_runs_and_only_with_the_plan_of_an_administrator() {
 }
 
 #[test]
-#[ignore = "long: make test-long"]
 fn the_check_finds_logins_groups_and_what_it_may_not_see() {
     let (address, kerberos) = (local_address(), local_address());
     let Some(kafka) = Kafka::start_at(address, |controller| {
@@ -440,7 +437,6 @@ fn the_check_finds_logins_groups_and_what_it_may_not_see() {
 }
 
 #[test]
-#[ignore = "long: make test-long"]
 fn the_check_finds_old_messages_and_partitions_without_replicas() {
     let Some(cluster) = MixedCluster::start_4_4(local_address(), SETTINGS) else {
         return paths::report_skipped("mixed", "Kafka's jars are not installed");

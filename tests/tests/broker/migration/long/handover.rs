@@ -17,7 +17,6 @@ use super::{SETTINGS, TRANSACTIONS};
 const MOMENT: Duration = Duration::from_secs(1);
 
 #[test]
-#[ignore = "long: make test-long"]
 fn a_commit_at_the_former_coordinator_is_not_fatal() {
     // Clients send their reassignments to the broker with the lowest id.
     let (kafka_id, millrace_id) = (2, 1);
