@@ -5,13 +5,14 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use millrace_client::Record;
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::fetch::{FetchRequest, PartitionData};
 use millrace_tests::records::{FETCH_VERSION, batch, fetch_request, produce, read_all, values};
-use millrace_tests::{Cluster, Connection, Millrace, http_get, local_address, metric, paths, until};
+use millrace_tests::{
+    Cluster, Connection, DEADLINE, Millrace, http_get, local_address, metric, paths, until,
+};
 use tokio::runtime::Runtime;
 
 use super::groups::{commit, committed, find, member};
@@ -284,22 +285,22 @@ fn full_disk_is_reported_and_service_resumes_with_free_space() {
     assert_eq!(one.page("/readyz"), (200, "ok\n".to_owned()));
     assert!(one.of_directory("millrace_disk_free_bytes") > 5e6);
 
-    // A producer prints a warning immediately and retries.
+    // A producer prints a warning long before its record expires, and retries.
     let full = format!("disk full: {}", one.disk.path.display());
     let (acknowledged, message) = one.fill("large");
     assert_eq!(message, full);
     let mut producing = Running::start(one.command(&["produce", "small"]), "a record\n");
     let expected = format!("warning: broker 1: {full}");
-    let warning = producing.1.recv_timeout(Duration::from_secs(2));
-    assert_eq!(warning.as_ref(), Ok(&expected), "within two seconds");
+    let warning = producing.1.recv_timeout(DEADLINE);
+    assert_eq!(warning.as_ref(), Ok(&expected));
+    assert_eq!(producing.0.try_wait().unwrap(), None, "the producer still retries");
 
     // Other commands print the warning, too.
     for arguments in [&["topics", "list"][..], &["groups", "list"], &["cluster"], &["offsets", "large"]] {
-        let started = Instant::now();
         let output = one.command(arguments).output().unwrap();
         let errors = String::from_utf8(output.stderr).unwrap();
         assert!(errors.contains(&expected), "{arguments:?}: {errors}");
-        assert!(output.status.success() && started.elapsed() < Duration::from_secs(2), "{arguments:?}");
+        assert!(output.status.success(), "{arguments:?}");
     }
     let topics = one.command(&["topics", "list"]).output().unwrap().stdout;
     let topics = String::from_utf8(topics).unwrap();
@@ -348,7 +349,7 @@ fn producer_reports_a_disk_that_fills_up() {
     let impatient = ["produce", "t", "-X", "delivery.timeout.ms=3000", "-X", "request.timeout.ms=2000"];
     let mut producing = Running::start(one.command(&impatient), &line.repeat(800));
     let full = format!("disk full: {}", one.disk.path.display());
-    let warning = producing.1.recv_timeout(Duration::from_secs(10)).unwrap();
+    let warning = producing.1.recv_timeout(DEADLINE).unwrap();
     assert_eq!(warning, format!("warning: broker 1: {full}"));
     // The final error contains the cause.
     let status = until("the producer exits", || producing.0.try_wait().unwrap());
@@ -399,9 +400,7 @@ fn partitions_come_online_without_a_restart() {
     };
 
     one.disk.remount("nr_inodes=10000");
-    let started = Instant::now();
     until("the partitions are online", || (offline() == 0.0).then_some(()));
-    assert!(started.elapsed() < Duration::from_secs(15), "they are retried when the disk has space");
     let response = |consumer: &mut Connection| -> Option<PartitionData> {
         let mut response = consumer.receive::<FetchRequest>(FETCH_VERSION);
         assert_eq!(response.error_code, ErrorCode::NONE);
@@ -411,12 +410,11 @@ fn partitions_come_online_without_a_restart() {
     fetch_more(&mut consumer, 0);
     let over = response(&mut consumer).expect("the partition's new state");
     assert_eq!((over.error_code, over.high_watermark), (ErrorCode::NONE, 0));
-    fetch_more(&mut consumer, 30_000);
+    // The connection times out long before this fetch does, so only the record can end it.
+    fetch_more(&mut consumer, 600_000);
     until("the fetch waits", || (metric(one.http, "millrace_parked_fetches") == Some(1.0)).then_some(()));
-    let started = Instant::now();
     assert_eq!(produce(&mut connection, "t", batch(&[b"a"])).error_code, ErrorCode::NONE);
     let found = response(&mut consumer).expect("records");
-    assert!(started.elapsed() < Duration::from_secs(15), "the record ends the fetch");
     assert_eq!(values(&found), [(0, bytes::Bytes::from_static(b"a"))]);
     // Groups work.
     member(&mut connection);

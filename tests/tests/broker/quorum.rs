@@ -3,7 +3,7 @@
 mod repair;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::controller_registration::ControllerRegistrationRequest;
@@ -81,9 +81,7 @@ fn a_silent_controller_is_replaced() {
     let cluster = Cluster::start(3, &[]);
     let paused = until("a controller is active", || cluster.controller(1));
     cluster.broker(paused).process.signal(Signal::STOP);
-    let started = Instant::now();
     let controller = new_controller(&cluster, paused);
-    assert!(started.elapsed() < Duration::from_millis(3500), "it took {:?}", started.elapsed());
     cluster.create_topic(controller, "t", 1, 2);
     // It follows the new one then, and does not decide anything itself.
     cluster.broker(paused).process.signal(Signal::CONT);

@@ -10,6 +10,9 @@ use millrace_client::{
 use millrace_log::disk::sim::Call;
 use millrace_log::disk::{Disk as _, read_file, write_file};
 use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::describe_quorum::{
+    DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumTopic,
+};
 use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use millrace_protocol::messages::metadata::MetadataRequest;
 use millrace_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -212,6 +215,49 @@ async fn old_election(mut cluster: Cluster) {
         response.replica_election_results[0].partition_result[0].error_code,
         ErrorCode::NOT_CONTROLLER
     );
+}
+
+/// A session expires after 3 s.
+#[test]
+fn a_killed_leader_is_replaced_before_its_session_expires() {
+    run(|cluster| killed_leader(cluster, |controller| controller), &[]);
+    run(|cluster| killed_leader(cluster, |controller| controller % 3 + 1), &[]);
+}
+
+async fn killed_leader(mut cluster: Cluster, choose: fn(i32) -> i32) {
+    let admin = admin(&mut cluster);
+    create_topic(cluster.client(), "t", 12).await;
+    in_sync(&admin, "t").await;
+    let killed = choose(active_controller(&admin).await);
+    let survivor = connect(&cluster.client(), HostId::try_from(killed % 3 + 1).unwrap()).await.unwrap();
+    cluster.crash_broker(HostId::try_from(killed).unwrap(), Crash::Kill);
+    sleep(Duration::from_millis(2_000)).await;
+    let metadata = survivor.send(MetadataRequest { topics: None, ..Default::default() }).await.unwrap();
+    assert_eq!(metadata.topics[0].partitions.len(), 12);
+    for partition in &metadata.topics[0].partitions {
+        let in_sync = &partition.isr_nodes;
+        assert!(in_sync.contains(&partition.leader_id) && !in_sync.contains(&killed), "{partition:?}");
+    }
+}
+
+#[test]
+fn a_silent_controller_is_replaced_within_seconds() {
+    run(replaced_controller, &[]);
+}
+
+async fn replaced_controller(mut cluster: Cluster) {
+    let silent = HostId::try_from(active_controller(&admin(&mut cluster)).await).unwrap();
+    let survivor = connect(&cluster.client(), silent % 3 + 1).await.unwrap();
+    for other in cluster.brokers().into_iter().filter(|id| *id != silent) {
+        cluster.network.cut(silent, other);
+        cluster.network.cut(other, silent);
+    }
+    sleep(Duration::from_millis(3_400)).await;
+    let partitions = vec![DescribeQuorumPartition { partition_index: 0 }];
+    let topics = vec![DescribeQuorumTopic { topic_name: "__cluster_metadata".to_owned(), partitions }];
+    let response = timeout(Duration::from_millis(100), survivor.send(DescribeQuorumRequest { topics })).await;
+    let quorum = response.unwrap().unwrap().topics.remove(0).partitions.remove(0);
+    assert!(quorum.error_code.is_ok() && quorum.leader_id != i32::from(silent), "{quorum:?}");
 }
 
 /// KAFKA-14392: brokers must not wait for the old controller until their sessions with the new one expire.
