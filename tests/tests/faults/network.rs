@@ -140,6 +140,30 @@ pub(super) fn remove_limit(broker: Host) {
     run("tc", &["qdisc", "delete", "dev", &format!("port-{broker}"), "root"]);
 }
 
+/// The state of a TCP socket.
+pub(super) struct Socket {
+    pub(super) unread_bytes: u64,
+    pub(super) sent_ago_ms: u64,
+    pub(super) received_ago_ms: u64,
+}
+
+/// The socket on which a broker has last received bytes from `peer`.
+pub(super) fn socket(broker: Host, peer: SocketAddr) -> Option<Socket> {
+    let mut command = Command::new("ss");
+    command.args(["--net", &namespace(broker), "--tcp", "--numeric", "--info", "--oneline", "--no-header"]);
+    let output = command.args(["state", "established", "dst", &peer.to_string()]).output().unwrap();
+    assert!(output.status.success(), "ss: {}", String::from_utf8_lossy(&output.stderr));
+    let parse = |line: &str| {
+        // The first column has no label, and `ss` omits times that are 0.
+        let [unread_bytes, sent_ago_ms, received_ago_ms] = ["", "lastsnd:", "lastrcv:"].map(|label| {
+            let value = line.split_whitespace().find_map(|field| field.strip_prefix(label));
+            value.map_or(0, |value| value.parse().unwrap())
+        });
+        Socket { unread_bytes, sent_ago_ms, received_ago_ms }
+    };
+    String::from_utf8_lossy(&output.stdout).lines().map(parse).min_by_key(|socket| socket.received_ago_ms)
+}
+
 /// Changes which hardware address `from` uses for `to`.
 fn neighbour(from: Host, action: &str, to: Host, settings: &[&str]) {
     let (name, to) = (namespace(from), address(to, 0).ip().to_string());

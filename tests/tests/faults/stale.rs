@@ -1,7 +1,5 @@
 //! A replica whose log is wrong or incomplete does not pass for a good one.
 
-use std::time::Duration;
-
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -9,11 +7,11 @@ use millrace_protocol::messages::alter_partition_reassignments::{
 use millrace_protocol::messages::elect_leaders::ElectLeadersRequest;
 use millrace_tests::records::{PRODUCE_VERSION, batch, fetch, produce_request, read_all};
 use millrace_tests::{Connection, until};
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 
 use super::TOPIC;
-use super::brokers::{Brokers, Layout};
-use super::network::{self, Host};
+use super::brokers::{Brokers, Layout, PORT};
+use super::network::{self, Host, address};
 use super::replicas::stored_values;
 
 /// A response that `sendfile` has put into a socket refers to pages of the segment. If the leader truncates its log and
@@ -43,17 +41,28 @@ fn rewrite_response() {
     brokers.create_topic(TOPIC, &[[a, b, c]], &[]);
     write(&mut brokers.connect(a), -1, "x0");
 
-    brokers.signal(b, Signal::STOP);
-    // The waiting fetch of B expires.
-    std::thread::sleep(Duration::from_millis(1500));
+    let socket = |id| network::socket(id, address(a, PORT));
+    let has_unread_response = |id| socket(id).is_some_and(|socket| socket.unread_bytes > 0);
+    // The kernel's times are coarse, so they do not show the order of a request and an immediate response.
+    let is_fetching =
+        |id| socket(id).is_some_and(|socket| (100..=socket.received_ago_ms).contains(&socket.sent_ago_ms));
+    // If B is paused between two fetches, it gets no response and must run again.
+    until("B is paused during a fetch", || {
+        brokers.signal(b, Signal::CONT);
+        until("a fetch of B waits", || is_fetching(b).then_some(()));
+        pause(&mut brokers, b);
+        (is_fetching(b) || has_unread_response(b)).then_some(())
+    });
+    until("the fetch of B expires", || has_unread_response(b).then_some(()));
+    until("a fetch of C waits", || is_fetching(c).then_some(()));
     write(&mut brokers.connect(a), 1, "x1");
     wait_stored(&brokers, c, &["x0", "x1"]);
-    // C sends its next fetch.
-    std::thread::sleep(Duration::from_millis(500));
-    brokers.signal(c, Signal::STOP);
+    until("the next fetch of C waits", || is_fetching(c).then_some(()));
+    pause(&mut brokers, c);
     // C reads the response before it learns of the new leader.
     network::cut(controller, c);
     write(&mut brokers.connect(a), 1, "x2");
+    until("the response is in the socket of C", || has_unread_response(c).then_some(()));
 
     elect(&brokers, controller, &[b, a, c]);
     brokers.signal(b, Signal::CONT);
@@ -63,7 +72,7 @@ fn rewrite_response() {
     let expected = ["x0", "y1", "y2"];
     wait_stored(&brokers, a, &expected);
     brokers.signal(c, Signal::CONT);
-    std::thread::sleep(Duration::from_millis(500));
+    until("C has read the response", || (!has_unread_response(c)).then_some(()));
     network::restore(controller, c);
 
     until("the records are committed", || {
@@ -116,6 +125,13 @@ fn lose_page_cache() {
         (read(&mut connection) == values).then_some(())
     });
     brokers.finish();
+}
+
+/// Returns when all threads of the broker have stopped.
+fn pause(brokers: &mut Brokers, id: Host) {
+    brokers.signal(id, Signal::STOP);
+    let pid = Pid::from_raw(brokers.cluster.broker(id).process.id().try_into().unwrap());
+    until("the broker is paused", || waitpid(pid, WaitOptions::UNTRACED | WaitOptions::NOHANG).unwrap());
 }
 
 /// Produces a record, as soon as the broker knows that it leads.
