@@ -9,9 +9,11 @@ from pathlib import Path
 # The last quarter may have at most FACTOR * the second quarter + ALLOWANCE. The first quarter is the warm-up.
 # Only broker 0 has limits on its resources. The other brokers start afresh after each kill.
 RESOURCE_LIMITS = {"resident memory, MiB": (1.1, 4), "open files": (1, 20), "threads": (1, 8)}
-# Each report of a client covers two seconds, and has a median and a p99. The limits apply to the best tenth of a quarter's reports:
-# failovers and other programs on the machine slow down some reports, whereas a broker that degrades slows down all of them.
-LATENCY_LIMITS = {"median of calm periods, ms": (2, 5), "p99 of calm periods, ms": (3, 50)}
+# Each report of a client covers two seconds, and has a median and a p99. A period is slow if it exceeds the limit, which is
+# computed from the median period of the second quarter. Failovers make some periods of each quarter slow, so only the growth of
+# their share has a limit.
+SLOW_SHARE_GROWTH_MAX = 0.15
+LATENCY_LIMITS = {"median of a period, ms": (2, 5), "p99 of a period, ms": (3, 50)}
 LATENCY, LOAD = "latency", "load average"
 QUARTERS = range(4)
 
@@ -34,6 +36,19 @@ def percentile(values: Sequence[float], percent: int) -> float:
 
 def figure(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 or value == int(value) else f"{value:.1f}"
+
+
+def compare_means(early: Sequence[float], late: Sequence[float], factor: float, allowance: float) -> tuple[str, bool]:
+    before, after = statistics.fmean(early), statistics.fmean(late)
+    limit = factor * before + allowance
+    return f"from {figure(before)} to {figure(after)}, limit {figure(limit)}", after <= limit
+
+
+def compare_slow_periods(early: Sequence[float], late: Sequence[float], factor: float, allowance: float) -> tuple[str, bool]:
+    slow = factor * statistics.median(early) + allowance
+    before, after = (statistics.fmean(period > slow for period in quarter) for quarter in (early, late))
+    limit = before + SLOW_SHARE_GROWTH_MAX
+    return f"periods above {figure(slow)} from {before:.0%} to {after:.0%}, limit {limit:.0%}", after <= limit
 
 
 class Measurements:
@@ -73,7 +88,7 @@ class Measurements:
     def verdicts(self) -> dict[str, bool]:
         """Each comparison in words, and whether it is within its limit."""
         verdicts = {}
-        for limits, summarize in [(RESOURCE_LIMITS, statistics.fmean), (LATENCY_LIMITS, lambda samples: percentile(samples, 10))]:
+        for limits, compare in [(RESOURCE_LIMITS, compare_means), (LATENCY_LIMITS, compare_slow_periods)]:
             for measure, (factor, allowance) in limits.items():
                 for subject, (_, early, _, late) in self._of(measure).items():
                     if limits is RESOURCE_LIMITS and subject != "broker 0":
@@ -81,9 +96,8 @@ class Measurements:
                     if not early or not late:
                         verdicts[f"{subject}, {measure}: a quarter has no samples"] = False
                         continue
-                    before, after = summarize(early), summarize(late)
-                    limit = factor * before + allowance
-                    verdicts[f"{subject}, {measure}: from {figure(before)} to {figure(after)}, limit {figure(limit)}"] = after <= limit
+                    comparison, is_flat = compare(early, late, factor, allowance)
+                    verdicts[f"{subject}, {measure}: {comparison}"] = is_flat
         return verdicts
 
     def _of(self, measure: str) -> dict[str, list[array]]:
