@@ -37,7 +37,7 @@ demo-down: ## remove the demo
 	@charts/demo/demo down $(DEMO_CLUSTER_FLAGS)
 
 # Both targets name both packages, so that the dependencies have the same features and are compiled once.
-CARGO_BUILD = $(CARGO) build --profile $(PROFILE) --locked --package millrace --package millrace-operator
+CARGO_BUILD = .ci/with-huge-pages $(CARGO) build --profile $(PROFILE) --locked --package millrace --package millrace-operator
 broker: ## build target/release/millrace (PROFILE=quick builds sooner, PROFILE=dist adds link-time optimisation)
 	@.ci/dependencies restore
 	$(CARGO_BUILD) --bin millrace
