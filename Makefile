@@ -14,10 +14,11 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour life fuzz verify lint fix bench bench-kube setup
+.PHONY: help help-all run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour life fuzz verify lint fix bench bench-kube setup
 
-help: ## list the targets
-	@awk -F':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+list-targets = awk -F':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-$(2)s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+help:
+	@$(call list-targets,run|demo|demo-down|build|install|test|verify|fix|bench|help-all,10)
 
 run: PROFILE = quick
 run: ## build and start a broker on 127.0.0.1:9092, data in ./millrace-data
@@ -84,8 +85,11 @@ manual: ## build the manual as a site with search in target/manual
 setup: ## install the tools for the tests (Debian packages as root)
 	tests/setup
 
-test: ## run the Rust tests of broker and operator, and the tutorial with real clients
-	tests/bin/test-all --only quick
+AREA =
+LONG =
+test: ## run the quick tests, or those of an area: AREA=backup, rust, clients or kube
+	$(if $(LONG),$(if $(AREA),,$(error LONG needs an AREA; make test-long runs all long tests)))
+	tests/bin/test-all $(if $(AREA),--area '$(AREA)' $(if $(filter-out 0,$(LONG)),--long),--only quick)
 
 test-all: build ## run all tests that this machine supports: also Kubernetes, the client matrix and the comparisons with Kafka
 	tests/bin/test-all
@@ -159,7 +163,7 @@ lint: setup ## check formatting, clippy, new files in other languages, licences 
 	@.ci/dependencies restore
 	tests/bin/lint
 
-verify: ## run the lints and all tests, like CI
+verify: ## run the lints and the tests of CI
 	.ci/run
 
 fix: ## format the code and apply clippy's suggestions
@@ -174,3 +178,6 @@ bench-kube: PROFILE = dist
 bench-kube: setup image ## measure three brokers on Kubernetes: with 10,000 partitions, and idle
 	MILLRACE_IMAGE_BINARIES=$(CURDIR)/target/$(PROFILE) tests/kube/run --no-setup -- -s bench_scale.py
 	MILLRACE_IMAGE_BINARIES=$(CURDIR)/target/$(PROFILE) tests/kube/run --no-setup -- -s bench_idle.py
+
+help-all: ## list all targets
+	@$(call list-targets,[a-z-]+,15)
