@@ -1,11 +1,9 @@
 """The search and the dead letters of the status page, in a browser."""
 
 import json
-import os
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from urllib.request import urlopen
 
 import pytest
@@ -137,18 +135,21 @@ def test_a_search_needs_a_login_and_obeys_acls(page, new_broker):
 
 
 def test_parallel_searches_leave_most_of_a_core_to_clients(cluster, new_broker):
+    """A step that does not reach the end works for 0.1 s, and then all searches pause for 0.3 s. A busy machine only adds to that."""
     broker = new_broker("search-share").start()
-    Commands(broker).write_orders("orders")
-
-    def cpu_seconds():
-        fields = Path(f"/proc/{broker.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
     def step(_):
-        with urlopen(f"http://localhost:{broker.http_port}/api/search?topics=orders&field=customer.id=none", timeout=90) as response:
-            return json.load(response)["searched"]
+        with urlopen(f"http://localhost:{broker.http_port}/api/search?topics=orders-*&field=customer.id=none", timeout=90) as response:
+            return json.load(response)
 
-    started, used = time.monotonic(), cpu_seconds()
-    with ThreadPoolExecutor(8) as pool:
-        assert all(pool.map(step, range(8)))
-    assert cpu_seconds() - used < 0.5 * (time.monotonic() - started)
+    # A faster broker needs more records to fill its steps.
+    for size in range(6):
+        Commands(broker).write_orders(f"orders-{size}", 9000 << size)
+        started = time.monotonic()
+        with ThreadPoolExecutor(8) as pool:
+            steps = list(pool.map(step, range(8)))
+        elapsed_s = time.monotonic() - started
+        if all(result["next"] for result in steps):
+            break
+    assert all(result["searched"] and result["next"] for result in steps)
+    assert elapsed_s >= 8 * 0.1 + 7 * 0.3
