@@ -43,7 +43,7 @@ pub(super) fn isolate(test: &str) -> bool {
     let confirmation = tempfile::NamedTempFile::new().unwrap();
     let mut command = unshare();
     command.args(["sh", "-c", IN_PROCESS_NAMESPACE, "sh"]).arg(std::env::current_exe().unwrap());
-    command.args(["--exact", test, "--include-ignored", "--nocapture"]).env(ISOLATED, confirmation.path());
+    command.args(["--exact", test, "--nocapture"]).env(ISOLATED, confirmation.path());
     assert!(command.status().unwrap().success(), "see above");
     assert_eq!(std::fs::read_to_string(confirmation).unwrap(), test, "no test has this name");
     false
@@ -138,6 +138,30 @@ pub(super) fn limit(broker: Host, bytes_per_second: u32) {
 /// Ends [`limit`].
 pub(super) fn remove_limit(broker: Host) {
     run("tc", &["qdisc", "delete", "dev", &format!("port-{broker}"), "root"]);
+}
+
+/// The state of a TCP socket.
+pub(super) struct Socket {
+    pub(super) unread_bytes: u64,
+    pub(super) sent_ago_ms: u64,
+    pub(super) received_ago_ms: u64,
+}
+
+/// The socket on which a broker has last received bytes from `peer`.
+pub(super) fn socket(broker: Host, peer: SocketAddr) -> Option<Socket> {
+    let mut command = Command::new("ss");
+    command.args(["--net", &namespace(broker), "--tcp", "--numeric", "--info", "--oneline", "--no-header"]);
+    let output = command.args(["state", "established", "dst", &peer.to_string()]).output().unwrap();
+    assert!(output.status.success(), "ss: {}", String::from_utf8_lossy(&output.stderr));
+    let parse = |line: &str| {
+        // The first column has no label, and `ss` omits times that are 0.
+        let [unread_bytes, sent_ago_ms, received_ago_ms] = ["", "lastsnd:", "lastrcv:"].map(|label| {
+            let value = line.split_whitespace().find_map(|field| field.strip_prefix(label));
+            value.map_or(0, |value| value.parse().unwrap())
+        });
+        Socket { unread_bytes, sent_ago_ms, received_ago_ms }
+    };
+    String::from_utf8_lossy(&output.stdout).lines().map(parse).min_by_key(|socket| socket.received_ago_ms)
 }
 
 /// Changes which hardware address `from` uses for `to`.
