@@ -232,6 +232,7 @@ fn required_fields() {
         BrokerCluster.storage.size
         Topic.autoscaling.maxPartitions
         Topic.clusterRef.name
+        Topic.keepKeyOrder.producerRefreshSeconds
         ConsumerGroup.autoscaling.lagPerReplica
         ConsumerGroup.autoscaling.maxReplicas
         ConsumerGroup.autoscaling.targetRef
