@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Subcommand};
 use millrace_client::Target;
-use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::scheduled_jobs::{
     ScheduledJob, ScheduledJobsRequest, ScheduledJobsResponse, ScheduledTopic,
 };
+use millrace_protocol::{ErrorCode, message};
 use serde_json::{Value, json};
 
 use super::cluster::RESPONSE_TIMEOUT;
@@ -116,7 +116,7 @@ fn parse_future_time(text: &str) -> Result<i64, String> {
 }
 
 fn request(operation: i8, topic: &str) -> ScheduledJobsRequest {
-    ScheduledJobsRequest { operation, topic: topic.to_owned(), ..ScheduledJobsRequest::default() }
+    message!(ScheduledJobsRequest { operation, topic: topic.to_owned() })
 }
 
 fn checked(response: ScheduledJobsResponse) -> Result<ScheduledJobsResponse, Failure> {
@@ -155,11 +155,11 @@ async fn run(session: &Session, args: ScheduledArgs, screen: &mut Screen<'_>) ->
         }
         Action::Add(args) => add(session, *args, screen).await,
         Action::Cancel { topic, id, force } => {
-            let request = ScheduledJobsRequest {
+            let request = message!(ScheduledJobsRequest {
                 id: id.clone(),
                 force,
                 ..request(ScheduledJobsRequest::CANCEL, &topic)
-            };
+            });
             call(session, request).await?;
             if screen.is_json() {
                 screen.json(&json!({"id": id}))
@@ -174,7 +174,7 @@ async fn run(session: &Session, args: ScheduledArgs, screen: &mut Screen<'_>) ->
 async fn add(session: &Session, args: AddArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let ms =
         |time: Option<Duration>| time.map_or(-1, |time| i64::try_from(time.as_millis()).unwrap_or(i64::MAX));
-    let job = ScheduledJob {
+    let job = message!(ScheduledJob {
         // With an id of its own, a repeated request stores the job once.
         id: args.id.map_or_else(millrace_security::sasl::random_text, Ok).map_err(Failure::new)?,
         due_ms: args.at.unwrap_or(-1),
@@ -184,11 +184,12 @@ async fn add(session: &Session, args: AddArgs, screen: &mut Screen<'_>) -> Resul
         time_zone: args.time_zone,
         skips_missed: args.skip_missed,
         key: args.key.map(Bytes::from),
-        value: Some(args.value.into()),
-        ..ScheduledJob::default()
-    };
-    let request =
-        ScheduledJobsRequest { jobs: vec![job], ..request(ScheduledJobsRequest::STORE, &args.topic) };
+        value: Some(args.value.into())
+    });
+    let request = message!(ScheduledJobsRequest {
+        jobs: vec![job],
+        ..request(ScheduledJobsRequest::STORE, &args.topic)
+    });
     for job in call(session, request).await?.jobs {
         if screen.is_json() {
             screen.json(&json!({"id": job.id, "time": units::rfc3339(job.due_ms)}));
@@ -235,8 +236,11 @@ async fn list_jobs(
     count: i32,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let mut request =
-        ScheduledJobsRequest { only_periodic, limit: count, ..request(ScheduledJobsRequest::LIST, topic) };
+    let mut request = message!(ScheduledJobsRequest {
+        only_periodic,
+        limit: count,
+        ..request(ScheduledJobsRequest::LIST, topic)
+    });
     let mut jobs = Vec::new();
     loop {
         let page = call(session, request.clone()).await?;

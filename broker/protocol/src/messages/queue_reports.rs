@@ -46,6 +46,7 @@ pub struct DescribeShareGroupOffsetsResponse {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
 pub struct QueueProblem {
     /// Empty if the problem concerns only the topic.
     pub group_id: String,

@@ -5,6 +5,7 @@ use super::*;
 
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]
+#[non_exhaustive]
 pub struct ScheduledJobsRequest {
     pub operation: i8,
     /// Set by a broker that has checked the request, and sends it to the coordinator. It needs CLUSTER_ACTION.
@@ -39,6 +40,7 @@ impl ScheduledJobsRequest {
 
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]
+#[non_exhaustive]
 pub struct ScheduledJobsResponse {
     pub throttle_time_ms: i32,
     pub error_code: ErrorCode,
@@ -57,6 +59,7 @@ pub struct ScheduledJobsResponse {
 /// `cron`. A stored job always has `due_ms`, and never `delay_ms`.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]
+#[non_exhaustive]
 pub struct ScheduledJob {
     /// Unique in its topic. If it is empty, the broker chooses one.
     pub id: String,
@@ -91,6 +94,7 @@ impl ScheduledJob {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
 pub struct ScheduledHeader {
     pub key: Bytes,
     #[field(nullable = "0+")]
@@ -98,6 +102,7 @@ pub struct ScheduledHeader {
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
 pub struct ScheduledTopic {
     pub name: String,
     pub is_deleted: bool,
@@ -116,6 +121,7 @@ pub struct ScheduledTopic {
 /// The key of a record in `__scheduled_jobs`.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]
+#[non_exhaustive]
 pub struct ScheduleKey {
     /// The id that the topic had when it got its first job.
     pub first_topic_id: Uuid,
@@ -126,6 +132,7 @@ pub struct ScheduleKey {
 /// What the jobs of a topic share.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]
+#[non_exhaustive]
 pub struct ScheduleTarget {
     pub name: String,
     /// Changes when the topic is restored after a deletion.

@@ -618,7 +618,7 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
         ApiKey::AcquireJobs => c.send(CLUSTER, new!(jobs::AcquireJobsRequest {})),
         ApiKey::AcknowledgeJobs => c.send(CLUSTER, new!(jobs::AcknowledgeJobsRequest {})),
         ApiKey::BackupStep => c.send(CLUSTER, new!(backup::BackupStepRequest {})),
-        ApiKey::DescribeBackup => c.send(CLUSTER, new!(describe_backup_v1::DescribeBackupRequest {})),
+        ApiKey::DescribeBackup => c.send(CLUSTER, m::describe_backup_v1::DescribeBackupRequest::default()),
         ApiKey::TakeOverBackup => c.send(CLUSTER, new!(backup::TakeOverBackupRequest {})),
         ApiKey::FetchLocalStart => c.send(CLUSTER, new!(fetch_local_start::FetchLocalStartRequest {})),
         ApiKey::ResignReplicas => c.send(CLUSTER, new!(resign_replicas::ResignReplicasRequest {})),
@@ -626,10 +626,16 @@ fn call(c: &mut Caller, key: ApiKey, version: i16, name: &str, id: Uuid) -> Vec<
             for operation in 0..=2 {
                 c.send(
                     TOPIC,
-                    new!(scheduled_jobs::ScheduledJobsRequest { operation: operation, topic: n() }),
+                    millrace_protocol::message!(m::scheduled_jobs::ScheduledJobsRequest {
+                        operation,
+                        topic: n()
+                    }),
                 );
             }
-            c.send(CLUSTER, new!(scheduled_jobs::ScheduledJobsRequest { is_forwarded: true }));
+            c.send(
+                CLUSTER,
+                millrace_protocol::message!(m::scheduled_jobs::ScheduledJobsRequest { is_forwarded: true }),
+            );
         }
         ApiKey::SchemaRegistry => {
             for method in ["GET", "POST"] {

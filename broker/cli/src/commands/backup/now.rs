@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use millrace_protocol::message;
 use millrace_protocol::messages::describe_backup_v1::DescribeBackupRequest;
 use serde_json::json;
 
@@ -29,7 +30,7 @@ pub(super) async fn run(session: &Session, args: &NowArgs, screen: &mut Screen<'
             .hint("set object.storage.backup.enable=true on all nodes"));
     }
     // Each request asks again, because the controller may change.
-    let request = DescribeBackupRequest { point_after_ms: before.now_ms, ..DescribeBackupRequest::default() };
+    let request = message!(DescribeBackupRequest { point_after_ms: before.now_ms });
     let is_new = |number, time_ms| number > before.newest_point && time_ms > before.now_ms;
     loop {
         let state = session.admin().describe_backup_with(&request).await?;

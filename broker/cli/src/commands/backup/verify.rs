@@ -1,6 +1,7 @@
 //! `millrace backup verify`: reads everything that a restore of one point reads, and reports each object that is unusable.
 
 use futures_util::{StreamExt as _, stream};
+use millrace_protocol::message;
 use millrace_protocol::messages::describe_backup_v1::DescribeBackupRequest;
 use millrace_protocol::records::Batches;
 use millrace_storage::{Downloads, ErrorKind, PartitionBackup, StoreError};
@@ -89,7 +90,7 @@ pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen
 async fn tell_cluster(session: &Session, url: &str, errors: &[String], screen: &mut Screen<'_>) {
     let key = |error: &String| Some(error.split_once(url)?.1.split_once(':')?.0.to_owned());
     let suspect_objects = errors.iter().filter_map(key).take(SUSPECTS_MAX).collect();
-    let request = DescribeBackupRequest { suspect_objects, ..DescribeBackupRequest::default() };
+    let request = message!(DescribeBackupRequest { suspect_objects });
     if !request.suspect_objects.is_empty()
         && let Err(error) = session.admin().describe_backup_with(&request).await
     {

@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use millrace_protocol::message;
 use millrace_protocol::messages::read_share_group_state::StateBatch as LoadedBatch;
 use millrace_protocol::messages::share_details::Reservation;
 use millrace_protocol::messages::write_share_group_state::StateBatch;
@@ -86,7 +87,7 @@ impl Delivery {
         now_ms: i64,
         wall_ms: i64,
     ) {
-        for &Reservation { offset, delivery_count, is_lock, value } in reservations {
+        for &Reservation { offset, delivery_count, is_lock, value, .. } in reservations {
             let index = self.index(offset);
             let Some(record) = self.unfinished.get_mut(index).filter(|record| {
                 (record.offset, record.delivery_count, record.state)
@@ -117,7 +118,12 @@ impl Delivery {
                     State::Delayed { until_ms } => (false, wall_ms.saturating_add(until_ms - now_ms)),
                     _ => continue,
                 };
-                reservations.push(Reservation { offset: record.offset, delivery_count, is_lock, value });
+                reservations.push(message!(Reservation {
+                    offset: record.offset,
+                    delivery_count,
+                    is_lock,
+                    value
+                }));
             }
         }
         reservations

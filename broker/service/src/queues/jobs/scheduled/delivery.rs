@@ -8,9 +8,9 @@ use futures_util::future::{join, join_all};
 use millrace_client::partition_for_key;
 use millrace_metadata::image::TopicImage;
 use millrace_partitions::Failure;
-use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::scheduled_jobs::ScheduledJob;
 use millrace_protocol::records::{Batch, BatchBuilder, BatchOptions, Header};
+use millrace_protocol::{ErrorCode, message};
 use millrace_runtime::rate_limit::RateLimited;
 use tokio::task::JoinSet;
 use tracing::warn;
@@ -145,7 +145,7 @@ fn successor(job: &ScheduledJob, round: &Round) -> Result<Option<ScheduledJob>, 
     let after_ms = if job.skips_missed { job.due_ms.max(round.now_ms) } else { job.due_ms };
     let due_ms =
         next_run_ms(job, after_ms).map_err(|reason| Failure::new(ErrorCode::INVALID_RECORD, reason))?;
-    Ok(Some(ScheduledJob { due_ms, ..job.clone() }))
+    Ok(Some(message!(ScheduledJob { due_ms, ..job.clone() })))
 }
 
 /// A key gets the partition that it has now. Jobs without one are spread, because many can be due at the same moment.

@@ -14,11 +14,11 @@ use millrace_metadata::image::{
     is_internal_topic,
 };
 use millrace_partitions::Failure;
-use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::scheduled_jobs::{
     ScheduledJob, ScheduledJobsRequest, ScheduledJobsResponse, ScheduledTopic,
 };
 use millrace_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
+use millrace_protocol::{ErrorCode, message};
 use tokio::time::{Instant, timeout};
 
 use self::delivery::{ID_HEADER, batch_of, headers_of};
@@ -74,7 +74,8 @@ impl Service {
         self.check_records(&topic, &jobs, now_ms).await?;
         sender.principal.count(QuotaKind::Produce, jobs.iter().map(size_bytes).sum());
         patiently(|| Box::pin(self.enable_scheduling())).await?;
-        let request = ScheduledJobsRequest { jobs, ..forwarded(ScheduledJobsRequest::STORE, &topic) };
+        let request =
+            message!(ScheduledJobsRequest { jobs, ..forwarded(ScheduledJobsRequest::STORE, &topic) });
         Ok(self.ask_coordinator(&request).await?.jobs)
     }
 
@@ -99,8 +100,9 @@ impl Service {
         if !self.has_scheduled_jobs() {
             return Ok(Default::default());
         }
-        let response =
-            self.ask_coordinator(&ScheduledJobsRequest { after, limit, only_periodic, ..request }).await?;
+        let response = self
+            .ask_coordinator(&message!(ScheduledJobsRequest { after, limit, only_periodic, ..request }))
+            .await?;
         sender.principal.count(QuotaKind::Fetch, response.jobs.iter().map(size_bytes).sum());
         Ok((response.jobs, response.next))
     }
@@ -126,7 +128,7 @@ impl Service {
                 format!("id: the topic {name} has no scheduled jobs"),
             ));
         }
-        self.ask_coordinator(&ScheduledJobsRequest { id, force, ..request }).await.map(drop)
+        self.ask_coordinator(&message!(ScheduledJobsRequest { id, force, ..request })).await.map(drop)
     }
 
     /// The topics of the cluster that have scheduled jobs, and on which the principal has DESCRIBE.
@@ -139,11 +141,8 @@ impl Service {
         let count = stored.partition_count().min(SCHEDULED_JOBS_PARTITIONS.into());
         let leaders: BTreeSet<_> =
             (0..count).filter_map(|index| Some(stored.partition(index)?.leader)).collect();
-        let request = ScheduledJobsRequest {
-            operation: ScheduledJobsRequest::SUMMARIZE,
-            is_forwarded: true,
-            ..Default::default()
-        };
+        let request =
+            message!(ScheduledJobsRequest { operation: ScheduledJobsRequest::SUMMARIZE, is_forwarded: true });
         let (mut topics, mut loaded) = (Vec::new(), 0);
         for leader in leaders {
             let response = timeout(SUMMARY_TIMEOUT, self.ask_scheduler(leader, request.clone())).await;
@@ -176,10 +175,8 @@ impl Service {
         sender: Sender,
         request: ScheduledJobsRequest,
     ) -> Handled<ScheduledJobsResponse> {
-        let refuse = |failure: Failure| ScheduledJobsResponse {
-            error_code: failure.code,
-            error_message: failure.message,
-            ..ScheduledJobsResponse::default()
+        let refuse = |failure: Failure| {
+            message!(ScheduledJobsResponse { error_code: failure.code, error_message: failure.message })
         };
         if !request.is_forwarded {
             let service = Arc::clone(self);
@@ -329,13 +326,12 @@ async fn patiently<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn()
 }
 
 fn forwarded(operation: i8, topic: &TopicImage) -> ScheduledJobsRequest {
-    ScheduledJobsRequest {
+    message!(ScheduledJobsRequest {
         operation,
         is_forwarded: true,
         topic: topic.name.to_string(),
-        topic_id: topic.id,
-        ..ScheduledJobsRequest::default()
-    }
+        topic_id: topic.id
+    })
 }
 
 fn check_id(id: &str) -> Result<(), String> {
