@@ -45,7 +45,7 @@ pub struct DeliverySettings {
 pub struct MemberNumber(pub u64);
 
 impl MemberNumber {
-    /// Set in the numbers of workers without a session, and never in those of sessions.
+    /// Set in the numbers of holders whose locks do not depend on a session.
     const WITHOUT_SESSION: u64 = 1 << 63;
 
     /// A holder whose locks are stored, so that they outlast the leader.
@@ -54,7 +54,9 @@ impl MemberNumber {
         Self(holder.cast_unsigned() | Self::WITHOUT_SESSION)
     }
 
-    const fn has_session(self) -> bool {
+    /// Whether its locks end with a session, and are not stored.
+    #[must_use]
+    pub const fn has_session(self) -> bool {
         self.0 & Self::WITHOUT_SESSION == 0
     }
 }
@@ -166,13 +168,22 @@ impl Delivery {
     }
 
     /// How many of `wanted` unseen records the limits admit.
-    fn room(&self, wanted: usize, settings: &DeliverySettings) -> usize {
+    fn unseen_capacity(&self, wanted: usize, settings: &DeliverySettings) -> usize {
         if self.unfinished.len().saturating_add(wanted) <= settings.locks_max {
             return wanted;
         }
         (settings.locks_max + self.delayed().min(DELAYED_MAX))
             .saturating_sub(self.unfinished.len())
             .min(wanted)
+    }
+
+    /// How many more records members may hold. Ended pauses can leave more records available than there are locks.
+    fn free_locks(&self, settings: &DeliverySettings) -> usize {
+        if self.unfinished.len() <= settings.locks_max {
+            // Then the limit for unseen records is enough.
+            return usize::MAX;
+        }
+        settings.locks_max.saturating_sub(self.acquired())
     }
 
     /// Whether only the limits prevent the delivery of a record before `end`.

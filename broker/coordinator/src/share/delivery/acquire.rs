@@ -80,8 +80,11 @@ impl Acquisition {
 impl Delivery {
     /// Where the next fetch reads the log. `None` at the lock limit, unless a record was released.
     pub fn next_offset(&self, settings: &DeliverySettings) -> Option<i64> {
+        if self.free_locks(settings) == 0 {
+            return None;
+        }
         let released = self.unfinished.iter().find(|record| matches!(record.state, State::Available));
-        let unseen = self.unseen.first().filter(|_| self.room(1, settings) > 0);
+        let unseen = self.unseen.first().filter(|_| self.unseen_capacity(1, settings) > 0);
         released.map(|record| record.offset).into_iter().chain(unseen.map(|range| range.start)).min()
     }
 
@@ -96,10 +99,16 @@ impl Delivery {
         now_ms: i64,
     ) -> Acquisition {
         let until_ms = now_ms.saturating_add(settings.lock_duration_ms);
+        let free_locks = self.free_locks(settings);
         let (mut acquisition, mut position) = (Acquisition::default(), from);
         for batch in batches {
             let (offsets, is_deliverable) = (&batch.offsets, batch.is_deliverable);
             self.skip(position..if is_deliverable { offsets.start } else { offsets.end });
+            let fetch = &if acquisition.count.saturating_add(len(offsets)) > free_locks {
+                FetchLimits { records_max: fetch.records_max.min(free_locks), is_strict: true, ..*fetch }
+            } else {
+                *fetch
+            };
             if is_deliverable
                 && !self.acquire_batch(&mut acquisition, &batch, position, fetch, settings, until_ms)
             {
@@ -161,13 +170,13 @@ impl Delivery {
             let end = next.map_or(batch.end, |record| record.offset.min(batch.end));
             let unseen = self.unseen.get(self.unseen.partition_point(|range| range.end <= offset));
             let new = unseen.map_or(end..end, |range| range.start.max(offset)..range.end.min(end));
-            let room = if new.is_empty() { 0 } else { self.room(len(&new), settings) };
-            // Released records may follow the unseen ones for which there is no room.
-            if new.is_empty() || (room == 0 && next.is_some()) {
+            let capacity = if new.is_empty() { 0 } else { self.unseen_capacity(len(&new), settings) };
+            // Released records may follow the unseen ones that exceed the limit.
+            if new.is_empty() || (capacity == 0 && next.is_some()) {
                 offset = end;
                 continue;
             }
-            let count = room.min(records_max - acquisition.count);
+            let count = capacity.min(records_max - acquisition.count);
             if count == 0 || acquisition.is_isolated() {
                 return false;
             }

@@ -138,12 +138,12 @@ impl Shard {
             }
             StateRecord::Update(_, update) => (written, update.state_batches.len()),
         };
-        // The default limits leave room for all. Otherwise the shortest pauses end with their leader, which loses no record.
+        // With the default limits, all of them fit. Otherwise the shortest pauses end with their leader, which loses no record.
         let used = SNAPSHOT_BYTES + record.key().group_id.len() + batches * BATCH_BYTES + DETAILS_BYTES;
-        let room = self.record_bytes_max.saturating_sub(used) / RESERVATION_BYTES;
-        if details.reservations.len() > room {
+        let reservations_max = self.record_bytes_max.saturating_sub(used) / RESERVATION_BYTES;
+        if details.reservations.len() > reservations_max {
             details.reservations.sort_by_key(|reservation| Reverse((reservation.is_lock, reservation.value)));
-            details.reservations.truncate(room);
+            details.reservations.truncate(reservations_max);
         }
         DetailedRecord { record, details }
     }

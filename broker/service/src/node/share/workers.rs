@@ -37,10 +37,10 @@ impl HttpWorkers {
     ) {
         let (group, until_ms) = (Arc::<str>::from(group), steady_ms() + i64::from(lock_ms));
         let mut held = self.0.lock();
-        let room = HELD_MAX.saturating_sub(held.len());
+        let capacity = HELD_MAX.saturating_sub(held.len());
         held.extend(
             receipts
-                .take(room)
+                .take(capacity)
                 .map(|receipt| (receipt, Held { group: Arc::clone(&group), address, until_ms })),
         );
     }

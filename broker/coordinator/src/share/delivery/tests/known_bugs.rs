@@ -169,7 +169,9 @@ fn delivery_continues_with_more_unfinished_records_than_locks_nats_4112_6093() {
     queue.fetch(A, 200);
     queue.settings.locks_max = 100;
     assert_eq!((queue.pass(30_000), queue.delivery.acquired()), (200, 0));
-    assert_eq!(queue.fetch(B, 500), [(0, 199, 2)]);
-    queue.ack(B, 0, 100, Accept).unwrap();
+    assert_eq!(queue.fetch(B, 500), [(0, 99, 2)]);
+    queue.ack(B, 0, 99, Accept).unwrap();
+    assert_eq!(queue.fetch(B, 500), [(100, 199, 2)]);
+    queue.ack(B, 100, 100, Accept).unwrap();
     assert_eq!(queue.fetch(B, 500), [(200, 200, 1)]);
 }

@@ -106,6 +106,8 @@ impl Model {
             }
         }
         assert!(count <= records_max * if is_strict { 1 } else { 2 });
+        assert!(self.locks.len() <= queue.settings.locks_max);
+        // Records that wait for a retry hold no lock.
         assert!(
             queue.delivery.unfinished.len()
                 <= before.max(queue.settings.locks_max + queue.delivery.delayed())
