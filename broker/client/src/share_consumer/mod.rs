@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `member.rs` | heartbeats, in the background |
 //! | `session.rs` | the share session with one broker: fetches and acknowledgements |
+//! | `stored_locks.rs` | locks that outlast their session and their leader |
 //! | `acquired.rs` | the acquired records in a response |
 
 mod acquired;
 mod member;
 mod session;
+mod stored_locks;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -86,6 +88,13 @@ struct Broker {
     failures: Failures,
 }
 
+impl Broker {
+    fn new(context: &Arc<Context>, id: i32) -> Self {
+        let session = Arc::new(Mutex::new(Session::new(Arc::clone(context), id)));
+        Self { session, is_fetching: false, failures: Failures::default() }
+    }
+}
+
 /// The result of a request in the background.
 #[derive(Debug)]
 enum Completion {
@@ -121,12 +130,16 @@ impl ShareConsumer {
         config: ShareConsumerConfig,
         topics: impl IntoIterator<Item = T>,
     ) -> Result<Self, ClientError> {
-        let topics: Vec<String> = topics.into_iter().map(Into::into).collect();
+        Self::start(config, topics.into_iter().map(Into::into).collect(), "")
+    }
+
+    fn start(config: ShareConsumerConfig, topics: Vec<String>, id_prefix: &str) -> Result<Self, ClientError> {
         if topics.is_empty() {
             return Err(ClientError::Usage("a share consumer needs at least one topic".to_owned()));
         }
         let client = Client::new(config.client.clone())?;
-        let member_id = Uuid::from_random(fastrand::u128(..)).to_string();
+        let mut member_id = Uuid::from_random(fastrand::u128(..)).to_string();
+        member_id.replace_range(..id_prefix.len(), id_prefix);
         let context = Arc::new(Context { client, config, member_id, topics });
         let mut metadata = RepeatedRequest::default();
         metadata.is_needed = true;
@@ -300,11 +313,7 @@ impl ShareConsumer {
         }
         let records_max = records_max.min(config.poll_records_max);
         for (id, partitions) in by_leader {
-            let broker = self.brokers.entry(id).or_insert_with(|| Broker {
-                session: Arc::new(Mutex::new(Session::new(Arc::clone(&self.context), id))),
-                is_fetching: false,
-                failures: Failures::default(),
-            });
+            let broker = self.brokers.entry(id).or_insert_with(|| Broker::new(&self.context, id));
             if !broker.is_fetching {
                 broker.is_fetching = true;
                 let session = Arc::clone(&broker.session);

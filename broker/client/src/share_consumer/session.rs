@@ -120,6 +120,12 @@ impl Session {
         fetched
     }
 
+    /// Makes the broker load a partition's state, and acquires nothing. Returns the number of the session.
+    pub(super) async fn load(&mut self, partition: PartitionId) -> Result<u64, ClientError> {
+        self.send_fetch(BTreeSet::from([partition]), 0, Duration::ZERO).await?;
+        Ok(self.number)
+    }
+
     async fn send_fetch(
         &mut self,
         partitions: BTreeSet<PartitionId>,

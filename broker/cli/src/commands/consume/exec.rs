@@ -3,9 +3,11 @@
 use std::io::Write as _;
 use std::process::{Command, ExitStatus, Stdio};
 
-use millrace_client::ConsumerRecord;
+use millrace_client::{ConfigResource, ConsumerRecord, DescribeConfigsOptions, ResourceKind};
+use millrace_metadata::config::DEAD_LETTER_TOPIC;
 
 use crate::commands::failure::Failure;
+use crate::commands::session::Session;
 
 /// The shell's statuses for a command that it cannot execute or find.
 const NOT_STARTED: [i32; 2] = [126, 127];
@@ -35,4 +37,14 @@ pub(super) async fn run(script: &str, record: &ConsumerRecord, attempt: i16) -> 
         Ok(status) => Ok(status),
         Err(error) => Err(Failure::new(format!("cannot run sh for --exec: {error}"))),
     }
+}
+
+/// Whether a queue has no dead-letter topic. False if the user may not see its settings.
+pub(super) async fn drops_failed_jobs(session: &Session, group: &str) -> bool {
+    let resource = ConfigResource { kind: ResourceKind::Group, name: group.to_owned() };
+    let described = session.admin().describe_configs(vec![resource], DescribeConfigsOptions::default()).await;
+    let mut settings = described.into_iter().flatten().filter_map(|(_, settings)| settings.ok()).flatten();
+    settings.any(|setting| {
+        setting.name == DEAD_LETTER_TOPIC && setting.value.is_none_or(|topic| topic.is_empty())
+    })
 }

@@ -1,6 +1,9 @@
 //! Watches the pipe at standard output, because a successful write does not mean that its reader gets the record.
 
+use std::fs;
 use std::io::stdout;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::parent_id;
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -8,6 +11,10 @@ use tokio::time::{Instant, sleep};
 
 /// The kernel has no event for an empty pipe.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// How many programs, such as `sh` or `timeout`, can be between this process and the one that has created the pipe.
+const WRAPPERS_MAX: usize = 16;
+/// A link in `/proc/PID/fd` has this permission if its descriptor is open for reading.
+const READABLE: u32 = 0o400;
 
 /// How the wait for the reader has ended.
 pub(super) enum Drain {
@@ -41,4 +48,25 @@ pub(super) fn is_closed() -> bool {
     let mut descriptors = [PollFd::new(&out, PollFlags::OUT)];
     poll(&mut descriptors, Some(&Timespec::default())).is_ok()
         && descriptors[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
+}
+
+/// Whether the reader has started this process, and so may wait for its end before it reads. That is false in a shell's pipeline.
+/// `None` if `/proc` does not tell.
+pub(super) fn is_read_by_ancestor() -> Option<bool> {
+    let (pipe, mut process) = (fs::read_link("/proc/self/fd/1").ok()?, parent_id());
+    for _ in 0..WRAPPERS_MAX {
+        let descriptors = fs::read_dir(format!("/proc/{process}/fd")).ok()?.flatten();
+        let mut ends = descriptors
+            .filter(|entry| fs::read_link(entry.path()).is_ok_and(|target| target == pipe))
+            .peekable();
+        if ends.peek().is_none() {
+            return Some(false);
+        }
+        if ends.any(|end| end.metadata().is_ok_and(|link| link.mode() & READABLE != 0)) {
+            return Some(true);
+        }
+        let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+        process = status.lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()?;
+    }
+    None
 }

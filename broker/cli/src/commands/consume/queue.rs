@@ -7,6 +7,7 @@ use std::time::Duration;
 use millrace_client::{
     AcknowledgeType, OffsetSpec, ShareConsumer, ShareConsumerConfig, ShareRecord, TopicPartition,
 };
+use millrace_coordinator::share::delivery::AcknowledgeError;
 
 use super::format::Printer;
 use super::pipe::{self, Drain};
@@ -22,8 +23,10 @@ use crate::io::{STOP_TIMEOUT, Signals};
 use crate::properties::Properties;
 
 /// A program can run `consume --count N`, and read the output only after the command has ended. So with `--count`, the first job
-/// waits only this long for the pipe's reader.
+/// waits only this long for such a reader.
 const FIRST_READ_MAX: Duration = Duration::from_secs(2);
+/// How long the result of a command waits for the brokers. Its lock outlasts their restart.
+const OUTAGE_MAX: Duration = Duration::from_secs(600);
 const READ_IS_NOT_PROCESSED: &str = "a job is finished when it is read from the pipe, even if the reader then fails; use --exec COMMAND to finish it only after its success";
 const NOT_READ: &str =
     "the pipe is not being read; with --count, the jobs are finished as soon as they are in it";
@@ -70,8 +73,11 @@ pub(super) async fn run(
         properties.insert("share.acquire.mode".to_owned(), "record_limit".to_owned());
     }
     let config = config(properties)?;
-    let mut consumer =
-        ShareConsumer::new(config, args.topics.iter().map(|selection| selection.topic.clone()))?;
+    let topics = args.topics.iter().map(|selection| selection.topic.clone());
+    let mut consumer = match args.exec {
+        Some(_) => ShareConsumer::with_stored_locks(config, topics.collect())?,
+        None => ShareConsumer::new(config, topics)?,
+    };
     let printed = print_records(session, group, &mut consumer, args, ends, screen).await;
     close(consumer, printed).await
 }
@@ -99,34 +105,51 @@ async fn print_records(
     let (mut remaining, mut result) = (args.count.unwrap_or(usize::MAX), Ok(()));
     while remaining > 0 && !(screen.io().is_pipe && pipe::is_closed()) {
         let limit = if follows_reader || args.exec.is_some() { 1 } else { remaining };
-        let records = poll(consumer, POLL_TIMEOUT, limit, &mut signals).await?;
+        let mut records = poll(consumer, POLL_TIMEOUT, limit, &mut signals).await?;
         if let Some(decoder) = &mut decoder {
             decoder.load(records.iter().map(|it| &it.record)).await;
         }
-        let mut kind = acknowledge_type(args.release, args.reject);
-        for job @ ShareRecord { record, delivery_count, .. } in &records {
-            let decoded = decoder.as_mut().map(|it| with_json(record, it.decode(record, screen)));
-            let record = decoded.as_ref().unwrap_or(record);
+        for job in &mut records {
+            let decoded =
+                decoder.as_mut().map(|decoder| with_json(&job.record, decoder.decode(&job.record, screen)));
             let Some(script) = &args.exec else {
-                printer.print(record, Some(*delivery_count), screen);
+                printer.print(decoded.as_ref().unwrap_or(&job.record), Some(job.delivery_count), screen);
                 continue;
             };
-            let status = renewing(consumer, job, screen, exec::run(script, record, *delivery_count)).await?;
-            if !status.success() {
-                screen.warn(format!(
-                    "job {} of {} has failed in attempt {delivery_count} ({status})",
-                    record.offset, record.partition
-                ));
-                (kind, result) =
-                    (AcknowledgeType::Release, Err(Failure::new("the command has failed for some jobs")));
+            if !confirm_lock(consumer, job, &mut signals).await? {
+                continue;
             }
+            let (record, attempt) = (decoded.unwrap_or_else(|| job.record.clone()), job.delivery_count);
+            let name = format!("job {} of {}", record.offset, record.partition);
+            let status = renewing(consumer, job, screen, exec::run(script, &record, attempt)).await?;
+            let kind = acknowledge_type(!status.success(), false);
+            let acknowledged = consumer.acknowledge_at_leader(job, kind, OUTAGE_MAX).await;
+            if !status.success() {
+                screen.warn(format!("{name} has failed in attempt {attempt} ({status})"));
+                if result.is_ok() && exec::drops_failed_jobs(session, group).await {
+                    screen.warn(format!(
+                        "queue {group} has no dead-letter topic, so it drops a job after its last attempt"
+                    ));
+                }
+                result = Err(Failure::new("the command has failed for some jobs"));
+            }
+            if let Err(error) = acknowledged {
+                screen.warn(format!("the result of {name} is not confirmed, so it may run again: {error}"));
+                result = Err(Failure::new("some records were not acknowledged"));
+            }
+            remaining -= 1;
+        }
+        if args.exec.is_some() {
+            records.clear();
         }
         screen.io().flush();
         if screen.io().is_broken() {
             break;
         }
-        if follows_reader && let Some(job) = records.first() {
-            let timeout = if args.count == Some(remaining) { FIRST_READ_MAX } else { Duration::MAX };
+        if follows_reader && let Some(job) = records.first_mut() {
+            let may_wait_for_exit =
+                args.count == Some(remaining) && pipe::is_read_by_ancestor().unwrap_or(true);
+            let timeout = if may_wait_for_exit { FIRST_READ_MAX } else { Duration::MAX };
             let drain = tokio::select! {
                 biased;
                 drain = renewing(consumer, job, screen, pipe::drain(timeout)) => drain,
@@ -142,6 +165,7 @@ async fn print_records(
             }
         }
         remaining -= records.len();
+        let kind = acknowledge_type(args.release, args.reject);
         if let Err(failure) = acknowledge(consumer, records.iter().map(|it| (it, kind)).collect()).await {
             screen.warn(failure.message);
             result = Err(Failure::new("some records were not acknowledged"));
@@ -155,26 +179,53 @@ async fn print_records(
     result
 }
 
+/// Waits until the lock of a new job is stored. False if it has ended with its leader, so that the job is in the queue again.
+async fn confirm_lock(
+    consumer: &mut ShareConsumer,
+    job: &mut ShareRecord,
+    signals: &mut Signals,
+) -> Result<bool, Failure> {
+    // A signal ends only the wait during an outage, because a job that does not start loses an attempt.
+    let stopped = async {
+        tokio::time::sleep(STOP_TIMEOUT).await;
+        signals.next().await
+    };
+    tokio::select! {
+        status = stopped => Err(Failure::silent(status)),
+        renewed = consumer.acknowledge_at_leader(job, AcknowledgeType::Renew, OUTAGE_MAX) => Ok(!renewed.is_err_and(|error| {
+            // A group that allows no renewals has the same error code, and its jobs must run.
+            error.is_retriable() || error.message_text() == AcknowledgeError::NOT_ACQUIRED.message
+        })),
+    }
+}
+
 /// Keeps a job locked until `work` ends.
 async fn renewing<T>(
-    consumer: &ShareConsumer,
-    job: &ShareRecord,
+    consumer: &mut ShareConsumer,
+    job: &mut ShareRecord,
     screen: &mut Screen<'_>,
     work: impl Future<Output = T>,
 ) -> T {
     let mut work = std::pin::pin!(work);
-    loop {
-        if let Ok(output) = tokio::time::timeout(job.lock_duration / 3, &mut work).await {
-            return output;
+    let renewals = async {
+        loop {
+            tokio::time::sleep(job.lock_duration / 3).await;
+            if let Err(error) =
+                consumer.acknowledge_at_leader(job, AcknowledgeType::Renew, Duration::MAX).await
+            {
+                return error;
+            }
         }
-        if let Some(Err(error)) = consumer.acknowledge([(job, AcknowledgeType::Renew)]).await.pop() {
-            screen.warn(format!(
-                "cannot renew the lock of job {} of {}, so it may run twice: {error}",
-                job.record.offset, job.record.partition
-            ));
-            return work.await;
-        }
-    }
+    };
+    let error = tokio::select! {
+        output = &mut work => return output,
+        error = renewals => error,
+    };
+    screen.warn(format!(
+        "cannot renew the lock of job {} of {}, so it may run twice: {error}",
+        job.record.offset, job.record.partition
+    ));
+    work.await
 }
 
 /// Whether the group has finished all records before `ends`.

@@ -198,6 +198,10 @@ impl Delivery {
         settings: &DeliverySettings,
     ) -> Result<(), AcknowledgeError> {
         let (start_offset, end_offset) = (self.start_offset(), self.end_offset());
+        // The holder of a stored lock relies on a renewal to learn whether another member has got its job.
+        if kind == AcknowledgeType::Renew && !member.has_session() && offsets.start < start_offset {
+            return Err(AcknowledgeError::NOT_ACQUIRED);
+        }
         let offsets = offsets.start.max(start_offset)..offsets.end;
         if offsets.is_empty() {
             return Ok(());

@@ -355,7 +355,7 @@ fn unreadable(group: &str, queue: &Queue, ranges: &[AcquiredRecords], cause: &Fa
     Failure::new(ErrorCode::CORRUPT_MESSAGE, message)
 }
 
-/// `None` if the type is unknown. The number of a session is never that of a request, whatever a receipt says.
+/// `None` if the type is unknown. A receipt can name only a stored lock.
 fn parse(job: &JobAcknowledgement) -> Option<(SingleAcknowledgement, Option<Arc<str>>)> {
     use AcknowledgeType::{Accept, Reject, Release, Renew};
     let kind =

@@ -145,7 +145,7 @@ impl Queues {
     ) -> Result<Commit, Failure> {
         self.partitions.leader(key.0, key.1)?;
         let queue = self.queues.lock().get(&session.group).and_then(|queues| queues.get(&key)).cloned();
-        let queue = queue.ok_or_else(|| refusal(AcknowledgeError::NOT_ACQUIRED))?;
+        let queue = queue.ok_or_else(|| not_loaded(session.member))?;
         queue.acknowledge(self, session.member, acknowledgements, config)
     }
 
@@ -209,6 +209,15 @@ impl Queues {
         self.scheduler.close();
         self.tasks.cancel();
         self.all().iter().for_each(|queue| queue.end(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+    }
+}
+
+/// The error for an acknowledgement while its queue is not loaded. A stored lock may still exist.
+fn not_loaded(member: MemberNumber) -> Failure {
+    if member.has_session() {
+        refusal(AcknowledgeError::NOT_ACQUIRED)
+    } else {
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()
     }
 }
 

@@ -11,8 +11,8 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use millrace_coordinator::share::delivery::{
-    AcknowledgeError, Acknowledgements, Acquisition, DELAYED_MAX, Delivery, DeliverySettings, FetchLimits,
-    LogBatch, MemberNumber,
+    Acknowledgements, Acquisition, DELAYED_MAX, Delivery, DeliverySettings, FetchLimits, LogBatch,
+    MemberNumber,
 };
 use millrace_log::FileRange;
 use millrace_metadata::config::ShareGroupConfig;
@@ -25,7 +25,7 @@ use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, oneshot};
 use tracing::warn;
 
-use super::{QueueLimit, QueueStatistics, Queues, ReachedLimit, refusal};
+use super::{QueueLimit, QueueStatistics, Queues, ReachedLimit, not_loaded, refusal};
 
 /// Busy members often hold all locks for a moment.
 const BLOCKED_MIN_MS: i64 = 10_000;
@@ -208,7 +208,7 @@ impl Queue {
     ) -> Result<Commit, Failure> {
         let (settings, now_ms) = (settings(config), steady_ms());
         let mut state = self.state.lock();
-        let delivery = state.delivery.as_mut().ok_or_else(|| refusal(AcknowledgeError::NOT_ACQUIRED))?;
+        let delivery = state.delivery.as_mut().ok_or_else(|| not_loaded(member))?;
         queues.expired_locks.fetch_add(delivery.expire(&settings, now_ms) as u64, Ordering::Relaxed);
         let commit = delivery.acknowledge(member, acknowledgements, &settings, now_ms).map(|counts| {
             for (counter, count) in queues.acknowledged.iter().zip(counts) {

@@ -1,9 +1,11 @@
 //! Share sessions (Kafka's `ShareSessionCache`). A session has the partitions of one member, and orders its requests by an
-//! epoch. When it is closed, or the connection that has opened it, the member's records are released.
+//! epoch. When it is closed, or the connection that has opened it, the member's records are released. Stored locks outlast
+//! the connection, which also ends when this broker stops.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use millrace_client::ShareConsumer;
 use millrace_coordinator::share::delivery::MemberNumber;
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
@@ -77,7 +79,8 @@ impl Queues {
             replaced.member
         } else if sessions.open.len() < self.config.load().groups.share.defaults.sessions_max {
             sessions.members += 1;
-            MemberNumber(sessions.members)
+            ShareConsumer::holder_of_stored_locks(member_id)
+                .map_or(MemberNumber(sessions.members), MemberNumber::without_session)
         } else {
             return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
         };
@@ -160,8 +163,11 @@ impl Queues {
         if sessions.open.get(&key).is_some_and(|open| Arc::ptr_eq(open, session)) {
             sessions.open.remove(&key);
             drop(sessions);
+            let is_disconnected = session.closed.is_cancelled();
             session.closed.cancel();
-            self.release(&session.group, session.member);
+            if session.member.has_session() || !is_disconnected {
+                self.release(&session.group, session.member);
+            }
         }
     }
 }
