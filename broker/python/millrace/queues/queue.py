@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus
+from typing import Any
 from urllib.parse import quote
 from weakref import WeakKeyDictionary
 
@@ -62,6 +63,8 @@ class Queue:
         self.client, self.name, self.topic = client, name, topic or name
         self.attempts, self.retry_delay, self.create = attempts, retry_delay, create
         self.path = f"/queues/{quote(name, safe='')}"
+        self.setup_path = f"{self.path}?warnings=true"
+        self._warnings: set[str] = set()
 
     def send(
         self, value: str | bytes, *, key: str | bytes | None = None, headers: Mapping[str, str | bytes] | None = None
@@ -84,7 +87,7 @@ class Queue:
             return
         try:
             # The attempts are left to the workers.
-            self.client.request("PUT", self.path, {**self.definition(), "config": {}})
+            self.log_warnings(self.client.request("PUT", self.setup_path, {**self.definition(), "config": {}}))
         except RefusedError as error:
             if error.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.CONFLICT, HTTPStatus.UNPROCESSABLE_ENTITY):
                 return
@@ -93,6 +96,13 @@ class Queue:
                 "cannot set up queue %s, so its jobs can expire unless another user has done that: %s", self.name, error
             )
         prepared.add((self.name, self.topic))
+
+    def log_warnings(self, reply: Any) -> None:
+        """Logs once what the response of `setup_path` says about topics that can lose jobs."""
+        for warning in reply.get("warnings", []):
+            if warning not in self._warnings:
+                self._warnings.add(warning)
+                logging.getLogger("millrace").warning("%s", warning)
 
     def definition(self) -> dict[str, object]:
         """The body of the request that creates the queue."""

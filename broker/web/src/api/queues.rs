@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::time::Duration;
 
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Path, State};
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{post, put};
 use axum::{Extension, Json, Router};
@@ -52,16 +52,28 @@ struct SetupRequest {
     defaults: BTreeMap<String, String>,
 }
 
+#[derive(Deserialize)]
+struct SetupQuery {
+    #[serde(default)]
+    warnings: bool,
+}
+
 async fn set_up(
     State(api): State<Api>,
     Extension(sender): Extension<Sender>,
     queue: Queue,
+    query: Result<Query<SetupQuery>, QueryRejection>,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     within("the size of the body", body.len(), 0..=SETUP_BYTES_MAX)?;
     let (Path(group), SetupRequest { topic, config, defaults }) = (queue?, parse(&body)?);
-    let config = api.jobs.set_up(&sender, &group, Setup { topic, config, defaults }).await?;
-    Ok(Json(config.map_or_else(|| json!({}), |config| json!({ "config": config }))).into_response())
+    let Query(query) = query?;
+    let config = api.jobs.set_up(&sender, &group, Setup { topic: topic.clone(), config, defaults }).await?;
+    let mut response = config.map_or_else(|| json!({}), |config| json!({ "config": config }));
+    if query.warnings {
+        response["warnings"] = api.jobs.retention_warnings(&group, &topic).into();
+    }
+    Ok(Json(response).into_response())
 }
 
 type Items = List<Item, JOBS_MAX>;

@@ -132,19 +132,37 @@ impl Backlog {
 
     /// The time before which records have expired. `None` while the log's own retention would not apply either.
     fn expiry_ms(&self, service: &Service) -> Option<i64> {
-        let (image, settings, log) =
-            (service.metadata.load(), service.config.load(), self.partition.log().config());
+        let log = self.partition.log().config();
         // Restores and holds pause all expiry, including that of tombstones.
         if !log.retention.policy.delete || log.compaction.keeps_tombstones {
             return None;
         }
-        let layers = image.configs.topic_layers(
-            self.partition.topic(),
-            &settings.node_id.to_string(),
-            &settings.properties,
-        );
-        let retention_ms = TopicConfig::resolve(&layers).retention.ms?;
+        let retention_ms = retention_ms(service, self.partition.topic())?;
         Some(service.partitions.clock().confirmed_ms()?.saturating_sub_unsigned(retention_ms))
             .filter(|ms| *ms > 0)
     }
+}
+
+/// `None` if the topic deletes no records by their age.
+pub(super) fn retention_ms(service: &Service, topic: &str) -> Option<u64> {
+    let (image, settings) = (service.metadata.load(), service.config.load());
+    let layers = image.configs.topic_layers(topic, &settings.node_id.to_string(), &settings.properties);
+    let config = TopicConfig::resolve(&layers);
+    config.retention.ms.filter(|_| config.cleanup.delete)
+}
+
+/// What to tell a user if `retention.ms` does not wait for this group.
+pub(super) fn retention_warning(service: &Service, group: &str, topic: &str) -> Option<String> {
+    retention_ms(service, topic)?;
+    let setting =
+        match BacklogConfig::of(service.metadata.load().configs.of(ResourceType::Topic, topic)).queue {
+            Some(queue) if queue == group => return None,
+            // A topic waits for one queue only.
+            Some(_) => "retention.ms=-1".to_owned(),
+            None => format!("retention.queue={group}"),
+        };
+    Some(format!(
+        "topic {topic} deletes the jobs of queue {group} after retention.ms, even if they are unfinished; to keep them, set \
+         {setting} on the topic"
+    ))
 }

@@ -1,6 +1,7 @@
 //! The limits and losses of queues, for `millrace health`, the page and the metrics. Each broker knows those of the partitions that
 //! it leads.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +15,10 @@ use millrace_protocol::messages::jobs::AcquireJobsRequest;
 use millrace_protocol::messages::queue_reports::{DescribeShareGroupOffsetsRequest, QueueProblem};
 use millrace_runtime::clock::now_ms;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::warn;
 
 use super::ask;
+use super::backlog::retention_warning;
 use crate::append::FullPartitions;
 use crate::principal::Principal;
 use crate::service::Service;
@@ -31,13 +34,21 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// Makes the leaders load this coordinator's queues whose jobs were deleted. A leader counts the loss then, also without a worker.
+/// It also warns once about each topic that can delete jobs.
 pub async fn watch_deleted_jobs(service: Arc<Service>) {
+    let mut warnings = BTreeSet::new();
     loop {
         let interval = service.config.load().log.retention_check_interval;
         sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         service.queues.http_workers.forget_expired();
+        let logged = std::mem::take(&mut warnings);
         for (group, _) in service.groups.share_groups() {
             let (image, membership_id) = (service.metadata.load(), fastrand::i64(..));
+            for topic in
+                service.groups.share_topics(&group).into_iter().filter_map(|id| image.topics.by_id(id))
+            {
+                warnings.extend(retention_warning(&service, &group, &topic.name));
+            }
             for (topic_id, index) in
                 service.groups.overtaken_partitions(&group, Instant::now() + PEER_TIMEOUT).await
             {
@@ -59,6 +70,9 @@ pub async fn watch_deleted_jobs(service: Arc<Service>) {
                 // After an error, the next search finds the partition again.
                 let _ = ask(&service, partition.leader, ConnectionKind::Acquire, request, here).await;
             }
+        }
+        for risk in warnings.difference(&logged) {
+            warn!(risk, "a queue can lose jobs");
         }
     }
 }

@@ -17,6 +17,7 @@ use millrace_protocol::messages::incremental_alter_configs::{
 use tokio::time::timeout;
 use tracing::warn;
 
+use super::backlog::{retention_ms, retention_warning};
 use super::line::Line;
 use super::{Jobs, LINES_MAX, membership};
 use crate::sender::{AVAILABLE_MAX, Sender};
@@ -134,6 +135,19 @@ impl Jobs {
                 .await;
         }
         Ok(may_describe.then(stored))
+    }
+
+    /// The ways in which existing topics can lose a queue's jobs or dead letters, because [`Jobs::set_up`] does not change them.
+    /// Call it after that has succeeded. The texts contain no value of a setting.
+    pub fn retention_warnings(&self, group: &str, topic: &str) -> Vec<String> {
+        let mut warnings = Vec::from_iter(retention_warning(&self.service, group, topic));
+        let dead_letters = self.service.queues.config(group).dead_letter_topic;
+        if dead_letters.is_some_and(|name| retention_ms(&self.service, &name).is_some()) {
+            warnings.push(format!(
+                "the dead letters of queue {group} expire; to keep them, set retention.ms=-1 on its dead-letter topic"
+            ));
+        }
+        warnings
     }
 
     async fn create_topic(

@@ -186,6 +186,12 @@ impl Groups {
         !self.summaries(group, &partitions).await.values().all(has_lag)
     }
 
+    /// The topics in which one of this broker's share groups has state.
+    pub(crate) fn share_topics(&self, group: &str) -> Vec<Uuid> {
+        let topics = self.read(group, |shard| shard.share_partitions(group)).ok().flatten();
+        topics.into_iter().flatten().map(|(id, _)| id).collect()
+    }
+
     /// The partitions whose log starts after the first unfinished record of one of this broker's share groups.
     pub(crate) async fn overtaken_partitions(&self, group: &str, deadline: Instant) -> Vec<Key> {
         let topics =
