@@ -32,6 +32,8 @@ WARNING_INTERVAL_SECONDS = 30
 # The broker keeps 4,096 bytes.
 SUMMARY_BYTES_MAX, TRACEBACK_BYTES_MAX = 1000, 3000
 CAUSES_MAX = 5
+# The most results of one thread that wait for the end of an outage.
+LATE_RESULTS_MAX = 16
 EPOCH = datetime.fromtimestamp(0, timezone.utc)
 NO_LIMITS = Limits()
 
@@ -167,6 +169,7 @@ class _Consumer(threading.Thread):
         self.queue, self._slot, self._limits = queue, slot, limits
         self.tell_standby: Callable[[float, float, str], None] = lambda *_: None
         self._publishing = threading.Lock()
+        self._late_results: list[threading.Thread] = []
         self.is_stopping = False
         self.running: _Lock | None = None
         self.error: BaseException | None = None
@@ -190,6 +193,9 @@ class _Consumer(threading.Thread):
                         time.sleep(min(left, TICK_SECONDS))
         except BaseException as error:  # noqa: BLE001 (`Worker.run` raises it)
             self.error = error
+        self.is_stopping = True
+        for thread in self._late_results:
+            thread.join()
 
     def publish_renewal(self, lock: _Lock) -> None:
         with self._publishing:
@@ -207,7 +213,7 @@ class _Consumer(threading.Thread):
         timeout = client.timeout / 3
         # Also after an outage, because a cluster for development may have returned empty.
         if queue.create:
-            client.request_once("PUT", queue.path, queue.definition(), timeout)
+            queue.log_warnings(client.request_once("PUT", queue.setup_path, queue.definition(), timeout))
         path, request = f"{queue.path}/receive", {"topic": queue.topic, "waitMs": WAIT_SECONDS * 1000, "format": "binary"}
         outcome: _Outcome | None = None
         try:
@@ -280,8 +286,9 @@ class _Consumer(threading.Thread):
             return {"release": [details]}
         return {"release": [{**details, "delayMs": round(attempt.retry_delay * 1000)}]}
 
-    def _settle(self, outcome: _Outcome) -> None:
-        """Repeats an acknowledgement while the job can still be locked."""
+    def _settle(self, outcome: _Outcome, *, is_late: bool = False) -> None:
+        """Repeats an acknowledgement. After one lock period, it continues in the background until the worker stops, because a
+        lock outlasts an outage of any length, and other partitions may have jobs meanwhile."""
         client, lock = self.queue.client, outcome.lock
         path = f"{self.queue.path}/acknowledge"
         for pause in client.pauses():
@@ -294,8 +301,20 @@ class _Consumer(threading.Thread):
             except UnavailableError as error:
                 reason, pause = error, max(pause, error.retry_after)
             if pause and time.monotonic() + pause > lock.since + lock.seconds:
-                return outcome.give_up(reason)
+                if self.is_stopping:
+                    return outcome.give_up(reason)
+                if not is_late:
+                    return self._settle_later(outcome, reason)
             time.sleep(pause)
+
+    def _settle_later(self, outcome: _Outcome, reason: object) -> None:
+        self._late_results = [thread for thread in self._late_results if thread.is_alive()]
+        if len(self._late_results) >= LATE_RESULTS_MAX:
+            outcome.give_up(reason)
+            return
+        thread = threading.Thread(target=partial(self._settle, outcome, is_late=True), name=self.name, daemon=True)
+        thread.start()
+        self._late_results.append(thread)
 
 
 def call_handler(handler: Callable[[Job], object], attempt: Attempt) -> Failure | None:
