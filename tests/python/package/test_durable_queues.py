@@ -240,3 +240,121 @@ def test_a_slow_command_keeps_its_lock_and_finishes_after_a_signal() -> None:
         done = jobs.shell("exec millrace consume $Q --queue $Q --exec 'kill $PPID; sleep 7; cat'", 143)
         assert (done.stdout, done.stderr) == ("1", "")
         assert [(job["value"], job["deliveryCount"]) for job in jobs.receive()] == [("2", 1)]
+
+
+def test_a_pipeline_with_a_count_waits_for_a_reader_that_starts_slowly(broker: Any) -> None:
+    jobs = Jobs(broker, "jobs")
+    jobs.add(300)
+    done = jobs.shell("timeout 60 millrace consume $Q --queue $Q --count 300 | (sleep 3; head -1)")
+    assert (done.stdout, jobs.lag()) == ("1\n", 299)
+
+
+@pytest.mark.long
+def test_a_program_can_read_the_jobs_after_the_end_of_a_wrapped_command(broker: Any) -> None:
+    Jobs(broker, "jobs").add(3)
+    script = f"timeout 60 millrace consume jobs --queue jobs --count 3 -b {broker.bootstrap_servers}; exit $?"
+    with subprocess.Popen(["sh", "-c", script], stdout=subprocess.PIPE) as process:
+        assert (process.wait(), process.communicate()[0]) == (0, b"1\n2\n3\n")
+
+
+@pytest.mark.parametrize("new_brokers", ONE_OR_THREE)
+def test_a_command_keeps_its_job_through_restarts(new_brokers: Any, tmp_path: Path) -> None:
+    # Celery 4671 and 6951: a task that runs during a broker's restart runs twice.
+    with new_brokers() as brokers, ThreadPoolExecutor() as pool:
+        jobs, marker = Jobs(brokers, "jobs"), tmp_path / "running"
+        jobs.add(1)
+        script = f"cat; touch {marker}; while test -e {marker}; do sleep 0.1; done"
+        running = pool.submit(jobs.shell, f"exec millrace consume $Q --queue $Q --count 1 --exec '{script}'")
+        try:
+            until("the job runs", marker.exists, 90)
+            for _ in restart_one_by_one(jobs):
+                assert jobs.receive() == []
+            for broker in each(brokers):
+                broker.kill()
+        finally:
+            marker.unlink(missing_ok=True)
+        brokers.start()
+        assert running.result().stdout == "1"
+        until("the job is finished", lambda: jobs.lag() == 0)
+
+
+@pytest.mark.long
+def test_a_rolling_restart_repeats_no_job_of_busy_commands(tmp_path: Path) -> None:
+    with millrace.Cluster({"num.partitions": 3}) as cluster:
+        jobs, output = Jobs(cluster, "jobs"), tmp_path / "jobs"
+        jobs.add(50_000)
+        output.touch()
+        argv = ["millrace", "consume", "jobs", "--queue", "jobs", "-b", cluster.bootstrap_servers, "--exec", f"read job; echo $job >>{output}"]
+        workers = [subprocess.Popen(argv) for _ in range(3)]
+        try:
+            until("jobs run", output.read_text, 90)
+            for _ in restart_one_by_one(jobs):
+                size = output.stat().st_size
+                until("further jobs run", lambda size=size: output.stat().st_size > size + 200, 90)
+        finally:
+            for worker in workers:
+                worker.terminate()
+            statuses = [worker.wait(90) for worker in workers]
+        done = output.read_text().split()
+        assert (statuses, len(set(done)), jobs.lag()) == ([143] * 3, len(done), 50_000 - len(done))
+
+
+@pytest.mark.long
+def test_the_job_of_a_killed_command_returns_also_without_renewals() -> None:
+    with millrace.Broker(SHORT_LOCKS) as broker:
+        jobs = Jobs(broker, "jobs")
+        jobs.add(1)
+        jobs.shell("exec millrace consume $Q --queue $Q --exec 'kill -9 $PPID'", -9)
+        jobs.shell("millrace config set group $Q share.renew.acknowledge.enable=false")
+        jobs.shell("millrace config unset group $Q errors.deadletterqueue.topic.name")
+        done = jobs.shell("millrace consume $Q --queue $Q --count 1 --exec 'echo $MILLRACE_JOB_ATTEMPT; false'", 1)
+        assert done.stdout == "2\n" and "has no dead-letter topic" in done.stderr
+
+
+@pytest.mark.long
+def test_a_result_outlasts_an_outage_that_is_longer_than_its_lock(caplog: pytest.LogCaptureFixture) -> None:
+    with millrace.Broker({**SHORT_LOCKS, "group.share.record.lock.duration.ms": 6000}) as broker, ThreadPoolExecutor() as pool:
+        jobs, attempts = Jobs(broker, "jobs"), []
+
+        def handle(job: Any) -> None:
+            attempts.append(job.attempt)
+            if job.attempt == 1:
+                broker.stop()
+
+        jobs.add(1)
+        worker = queues.Worker([jobs.queue], handle)
+        running = pool.submit(worker.run)
+        try:
+            until("the lock period has passed", lambda: "waiting for queue jobs" in caplog.text, 90)
+            broker.start()
+            until("the job is finished", lambda: jobs.lag() == 0, 90, 0.3)
+        finally:
+            worker.stop()
+        running.result()
+    assert attempts == [1]
+
+
+def test_retries_whose_pauses_have_ended_obey_the_lock_limit(broker: Any) -> None:
+    # NATS 4112: more messages are pending than the limit allows.
+    jobs = Jobs(broker, "jobs")
+    jobs.client.request("PUT", jobs.queue.path, {"topic": "jobs", "config": {"share.partition.max.record.locks": "100"}})
+    jobs.add(200)
+    jobs.acknowledge("release", jobs.receive(), delayMs=500)
+    held, due = jobs.receive(), time.monotonic() + 0.7
+    until("the pauses have ended", lambda: time.monotonic() > due)
+    assert (len(held), len(jobs.receive())) == (100, 0)
+    assert jobs.acknowledge("accept", held[:30]) == {200}
+    assert len(jobs.receive()) == 30
+
+
+def test_existing_topics_that_can_lose_jobs_cause_warnings(caplog: pytest.LogCaptureFixture) -> None:
+    with millrace.Broker(FREQUENT_RETENTION) as broker:
+        jobs = Jobs(broker, "new")
+        jobs.queue.send("kept")
+        assert not caplog.messages
+        jobs.shell("millrace topics create old && millrace topics create dlq.old --config errors.deadletterqueue.group.enable=true")
+        queues.Queue(jobs.client, "old").send("at risk")
+        of_jobs, of_dead_letters = caplog.messages
+        assert "set retention.queue=old" in of_jobs and "set retention.ms=-1" in of_dead_letters
+        until("the broker warns too", lambda: of_jobs in broker.log())
+        assert "retention.queue=new" not in broker.log()
