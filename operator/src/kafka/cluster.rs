@@ -7,6 +7,7 @@ use millrace_client::{
     Admin, AlterConfigOp, Assignment, BrokerNode, ClientError, ConfigResource, ConfigSource,
     DescribeConfigsOptions, ResourceKind, TopicPartition, TopicScope,
 };
+use millrace_metadata::image::{SCHEDULED_JOBS_TOPIC, is_internal_topic};
 use millrace_protocol::Uuid;
 
 use super::backup::BackupObservation;
@@ -99,7 +100,7 @@ pub struct ReplicationSummary {
     pub offsets_replicas: Option<usize>,
     /// The same for [`TRANSACTIONS_TOPIC`].
     pub transactions_replicas: Option<usize>,
-    /// The same for [`SHARE_STATE_TOPIC`].
+    /// The same for [`SHARE_STATE_TOPIC`] and `__scheduled_jobs` together, which share their settings.
     pub share_state_replicas: Option<usize>,
 }
 
@@ -117,7 +118,7 @@ impl ReplicationSummary {
         let behind = partitions.iter().filter(is_under_replicated).count();
         let single = partitions.iter().filter(|one| one.replicas.len() == 1);
         let mut topics: BTreeSet<&str> = single.map(|one| &*one.partition.topic).collect();
-        topics.retain(|topic| ![OFFSETS_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC].contains(topic));
+        topics.retain(|topic| !is_internal_topic(topic));
         let fewest_replicas = |topic: &str| {
             partitions.iter().filter(|one| &*one.partition.topic == topic).map(|one| one.replicas.len()).min()
         };
@@ -127,7 +128,10 @@ impl ReplicationSummary {
             first_single_replica_topic: topics.first().map(|topic| (*topic).to_owned()),
             offsets_replicas: fewest_replicas(OFFSETS_TOPIC),
             transactions_replicas: fewest_replicas(TRANSACTIONS_TOPIC),
-            share_state_replicas: fewest_replicas(SHARE_STATE_TOPIC),
+            share_state_replicas: [SHARE_STATE_TOPIC, SCHEDULED_JOBS_TOPIC]
+                .into_iter()
+                .filter_map(fewest_replicas)
+                .min(),
         }
     }
 }
@@ -231,6 +235,11 @@ mod tests {
             share_state_replicas: Some(1),
         };
         assert_eq!(ReplicationSummary::new(&partitions), expected);
+
+        let of_queues =
+            [set(SHARE_STATE_TOPIC, 0, &[0, 1], &[0, 1]), set(SCHEDULED_JOBS_TOPIC, 0, &[0], &[0])];
+        let expected = ReplicationSummary { share_state_replicas: Some(1), ..ReplicationSummary::default() };
+        assert_eq!(ReplicationSummary::new(&of_queues), expected);
     }
 
     #[test]

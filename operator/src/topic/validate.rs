@@ -7,11 +7,9 @@ use k8s_openapi::jiff::Timestamp;
 use millrace_crds::{TopicAutoscaling, TopicRestore, TopicSpec};
 use millrace_metadata::config::{CREATOR_NAMESPACE, HELD_PARTITIONS, RESTORE_FROM};
 use millrace_metadata::controller::validate_topic_name;
+use millrace_metadata::image::{CLUSTER_METADATA_TOPIC, is_internal_topic};
 
 use crate::problem::Problem;
-
-const INTERNAL_TOPICS: [&str; 4] =
-    ["__consumer_offsets", "__transaction_state", "__cluster_metadata", "__share_group_state"];
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct ValidatedTopic {
@@ -114,7 +112,7 @@ fn configs(spec: &TopicSpec) -> Result<BTreeMap<String, Option<String>>, Problem
 }
 
 fn validate_name(name: &str) -> Result<(), Problem> {
-    if INTERNAL_TOPICS.contains(&name) {
+    if is_internal_topic(name) || name == CLUSTER_METADATA_TOPIC {
         return Err(Problem::new("InvalidName", format!("{name:?} is an internal topic")));
     }
     validate_topic_name(name).map_err(|error| Problem::new("InvalidName", error.message.unwrap_or_default()))
@@ -160,7 +158,7 @@ mod tests {
     fn specs_that_do_not_follow_the_schema_are_rejected() {
         let named = |name: &str| TopicSpec { topic_name: Some(name.to_owned()), ..TopicSpec::default() };
         let reason = |spec: TopicSpec| validate("object", &spec).unwrap_err().reason;
-        for name in ["..", "a b", "ä", "__consumer_offsets", ""] {
+        for name in ["..", "a b", "ä", "__consumer_offsets", "__scheduled_jobs", ""] {
             assert_eq!(reason(named(name)), "InvalidName", "{name:?}");
         }
         assert_eq!(reason(TopicSpec { partitions: Some(0), ..TopicSpec::default() }), "InvalidPartitions");

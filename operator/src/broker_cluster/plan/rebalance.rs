@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use kube::ResourceExt;
 use millrace_client::{BrokerNode, ClientError, Move, TopicPartition};
 use millrace_crds::{Condition, ConditionStatus, REBALANCE_ANNOTATION, REBALANCE_STOP};
+use millrace_metadata::image::SCHEDULED_JOBS_TOPIC;
 
 use super::action::{Action, Request};
 use super::observed::{Observed, Read};
@@ -110,6 +111,7 @@ fn next_moves(
         (OFFSETS_TOPIC, replication.offsets_replicas, offsets_replicas(cluster)),
         (TRANSACTIONS_TOPIC, replication.transactions_replicas, transactions_replicas(cluster)),
         (SHARE_STATE_TOPIC, replication.share_state_replicas, share_state_replicas(cluster)),
+        (SCHEDULED_JOBS_TOPIC, replication.share_state_replicas, share_state_replicas(cluster)),
     ];
     let has_too_few = internal.iter().any(|(_, current, wanted)| current.is_some_and(|it| it < *wanted));
     if !is_rebalancing && !has_too_few {
@@ -172,7 +174,7 @@ fn next_moves(
     Ok(None)
 }
 
-/// Of the internal topics that exist.
+/// Of the internal topics that may exist. The request skips a missing topic.
 fn keep_min_insync_replicas(cluster: &ValidatedCluster, seen: &Observed<'_>) -> Vec<Action> {
     let Some(observation) = seen.cluster.as_ref().filter(|it| seen.is_reachable() && !it.is_restoring())
     else {
@@ -182,6 +184,7 @@ fn keep_min_insync_replicas(cluster: &ValidatedCluster, seen: &Observed<'_>) -> 
     let topics = [
         (TRANSACTIONS_TOPIC, replication.transactions_replicas, transactions_min_insync_replicas(cluster)),
         (SHARE_STATE_TOPIC, replication.share_state_replicas, share_state_min_insync_replicas(cluster)),
+        (SCHEDULED_JOBS_TOPIC, replication.share_state_replicas, share_state_min_insync_replicas(cluster)),
     ];
     let existing = topics.into_iter().filter(|(_, replicas, _)| replicas.is_some());
     existing
