@@ -29,6 +29,8 @@ use crate::metadata::MetadataView;
 
 pub(crate) const JOBS_MAX: &str = "scheduled.jobs.max.per.topic";
 const BYTES_MAX: &str = "scheduled.jobs.max.bytes.per.topic";
+/// The rounds that wait to be sent, including those that their shards have given up.
+const WAITING_ROUNDS_MAX: usize = 10_000;
 
 /// Jobs of one topic that are due. A topic has one round at a time.
 pub(crate) struct Round {
@@ -68,7 +70,7 @@ pub struct ScheduleStatistics {
 pub(crate) struct Scheduler {
     runtime: Runtime<ScheduleShard>,
     context: Context,
-    rounds: Mutex<mpsc::UnboundedReceiver<Round>>,
+    rounds: Mutex<mpsc::Receiver<Round>>,
     sent: AtomicU64,
     discarded: AtomicU64,
 }
@@ -90,8 +92,7 @@ impl Scheduler {
         metadata: MetadataView,
         config: Arc<LiveConfig>,
     ) -> Arc<Self> {
-        // The number of topics limits it.
-        let (rounds, receiver) = mpsc::unbounded_channel();
+        let (rounds, receiver) = mpsc::channel(WAITING_ROUNDS_MAX);
         let context =
             Context { partitions: Arc::clone(&partitions), metadata: metadata.clone(), config, rounds };
         Arc::new(Self {

@@ -14,6 +14,7 @@ use millrace_protocol::messages::scheduled_jobs::{
 use millrace_protocol::records::Compression;
 use millrace_protocol::wire::EncodeError;
 use millrace_protocol::{ErrorCode, Uuid, message};
+use millrace_runtime::rate_limit::RateLimited;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
@@ -35,12 +36,14 @@ const PROBLEM_MS: i64 = 60_000;
 /// The topics of a shard together can have this many times the jobs of one topic.
 const SHARD_FACTOR: i64 = 2;
 
+static DROPPED_ROUNDS: RateLimited = RateLimited::new(Duration::from_secs(10));
+
 #[derive(Clone)]
 pub(super) struct Context {
     pub(super) partitions: Arc<Partitions>,
     pub(super) metadata: MetadataView,
     pub(super) config: Arc<LiveConfig>,
-    pub(super) rounds: mpsc::UnboundedSender<Round>,
+    pub(super) rounds: mpsc::Sender<Round>,
 }
 
 pub(super) enum Answer {
@@ -440,7 +443,11 @@ impl CoordinatorShard for ScheduleShard {
     }
 
     fn execute(context: &Context, round: Round) {
-        // It fails only while the broker stops.
-        drop(context.rounds.send(round));
+        // The shard selects the jobs of a dropped round again after `ROUND_MS_MAX`.
+        if let Err(mpsc::error::TrySendError::Full(round)) = context.rounds.try_send(round)
+            && let Some(suppressed) = DROPPED_ROUNDS.admit()
+        {
+            warn!(suppressed, "scheduled jobs wait for topic {}: too many topics have due jobs", round.topic);
+        }
     }
 }
