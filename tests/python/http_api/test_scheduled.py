@@ -15,7 +15,7 @@ import pytest
 from harness import clocks
 from harness.broker import MillraceBroker
 from harness.cluster import Cluster
-from harness.credentials import metric
+from harness.credentials import metric, run
 from harness.jobs import queues
 from harness.paths import MILLRACE
 from harness.ports import free_port
@@ -148,7 +148,7 @@ def test_each_run_arrives_once_across_a_change_of_the_clocks(one: Brokers, day: 
     one.add("jobs", *jobs)
     hours = [f"hour@{start + timedelta(hours=hour):%FT%H}:00:00Z" for hour in range(1, 49)]
     until(lambda: hours[-1] in one.sent("jobs"))
-    assert sorted(one.sent("jobs")) == [*hours, *(f"night@2036-{run}:00Z" for run in nightly), f"once@{day}T13:00:00Z"]
+    assert sorted(one.sent("jobs")) == [*hours, *(f"night@2036-{planned}:00Z" for planned in nightly), f"once@{day}T13:00:00Z"]
 
 
 def test_a_refused_job_waits_visibly_and_holds_up_no_other(one: Brokers) -> None:
@@ -180,6 +180,29 @@ def test_limits_and_the_rules_of_a_topic_apply_on_entry(one: Brokers) -> None:
     for topic, setting in [("compacted", "cleanup.policy=compact"), ("validated", "confluent.value.schema.validation=true")]:
         one.command(f"topics create {topic} --config {setting}")
         assert one.attempt(topic, first)[0] == 422
+
+
+def test_full_topics_leave_room_for_small_ones(one: Brokers) -> None:
+    one.brokers[0].overrides["scheduled.jobs.max.per.topic"] = 1000
+    one.brokers[0].restart()
+    # The hashes of these names differ by six, so they have the same coordinator.
+    for topic, count in [("a", 1000), ("g", 1000), ("m", 10)]:
+        one.add(topic, *[{"delayMs": DAY_MS}] * count)
+    status, reply = one.attempt("m", {"delayMs": DAY_MS})
+    assert status == 429 and "the topics of its coordinator" in reply["message"]
+
+
+def test_periodic_jobs_stay_within_the_quota_of_their_user(one: Brokers) -> None:
+    quota = ["--alter", "--user-defaults", "--add-config", "producer_byte_rate=100000"]
+    run(MILLRACE, "kafka-configs", "--bootstrap-server", one.brokers[0].bootstrap, *quota)
+    first, second = ({"id": name, "everyMs": 1000, "value": "x" * 60_000} for name in "ab")
+    for _ in range(2):
+        one.add("jobs", first)
+    status, reply = one.attempt("jobs", second)
+    assert status == 429 and "producer_byte_rate is 100000" in reply["message"]
+    one.add("jobs", {**second, "everyMs": 2000})
+    one.command("scheduled cancel jobs a")
+    one.add("jobs", second)
 
 
 def test_jobs_follow_an_undelete_but_not_a_new_topic_of_the_same_name(one: Brokers) -> None:

@@ -25,6 +25,9 @@ pub struct ScheduledJobsRequest {
     pub limit: i32,
     /// For `LIST`.
     pub only_periodic: bool,
+    /// For a forwarded `STORE`: the client's `producer_byte_rate`, if it has one.
+    #[field(default = -1)]
+    pub byte_rate: i64,
 }
 
 impl ScheduledJobsRequest {

@@ -160,6 +160,11 @@ impl Meter {
         self.limit(kind).is_some()
     }
 
+    /// The quota for each second.
+    pub(crate) fn rate(&self, kind: QuotaKind) -> Option<f64> {
+        self.limit(kind).map(|limit| limit.rate)
+    }
+
     /// Whether another broker has forwarded the request for its client.
     pub fn is_forwarded(&self) -> bool {
         self.caller == Caller::Forwarded

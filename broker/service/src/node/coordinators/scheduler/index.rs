@@ -41,6 +41,13 @@ impl fmt::Display for Slot {
 pub(super) struct Definition {
     pub(super) timing: Digest,
     content: Digest,
+    pub(super) hourly_bytes: i64,
+}
+
+/// The most bytes that the runs of a periodic job append in an hour. A cron pattern can match every minute.
+pub(super) fn hourly_bytes(job: &ScheduledJob) -> i64 {
+    let interval_ms = if job.cron.is_some() { 60_000 } else { job.every_ms };
+    if interval_ms > 0 { size_bytes(job) as i64 * 3_600_000 / interval_ms } else { 0 }
 }
 
 /// Each job is in `waiting` or in `failed`, with its size.
@@ -53,6 +60,7 @@ pub(super) struct Index {
     failed: BTreeMap<Slot, u32>,
     periodic: BTreeMap<Slot, Definition>,
     bytes: i64,
+    hourly_bytes: i64,
 }
 
 impl Index {
@@ -65,6 +73,7 @@ impl Index {
         Definition {
             timing: self.digest((job.every_ms, &job.cron, &job.time_zone)),
             content: self.digest((job.skips_missed, job.partition, &job.key, &job.value, headers)),
+            hourly_bytes: hourly_bytes(job),
         }
     }
 
@@ -74,7 +83,7 @@ impl Index {
         if let Some(old) = self.by_id.remove(&digest) {
             let bytes = self.waiting.remove(&old).or_else(|| self.failed.remove(&old));
             self.bytes -= i64::from(bytes.unwrap_or(0));
-            self.periodic.remove(&old);
+            self.hourly_bytes -= self.periodic.remove(&old).map_or(0, |definition| definition.hourly_bytes);
         }
         if let Some(job) = job {
             let slot = Slot { due_ms: job.due_ms, offset };
@@ -84,6 +93,7 @@ impl Index {
             self.bytes += i64::from(bytes);
             if job.is_periodic() {
                 self.periodic.insert(slot, self.define(job));
+                self.hourly_bytes += hourly_bytes(job);
             }
         }
         debug_assert_eq!(self.by_id.len(), self.waiting.len() + self.failed.len());
@@ -107,6 +117,10 @@ impl Index {
 
     pub(super) fn bytes(&self) -> i64 {
         self.bytes
+    }
+
+    pub(super) fn hourly_bytes(&self) -> i64 {
+        self.hourly_bytes
     }
 
     pub(super) fn slot_of(&self, id: &str) -> Option<Slot> {

@@ -18,7 +18,7 @@ use millrace_runtime::rate_limit::RateLimited;
 use tokio::sync::mpsc;
 use tracing::{info, warn};
 
-use super::index::{Index, PAGE_JOBS_MAX, Slot};
+use super::index::{Index, PAGE_JOBS_MAX, Slot, hourly_bytes};
 use super::record::{Record, size_bytes};
 use super::{BYTES_MAX, Finished, JOBS_MAX, Round, limit};
 use crate::config::LiveConfig;
@@ -35,6 +35,9 @@ const ROUND_MS_MAX: i64 = 60_000;
 const PROBLEM_MS: i64 = 60_000;
 /// The topics of a shard together can have this many times the jobs of one topic.
 const SHARD_FACTOR: i64 = 2;
+/// A further tenth of a topic's limit is reserved for topics with up to a hundredth of it, so that large ones cannot block them.
+const RESERVE_DIVISOR: i64 = 10;
+const SMALL_TOPIC_DIVISOR: i64 = 100;
 
 static DROPPED_ROUNDS: RateLimited = RateLimited::new(Duration::from_secs(10));
 
@@ -142,20 +145,30 @@ impl ScheduleShard {
         jobs: &Index,
         request: &ScheduledJobsRequest,
     ) -> Option<String> {
-        let (mut added, mut added_bytes) = (0, 0);
+        let (mut added, mut added_bytes, mut added_hourly_bytes) = (0, 0, 0);
         for job in &request.jobs {
             let old = jobs.slot_of(&job.id);
             added += i64::from(old.is_none());
             added_bytes += size_bytes(job) as i64 - old.map_or(0, |slot| i64::from(jobs.bytes_of(slot)));
+            let replaced = old.and_then(|slot| jobs.definition_of(slot));
+            added_hourly_bytes +=
+                hourly_bytes(job) - replaced.map_or(0, |definition| definition.hourly_bytes);
         }
         let [jobs_max, bytes_max] = [JOBS_MAX, BYTES_MAX].map(|key| limit(image, &self.context.config, key));
         let in_shard: i64 = self.targets.values().map(|target| target.jobs.count()).sum();
+        let is_small = jobs.count() + added <= jobs_max / SMALL_TOPIC_DIVISOR;
+        let reserve = if is_small { jobs_max / RESERVE_DIVISOR } else { 0 };
+        let (byte_rate, quota) = ((jobs.hourly_bytes() + added_hourly_bytes) / 3600, request.byte_rate);
         let reason = if added > 0 && jobs.count() + added > jobs_max {
             format!("it has {}, and {JOBS_MAX} is {jobs_max}", jobs.count())
         } else if added_bytes > 0 && jobs.bytes() + added_bytes > bytes_max {
             format!("they have {} bytes, and {BYTES_MAX} is {bytes_max}", jobs.bytes())
-        } else if added > 0 && in_shard + added > SHARD_FACTOR * jobs_max {
+        } else if added > 0 && in_shard + added > SHARD_FACTOR * jobs_max + reserve {
             format!("the topics of its coordinator together have reached {SHARD_FACTOR} times {JOBS_MAX}")
+        } else if added_hourly_bytes > 0 && (0..byte_rate).contains(&quota) {
+            format!(
+                "its periodic jobs would write {byte_rate} bytes a second, and the user's producer_byte_rate is {quota}"
+            )
         } else {
             return None;
         };

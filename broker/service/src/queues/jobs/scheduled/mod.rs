@@ -74,8 +74,13 @@ impl Service {
         self.check_records(&topic, &jobs, now_ms).await?;
         sender.principal.count(QuotaKind::Produce, jobs.iter().map(size_bytes).sum());
         patiently(|| Box::pin(self.enable_scheduling())).await?;
-        let request =
-            message!(ScheduledJobsRequest { jobs, ..forwarded(ScheduledJobsRequest::STORE, &topic) });
+        let quota = sender.principal.meter.as_ref().and_then(|meter| meter.rate(QuotaKind::Produce));
+        let byte_rate = quota.map_or(-1, |rate| rate as i64);
+        let request = message!(ScheduledJobsRequest {
+            jobs,
+            byte_rate,
+            ..forwarded(ScheduledJobsRequest::STORE, &topic)
+        });
         Ok(self.ask_coordinator(&request).await?.jobs)
     }
 
