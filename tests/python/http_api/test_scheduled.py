@@ -151,6 +151,31 @@ def test_each_run_arrives_once_across_a_change_of_the_clocks(one: Brokers, day: 
     assert sorted(one.sent("jobs")) == [*hours, *(f"night@2036-{planned}:00Z" for planned in nightly), f"once@{day}T13:00:00Z"]
 
 
+def test_health_names_periodic_jobs_that_pause_after_the_clock_is_set_back(one: Brokers) -> None:
+    job = {"id": "daily", "everyMs": DAY_MS, "skipMissed": True}
+    [first] = one.add("jobs", job)
+    one.skip_days(30)
+    until(lambda: one.add("jobs", job) != [first])
+    assert "periodic" not in one.command("cluster health")
+    one.skip_days(0)
+    until(lambda: "1 periodic job(s) of topic jobs pause" in one.command("cluster health"))
+    one.command("scheduled cancel jobs daily")
+    one.add("jobs", job)
+    assert "periodic" not in one.command("cluster health")
+
+
+def test_a_new_interval_has_no_runs_before_its_declaration(one: Brokers) -> None:
+    one.add("jobs", {"id": "report", "everyMs": DAY_MS, "value": "x" * 5000})
+    one.command("config set topic jobs max.message.bytes=2000")
+    one.skip_days(2)
+    until(lambda: "cannot be sent" in one.command("cluster health"))
+    changed = datetime.now(UTC) + timedelta(days=2)
+    [overdue] = one.add("jobs", {"id": "report", "everyMs": 3_600_000})
+    until(lambda: next(queues.Schedule(one.client, "jobs").jobs()).at > changed)
+    runs = [datetime.fromisoformat(name.removeprefix("report@")) for name in one.sent("jobs")]
+    assert [planned for planned in runs if planned < changed] == [datetime.fromisoformat(overdue["deliverAt"])]
+
+
 def test_a_refused_job_waits_visibly_and_holds_up_no_other(one: Brokers) -> None:
     sizes = {"first": 1, "large": 5000, "unwanted": 5000, "last": 1}
     one.add("jobs", *({"id": name, "value": "x" * size, "delayMs": DAY_MS} for name, size in sizes.items()))

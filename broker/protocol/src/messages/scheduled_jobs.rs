@@ -77,6 +77,9 @@ pub struct ScheduledJob {
     pub cron: Option<String>,
     #[field(nullable = "0+")]
     pub time_zone: Option<String>,
+    /// Set by the brokers. A periodic job was planned at this time, and has no further run up to it.
+    #[field(default = -1)]
+    pub planned_ms: i64,
     /// Whether only the first of several overdue runs is sent.
     pub skips_missed: bool,
     /// With -1, the key decides when the job is sent.

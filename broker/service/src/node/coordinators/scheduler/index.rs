@@ -37,10 +37,11 @@ impl fmt::Display for Slot {
 }
 
 /// The parts of a periodic job that decide what its replacement changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) struct Definition {
     pub(super) timing: Digest,
-    content: Digest,
+    pub(super) content: Digest,
+    pub(super) planned_ms: i64,
     pub(super) hourly_bytes: i64,
 }
 
@@ -73,6 +74,7 @@ impl Index {
         Definition {
             timing: self.digest((job.every_ms, &job.cron, &job.time_zone)),
             content: self.digest((job.skips_missed, job.partition, &job.key, &job.value, headers)),
+            planned_ms: job.planned_ms,
             hourly_bytes: hourly_bytes(job),
         }
     }
@@ -109,6 +111,12 @@ impl Index {
 
     pub(super) fn periodic_count(&self) -> i64 {
         self.periodic.len() as i64
+    }
+
+    /// The number of periodic jobs that were planned after `time_ms`.
+    pub(super) fn planned_after(&self, time_ms: i64) -> usize {
+        let later = self.periodic.range(Slot { due_ms: time_ms, offset: 0 }..);
+        later.filter(|(_, definition)| definition.planned_ms > time_ms).count()
     }
 
     pub(super) fn failed_count(&self) -> usize {

@@ -14,7 +14,7 @@ use super::Slot;
 /// Later versions add tagged fields, or need a higher `schedule.version`.
 const VERSION: i16 = 0;
 /// Upper bounds for the numbers and lengths in the record of a job, and in each of its headers.
-const JOB_OVERHEAD_BYTES: usize = 72;
+const JOB_OVERHEAD_BYTES: usize = 80;
 const HEADER_OVERHEAD_BYTES: usize = 10;
 const DECOMPRESSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 

@@ -193,8 +193,10 @@ impl ScheduleShard {
                 && let Some(old) = target.jobs.definition_of(slot)
             {
                 let new = target.jobs.define(&job);
-                is_unchanged = old == new;
-                if old.timing == new.timing || slot.due_ms <= now_ms {
+                is_unchanged = (old.timing, old.content) == (new.timing, new.content);
+                if old.timing == new.timing {
+                    (job.due_ms, job.planned_ms) = (slot.due_ms, old.planned_ms);
+                } else if slot.due_ms <= now_ms {
                     job.due_ms = slot.due_ms;
                 }
             }
@@ -270,6 +272,10 @@ impl ScheduleShard {
                 ))
             } else if overdue_ms > PROBLEM_MS {
                 Some(format!("the scheduled jobs of topic {name} are more than a minute late"))
+            } else if let paused @ 1.. = jobs.planned_after(now_ms + PROBLEM_MS) {
+                Some(format!(
+                    "{paused} periodic job(s) of topic {name} pause, because the brokers' clocks were set back; if the clocks are right now, cancel the jobs and add them again"
+                ))
             } else {
                 let recent = target.refusal.clone().filter(|(time_ms, _)| now_ms - time_ms < PROBLEM_MS);
                 recent.map(|(_, reason)| reason)

@@ -142,10 +142,10 @@ fn successor(job: &ScheduledJob, round: &Round) -> Result<Option<ScheduledJob>, 
     if !job.is_periodic() || round.topic_id.is_none() {
         return Ok(None);
     }
-    let after_ms = if job.skips_missed { job.due_ms.max(round.now_ms) } else { job.due_ms };
+    let planned_ms = job.due_ms.max(if job.skips_missed { round.now_ms } else { job.planned_ms });
     let due_ms =
-        next_run_ms(job, after_ms).map_err(|reason| Failure::new(ErrorCode::INVALID_RECORD, reason))?;
-    Ok(Some(message!(ScheduledJob { due_ms, ..job.clone() })))
+        next_run_ms(job, planned_ms).map_err(|reason| Failure::new(ErrorCode::INVALID_RECORD, reason))?;
+    Ok(Some(message!(ScheduledJob { due_ms, planned_ms, ..job.clone() })))
 }
 
 /// A key gets the partition that it has now. Jobs without one are spread, because many can be due at the same moment.

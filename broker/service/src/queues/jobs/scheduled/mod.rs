@@ -363,6 +363,7 @@ fn resolve(
     let mut ids = BTreeSet::new();
     let mut resolve_one = |job: &mut ScheduledJob| {
         (job.due_ms, job.delay_ms) = (timing::first_due_ms(job, earliest_ms, latest_ms)?, -1);
+        job.planned_ms = earliest_ms;
         if job.id.is_empty() && job.is_periodic() {
             return Err(
                 "id: a periodic job needs one, so that declaring it again does not double it".to_owned()
