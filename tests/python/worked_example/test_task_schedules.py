@@ -7,7 +7,7 @@ import pytest
 from harness.jobs import queues, unfinished
 from harness.waiting import until
 
-from .test_task_results import shop, wait_for_statuses  # noqa: F401 (fixtures)
+from .test_task_results import column, shop, table, wait_for_statuses  # noqa: F401 (fixtures)
 from .test_tasks import Project, environment, new_brokers, project  # noqa: F401 (fixtures)
 
 pytestmark = pytest.mark.xdist_group("tasks")
@@ -64,6 +64,28 @@ assert cancel(later("unwanted", 86400)) and cancel(later("due, but not started",
     wait_for_statuses(shop, "READY", "FAILED", "FAILED", *["SUCCESSFUL"] * len({event["id"] for event in events}))
     assert [event["name"] for event in events if event["name"] != "Zürich"] == ["twice"]
     assert waiting(shop) == [tomorrow]
+    # Another program uses the id of a sent job again.
+    for number in (1, 2):
+        queues.Schedule(client, "tasks.default").add(json.dumps(ECHO), job_id="reindex", delay=0)
+        shop.wait_for(len(events) + number)
+
+
+@pytest.mark.long
+def test_a_task_that_is_cancelled_during_an_outage_never_runs(shop: Project) -> None:  # noqa: F811
+    [unwanted] = shop.shell(f"{DELAYED}\nprint(later('unwanted', 30 * 86400))\nassert cancel(later('long ago', -30 * 86400))")
+    shop.brokers.stop()
+    shop.shell(f"{DELAYED}\nassert cancel('{unwanted}')")
+    shop.brokers.start()
+    shop.mariadb.query(f"UPDATE {table(shop)} SET finished_at = finished_at - INTERVAL 15 DAY")
+    shop.run("millrace_sweep")
+    assert column(shop, "status") == ["FAILED"]
+    schedule = queues.Schedule(queues.Client(shop.brokers.api_url), "tasks.default")
+    [job] = schedule.jobs()
+    schedule.add(job.value, job_id=job.id, delay=0)
+    until("the job is sent", lambda: not waiting(shop), 60)
+    shop.worker("--queue", "default")
+    shop.wait_until_finished()
+    assert unwanted not in [event["id"] for event in shop.events()]
 
 
 def test_the_brokers_accept_what_the_check_accepts_and_follow_the_settings(project: Project) -> None:  # noqa: F811

@@ -17,7 +17,7 @@ from django.utils import timezone, translation
 
 from millrace.django.backend import MillraceBackend, find_task
 from millrace.django.framework import TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
-from millrace.django.schedules import run_id
+from millrace.django.schedules import ID_PREFIX, run_id
 from millrace.queues import Job, Limits, Reject
 from millrace.queues.schedule import ID_HEADER
 from millrace.queues.worker import check_has_run
@@ -160,7 +160,8 @@ class Runner:
 
 def _run_id(job: Job) -> str | None:
     header = dict(job.headers).get(ID_HEADER)
-    return run_id(header) if header else None
+    # Other programs can use a job's id again, or in several queues. Such a job must not count as one that has succeeded before.
+    return run_id(header) if header and header.startswith(ID_PREFIX.encode()) else None
 
 
 def _task_error(error: BaseException) -> TaskError:

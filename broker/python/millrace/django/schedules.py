@@ -20,6 +20,7 @@ from millrace.django.cron import check_cron
 from millrace.django.framework import normalize_json
 from millrace.queues import Schedule
 
+ID_PREFIX = "django:"
 _KEYS = ("task", "cron", "every", "time_zone", "args", "kwargs", "queue", "skip_missed")
 _NAME_BYTES_MAX = 150
 _EVERY_SECONDS_MAX = 3650 * 86_400
@@ -98,7 +99,7 @@ def parse(backend: MillraceBackend, name: str, entry: Mapping[str, Any]) -> Peri
 
 def synchronize(backend: MillraceBackend, queues: Iterable[str]) -> list[str]:
     """Stores the schedules of these queues, removes those that the settings no longer have, and describes each change."""
-    prefix, changes = f"django:{backend.alias}:", []
+    prefix, changes = f"{ID_PREFIX}{backend.alias}:", []
     wanted = {name: parse(backend, name, entry) for name, entry in (backend.settings.SCHEDULES or {}).items()}
     for queue_name in queues:
         queue = backend.queue(queue_name)

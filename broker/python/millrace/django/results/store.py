@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from datetime import datetime
 from typing import Any
 from uuid import UUID
 
@@ -20,7 +21,7 @@ from millrace.queues.attempts import ATTEMPTS_MAX
 TRACEBACK_CHARACTERS_MAX = 20_000
 # MariaDB refuses a statement above 16 MiB by default, and the task would then run again.
 RETURN_VALUE_BYTES_MAX = 4 * 2**20
-# In the place of a position, because Django has no status for it.
+# In the place of a position, because Django has no status for it. The day on which the task was due follows it.
 CANCELLED = "cancelled"
 
 
@@ -63,6 +64,11 @@ def add_run(result: TaskResult[..., Any]) -> None:
     rows().get_or_create(id=result.id, defaults={**columns, "enqueued_at": result.enqueued_at})
 
 
+def cancelled_position(due: datetime) -> str:
+    """These texts are ordered by time."""
+    return f"{CANCELLED} {due.date()}"
+
+
 def cancel(result_id: str, remove_job: Callable[[str], object]) -> bool:
     """Marks a task as failed unless it has started, and removes its job from its queue's schedule after the commit."""
     selected = with_id(result_id)
@@ -70,8 +76,11 @@ def cancel(result_id: str, remove_job: Callable[[str], object]) -> bool:
         if not selected.filter(started_at=None).update(position=CANCELLED):
             return False
         give_up(selected, CancelledError, "the task was cancelled")
-        queue = selected.values_list("queue", flat=True).get()
-        transaction.on_commit(lambda: remove_job(queue), using=selected.db)
+        queue, record = selected.values_list("queue", "record_json").get()
+        if run_after := json.loads(record).get("run_after"):
+            selected.update(position=cancelled_position(datetime.fromisoformat(run_after)))
+            # The row keeps the task from running, so an outage of the brokers is no failure to cancel.
+            transaction.on_commit(lambda: remove_job(queue), using=selected.db, robust=True)
     return True
 
 
@@ -81,7 +90,7 @@ def start(result: TaskResult[..., Any], job: Job) -> bool:
     with _locked(selected) as row:
         if row is None:
             return True
-        if row.status == TaskResultStatus.SUCCESSFUL or row.position == CANCELLED:
+        if row.status == TaskResultStatus.SUCCESSFUL or row.position.startswith(CANCELLED):
             return False
         if job.attempts_max == 1 and row.started_at:
             raise Reject("the task has one attempt, which has started before; its outcome may be unknown")

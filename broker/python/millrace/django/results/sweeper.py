@@ -95,7 +95,10 @@ class Sweeper:
         days = self._backend.settings.RESULT_DAYS
         if days is None:
             return False
-        old = rows().filter(backend=self._backend.alias, finished_at__lt=timezone.now() - timedelta(days=days))
+        limit = timezone.now() - timedelta(days=days)
+        old = rows().filter(backend=self._backend.alias, finished_at__lt=limit)
+        # The job of a cancelled task can outlast an outage or a restore, and would run without its row. Dates differ by time zone.
+        old = old.exclude(position__startswith=store.CANCELLED, position__gte=store.cancelled_position(limit - timedelta(days=2)))
         batch = list(old.values_list("pk", flat=True)[:BATCH_SIZE])
         old.filter(pk__in=batch).delete()
         return len(batch) == BATCH_SIZE
