@@ -306,7 +306,8 @@ pub struct ConsumerGroupStatus {
     /// spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader.
     /// StartKnown: partitions without a commit are read from their first record.
     /// Stalled: exists while a partition does not advance. RecordsAtRisk: exists while retention is about to
-    /// delete unread records. RecordsLost: exists for a day after it has. RecordsHeld: exists while a Topic's
+    /// delete unread records, or a commit is beyond the end of its partition.
+    /// RecordsLost: exists for a day after unread records were deleted. RecordsHeld: exists while a Topic's
     /// keepKeyOrder holds partitions back.
     /// DeadLettersReady: the brokers can write to spec.deadLetterTopic.
     /// ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group.

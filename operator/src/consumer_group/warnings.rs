@@ -117,6 +117,11 @@ pub(crate) fn retention(group: &ValidatedGroup, seen: &GroupObservation) -> impl
         let message = format!("retention will soon delete unread records of {topics}; raise the retention, or let the group catch up");
         is_true(RECORDS_AT_RISK, "RetentionNear", message)
     });
+    let ahead = topics(group, seen).filter(|topic| !topic.beyond_end.is_empty());
+    let ahead = listed(ahead.map(|topic| topic.name.clone())).map(|topics| {
+        let message = format!("the group has committed beyond the end of {topics}, so it can skip new records that its lag omits; move it back with spec.offsetReset");
+        is_true(RECORDS_AT_RISK, "CommitBeyondEnd", message)
+    });
     let lost = topics(group, seen).filter(|topic| topic.has_recent_loss(now_ms()));
     let lost = listed(lost.map(|topic| format!("{} records of {}", topic.lost_records, topic.name))).map(
         |records| {
@@ -127,7 +132,7 @@ pub(crate) fn retention(group: &ValidatedGroup, seen: &GroupObservation) -> impl
             )
         },
     );
-    at_risk.into_iter().chain(lost)
+    ahead.or(at_risk).into_iter().chain(lost)
 }
 
 fn held(monitor: &ClusterMonitor, seen: &GroupObservation) -> Option<Condition> {

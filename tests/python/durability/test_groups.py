@@ -25,6 +25,7 @@ MEMBER = Path(__file__).parent / "scripts" / "group_member.py"
 USUAL = ["kafka-python-3", "confluent-kafka:consumer"]
 OTHERS = ["kafka-python-2", "confluent-kafka:classic", "aiokafka", "java:classic", "java:consumer"]
 LOST, AT_RISK, LAG = "millrace_group_lost_records_total", "millrace_group_partitions_at_risk", "kafka_consumergroup_lag_sum"
+BEYOND_END = "millrace_group_partitions_beyond_end"
 DEADLINE_S = 120
 
 
@@ -223,6 +224,24 @@ def test_retention_warns_and_then_counts_the_loss(brokers: Brokers, limit: str) 
     assert f"group {name} has lost 300 records" in brokers.run("cluster health --wait 100s").stdout
     assert f"group {name} has lost 300 records" in brokers.run("groups list").stderr
     assert all("groups that have lost records" in page for page in brokers.get("/api/status"))
+
+
+def test_a_commit_beyond_the_end_is_shown_everywhere(brokers: Brokers) -> None:
+    require("confluent-kafka")
+    brokers.run("topics create shortened --partitions 3 --replicas 1")
+    program = f"""
+from confluent_kafka import Consumer, TopicPartition
+consumer = Consumer({{"bootstrap.servers": "{brokers.running()}", "group.id": "ahead"}})
+consumer.commit(offsets=[TopicPartition("shortened", partition, 1000) for partition in range(3)], asynchronous=False)
+"""
+    brokers.write("shortened", 0, "unread", 100)
+    brokers.run("groups reset at-the-end --topic shortened --to latest --yes")
+    brokers.run("groups reset ahead --topic shortened --to earliest --yes")
+    subprocess.run([python_of("confluent-kafka"), "-c", program], check=True, timeout=DEADLINE_S)
+    brokers.shows("ahead", "partitions_beyond_end", BEYOND_END, 3)
+    assert all("groups that can skip new records: 1," in page for page in brokers.get("/api/status"))
+    brokers.run("groups reset ahead --to earliest --yes")
+    brokers.shows("ahead", "partitions_beyond_end", BEYOND_END, 0)
 
 
 @pytest.mark.long

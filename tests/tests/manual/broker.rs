@@ -152,8 +152,10 @@ fn the_page_of_metrics_is_current() {
     runtime.block_on(async {
         let admin = Admin::new(Client::new(ClientConfig::new(&plain.to_string())).unwrap());
         let partition = TopicPartition::new("short", 0);
-        let offsets = vec![(partition.clone(), CommittedOffset::at(0))];
-        admin.alter_group_offsets("slow", offsets).await.unwrap().remove(0).1.unwrap();
+        for (group, offset) in [("slow", 0), ("beyond-the-end", 5)] {
+            let offsets = vec![(partition.clone(), CommittedOffset::at(offset))];
+            admin.alter_group_offsets(group, offsets).await.unwrap().remove(0).1.unwrap();
+        }
         let starts = vec![(partition.clone(), 0)];
         admin.alter_share_group_offsets("slow-queue", starts).await.unwrap().remove(0).1.unwrap();
         admin.delete_records(vec![(partition, 1)]).await.unwrap().remove(0).1.unwrap();

@@ -80,12 +80,20 @@ pub struct GroupTopic {
     /// When the coordinator has noticed the last loss, or -1.
     #[field(default = -1)]
     pub lost_timestamp_ms: i64,
+    /// The partitions that end before the group's commit. Their lag is 0, but the group can skip their next records.
+    pub beyond_end: Vec<i32>,
 }
 
 impl GroupTopic {
     /// The partitions without a commit. All their records count as lag.
     pub fn uncommitted(&self) -> impl Iterator<Item = i32> {
         self.from_start.iter().chain(&self.start_unknown).copied()
+    }
+
+    /// Whether the group is about to lose records to retention, or to skip them.
+    #[must_use]
+    pub fn has_risk(&self) -> bool {
+        !self.at_risk.is_empty() || !self.beyond_end.is_empty()
     }
 
     /// Whether records were lost in the last 24 hours.

@@ -163,6 +163,11 @@ fn write_losses(groups: &BTreeMap<Arc<str>, Vec<GroupTopic>>) -> String {
         "Partitions in which a group's first unread record has used 80% of its retention.",
     );
     write(&mut out, |topic| topic.at_risk.len() as i64);
+    out.start_gauge(
+        "millrace_group_partitions_beyond_end",
+        "Partitions that end before a group's commit, so that it can skip their next records.",
+    );
+    write(&mut out, |topic| topic.beyond_end.len() as i64);
     out.start_counter(
         "millrace_group_lost_records_total",
         "Records that were deleted before a group had committed them.",

@@ -150,8 +150,7 @@ impl GroupRow {
         rates: Option<Rates<'_>>,
         now_ms: i64,
     ) -> Self {
-        let losses =
-            group.topics.iter().filter(|topic| topic.has_recent_loss(now_ms) || !topic.at_risk.is_empty());
+        let losses = group.topics.iter().filter(|topic| topic.has_recent_loss(now_ms) || topic.has_risk());
         let mut row = Self {
             losses: losses.cloned().collect(),
             name: Arc::clone(&group.name),
@@ -268,6 +267,7 @@ impl GroupRow {
             "dead_letters": self.dead_letters,
             "lost_records": self.losses.iter().filter(|topic| topic.has_recent_loss(now_ms)).map(|topic| topic.lost_records).sum::<i64>(),
             "partitions_at_risk": self.losses.iter().map(|topic| topic.at_risk.len()).sum::<usize>(),
+            "partitions_beyond_end": self.losses.iter().map(|topic| topic.beyond_end.len()).sum::<usize>(),
             "last_commit_ms": self.last_commit_ms,
             "read": self.rates.map(|(read, _)| read),
             "written": self.rates.map(|(_, written)| written),

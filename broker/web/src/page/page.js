@@ -145,6 +145,8 @@ const perSecond = (number) => `${count(number)}/s`;
 
 // Parts of the page
 
+const missesRecords = (group) => group.lost_records > 0 || group.partitions_at_risk > 0 || group.partitions_beyond_end > 0;
+
 /** Why a group has its lag. */
 function cause(group, now) {
   const commit = group.last_commit_ms && `last commit ${duration((now - group.last_commit_ms) / 1000)} ago`;
@@ -153,8 +155,9 @@ function cause(group, now) {
   const left = group.lag / (group.read - group.written);
   const lost = group.lost_records > 0 && `Lost ${plural(group.lost_records, "record")} to deletion`;
   const risk = group.partitions_at_risk > 0 && `Retention will soon delete unread records in ${plural(group.partitions_at_risk, "partition")}`;
+  const skips = group.partitions_beyond_end > 0 && `Can skip new records: has committed beyond the end of ${plural(group.partitions_beyond_end, "partition")}`;
   const progress = {
-    "caught-up": "Caught up",
+    "caught-up": !skips && "Caught up",
     "no-offsets": isQueue ? "No member has fetched yet" : "No committed offsets yet",
     "keeping-up": "Keeps up",
     "not-measured": "Behind; its speed is not known yet",
@@ -168,7 +171,7 @@ function cause(group, now) {
     unknown: `Not known: no offsets from the ${isQueue ? "leader or share coordinator" : "leader"} of ${plural(group.unknown_partitions, "partition")}`,
     unused: `Not in use${commit ? `, ${commit}` : ""}`,
   }[group.cause];
-  return [progress, lost, risk].filter(Boolean).join(". ");
+  return [progress, skips, lost, risk].filter(Boolean).join(". ");
 }
 
 function answer(level, text, detail) {
@@ -296,7 +299,7 @@ function groupTable(title, kind, groups, now) {
         link("group", group.name),
         h("span", { class: group.problem && "warning" }, group.lag ? duration(group.seconds) : "–"),
         atLeast(group.unknown_partitions === 0, group.lag, count(group.lag)),
-        cause(group, now),
+        h("span", { class: missesRecords(group) && "warning" }, cause(group, now)),
         count(group.members),
         [topics, more > 0 && ` and ${more} more`],
       ],
@@ -481,7 +484,7 @@ function showMembers(kind, group, details, members, partitions, rest) {
   const { summary } = group;
   show(
     heading(kind, group.name),
-    summary && h("ul", { class: "answers" }, answer(summary.problem || summary.lost_records || summary.partitions_at_risk ? "warning" : summary.unknown ? "" : "good", `${cause(summary, Date.now())}.`, details)),
+    summary && h("ul", { class: "answers" }, answer(summary.problem || missesRecords(summary) ? "warning" : summary.unknown ? "" : "good", `${cause(summary, Date.now())}.`, details)),
     h("div", { class: "title" }, h("h2", null, "Members"), h("span", { class: "muted" }, count(group.member_count))),
     group.members_hidden && h("p", { class: "muted" }, "Members need the permission Describe on all topics of the group."),
     group.members.length > 0 && members,

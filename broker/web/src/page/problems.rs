@@ -64,6 +64,9 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
         "groups whose unread records will soon be deleted",
         "Raise the topic's retention, let the group catch up, or delete the group if it is no longer used.",
     );
+    problems.of_groups(view, |topic| !topic.beyond_end.is_empty(), "groups that can skip new records",
+"The group's commit is beyond the end of a partition, so the lag omits these records. Move it back with millrace groups reset.",
+);
     problems.of_backup(service);
     problems.0.sort_by_key(|problem| problem.level != ERROR);
     problems.0

@@ -246,6 +246,8 @@ fn json(lag: &GroupLag) -> Value {
     if let Some(topics) = &lag.topics {
         json["lost_records"] = json!(lag.lost_records());
         json["partitions_at_risk"] = json!(topics.iter().map(|topic| topic.at_risk.len()).sum::<usize>());
+        json["partitions_beyond_end"] =
+            json!(topics.iter().map(|topic| topic.beyond_end.len()).sum::<usize>());
     }
     if let Some(epochs) = &lag.epochs {
         json["group_epoch"] = json!(epochs.group);

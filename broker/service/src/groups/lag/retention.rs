@@ -72,28 +72,34 @@ impl Check<'_> {
         config.cleanup.delete.then_some(config.retention)
     }
 
+    /// Also has the coordinator examine the partitions in which a group seems to be beyond the end.
     async fn read_logs(&self) -> HashMap<PartitionId, Log> {
         let groups = &self.service.groups;
-        let mut slowest: BTreeMap<PartitionId, i64> = BTreeMap::new();
+        let mut positions: BTreeMap<PartitionId, (i64, i64)> = BTreeMap::new();
         blocking::in_place(|| {
             groups.for_each_topic(self.image, |_, topic| {
                 for (index, position) in topic.positions() {
-                    let offset = slowest.entry((topic.topic.id, index)).or_insert(i64::MAX);
-                    *offset = position.offset.min(*offset);
+                    let (slowest, fastest) =
+                        positions.entry((topic.topic.id, index)).or_insert((i64::MAX, 0));
+                    (*slowest, *fastest) = (position.offset.min(*slowest), position.offset.max(*fastest));
                 }
             })
         });
         let remote =
-            slowest.keys().filter(|id| self.replica(**id).is_none()).map(|id| (*id, LATEST)).collect();
+            positions.keys().filter(|id| self.replica(**id).is_none()).map(|id| (*id, LATEST)).collect();
         let remote_ends = self.service.leaders().remote_offsets(self.image, remote, TIMEOUT).await;
         let (mut behind, mut retentions) = (Vec::new(), HashMap::new());
         let (mut remote_times, mut remote_sizes) = (BTreeMap::new(), Vec::new());
-        for (id, offset) in slowest {
+        let mut passed_ends = BTreeMap::new();
+        for (id, (offset, fastest)) in positions {
             let replica = self.replica(id);
             let end = replica
                 .as_ref()
                 .map(|replica| replica.high_watermark())
                 .or_else(|| remote_ends.get(&id)?.ok());
+            // The high watermark of a follower or of a new leader can be behind a correct commit.
+            let log_end = replica.as_ref().map(|replica| replica.log().end_offset()).or(end);
+            passed_ends.extend(log_end.filter(|end| fastest > *end).map(|end| (id, end)));
             let Some(end) = end.filter(|end| offset < *end) else { continue };
             let Some(retention) = retentions.entry(id.0).or_insert_with(|| self.retention(id.0)) else {
                 continue;
@@ -109,6 +115,7 @@ impl Check<'_> {
             }
             behind.push((id, offset..end, safe_ms, retention.bytes));
         }
+        groups.find_beyond_end(self.image, passed_ends).await;
         if behind.is_empty() {
             return HashMap::new();
         }

@@ -1,6 +1,7 @@
 //! The group coordinator: runs the state machine of `millrace-coordinator` on the partitions of `__consumer_offsets`, and
 //! creates that topic.
 
+mod beyond_end;
 mod losses;
 mod share;
 mod starts;
@@ -56,6 +57,7 @@ pub struct Groups {
     refused_consumers: Mutex<BTreeMap<String, (Instant, Instant)>>,
     /// The result of the last comparison with retention.
     risks: ArcSwap<Risks>,
+    beyond_end: ArcSwap<beyond_end::Commits>,
 }
 
 /// Runs the timers of all groups and follows the metadata, until it is cancelled.
@@ -87,6 +89,7 @@ impl Groups {
                 config,
                 refused_consumers: Mutex::default(),
                 risks: ArcSwap::default(),
+                beyond_end: ArcSwap::default(),
             }
         })
     }

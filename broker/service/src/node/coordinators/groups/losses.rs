@@ -57,7 +57,7 @@ impl Groups {
         // The regular check finds what a slow leader leaves out here.
         let _ = tokio::time::timeout(DESCRIBE_TIMEOUT, self.count_losses(&image, group, suspects)).await;
         self.read(group, |shard| {
-            shard.positions(&image, group).map(|topic| self.describe_topic(&topic)).collect()
+            shard.positions(&image, group).map(|topic| self.describe_topic(group, &topic)).collect()
         })
     }
 
@@ -65,8 +65,8 @@ impl Groups {
     pub fn notable_topics(&self) -> BTreeMap<Arc<str>, Vec<GroupTopic>> {
         let mut groups: BTreeMap<Arc<str>, Vec<GroupTopic>> = BTreeMap::new();
         self.for_each_topic(&self.metadata.load(), |group, topic| {
-            let topic = self.describe_topic(topic);
-            if topic.uncommitted().next().is_some() || !topic.at_risk.is_empty() || topic.lost_records > 0 {
+            let topic = self.describe_topic(group, topic);
+            if topic.uncommitted().next().is_some() || topic.has_risk() || topic.lost_records > 0 {
                 groups.entry(Arc::clone(group)).or_default().push(topic);
             }
         });
@@ -98,8 +98,9 @@ impl Groups {
         }
     }
 
-    fn describe_topic(&self, topic: &TopicPositions<'_>) -> GroupTopic {
+    fn describe_topic(&self, group: &str, topic: &TopicPositions<'_>) -> GroupTopic {
         let mut described = topic.describe();
+        described.beyond_end = self.partitions_beyond_end(group, topic);
         let risks = self.risks.load();
         if !risks.is_empty() {
             let at_risk = topic
