@@ -167,6 +167,7 @@ def test_a_listed_topic_is_read_from_its_first_remaining_record(brokers: Brokers
     member.terminate()
     brokers.run("config set group never-started consumer.earliest.topics=listed")
     until("a group without members has a lag", lambda: brokers.metric(LAG, "never-started") == 30, DEADLINE_S)
+    assert [brokers.group("never-started").get(field) for field in ["state", "lag"]] == ["Declared", 30]
 
     brokers.write("listed", 0, "deleted", 7)
     brokers.run("topics trim listed:0 --before 17 --yes")
@@ -242,6 +243,18 @@ consumer.commit(offsets=[TopicPartition("shortened", partition, 1000) for partit
     assert all("groups that can skip new records: 1," in page for page in brokers.get("/api/status"))
     brokers.run("groups reset ahead --to earliest --yes")
     brokers.shows("ahead", "partitions_beyond_end", BEYOND_END, 0)
+
+
+def test_the_commands_name_the_losses_of_a_group_that_has_never_had_a_member(brokers: Brokers) -> None:
+    brokers.run("topics create early --partitions 1 --config retention.bytes=110000")
+    brokers.run("groups reset creating-the-coordinators --topic early --to earliest --yes")
+    brokers.run("config set group späte consumer.earliest.topics=early")
+    brokers.write("early", 0, "unread", 100, size=1000)
+    until("the records are at risk", lambda: brokers.metric(AT_RISK, "späte"), DEADLINE_S)
+    brokers.run("topics trim early --before 100 --yes")
+    until("the loss is counted", lambda: brokers.metric(LOST, "späte") == 100, DEADLINE_S)
+    for done in map(brokers.run, ["cluster health --wait 100s", "groups list", "groups describe späte"]):
+        assert "group späte has lost 100 records" in done.stdout + done.stderr, done
 
 
 @pytest.mark.long

@@ -7,6 +7,7 @@ use millrace_client::{ClientError, GroupDetails, GroupMember, ListGroupsOptions,
 use millrace_protocol::ErrorCode;
 use serde_json::{Value, json};
 
+use super::declared::describe_declared;
 use super::lag::{GroupLag, PartitionLag, group_lag};
 use super::share::dead_letter_problems;
 use crate::commands::completion;
@@ -88,7 +89,9 @@ type Described = Result<GroupLag, Failure>;
 async fn read(session: &Session, names: &[String]) -> Result<Vec<Described>, Failure> {
     let mut groups = Vec::with_capacity(names.len());
     for (name, group) in describe_any(session, names.to_vec()).await {
-        groups.push(match group {
+        let declared =
+            if is_missing(&group) { describe_declared(session.admin(), &name).await } else { None };
+        groups.push(match declared.map_or(group, Ok) {
             Err(error) if error.is_retriable() => {
                 Err(Failure::with_context(format!("group '{name}'"), error)
                     .hint("its coordinator is not available; `millrace cluster health` shows why"))
@@ -146,16 +149,19 @@ fn trend(lags: &[i64]) -> Option<String> {
     })
 }
 
+fn is_missing(group: &Result<GroupDetails, ClientError>) -> bool {
+    match group {
+        Ok(group) => group.description.state == "Dead",
+        Err(error) => error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND),
+    }
+}
+
 /// Describes consumer groups and share groups.
 pub(super) async fn describe_any(
     session: &Session,
     names: Vec<String>,
 ) -> ResultsByKey<String, GroupDetails> {
     let mut groups = session.admin().describe_group_details(names).await;
-    let is_missing = |group: &Result<GroupDetails, ClientError>| match group {
-        Ok(group) => group.description.state == "Dead",
-        Err(error) => error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND),
-    };
     let missing: Vec<_> = groups.iter_mut().filter(|(_, group)| is_missing(group)).collect();
     let names = missing.iter().map(|(name, _)| name.clone()).collect();
     for ((_, group), (_, share)) in

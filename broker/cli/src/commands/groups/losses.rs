@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use millrace_client::{Admin, GroupTopic, IsolationLevel, ListGroupsOptions, OffsetSpec, TopicPartition};
 
+use super::declared::configured_groups;
 use crate::commands::units;
 
 /// The warnings about one group.
@@ -33,7 +34,14 @@ pub(super) fn loss_warnings(group: &str, topics: &[GroupTopic]) -> Vec<String> {
 
 /// The warnings about all groups that the user may describe and whose coordinator answers.
 pub(crate) async fn all_loss_warnings(admin: &Admin) -> Vec<String> {
-    let groups = admin.list_group_topics(consumer_groups(admin).await).await.unwrap_or_default().into_iter();
+    let (existing, configured) = tokio::join!(consumer_groups(admin), configured_groups(admin));
+    let names = BTreeSet::from_iter(existing.into_iter().chain(configured));
+    loss_warnings_of(admin, names.into_iter().collect()).await
+}
+
+/// The warnings about these groups, which need not exist.
+pub(super) async fn loss_warnings_of(admin: &Admin, names: Vec<String>) -> Vec<String> {
+    let groups = admin.list_group_topics(names).await.unwrap_or_default().into_iter();
     groups
         .flat_map(|(group, topics)| loss_warnings(&group, &topics.ok().flatten().unwrap_or_default()))
         .collect()

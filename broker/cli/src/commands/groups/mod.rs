@@ -1,5 +1,6 @@
 //! `millrace groups`.
 
+mod declared;
 pub(crate) mod describe;
 pub(crate) mod lag;
 pub(crate) mod losses;
@@ -112,6 +113,14 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
     if args.quiet {
         listings.groups.iter().for_each(|group| screen.line(&group.group));
         return Ok(());
+    }
+    let mut declared = declared::configured_groups(session.admin()).await;
+    declared.retain(|name| {
+        name.contains(&args.contains)
+            && listings.groups.binary_search_by(|group| group.group.cmp(name)).is_err()
+    });
+    for warning in losses::loss_warnings_of(session.admin(), declared).await {
+        screen.warn(warning);
     }
     if listings.groups.is_empty() && !screen.is_json() {
         screen.note(if gaps.is_empty() {
