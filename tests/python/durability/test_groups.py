@@ -258,6 +258,20 @@ def test_the_commands_name_the_losses_of_a_group_that_has_never_had_a_member(bro
 
 
 @pytest.mark.long
+def test_the_commands_fail_while_a_lag_is_unknown(brokers: Brokers) -> None:
+    brokers.run("topics create partial --partitions 3 --replicas 1")
+    brokers.run("groups reset partial --topic partial --to earliest --yes")
+    brokers.brokers[(brokers.group("partial")["coordinator"] + 1) % 3].kill()
+    commands = ["groups describe partial", "groups list partial"]
+    for command in commands:
+        done = brokers.run(command, check=False)
+        assert done.returncode == 1 and "Empty" in done.stdout, done
+    brokers.recover()
+    for command in commands:
+        brokers.run(command)
+
+
+@pytest.mark.long
 def test_a_commit_does_not_hide_a_loss(tmp_path: Path) -> None:
     with contextlib.closing(Brokers(tmp_path, {"log.retention.check.interval.ms": 300_000})) as brokers:
         brokers.recover()

@@ -39,6 +39,7 @@ def grow_with_a_hold(app: Application) -> None:
 
 def check_that_the_hold_is_shown(app: Application, directory: Path) -> None:
     assert HELD in app.attempt("groups describe java").stderr
+    assert HELD in app.attempt("groups list").stderr
     for line in [f"topics copy orders copy --state-dir {directory}", f"topics save orders {directory}/saved", "consume orders --contains 注文"]:
         assert HELD in refusal(app, line)
     assert "注文" in app.command("consume orders:0 --contains 注文 --count 1")

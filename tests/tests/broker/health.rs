@@ -95,7 +95,7 @@ fn check_what_is_known(cluster: &Cluster, survivor: i32) {
         },
         &|| {
             let (status, groups) = read("groups list");
-            assert!(status == 0 && groups.lines().skip(1).all(|line| line.contains(" unknown ")));
+            assert!(status == 1 && groups.lines().skip(1).all(|line| line.contains(" unknown ")));
         },
         &|| {
             let groups = read_json(&format!("groups describe {}", GROUPS.join(" ")));
@@ -152,7 +152,8 @@ fn commands_show_what_is_known_while_two_of_three_brokers_hang_or_are_stopped() 
     lost.iter().for_each(|id| cluster.broker_mut(*id).respawn());
     assert!(ok(&cluster, "cluster health --wait 60s").starts_with("healthy: 3 of 3 brokers running, "));
     until("the lag is known again", || {
-        let groups = json(&cluster, "groups list");
+        let (status, groups, _) = output(&cluster, "groups list -o json");
+        let groups: Value = (status == 0).then(|| serde_json::from_str(&groups).unwrap())?;
         let groups = groups.as_array().unwrap();
         (groups.len() == GROUPS.len() && groups.iter().all(|group| group["lag"] == 0)).then_some(())
     });

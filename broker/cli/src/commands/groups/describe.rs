@@ -63,16 +63,13 @@ pub(super) async fn run(
         for problem in dead_letter_problems(newest.as_ref().unwrap_or(session), shares.collect()).await {
             screen.warn(problem);
         }
-        let read_by_consumers =
-            groups.iter().flatten().filter(|lag| !lag.is_share()).flat_map(|lag| &lag.partitions);
-        let behind: Vec<_> =
-            read_by_consumers.filter(|partition| partition.lag > Some(0)).map(PartitionLag::name).collect();
+        let behind: Vec<_> = groups.iter().flatten().flat_map(GroupLag::behind).collect();
         for hold in describe_holds(newest.as_ref().unwrap_or(session), &behind).await {
             screen.note(hold);
         }
         screen.io().flush();
         if !args.watch || screen.io().is_broken() {
-            return groups.into_iter().try_for_each(|group| group.map(drop));
+            return groups.into_iter().try_for_each(|group| group?.check_known());
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
         groups = match newest.as_ref().unwrap_or(session).reconnect().await {

@@ -84,6 +84,19 @@ impl GroupLag {
         warnings
     }
 
+    /// Fails if the lag is unknown because a leader has not answered. A queue that has not started in a partition is no failure.
+    pub(super) fn check_known(&self) -> Result<(), Failure> {
+        let unknown = self.partitions.iter().find(|lag| lag.end.is_none() && lag.records().is_none());
+        let Some(partition) = unknown.map(PartitionLag::name) else { return Ok(()) };
+        Err(Failure::new(format!("the lag of group '{}' in {partition} is unknown", self.group.group))
+            .hint("no leader has reported the partition's end; `millrace cluster health` shows why"))
+    }
+
+    /// The partitions in which a consumer group has unread records.
+    pub(super) fn behind(&self) -> impl Iterator<Item = TopicPartition> {
+        self.partitions.iter().filter(|lag| !self.is_share() && lag.lag > Some(0)).map(PartitionLag::name)
+    }
+
     /// Records in all partitions that are not consumed yet; `None` if that is unknown for any.
     pub(super) fn records(&self) -> Option<i64> {
         self.partitions.iter().map(PartitionLag::records).sum()

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::completion;
 use super::failure::Failure;
+use super::holds::describe_holds;
 use super::screen::{Screen, Tone};
 use super::session::{RetryLimit, Session, has_leaders};
 use super::show_changes;
@@ -109,10 +110,15 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
     for gap in &gaps {
         screen.warn(format!("the list is incomplete: {gap}"));
     }
+    let mut result = if gaps.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new("some groups may be missing").hint("`millrace cluster health` shows why"))
+    };
     listings.groups.retain(|group| group.group.contains(&args.contains));
     if args.quiet {
         listings.groups.iter().for_each(|group| screen.line(&group.group));
-        return Ok(());
+        return result;
     }
     let mut declared = declared::configured_groups(session.admin()).await;
     declared.retain(|name| {
@@ -128,12 +134,20 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
         } else {
             "it is unknown whether there are groups"
         });
-        return Ok(());
+        return result;
     }
     let names = listings.groups.iter().map(|group| group.group.clone()).collect();
     let mut rows: Vec<Row> = listings.groups.into_iter().map(|group| (group, None)).collect();
-    for ((_, lag), (_, group)) in rows.iter_mut().zip(describe_any(session, names).await) {
-        let Ok(group) = group else { continue };
+    for ((_, lag), (name, group)) in rows.iter_mut().zip(describe_any(session, names).await) {
+        let group = match group {
+            Ok(group) => group,
+            Err(error) if error.is_retriable() => {
+                result = Err(Failure::with_context(format!("group '{name}'"), error));
+                continue;
+            }
+            // The group was just deleted, has another type, or is hidden from this user.
+            Err(_) => continue,
+        };
         match group_lag(session, group).await {
             Ok(known) => *lag = Some(known),
             Err(failure) => screen.warn(failure.message),
@@ -144,11 +158,13 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
     } else {
         screen.table(&table(&rows));
     }
-    rows.iter()
-        .filter_map(|(_, lag)| lag.as_ref())
-        .flat_map(GroupLag::warnings)
-        .for_each(|warning| screen.warn(warning));
-    Ok(())
+    let lags = || rows.iter().filter_map(|(_, lag)| lag.as_ref());
+    lags().flat_map(GroupLag::warnings).for_each(|warning| screen.warn(warning));
+    let behind: Vec<_> = lags().flat_map(GroupLag::behind).collect();
+    for hold in describe_holds(session, &behind).await {
+        screen.note(hold);
+    }
+    result.and(lags().try_for_each(GroupLag::check_known))
 }
 
 fn json((group, lag): &Row) -> Value {
