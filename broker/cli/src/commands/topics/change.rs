@@ -134,10 +134,17 @@ pub(super) async fn alter(
     }
     let change = NewPartitions { topic: topic.clone(), total_count: partitions, assignments: None };
     for (_, result) in session.admin().create_partitions(vec![change], dry_run).await? {
-        result.map_err(|error| {
-            let context = format!("cannot change the number of partitions of '{topic}'");
-            Failure::with_context(format!("{context} from {before} to {partitions}"), error)
-        })?;
+        let Err(error) = result else { continue };
+        let is_refused_growth =
+            error.code() == Some(ErrorCode::INVALID_PARTITIONS) && partitions as usize > before;
+        // The client repeats a request whose response is lost. Only the message, which is also Kafka's, tells that it had succeeded.
+        if is_refused_growth && error.to_string().contains(&format!("already has {partitions} partition")) {
+            continue;
+        }
+        let context = format!("cannot change the number of partitions of '{topic}'");
+        let failure = Failure::with_context(format!("{context} from {before} to {partitions}"), error);
+        // The usual hint is about removing partitions.
+        return Err(Failure { hint: failure.hint.filter(|_| !is_refused_growth), ..failure });
     }
     if !dry_run {
         let has_grown = |topic: Option<&TopicView>| {
