@@ -97,8 +97,9 @@ pub(super) async fn run(
             "warnings": warnings,
         }));
     } else if let Some(offsets) = offsets {
+        let gaps = if args.skip_damaged { ", including any that were skipped" } else { "" };
         screen.line(format!(
-            "Restored topic '{name}' with {counted} and {}.",
+            "Restored topic '{name}' with {counted} and {}{gaps}.",
             units::plural(offsets, "offset")
         ));
     } else {
