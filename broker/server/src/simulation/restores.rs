@@ -1,5 +1,6 @@
 //! Restores of whole clusters and of single topics from a backup.
 
+mod mistakes;
 mod scheduled;
 
 use std::collections::BTreeMap;
