@@ -43,6 +43,18 @@ def transactions(topic, *steps):
         {"commit": producer.commit_transaction, "abort": producer.abort_transaction, "open": lambda: None}[step]()
 
 
+def single_transactions(topic: str, *steps: str) -> None:
+    """Each step is `commit` or `abort`, and has one record with the number of the step as its value."""
+    producer = Producer({**SETTINGS, "transactional.id": topic})
+    producer.list_topics(topic, 30)
+    producer.init_transactions()
+    for number, step in enumerate(steps):
+        producer.begin_transaction()
+        producer.produce(topic, str(number), step, partition=0)
+        assert producer.flush(60) == 0
+        {"commit": producer.commit_transaction, "abort": producer.abort_transaction}[step]()
+
+
 def commit(group: str, topic: str, offset: str) -> None:
     Consumer({**SETTINGS, "group.id": group}).commit(offsets=[TopicPartition(topic, 0, int(offset))], asynchronous=False)
 
@@ -66,4 +78,4 @@ def read(topic):
 
 
 if __name__ == "__main__":
-    {"orders": orders, "transactions": transactions, "commit": commit, "read": read}[sys.argv[1]](*sys.argv[2:])
+    {"orders": orders, "transactions": transactions, "single-transactions": single_transactions, "commit": commit, "read": read}[sys.argv[1]](*sys.argv[2:])

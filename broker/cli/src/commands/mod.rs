@@ -6,7 +6,7 @@
 //! | `failure` | errors |
 //! | `session`, `replication`, `holds` | requests to the cluster, and the state of partitions |
 //! | `position`, `payload` | arguments and data formats |
-//! | `search`, `scan`, `target` | selecting records, reading them, and writing them to another topic |
+//! | `search`, `scan`, `tail`, `target` | selecting records, reading them, and writing them to another topic |
 //!
 //! Exit status: 0 success, 1 failure, 2 usage error; `health` has two more.
 
@@ -46,6 +46,7 @@ mod screen;
 mod search;
 pub(crate) mod session;
 pub(crate) mod table;
+mod tail;
 mod target;
 pub(crate) mod throttle;
 mod topics;

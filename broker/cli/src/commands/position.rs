@@ -81,7 +81,7 @@ pub(crate) enum Position {
     Latest,
     /// This offset.
     Offset(i64),
-    /// This number of offsets before the end.
+    /// This number of records before the end. [`Position::offsets`] reads no records, so it counts offsets.
     Last(i64),
     /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
@@ -129,15 +129,15 @@ impl Position {
         Ok(offsets.collect())
     }
 
-    /// The offset in a log. `at_time` is the broker's answer for a time.
-    pub(crate) fn within(self, log: &Range<i64>, at_time: Option<i64>) -> i64 {
+    /// The offset in a log. `found` is the offset that was looked up for a time or a number of records.
+    pub(crate) fn within(self, log: &Range<i64>, found: Option<i64>) -> i64 {
         let offset = match self {
             Self::Earliest => log.start,
             Self::Latest => log.end,
             Self::Offset(offset) => offset,
-            Self::Last(count) => log.end.saturating_sub(count),
+            Self::Last(count) => found.unwrap_or(log.end.saturating_sub(count)),
             // -1: all records are older.
-            Self::Time(_) => at_time.filter(|offset| *offset >= 0).unwrap_or(log.end),
+            Self::Time(_) => found.filter(|offset| *offset >= 0).unwrap_or(log.end),
         };
         offset.clamp(log.start, log.end)
     }

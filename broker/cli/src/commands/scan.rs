@@ -32,9 +32,23 @@ pub(crate) struct Scan<'a> {
 impl<'a> Scan<'a> {
     pub(crate) async fn start(
         session: &'a Session,
-        mut ranges: Ranges,
+        ranges: Ranges,
         isolation: IsolationLevel,
         screen: &Screen<'_>,
+    ) -> Result<Self, Failure> {
+        let mut scan = Self::without_bar(session, ranges, isolation).await?;
+        let lengths = scan
+            .remaining
+            .values()
+            .map(|range| (range.end != NO_END).then(|| range.end.abs_diff(range.start)));
+        scan.bar = screen.progress(lengths.sum(), Unit::Records);
+        Ok(scan)
+    }
+
+    pub(crate) async fn without_bar(
+        session: &'a Session,
+        mut ranges: Ranges,
+        isolation: IsolationLevel,
     ) -> Result<Self, Failure> {
         refuse_held(session, &ranges).await?;
         let settings = [
@@ -51,14 +65,17 @@ impl<'a> Scan<'a> {
         ranges.retain(|_, range| !range.is_empty());
         consumer.assign(ranges.keys().cloned())?;
         ranges.iter().try_for_each(|(partition, range)| consumer.seek(partition, range.start))?;
-        let total = if ranges.values().any(|range| range.end == NO_END) {
+        if ranges.values().any(|range| range.end == NO_END) {
             timeout = Duration::MAX;
-            None
-        } else {
-            Some(ranges.values().map(|range| range.end.abs_diff(range.start)).sum())
-        };
-        let bar = screen.progress(total, Unit::Records);
-        Ok(Self { session, consumer, remaining: ranges, timeout, gaps: Vec::new(), bar })
+        }
+        Ok(Self {
+            session,
+            consumer,
+            remaining: ranges,
+            timeout,
+            gaps: Vec::new(),
+            bar: ProgressBar::hidden(),
+        })
     }
 
     /// The next records; `None` at the end of all ranges.

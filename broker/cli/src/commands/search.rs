@@ -14,6 +14,7 @@ use super::payload;
 use super::position::{Position, Selection};
 use super::screen::Screen;
 use super::session::Session;
+use super::tail::tail_offsets;
 
 /// Offsets of several partitions.
 pub(crate) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
@@ -132,17 +133,26 @@ pub(crate) async fn ranges(
     let starts = lookup(session, partitions, OffsetSpec::Earliest, isolation).await?;
     // Before the time, so that "all records are older" is true for all records before this end.
     let ends = lookup(session, partitions, OffsetSpec::Latest, isolation).await?;
-    let at_time = match from {
+    let logs = Ranges::from_iter(starts.into_iter().map(|(partition, start)| {
+        let end = ends.get(&partition).map_or(start, |end| start.max(*end));
+        (partition, start..end)
+    }));
+    let at_to = match to {
+        Position::Last(count) => tail_offsets(session, &logs, count, isolation).await?,
+        _ => BTreeMap::new(),
+    };
+    let at_from = match from {
+        Position::Last(count) => tail_offsets(session, &logs, count, isolation).await?,
         // Negative timestamps have other meanings in the request.
         Position::Time(ms) => {
             lookup(session, partitions, OffsetSpec::Timestamp(ms.max(0)), isolation).await?
         }
         _ => BTreeMap::new(),
     };
-    let ranges = starts.into_iter().map(|(partition, start)| {
-        let log = start..ends.get(&partition).map_or(start, |end| start.max(*end));
-        let first = from.within(&log, at_time.get(&partition).copied());
-        (partition, first..to.within(&log, None).max(first))
+    let ranges = logs.into_iter().map(|(partition, log)| {
+        let first = from.within(&log, at_from.get(&partition).copied());
+        let end = to.within(&log, at_to.get(&partition).copied());
+        (partition, first..end.max(first))
     });
     Ok(ranges.collect())
 }

@@ -30,7 +30,12 @@ pub(super) struct TrimArgs {
 }
 
 pub(super) async fn run(session: &Session, args: TrimArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let (topic, isolation) = (args.topic.topic.as_str(), IsolationLevel::ReadUncommitted);
+    let topic = args.topic.topic.as_str();
+    let isolation = match args.before {
+        // Records that are aborted, or may still be, must not take the place of those to keep.
+        Position::Last(_) => IsolationLevel::ReadCommitted,
+        _ => IsolationLevel::ReadUncommitted,
+    };
     let partitions = selected_partitions(session, std::slice::from_ref(&args.topic)).await?;
     let starts = lookup(session, &partitions, OffsetSpec::Earliest, isolation).await?;
     let mut cuts = Vec::new();
@@ -53,6 +58,7 @@ pub(super) async fn run(session: &Session, args: TrimArgs, screen: &mut Screen<'
         return show_changes([], screen);
     }
     warn_of_readers(session, topic, &cuts, screen).await?;
+    screen.note("the number of deleted records includes any transaction markers and compacted offsets");
     let count = |partition: &TopicPartition, first: i64| first - starts.get(partition).unwrap_or(&first);
     let results = if args.dry_run {
         cuts.into_iter().map(|(partition, first)| (partition, Ok(first))).collect()

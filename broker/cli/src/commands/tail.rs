@@ -1,0 +1,77 @@
+//! Finds the last records of partitions. It reads them, because markers, aborted transactions and compaction also use up offsets.
+
+use std::collections::BTreeMap;
+
+use millrace_client::{ConsumerRecord, IsolationLevel, TopicPartition};
+
+use super::failure::Failure;
+use super::scan::Scan;
+use super::search::Ranges;
+use super::session::Session;
+
+/// The offset in each log from which `count` records follow, or its start if it has fewer.
+pub(crate) async fn tail_offsets(
+    session: &Session,
+    logs: &Ranges,
+    count: i64,
+    isolation: IsolationLevel,
+) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+    let mut tails: BTreeMap<_, _> = logs
+        .iter()
+        .map(|(partition, log)| (partition.clone(), Tail { start: log.end, records: 0 }))
+        .collect();
+    // Each tail grows by ever larger windows, until it has enough records.
+    let (mut width, mut last_windows) = (count, Ranges::new());
+    loop {
+        let mut windows = Ranges::new();
+        for ((partition, tail), log) in tails.iter_mut().zip(logs.values()) {
+            if log.end - log.start <= count {
+                tail.start = log.start;
+            } else if tail.records < count && tail.start > log.start {
+                let window = tail.start.saturating_sub(width).max(log.start)..tail.start;
+                tail.start = window.start;
+                windows.insert(partition.clone(), window);
+            }
+        }
+        if windows.is_empty() {
+            break;
+        }
+        last_windows.extend(windows.clone());
+        read(session, windows, isolation, &mut tails, |tail, _| tail.records += 1).await?;
+        width = width.saturating_mul(4);
+    }
+    // A second read drops the surplus, so that no list of offsets is needed.
+    last_windows.retain(|partition, _| tails.get(partition).is_some_and(|tail| tail.records > count));
+    let shorten = |tail: &mut Tail, record: &ConsumerRecord| {
+        if tail.records >= count {
+            *tail = Tail { start: record.offset, records: tail.records - 1 };
+        }
+    };
+    if !last_windows.is_empty() {
+        read(session, last_windows, isolation, &mut tails, shorten).await?;
+    }
+    Ok(tails.into_iter().map(|(partition, tail)| (partition, tail.start)).collect())
+}
+
+struct Tail {
+    start: i64,
+    records: i64,
+}
+
+async fn read(
+    session: &Session,
+    windows: Ranges,
+    isolation: IsolationLevel,
+    tails: &mut BTreeMap<TopicPartition, Tail>,
+    each: impl Fn(&mut Tail, &ConsumerRecord),
+) -> Result<(), Failure> {
+    let mut scan = Box::pin(Scan::without_bar(session, windows, isolation)).await?;
+    while let Some(records) = Box::pin(scan.next()).await? {
+        for record in &records {
+            if let Some(tail) = tails.get_mut(&record.partition) {
+                each(tail, record);
+            }
+        }
+    }
+    scan.finish()
+}
