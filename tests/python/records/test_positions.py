@@ -1,5 +1,9 @@
 """Positions that are numbers of records or local times."""
 
+import json
+import struct
+from pathlib import Path
+
 import pytest
 
 from .support import Commands
@@ -28,3 +32,22 @@ def test_large_aborted_and_open_transactions_do_not_count(cluster: Commands) -> 
     cluster.run("topics trim long-tail --before -1600 --yes")
     assert len(cluster.records("long-tail")[0]) == 1600
     cluster.run("transactions abort long-tail:0 --yes")
+
+
+def test_a_local_time_needs_no_file_for_its_zone(cluster: Commands, tmp_path: Path) -> None:
+    # With an empty directory, the program would use the zones of the machine.
+    (tmp_path / "UTC").write_bytes(struct.pack(">4s16x6l6x4s", b"TZif", 0, 0, 0, 0, 1, 4, b"UTC"))
+    local = Commands(cluster.broker)
+    local.run("topics create hours --partitions 1 --config retention.ms=-1")
+    midnight_utc_ms = 1_769_817_600_000
+    hours = [{"value": hour, "timestamp_ms": midnight_utc_ms + hour * 3_600_000} for hour in range(24)]
+    local.run("produce hours --format json", "\n".join(map(json.dumps, hours)))
+    local.environment |= {"TZDIR": str(tmp_path), "TZ": "Asia/Shanghai"}
+    done = local.run("topics trim hours --before '2026-01-31 12:00' --yes")
+    assert done.stdout == "deleted 4 records of hours-0, before offset 4\n"
+    assert "2026-01-31 12:00:00 +08:00 (Asia/Shanghai)" in done.stderr
+    assert "2026-01-31 12:00:00.000" in local.out("consume hours --from-beginning --count 1 --verbose")
+    assert "in brackets" in local.error("topics trim hours --before 2026-01-31T20:00[Asia/Tokyo] --yes", 2)
+    local.environment["TZ"] = "Asia/Shangai"
+    assert "TZ=Asia/Shangai is not a known" in local.error("topics trim hours --before '2026-01-31 20:00' --yes", 2)
+    assert local.out("topics trim hours --before 2026-01-31T13:00+08:00 --yes").startswith("deleted 1 record ")

@@ -101,6 +101,7 @@ impl FromStr for Position {
             let last = number.checked_neg().filter(|last| *last > 0);
             return Ok(last.map_or(Self::Offset(number), Self::Last));
         }
+        units::check_zone(text)?;
         units::parse_time(text).map(Self::Time).map_err(|_| {
             format!(
                 "cannot read '{text}' as a position: use earliest, latest, an offset, -10 (the last ten), a \

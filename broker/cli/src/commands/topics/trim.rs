@@ -38,6 +38,9 @@ pub(super) async fn run(session: &Session, args: TrimArgs, screen: &mut Screen<'
     };
     let partitions = selected_partitions(session, std::slice::from_ref(&args.topic)).await?;
     let starts = lookup(session, &partitions, OffsetSpec::Earliest, isolation).await?;
+    if let Position::Time(ms) = args.before {
+        screen.note(format!("keeping the records from {} on", units::zoned_time(ms)));
+    }
     let mut cuts = Vec::new();
     for (partition, kept) in ranges(session, &partitions, (args.before, Position::Latest), isolation).await? {
         // A mistyped offset, or that of another partition, would delete everything.
