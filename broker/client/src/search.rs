@@ -74,7 +74,11 @@ impl Filter {
                 key == name.as_bytes() && expected.as_ref().is_none_or(|it| it.equals(value))
             }),
             Test::Contains(regex) => {
-                let contains = |bytes: Option<&[u8]>| bytes.is_some_and(|bytes| regex.is_match(bytes));
+                let contains = |bytes: Option<&[u8]>| {
+                    bytes.is_some_and(|bytes| {
+                        regex.is_match(bytes) || (bytes.contains(&b'\\') && regex.is_match(&unescaped(bytes)))
+                    })
+                };
                 contains(key) || contains(value) || headers.clone().any(|(_, value)| contains(value))
             }
             Test::Field(path, expected) => value
@@ -124,7 +128,7 @@ impl Condition {
         })
     }
 
-    /// The key, the value or the value of a header contains this text, in upper or lower case.
+    /// The key, the value or the value of a header contains this text, in upper or lower case, also with JSON's escapes.
     ///
     /// # Errors
     /// The text is empty or too long.
@@ -192,6 +196,35 @@ impl Literal {
     fn equals(&self, bytes: Option<&[u8]>) -> bool {
         bytes.is_some_and(|bytes| bytes == self.text.as_bytes() || Some(bytes) == self.bytes.as_deref())
     }
+}
+
+/// Replaces JSON's escapes with their characters. The rest need not be JSON, because log lines often only contain some.
+fn unescaped(mut rest: &[u8]) -> Vec<u8> {
+    let mut text = Vec::with_capacity(rest.len());
+    while let Some(&byte) = rest.first() {
+        if let Some((character, length)) = escape_at(rest) {
+            text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+            rest = &rest[length..];
+        } else {
+            text.push(byte);
+            rest = &rest[1..];
+        }
+    }
+    text
+}
+
+/// The character and the length of the escape at the start of `bytes`.
+fn escape_at(bytes: &[u8]) -> Option<(char, usize)> {
+    let unit = |start: usize| {
+        let digits = bytes.get(start..start + 6)?.strip_prefix(b"\\u")?;
+        u16::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+    };
+    let [b'\\', letter, ..] = bytes else { return None };
+    if let Some(index) = br#""\/bfnrt"#.iter().position(|known| known == letter) {
+        return Some((b"\"\\/\x08\x0c\n\r\t"[index].into(), 2));
+    }
+    let character = char::decode_utf16([0, 6].into_iter().map_while(unit)).next()?.ok()?;
+    Some((character, 6 * character.len_utf16()))
 }
 
 /// Looks for a field without building a tree, which would take many times the memory of the record.
