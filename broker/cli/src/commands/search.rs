@@ -31,7 +31,7 @@ pub(crate) struct FilterArgs {
     #[arg(long, value_name = "TEXT", value_parser = Condition::contains, allow_negative_numbers = true)]
     #[arg(alias = "grep")]
     contains: Vec<Condition>,
-    /// Only JSON values with this field, such as customer.id=7; can be repeated
+    /// Only JSON values with this field, such as customer.id=7, 'n!=7' or 'n>=7'; can be repeated
     #[arg(long, value_name = "PATH=VALUE", value_parser = Condition::field)]
     field: Vec<Condition>,
 }

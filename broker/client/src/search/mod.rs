@@ -1,17 +1,17 @@
 //! Selects topics by a pattern and records by their content. The command line and the status page share these rules.
 
+mod field;
+
 use std::fmt;
 
 use regex::bytes::Regex;
-use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
+use self::field::FieldTest;
 use crate::escape;
 
 /// The longest text of a condition.
 const CONDITION_BYTES_MAX: usize = 4096;
-/// The most names in the path of a JSON field. A value is parsed once for each of them.
-const PATH_NAMES_MAX: usize = 16;
 
 /// Whether a name is a pattern. No topic has `*` or `?` in its name.
 #[must_use]
@@ -81,10 +81,10 @@ impl Filter {
                 };
                 contains(key) || contains(value) || headers.clone().any(|(_, value)| contains(value))
             }
-            Test::Field(path, expected) => value
+            Test::Field(test) => value
                 .map(|value| value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value))
                 .and_then(|value| serde_json::from_slice::<&RawValue>(value).ok())
-                .is_some_and(|json| Field { path: Some(path.as_str()), expected }.is_in(json)),
+                .is_some_and(|json| test.matches(json)),
         };
         self.from_ms.is_none_or(|from| timestamp_ms >= from)
             && self.to_ms.is_none_or(|to| timestamp_ms < to)
@@ -104,7 +104,7 @@ enum Test {
     Key(Literal),
     Header(String, Option<Literal>),
     Contains(Regex),
-    Field(String, String),
+    Field(FieldTest),
 }
 
 impl Condition {
@@ -147,23 +147,12 @@ impl Condition {
     }
 
     /// The value is JSON with this field, given as `PATH=VALUE`. Dots separate the names of the path. An array matches if one of
-    /// its elements does.
+    /// its elements does. The other operators are `!=`, `<`, `<=`, `>` and `>=`.
     ///
     /// # Errors
-    /// The path or the equals sign is missing, or the text is too long.
+    /// The path or the operator is missing, or the text is too long.
     pub fn field(text: &str) -> Result<Self, String> {
-        Self::new("field", text, || {
-            let parts = text.split_once('=').filter(|(path, _)| !path.is_empty());
-            let (path, value) = parts.ok_or("expected PATH=VALUE, such as customer.id=7")?;
-            if path.split('.').count() > PATH_NAMES_MAX {
-                return Err(format!("the path has more than {PATH_NAMES_MAX} names"));
-            }
-            // Users of jq and JSONPath would silently find nothing.
-            if path.starts_with('.') || path.starts_with("$.") || path.ends_with(' ') || path.contains('[') {
-                return Err("write the path as names with dots, such as items.sku=7".to_owned());
-            }
-            Ok(Test::Field(path.to_owned(), value.to_owned()))
-        })
+        Self::new("field", text, || FieldTest::parse(text).map(Test::Field))
     }
 
     fn new(kind: &str, text: &str, test: impl FnOnce() -> Result<Test, String>) -> Result<Self, String> {
@@ -225,68 +214,6 @@ fn escape_at(bytes: &[u8]) -> Option<(char, usize)> {
     }
     let character = char::decode_utf16([0, 6].into_iter().map_while(unit)).next()?.ok()?;
     Some((character, 6 * character.len_utf16()))
-}
-
-/// Looks for a field without building a tree, which would take many times the memory of the record.
-#[derive(Clone, Copy)]
-struct Field<'a> {
-    /// The rest of the path; `None` at the field itself.
-    path: Option<&'a str>,
-    expected: &'a str,
-}
-
-impl Field<'_> {
-    fn is_in(self, json: &RawValue) -> bool {
-        let text = json.get();
-        match (text.as_bytes().first(), self.path) {
-            (_, None) if without_zeros(text) == without_zeros(self.expected) => true,
-            (Some(b'"'), None) => serde_json::from_str::<String>(text).is_ok_and(|it| it == self.expected),
-            (Some(b'['), _) | (Some(b'{'), Some(_)) => {
-                serde_json::Deserializer::from_str(text).deserialize_any(self).unwrap_or(false)
-            }
-            _ => false,
-        }
-    }
-}
-
-impl<'de> Visitor<'de> for Field<'_> {
-    type Value = bool;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("an object or an array")
-    }
-
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<bool, A::Error> {
-        let mut is_found = false;
-        while let Some((name, value)) = fields.next_entry::<String, &RawValue>()? {
-            // A name may contain dots itself.
-            let path = match self.path.and_then(|path| path.strip_prefix(name.as_str())) {
-                Some("") => None,
-                Some(rest) if rest.starts_with('.') => Some(&rest[1..]),
-                _ => continue,
-            };
-            is_found = is_found || Self { path, ..self }.is_in(value);
-        }
-        Ok(is_found)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<bool, A::Error> {
-        let mut is_found = false;
-        while let Some(element) = elements.next_element::<&RawValue>()? {
-            // Arrays in arrays are left out, so that the path limits the recursion.
-            is_found = is_found || (!element.get().starts_with('[') && self.is_in(element));
-        }
-        Ok(is_found)
-    }
-}
-
-/// Makes `19.90` equal to `19.9`. Numbers are compared as text, because floating point would confuse large ids.
-fn without_zeros(text: &str) -> &str {
-    if text.bytes().all(|byte| byte.is_ascii_digit() || b"-.".contains(&byte)) && text.contains('.') {
-        text.trim_end_matches('0').trim_end_matches('.')
-    } else {
-        text
-    }
 }
 
 #[cfg(test)]
