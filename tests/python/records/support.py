@@ -53,6 +53,10 @@ class Commands:
         self.run(f"topics create {topic} --partitions 3 {options}")
         self.client("orders", topic, count, START_MS)
 
+    def register(self, subject: str, schema: str, extension: str = "avsc") -> None:
+        (self.directory / f"schema.{extension}").write_text(schema)
+        self.run(f"schemas register {subject} schema.{extension}")
+
     def records(self, topic):
         """The committed records of each partition, without their offsets."""
         return [[record[1:] for record in partition] for partition in json.loads(self.client("read", topic))]
@@ -76,6 +80,10 @@ class Commands:
         self.run(f"produce {name} --format json", "".join(json.dumps(job) + "\n" for job in jobs))
         self.run(f"consume {name} --queue {name} --reject --count {count} --format %k")
         until("the dead letters are stored", lambda: len(self.lines(f"dead-letters list {name}")) == count, 90)
+
+
+def avro_record(**types: object) -> str:
+    return json.dumps({"type": "record", "name": "Row", "fields": [{"name": name, "type": kind} for name, kind in types.items()]})
 
 
 def secure(broker):

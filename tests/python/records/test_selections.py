@@ -2,14 +2,23 @@
 
 import json
 import shlex
+from typing import Any
 from urllib.parse import urlencode
 from urllib.request import urlopen
 
 import pytest
 
-from .support import Commands
+from harness.waiting import until
+
+from .support import Commands, avro_record
 
 pytestmark = pytest.mark.xdist_group("records")
+
+
+def page_search(cluster: Commands, query: dict[str, str]) -> list[dict[str, Any]]:
+    with urlopen(f"http://localhost:{cluster.broker.http_port}/api/search?{urlencode(query)}", timeout=90) as response:
+        step = json.load(response)
+    return [*step["records"], *(page_search(cluster, query | {"next": step["next"]}) if step["next"] else [])]
 
 
 def selected(cluster: Commands, topic: str, option: str, text: str) -> list[int]:
@@ -19,9 +28,8 @@ def selected(cluster: Commands, topic: str, option: str, text: str) -> list[int]
     cluster.run(f"topics save {topic} selected.jsonl --force {condition}")
     saved = map(json.loads, (cluster.directory / "selected.jsonl").read_bytes().splitlines())
     assert [line["offset"] for line in saved if "offset" in line] == found, condition
-    query = urlencode({"topics": topic, option: text})
-    with urlopen(f"http://localhost:{cluster.broker.http_port}/api/search?{query}", timeout=90) as response:
-        assert [record["offset"] for record in json.load(response)["records"]] == found, condition
+    # The page may read a follower, which learns of the last records later.
+    until(f"the page finds {found} for {condition}", lambda: [record["offset"] for record in page_search(cluster, {"topics": topic, option: text})] == found)
     return found
 
 
@@ -56,3 +64,14 @@ def test_fields_are_compared(cluster: Commands) -> None:
         assert selected(cluster, "compared", "field", text) == offsets, text
     for text in ["id<>5", "id!==5", "id >= 5", ">5"]:
         assert "invalid value" in cluster.error(f"consume compared --field '{text}'", 2)
+
+
+def test_records_of_every_format_are_selected_by_their_json(cluster: Commands) -> None:
+    cluster.run("topics create formats --partitions 1")
+    schemas = {"avsc": avro_record(id="long"), "proto": 'syntax = "proto3"; message Row { int64 id = 1; }', "json": '{"type": "object"}'}
+    for extension, schema in schemas.items():
+        cluster.register(f"formats-{extension}", schema, extension)
+        cluster.run(f"produce formats --schema formats-{extension}", '{"id": 9}\n{"id": 10}\n')
+    assert selected(cluster, "formats", "field", "id=9") == [0, 2, 4]
+    assert selected(cluster, "formats", "field", "id>9") == [1, 3, 5]
+    assert cluster.out("topics copy formats formats-copy --field id!=9") == "copied 3 records to formats-copy\n"

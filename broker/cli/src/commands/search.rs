@@ -9,6 +9,7 @@ use millrace_client::{ConsumerRecord, IsolationLevel, OffsetSpec, Target, TopicP
 use millrace_metadata::acls::Operation;
 use millrace_protocol::messages::metadata::MetadataRequest;
 
+use super::codecs::RecordDecoder;
 use super::failure::Failure;
 use super::payload;
 use super::position::{Position, Selection};
@@ -59,9 +60,31 @@ impl FilterArgs {
     }
 }
 
-pub(crate) fn matches(filter: &Filter, record: &ConsumerRecord) -> bool {
-    let (key, value) = (record.key.as_deref(), record.value.as_deref());
-    filter.matches(record.timestamp_ms, key, value, &payload::header_bytes(&record.headers))
+/// Applies a filter to the bytes of records, and to the JSON of those with schemas.
+pub(crate) struct Selector<'a> {
+    filter: Filter,
+    decoder: Option<RecordDecoder<'a>>,
+}
+
+impl<'a> Selector<'a> {
+    pub(crate) fn new(session: &'a Session, filter: Filter) -> Self {
+        Self { decoder: (!filter.conditions.is_empty()).then(|| RecordDecoder::new(session, false)), filter }
+    }
+
+    /// Gets the schemas that these records name.
+    pub(crate) async fn load(&mut self, records: &[ConsumerRecord]) {
+        if let Some(decoder) = &mut self.decoder {
+            decoder.load(records).await;
+        }
+    }
+
+    /// Needs [`Self::load`] first.
+    pub(crate) fn matches(&mut self, record: &ConsumerRecord, screen: &mut Screen<'_>) -> bool {
+        let decoded = self.decoder.as_mut().map(|decoder| decoder.decode(record, screen)).unwrap_or_default();
+        decoded.is_found((record.key.as_deref(), record.value.as_deref()), |key, value| {
+            self.filter.matches(record.timestamp_ms, key, value, &payload::header_bytes(&record.headers))
+        })
+    }
 }
 
 /// Replaces each pattern with the topics that match it. Warns of those that the user may see but not read.

@@ -4,13 +4,12 @@ use millrace_client::{ConsumerConfig, IsolationLevel};
 
 use super::format::Printer;
 use super::{ConsumeArgs, settings};
-use crate::commands::codecs::{RecordDecoder, with_json};
+use crate::commands::codecs::with_json;
 use crate::commands::failure::Failure;
-use crate::commands::payload::header_bytes;
 use crate::commands::position::{Position, selected_partitions};
 use crate::commands::scan::{NO_END, Scan};
 use crate::commands::screen::Screen;
-use crate::commands::search::{ranges, warn_of_open_transactions};
+use crate::commands::search::{Selector, ranges, warn_of_open_transactions};
 use crate::commands::session::Session;
 use crate::commands::units;
 
@@ -34,9 +33,7 @@ pub(super) async fn run(
         warn_of_open_transactions(session, &ranges, screen).await?;
     }
     let printer = Printer::new(args.format.clone(), args.verbose, screen);
-    let prints_decoded = args.prints_decoded(screen);
-    let mut decoder =
-        (prints_decoded || !filter.conditions.is_empty()).then(|| RecordDecoder::new(session, args.decode));
+    let (mut selector, mut decoder) = (Selector::new(session, filter), args.decoder(session, screen));
     let mut signals = screen.io().signals();
     let mut scan = Scan::start(session, ranges, isolation, screen).await?;
     let (limit, mut found, mut read, mut result) = (args.count.unwrap_or(usize::MAX), 0, 0, Ok(()));
@@ -53,6 +50,7 @@ pub(super) async fn run(
                 break;
             }
         };
+        selector.load(&records).await;
         if let Some(decoder) = &mut decoder {
             decoder.load(&records).await;
         }
@@ -62,13 +60,10 @@ pub(super) async fn run(
                 break;
             }
             read += 1;
-            let decoded = decoder.as_mut().map(|it| it.decode(&record, screen)).unwrap_or_default();
-            let is_found = decoded
-                .is_found((record.key.as_deref(), record.value.as_deref()), |key, value| {
-                    filter.matches(record.timestamp_ms, key, value, &header_bytes(&record.headers))
-                });
-            if is_found {
-                matching.push(if prints_decoded { with_json(&record, decoded) } else { record });
+            if selector.matches(&record, screen) {
+                let decoded =
+                    decoder.as_mut().map(|decoder| with_json(&record, decoder.decode(&record, screen)));
+                matching.push(decoded.unwrap_or(record));
             }
         }
         found += matching.len();

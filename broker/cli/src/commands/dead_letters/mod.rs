@@ -19,7 +19,7 @@ use super::groups::share::setting;
 use super::position::Position;
 use super::scan::Scan;
 use super::screen::Screen;
-use super::search::{FilterArgs, matches, ranges};
+use super::search::{FilterArgs, Selector, ranges};
 use super::session::{Session, partitions_of};
 use super::table::{Cell, Table, left, right, shown_if};
 use super::{completion, payload, units};
@@ -147,7 +147,9 @@ impl SelectArgs {
         let ranges = ranges(session, &partitions_of(topic), positions, isolation).await?;
         let mut scan = Scan::start(session, ranges, isolation, screen).await?;
         let (mut missing, mut foreign, mut is_wanted) = (self.ids.clone(), 0, true);
+        let mut selector = Selector::new(session, filter);
         while is_wanted && let Some(records) = scan.next().await? {
+            selector.load(&records).await;
             scan.bar.suspend(|| {
                 for record in &records {
                     let id = Id(record.partition.partition, record.offset);
@@ -156,7 +158,8 @@ impl SelectArgs {
                         continue;
                     };
                     let is_named = self.ids.is_empty() || self.ids.contains(&id);
-                    if is_wanted && is_named && letter.group == self.queue && matches(&filter, record) {
+                    if is_wanted && is_named && letter.group == self.queue && selector.matches(record, screen)
+                    {
                         missing.retain(|it| *it != id);
                         is_wanted = each(id, letter, record, screen);
                     }

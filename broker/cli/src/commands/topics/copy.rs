@@ -13,7 +13,7 @@ use crate::commands::failure::Failure;
 use crate::commands::position::{Position, Selection};
 use crate::commands::scan::{Scan, refuse_held};
 use crate::commands::screen::Screen;
-use crate::commands::search::{FilterArgs, Ranges, lookup, matches, ranges, warn_of_open_transactions};
+use crate::commands::search::{FilterArgs, Ranges, Selector, lookup, ranges, warn_of_open_transactions};
 use crate::commands::session::{ConnectionArgs, RetryLimit, Session};
 use crate::properties::key_value;
 
@@ -138,8 +138,10 @@ pub(super) async fn run(session: &Session, args: CopyArgs, screen: &mut Screen<'
         }
     }
     let mut scan = Scan::start(session, ranges.clone(), ISOLATION, screen).await?;
+    let mut selector = Selector::new(session, filter);
     while let Some(records) = scan.next().await? {
-        for record in records.iter().filter(|record| matches(&filter, record)) {
+        selector.load(&records).await;
+        for record in records.iter().filter(|record| selector.matches(record, screen)) {
             let copy = Record {
                 timestamp_ms: Some(record.timestamp_ms),
                 key: record.key.as_deref(),

@@ -20,7 +20,7 @@ use crate::commands::produce::input::{Framing, read_lines};
 use crate::commands::produce::record::{InputRecord, RecordParser};
 use crate::commands::scan::Scan;
 use crate::commands::screen::{Screen, Unit};
-use crate::commands::search::matches;
+use crate::commands::search::Selector;
 use crate::commands::session::Session;
 use crate::commands::{completion, payload, units};
 
@@ -92,8 +92,10 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     let name = topic.name.to_string();
     writeln!(out, "{}", json!(Frame::SavedTopic { format: FORMAT, name, shape })).map_err(failed)?;
     let (mut scan, mut count) = (Scan::start(session, ranges, ISOLATION, screen).await?, 0);
+    let mut selector = Selector::new(session, filter);
     while let Some(records) = scan.next().await? {
-        for record in records.iter().filter(|record| matches(&filter, record)) {
+        selector.load(&records).await;
+        for record in records.iter().filter(|record| selector.matches(record, screen)) {
             let json = json_record(record, None).to_string();
             let line = escape::json(&json);
             if line.len() > LINE_BYTES_MAX {
