@@ -22,7 +22,8 @@ const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 pub(crate) enum Framing {
     /// Lines of any bytes.
     Bytes,
-    /// Lines of text in UTF-8 or UTF-16, which are returned as UTF-8. Blank lines are not returned.
+    /// Lines of text in UTF-8 or UTF-16, which are returned as UTF-8. Blank lines are not returned. The lines from `{` to `}`,
+    /// which rpk and jq print for an object, are returned as one.
     Text,
     /// Each file is one line.
     Whole,
@@ -91,6 +92,14 @@ impl LineReader {
             return self.read(path, &mut text.as_bytes());
         }
         let mut number = 0_u64;
+        // The location and the text of an object whose last line is still to come.
+        let mut open: Option<(String, String)> = None;
+        let unclosed = |location: &str| {
+            Failure::new(format!(
+                "{location}: invalid JSON object: no line with only }} ends it within {} bytes",
+                self.bytes_max
+            ))
+        };
         loop {
             let mut bytes = Vec::new();
             // Two more bytes for the line end.
@@ -101,7 +110,7 @@ impl LineReader {
             };
             let bytes_read = read.map_err(failed)? as u64;
             if bytes_read == 0 || self.lines.is_closed() {
-                return Ok(());
+                return open.map_or(Ok(()), |(start, _)| Err(unclosed(&start)));
             }
             let has_line_feed =
                 self.framing != Framing::Whole && bytes.pop_if(|last| *last == b'\n').is_some();
@@ -135,7 +144,16 @@ impl LineReader {
                     )));
                 };
                 let text = text.trim_start_matches('\u{feff}');
-                if !text.trim().is_empty() {
+                if open.is_some() || text.trim_end() == "{" {
+                    let (start, mut object) = open.take().unwrap_or((location, String::new()));
+                    object.extend([text, "\n"]);
+                    let length = object.len();
+                    match text.trim_end() {
+                        _ if length > self.bytes_max => return Err(unclosed(&start)),
+                        "}" => self.send(start, object.into(), length as u64, None),
+                        _ => open = Some((start, object)),
+                    }
+                } else if !text.trim().is_empty() {
                     self.send(location, text.into(), line.len() as u64 + 1, None);
                 }
             }

@@ -239,13 +239,22 @@ async fn send_lines(
     };
     let mut lines = read_lines(standard, args.files.clone(), framing, bytes_max);
     let (mut partition_count, mut has_fewer_partitions) = (0, false);
+    let mut has_seconds = false;
     while let Some(line) = lines.recv().await {
         let InputLine { location, bytes, bytes_read, warning, .. } = line?;
         if let Some(warning) = warning {
             screen.warn(format!("{location}: {warning}"));
         }
+        // Without a separator, an empty line is a record with an empty value.
+        if bytes.is_empty() && parser.separator.is_some() {
+            continue;
+        }
         let mut record =
             parser.record(bytes).map_err(|reason| Failure::new(format!("{location}: {reason}")))?;
+        if !has_seconds && let Some(warning) = record.timestamp_warning() {
+            has_seconds = true;
+            screen.warn(format!("{location}: {warning}"));
+        }
         for (encoder, (name, part)) in
             encoders.iter().zip([("key", &mut record.key), ("value", &mut record.value)])
         {

@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 
 use crate::commands::failure::closest_name;
 use crate::commands::payload::{self, RawFields};
+use crate::commands::units;
 use crate::files;
 
 /// Fields of a JSON line. Those from `topic` on are printed by `millrace consume` and ignored here.
@@ -35,6 +36,18 @@ pub(crate) struct InputRecord {
     pub(crate) timestamp_ms: Option<i64>,
     /// The partition is that of another topic, from which `millrace consume` has printed the record.
     pub(crate) is_copy: bool,
+}
+
+impl InputRecord {
+    /// A warning if the timestamp is before 1974 as milliseconds, and a likely time as seconds.
+    pub(crate) fn timestamp_warning(&self) -> Option<String> {
+        let ms = self.timestamp_ms.filter(|ms| (100_000_000..100_000_000_000).contains(ms))?;
+        Some(format!(
+            "timestamp_ms {ms} looks like seconds: as milliseconds it is {}, so retention may delete such records \
+             within minutes; multiply it by 1000",
+            units::rfc3339(ms)
+        ))
+    }
 }
 
 /// Parses lines with the options of the command.
@@ -80,12 +93,16 @@ impl RecordParser {
     }
 
     fn json_record(&self, line: &[u8]) -> Result<InputRecord, String> {
-        let fields: RawFields = files::parse_json(&String::from_utf8_lossy(line)).map_err(|reason| {
+        let mut fields: RawFields = files::parse_json(&String::from_utf8_lossy(line)).map_err(|reason| {
             format!(
                 "invalid JSON object: {}; write one object per line",
                 reason.replace(" line 1 column ", " column ")
             )
         })?;
+        let is_consumed = fields.contains_key("topic") && fields.contains_key("offset");
+        if is_consumed {
+            convert_other_tools(&mut fields)?;
+        }
         if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
             let near = closest_name(unknown, FIELDS)
                 .map_or(String::new(), |near| format!("; did you mean '{near}'?"));
@@ -106,18 +123,46 @@ impl RecordParser {
             headers,
             partition,
             timestamp_ms: number("timestamp_ms")?,
-            is_copy: self.partition.is_none()
-                && fields.contains_key("topic")
-                && fields.contains_key("offset"),
+            is_copy: self.partition.is_none() && is_consumed,
         })
     }
 }
 
-/// Accepts `{"name": "value"}`, or a list of `{"key": ..., "value": ...}` for repeated names.
+/// Renames the fields of `kcat -J` and of `rpk topic consume`.
+fn convert_other_tools(fields: &mut RawFields) -> Result<(), String> {
+    // Go writes this escape only for bytes that are not UTF-8.
+    let has_lost_bytes = |json: &str| json.split(r"\\").any(|part| part.contains(r"\ufffd"));
+    if fields.contains_key("timestamp") && fields.values().any(|value| has_lost_bytes(value.get())) {
+        return Err(
+            r"rpk has replaced binary data with \ufffd; export the records with `millrace topics save`"
+                .to_owned(),
+        );
+    }
+    fields.retain(|name, _| name != "tstype" && name != "broker");
+    for (other, own) in [("payload", "value"), ("ts", "timestamp_ms"), ("timestamp", "timestamp_ms")] {
+        if let Some(value) = fields.remove(other)
+            && fields.insert(own.to_owned(), value).is_some()
+        {
+            return Err(format!("set '{own}' or '{other}', not both"));
+        }
+    }
+    Ok(())
+}
+
+/// Accepts `{"name": "value"}`, a list of `{"key": ..., "value": ...}` for repeated names, or kcat's `["name", "value"]`.
 fn headers_from_json(json: &RawValue) -> Result<Vec<Header>, String> {
     let header =
         |key: Vec<u8>, value: Option<Vec<u8>>| Header { key: key.into(), value: value.map(Bytes::from) };
     let json = json.get();
+    if let Ok(texts) = serde_json::from_str::<Vec<Option<String>>>(json) {
+        let headers = texts.chunks(2).map(|pair| match pair {
+            [Some(name), value] => {
+                Ok(header(name.clone().into_bytes(), value.clone().map(String::into_bytes)))
+            }
+            _ => Err("each header needs a name and a value".to_owned()),
+        });
+        return headers.collect();
+    }
     if json.starts_with('[') {
         let list: Vec<RawFields> =
             serde_json::from_str(json).map_err(|_| "each header must be an object with 'key' and 'value'")?;

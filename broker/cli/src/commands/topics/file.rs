@@ -136,7 +136,10 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
     let checked = read(path, &bar, async |_, _, _| Ok(())).await;
     bar.finish_and_clear();
-    let Contents { shape, digest, count, saved_count } = checked?;
+    let Contents { shape, digest, count, saved_count, warning } = checked?;
+    if let Some(warning) = warning {
+        screen.warn(warning);
+    }
     if let Some(saved) = saved_count.filter(|saved| *saved != count) {
         return Err(Failure::new(format!("{} has {count} records, but {saved} were saved", path.display()))
             .hint(format!(
@@ -170,6 +173,8 @@ struct Contents {
     count: i64,
     /// The number in the last line. Files of `consume` have none.
     saved_count: Option<i64>,
+    /// About the first timestamp that looks like seconds.
+    warning: Option<String>,
 }
 
 /// Passes each record to `each`, with its partition and its number in the file.
@@ -180,7 +185,7 @@ async fn read(
 ) -> Result<Contents, Failure> {
     let parser = RecordParser { is_json: true, ..RecordParser::default() };
     let mut lines = read_lines(None, vec![path.to_owned()], Framing::Text, LINE_BYTES_MAX);
-    let (mut saved, mut saved_count) = (None::<Shape>, None);
+    let (mut saved, mut saved_count, mut warning) = (None::<Shape>, None, None);
     let (mut digest, mut count, mut partitions) = (Context::new(&SHA256), 0, 0);
     while let Some(line) = lines.recv().await {
         let line = line?;
@@ -213,6 +218,8 @@ async fn read(
                 if !(0..limit).contains(&partition) {
                     return Err(invalid(&format!("'partition' must be between 0 and {}", limit - 1)));
                 }
+                warning =
+                    warning.or_else(|| Some(format!("{}: {}", line.location, record.timestamp_warning()?)));
                 digest.update(line.bytes.trim_ascii());
                 each(partition, count, record).await?;
                 (count, partitions) = (count + 1, partitions.max(partition + 1));
@@ -230,7 +237,7 @@ async fn read(
         None if count == 0 => return Err(Failure::new(format!("{file} has no records"))),
         None => Shape { partitions, ..Shape::default() },
     };
-    Ok(Contents { shape, digest: payload::hex(digest.finish().as_ref()), count, saved_count })
+    Ok(Contents { shape, digest: payload::hex(digest.finish().as_ref()), count, saved_count, warning })
 }
 
 /// What is wrong with a line that cannot be read, if it is meant as a [`Frame`].
