@@ -5,12 +5,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::codec::{Codec, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
-use crate::limits::{Checked, REFERENCED_BYTES_MAX, REFERENCES_MAX, weight};
-use crate::schema::AVRO;
+use crate::limits::{Budget, Checked, REFERENCED_BYTES_MAX, REFERENCES_MAX, weight};
+use crate::schema::{AVRO, Schema};
 
 /// What a [`Decoder`] keeps. Binary records can look as if each had another id.
 const SCHEMAS_MAX: usize = 1000;
@@ -37,10 +37,11 @@ fn parse(reply: Value) -> Checked<Reply> {
     serde_json::from_value(reply).map_err(|error| format!("the registry's reply is malformed: {error}"))
 }
 
-/// The texts of a schema and of all that it refers to.
-#[derive(Debug)]
+/// The texts of a schema and of all that it refers to. The files of `millrace topics save` have it as JSON.
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Source {
     /// The registry names it in the reply for a version of a subject.
+    #[serde(skip)]
     pub id: Option<i32>,
     format: String,
     text: String,
@@ -87,12 +88,29 @@ impl Source {
     /// # Errors
     /// Why it is invalid.
     pub fn codec(&self) -> Result<Codec, String> {
-        let imports: Vec<_> =
-            self.imports.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
-        Codec::new(&self.format, &self.text, &imports)
+        Codec::of(self.schema()?)
     }
 
-    fn bytes(&self) -> usize {
+    /// Whether both are the same schema with the same references, apart from formatting.
+    pub fn is_same(&self, other: &Self) -> bool {
+        let [own_imports, other_imports] = [self, other].map(|source| {
+            source.imports.iter().map(|(name, text)| (name, text.trim())).collect::<HashSet<_>>()
+        });
+        let identities = || Some((self.schema().ok()?.identity(), other.schema().ok()?.identity()));
+        self.format == other.format
+            && own_imports == other_imports
+            && (self.text == other.text
+                || identities().is_some_and(|(own, other)| own.matches(&other, false)))
+    }
+
+    fn schema(&self) -> Checked<Schema> {
+        let imports: Vec<_> =
+            self.imports.iter().map(|(name, text)| (name.as_str(), text.as_str())).collect();
+        Schema::parse(&self.format, &self.text, &imports, &mut Budget::new())
+    }
+
+    /// The size of the texts, weighted by the memory that they need when parsed.
+    pub fn bytes(&self) -> usize {
         weight(&self.text) + self.imports.iter().map(|import| weight(&import.1)).sum::<usize>()
     }
 }

@@ -16,7 +16,7 @@ use super::session::Session;
 const CACHE_TIME: Duration = Duration::from_secs(60);
 const WARNINGS_MAX: usize = 10;
 
-async fn get(admin: &Admin, target: String) -> Result<Value, String> {
+pub(crate) async fn get(admin: &Admin, target: String) -> Result<Value, String> {
     match admin.registry("GET", &target, None).await {
         Ok(reply) => reply.map_err(|refusal| refusal.message),
         Err(ClientError::Unsupported { .. }) => Err("these brokers have no schema registry".to_owned()),

@@ -5,12 +5,14 @@ use std::str::FromStr;
 
 use clap::Args;
 use millrace_client::search::Filter;
-use millrace_client::{IsolationLevel, OffsetSpec, Record, TopicView};
+use millrace_client::{IsolationLevel, OffsetSpec, TopicView};
 
+use super::schemas::{SourceSchemas, Translator};
 use super::writer::{Shape, WriteArgs, Writer, identity};
 use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::position::{Position, Selection};
+use crate::commands::produce::record::InputRecord;
 use crate::commands::scan::{Scan, refuse_held};
 use crate::commands::screen::Screen;
 use crate::commands::search::{FilterArgs, Ranges, Selector, lookup, ranges, warn_of_open_transactions};
@@ -139,17 +141,27 @@ pub(super) async fn run(session: &Session, args: CopyArgs, screen: &mut Screen<'
     }
     let mut scan = Scan::start(session, ranges.clone(), ISOLATION, screen).await?;
     let mut selector = Selector::new(session, filter);
+    let mut schemas = SourceSchemas::new(session.admin(), screen);
+    let mut translator = Translator::new(target.admin(), &args.target, screen);
     while let Some(records) = scan.next().await? {
         selector.load(&records).await;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {
-            let copy = Record {
+            let mut copy = InputRecord {
                 timestamp_ms: Some(record.timestamp_ms),
-                key: record.key.as_deref(),
-                value: record.value.as_deref(),
-                headers: &record.headers,
-                ..Record::to(&args.target)
+                key: record.key.as_deref().map(Vec::from),
+                value: record.value.as_deref().map(Vec::from),
+                headers: record.headers.clone(),
+                ..InputRecord::default()
             };
-            writer.write(record.partition.partition, record.offset, copy).await?;
+            if other.is_some() && !args.write.ignore_schemas {
+                schemas
+                    .first_named_by(record)
+                    .await?
+                    .into_iter()
+                    .try_for_each(|schema| translator.add(schema))?;
+                translator.translate(&mut copy).await?;
+            }
+            writer.write(record.partition.partition, record.offset, &copy).await?;
         }
     }
     let is_complete = scan.finish();

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use indicatif::ProgressBar;
-use millrace_client::{Record, escape};
+use millrace_client::escape;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::copy::{ISOLATION, Source, SourceArgs};
+use super::schemas::{SavedSchema, SourceSchemas, Translator};
 use super::writer::{Shape, WriteArgs, Writer};
 use crate::commands::consume::format::json_record;
 use crate::commands::failure::Failure;
@@ -38,6 +39,9 @@ pub(super) struct SaveArgs {
     /// Replace the file if it exists
     #[arg(long)]
     force: bool,
+    /// Do not save the schemas that the records name
+    #[arg(long)]
+    ignore_schemas: bool,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -51,9 +55,10 @@ pub(super) struct LoadArgs {
     write: WriteArgs,
 }
 
-/// The first and the last line.
+/// The lines that are not records. A schema comes before the first record that names it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
+#[allow(clippy::enum_variant_names, reason = "they are the names in the file")]
 enum Frame {
     SavedTopic {
         format: u32,
@@ -61,6 +66,7 @@ enum Frame {
         #[serde(flatten)]
         shape: Shape,
     },
+    SavedSchema(SavedSchema),
     SavedRecords(i64),
 }
 
@@ -93,9 +99,16 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     writeln!(out, "{}", json!(Frame::SavedTopic { format: FORMAT, name, shape })).map_err(failed)?;
     let (mut scan, mut count) = (Scan::start(session, ranges, ISOLATION, screen).await?, 0);
     let mut selector = Selector::new(session, filter);
+    let mut schemas = SourceSchemas::new(session.admin(), screen);
     while let Some(records) = scan.next().await? {
         selector.load(&records).await;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {
+            if !args.ignore_schemas {
+                for schema in schemas.first_named_by(record).await? {
+                    writeln!(out, "{}", escape::json(&json!(Frame::SavedSchema(schema)).to_string()))
+                        .map_err(failed)?;
+                }
+            }
             let json = json_record(record, None).to_string();
             let line = escape::json(&json);
             if line.len() > LINE_BYTES_MAX {
@@ -134,7 +147,9 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
         return Err(not_a_file(path));
     }
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
-    let checked = read(path, &bar, async |_, _, _| Ok(())).await;
+    let mut translator =
+        (!args.write.ignore_schemas).then(|| Translator::new(session.admin(), &args.topic, screen));
+    let checked = read(path, &bar, translator.as_mut(), async |_, _, _| Ok(())).await;
     bar.finish_and_clear();
     let Contents { shape, digest, count, saved_count, warning } = checked?;
     if let Some(warning) = warning {
@@ -149,16 +164,9 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
     let mut writer = Writer::open(session, &args.topic, (&digest, &shape), &args.write, screen).await?;
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
     let write = async |partition: i32, number: i64, record: InputRecord| {
-        let record = Record {
-            timestamp_ms: record.timestamp_ms,
-            key: record.key.as_deref(),
-            value: record.value.as_deref(),
-            headers: &record.headers,
-            ..Record::to(&args.topic)
-        };
-        writer.write(partition, number, record).await
+        writer.write(partition, number, &record).await
     };
-    let written = read(path, &bar, write).await;
+    let written = read(path, &bar, translator.as_mut(), write).await;
     bar.finish_and_clear();
     if written?.digest != digest {
         return Err(Failure::new(format!("{} has changed while it was loaded", path.display())));
@@ -181,6 +189,7 @@ struct Contents {
 async fn read(
     path: &Path,
     bar: &ProgressBar,
+    mut translator: Option<&mut Translator<'_>>,
     mut each: impl AsyncFnMut(i32, i64, InputRecord) -> Result<(), Failure>,
 ) -> Result<Contents, Failure> {
     let parser = RecordParser { is_json: true, ..RecordParser::default() };
@@ -205,10 +214,15 @@ async fn read(
             }
             Ok(Frame::SavedTopic { shape, .. }) if saved.is_none() && count == 0 => saved = Some(shape),
             Ok(Frame::SavedTopic { .. }) => return Err(invalid("saved_topic must be in the first line")),
+            Ok(Frame::SavedSchema(schema)) => {
+                if let Some(translator) = &mut translator {
+                    translator.add(schema)?;
+                }
+            }
             Ok(Frame::SavedRecords(records)) => saved_count = Some(records),
             Err(_) => {
                 let record = parser.record(line.bytes.clone());
-                let record =
+                let mut record =
                     record.map_err(|reason| invalid(&frame_problem(&line.bytes).unwrap_or(reason)))?;
                 let partition = record.partition.ok_or_else(|| {
                     invalid("the record has no 'partition'")
@@ -221,6 +235,9 @@ async fn read(
                 warning =
                     warning.or_else(|| Some(format!("{}: {}", line.location, record.timestamp_warning()?)));
                 digest.update(line.bytes.trim_ascii());
+                if let Some(translator) = &mut translator {
+                    translator.translate(&mut record).await?;
+                }
                 each(partition, count, record).await?;
                 (count, partitions) = (count + 1, partitions.max(partition + 1));
             }
@@ -243,7 +260,8 @@ async fn read(
 /// What is wrong with a line that cannot be read, if it is meant as a [`Frame`].
 fn frame_problem(line: &[u8]) -> Option<String> {
     let json: serde_json::Value = serde_json::from_slice(line).ok()?;
-    let name = ["saved_topic", "saved_records"].into_iter().find(|name| json.get(name).is_some())?;
+    let name =
+        ["saved_topic", "saved_schema", "saved_records"].into_iter().find(|name| json.get(name).is_some())?;
     Some(match (json[name]["format"].as_u64(), serde_json::from_slice::<Frame>(line)) {
         (Some(format), _) if format > u64::from(FORMAT) => {
             format!("format {format} needs a newer version of millrace")

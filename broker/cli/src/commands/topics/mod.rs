@@ -6,6 +6,7 @@ mod copy;
 mod describe;
 mod file;
 mod list;
+mod schemas;
 mod trim;
 mod writer;
 

@@ -20,6 +20,7 @@ use super::checkpoint::{Checkpoint, CheckpointFile, Progress};
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
 use crate::commands::produce::Codec;
+use crate::commands::produce::record::InputRecord;
 use crate::commands::screen::Screen;
 use crate::commands::search::ranges;
 use crate::commands::session::{Session, partitions_of};
@@ -50,6 +51,9 @@ pub(super) struct WriteArgs {
     /// Add the records to a topic that already has others
     #[arg(long)]
     append: bool,
+    /// Keep the schema ids in the records, whatever they mean in the target's registry
+    #[arg(long)]
+    pub(super) ignore_schemas: bool,
     /// Compression codec
     #[arg(short = 'z', long, value_enum, value_name = "CODEC")]
     compression: Option<Codec>,
@@ -191,11 +195,18 @@ impl Writer {
         &mut self,
         partition: i32,
         position: i64,
-        record: Record<'_>,
+        record: &InputRecord,
     ) -> Result<(), Failure> {
         if Some(position) < self.progress(partition).next {
             return Ok(());
         }
+        let record = Record {
+            timestamp_ms: record.timestamp_ms,
+            key: record.key.as_deref(),
+            value: record.value.as_deref(),
+            headers: &record.headers,
+            ..Record::to("")
+        };
         let (bytes, timestamp_ms) =
             (record_bytes(&record), record.timestamp_ms.unwrap_or_else(units::now_ms));
         if self.expired_before_ms.take_if(|before| (0..*before).contains(&timestamp_ms)).is_some() {

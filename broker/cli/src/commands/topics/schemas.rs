@@ -1,0 +1,240 @@
+//! Keeps the meaning of records with schemas in another cluster, whose registry has its own ids.
+//!
+//! It registers nothing, because a new version of a subject would change what the target's producers write.
+
+use std::collections::{HashMap, HashSet};
+
+use millrace_client::{Admin, ClientError, ConsumerRecord, escape, subject_in_path};
+use millrace_schemas::{Codec, KEY_HEADER, SchemaId, Source, VALUE_HEADER, frames};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::commands::codecs::get;
+use crate::commands::failure::Failure;
+use crate::commands::payload::header_bytes;
+use crate::commands::produce::record::InputRecord;
+use crate::commands::screen::Screen;
+
+/// The names of a record's parts, and the headers that can name their schemas.
+const PARTS: [(&str, &str); 2] = [("key", KEY_HEADER), ("value", VALUE_HEADER)];
+const KEY: usize = 0;
+/// For keys and for values. Binary data can look as if each record had another id, and each id costs a request.
+const UNKNOWN_IDS_MAX: usize = 1000;
+/// The limits of a registry.
+const SCHEMAS_MAX: usize = 100_000;
+const SCHEMA_BYTES_MAX: usize = 256 << 20;
+const IGNORE: &str = "to keep the bytes of the records whatever they mean, pass --ignore-schemas";
+
+/// A schema with its id or GUID in the source's registry.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SavedSchema {
+    id: String,
+    #[serde(flatten)]
+    source: Source,
+}
+
+/// `None` if the registry has nothing at this path, or the brokers have no registry.
+async fn find(admin: &Admin, path: &str) -> Result<Option<Value>, String> {
+    match admin.registry("GET", path, None).await {
+        Ok(Ok(reply)) => Ok(Some(reply)),
+        Ok(Err(refusal)) if refusal.code / 100 == 404 => Ok(None),
+        Ok(Err(refusal)) => Err(refusal.message),
+        Err(ClientError::Unsupported { .. }) => Ok(None),
+        Err(error) => Err(error.message_text()),
+    }
+}
+
+async fn find_schema(admin: &Admin, id: SchemaId) -> Result<Option<Source>, String> {
+    let path = format!("/schemas/{}/{id}", if matches!(id, SchemaId::Id(_)) { "ids" } else { "guids" });
+    if find(admin, &path).await?.is_none() {
+        return Ok(None);
+    }
+    Source::fetch(path, |path| get(admin, path)).await.map(Some)
+}
+
+/// Gets the schemas that the records of the source name.
+pub(super) struct SourceSchemas<'a> {
+    admin: &'a Admin,
+    seen: HashSet<SchemaId>,
+    unknown_counts: [usize; 2],
+    warn: Box<dyn Fn(&str)>,
+}
+
+impl<'a> SourceSchemas<'a> {
+    pub(super) fn new(admin: &'a Admin, screen: &Screen<'_>) -> Self {
+        Self {
+            admin,
+            seen: HashSet::new(),
+            unknown_counts: [0; 2],
+            warn: Box::new(screen.background_warnings()),
+        }
+    }
+
+    /// The schemas that this record is the first to name.
+    pub(super) async fn first_named_by(
+        &mut self,
+        record: &ConsumerRecord,
+    ) -> Result<Vec<SavedSchema>, Failure> {
+        let mut schemas = Vec::new();
+        let parts = frames(record.key.as_deref(), record.value.as_deref(), header_bytes(&record.headers));
+        for ((framed, unknown_count), (name, _)) in parts.into_iter().zip(&mut self.unknown_counts).zip(PARTS)
+        {
+            let Some(id) = framed.map(|framed| framed.id) else { continue };
+            if *unknown_count == UNKNOWN_IDS_MAX || !self.seen.insert(id) {
+                continue;
+            }
+            let failed = |reason| {
+                Failure::new(format!("cannot get the schema {id} of a {name}: {reason}")).hint(IGNORE)
+            };
+            match find_schema(self.admin, id).await.map_err(failed)? {
+                Some(source) => schemas.push(SavedSchema { id: id.to_string(), source }),
+                None => *unknown_count += 1,
+            }
+            if *unknown_count == UNKNOWN_IDS_MAX {
+                (self.warn)(&format!(
+                    "the {name}s begin with {UNKNOWN_IDS_MAX} ids that no schema has, so further ids in them count as binary data"
+                ));
+            }
+        }
+        Ok(schemas)
+    }
+}
+
+/// What happens to the keys or the values that name one schema.
+enum Translation {
+    Keep,
+    /// The bytes of the target's id or GUID.
+    Replace(Vec<u8>),
+    /// The target lacks the schema. The codec recognizes binary keys that only begin like its id.
+    Refuse(Option<Box<Codec>>),
+}
+
+/// Gives records the ids that their schemas have in the target's registry.
+pub(super) struct Translator<'a> {
+    admin: &'a Admin,
+    topic: &'a str,
+    sources: HashMap<String, Source>,
+    source_bytes: usize,
+    translations: [HashMap<SchemaId, Translation>; 2],
+    unknown_ids: [HashSet<SchemaId>; 2],
+    warn: Box<dyn Fn(&str)>,
+}
+
+impl<'a> Translator<'a> {
+    pub(super) fn new(admin: &'a Admin, topic: &'a str, screen: &Screen<'_>) -> Self {
+        let (sources, translations, unknown_ids) = Default::default();
+        Self {
+            admin,
+            topic,
+            sources,
+            source_bytes: 0,
+            translations,
+            unknown_ids,
+            warn: Box::new(screen.background_warnings()),
+        }
+    }
+
+    pub(super) fn add(&mut self, SavedSchema { id, source }: SavedSchema) -> Result<(), Failure> {
+        match self.sources.get(&id) {
+            Some(known) if known.is_same(&source) => return Ok(()),
+            Some(_) => return Err(Failure::new(format!("two schemas have the id {}", escape::excerpt(&id)))),
+            None => self.source_bytes += id.len() + source.bytes(),
+        }
+        if self.sources.len() == SCHEMAS_MAX || self.source_bytes > SCHEMA_BYTES_MAX {
+            return Err(Failure::new("the records name more schemas than a registry holds").hint(IGNORE));
+        }
+        self.sources.insert(id, source);
+        Ok(())
+    }
+
+    /// Needs [`Self::add`] for the record's schemas first.
+    pub(super) async fn translate(&mut self, record: &mut InputRecord) -> Result<(), Failure> {
+        for (part, (name, header_name)) in PARTS.into_iter().enumerate() {
+            let parts = frames(record.key.as_deref(), record.value.as_deref(), header_bytes(&record.headers));
+            let Some(framed) = parts[part] else { continue };
+            let (id, topic) = (framed.id, self.topic);
+            if !self.translations[part].contains_key(&id) {
+                self.look_up(part, id).await.map_err(|reason| {
+                    Failure::new(format!(
+                        "cannot look for the schema {id} in the target's registry: {reason}"
+                    ))
+                    .hint(IGNORE)
+                })?;
+            }
+            match self.translations[part].get(&id) {
+                None | Some(Translation::Keep) => {}
+                Some(Translation::Refuse(Some(codec))) if codec.decode_framed(&framed).is_err() => {}
+                Some(Translation::Refuse(_)) => {
+                    return Err(Failure::new(format!(
+                        "a {name} has the schema {id}, which the target's registry has neither under that id nor in {topic}-{name}"
+                    ))
+                    .hint(format!(
+                        "add it to the target with `millrace schemas register {topic}-{name} FILE`, and run the command again; {IGNORE}"
+                    )));
+                }
+                Some(Translation::Replace(new)) => {
+                    let replaced = |old: &[u8]| [&old[..1], new, &old[1 + new.len()..]].concat();
+                    let header = record.headers.iter_mut().rfind(|header| header.key == header_name);
+                    if let Some(value) = header.and_then(|header| header.value.as_mut()) {
+                        *value = replaced(value).into();
+                    } else {
+                        let bytes = if part == KEY { &mut record.key } else { &mut record.value };
+                        *bytes = bytes.as_deref().map(replaced);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn look_up(&mut self, part: usize, id: SchemaId) -> Result<(), String> {
+        let (name, unknown_ids) = (PARTS[part].0, &mut self.unknown_ids[part]);
+        let Some(source) = self.sources.get(&id.to_string()) else {
+            if unknown_ids.len() < UNKNOWN_IDS_MAX
+                && unknown_ids.insert(id)
+                && !matches!(find_schema(self.admin, id).await, Ok(None))
+            {
+                (self.warn)(&format!(
+                    "some {name}s name the schema {id}, which the source does not have; in the target, that id may mean another schema"
+                ));
+            }
+            return Ok(());
+        };
+        // The id can belong to a schema that the user may not read.
+        let translation = if matches!(find_schema(self.admin, id).await, Ok(Some(found)) if found.is_same(source))
+        {
+            Translation::Keep
+        } else if let Some(version) = self.find_version(name, source).await? {
+            let new = match id {
+                SchemaId::Id(_) => i32::deserialize(&version["id"]).ok().map(|id| id.to_be_bytes().to_vec()),
+                SchemaId::Guid(_) => {
+                    let digits = version["guid"].as_str().unwrap_or_default().replace('-', "");
+                    u128::from_str_radix(&digits, 16).ok().map(|guid| guid.to_be_bytes().to_vec())
+                }
+            };
+            if part == KEY {
+                (self.warn)(&format!(
+                    "keys with the schema {id} get the target's id, so its producers may send the same keys to other partitions"
+                ));
+            }
+            Translation::Replace(new.ok_or("the registry names no id")?)
+        } else {
+            Translation::Refuse(source.codec().ok().filter(|_| part == KEY).map(Box::new))
+        };
+        self.translations[part].insert(id, translation);
+        Ok(())
+    }
+
+    /// The newest version with this schema in the subject of the topic's keys or values.
+    async fn find_version(&self, part_name: &str, source: &Source) -> Result<Option<Value>, String> {
+        let versions = format!("/subjects/{}-{part_name}/versions", subject_in_path(self.topic));
+        let numbers = find(self.admin, &versions).await?.unwrap_or_default();
+        for number in numbers.as_array().into_iter().flatten().rev() {
+            let path = format!("{versions}/{number}");
+            if Source::fetch(path.clone(), |path| get(self.admin, path)).await?.is_same(source) {
+                return find(self.admin, &path).await;
+            }
+        }
+        Ok(None)
+    }
+}
