@@ -153,3 +153,15 @@ def test_trim_deletes_only_what_was_confirmed_and_names_groups_that_are_behind(c
     assert firsts() == [0, 10, 0]
     cluster.run("topics trim trimmed --before -20 --yes")
     assert firsts() == [86, 80, 80]
+
+
+def test_a_copy_and_a_file_keep_the_compression(secured):
+    admin, _ = secured
+    admin.run("topics create packed")
+    admin.run("produce packed --compression zstd", f"{0:1000}\n" * 1500)
+    admin.run("topics copy packed packed-copy")
+    admin.run("topics save packed packed.jsonl --from -100")
+    admin.run("topics load packed-loaded packed.jsonl")
+    admin.run("topics load unpacked packed.jsonl --compression none")
+    segments = [next(admin.broker.data.glob(f"**/{topic}-0/*.log")) for topic in ["packed-copy", "packed-loaded", "unpacked"]]
+    assert [segment.read_bytes()[22] & 7 for segment in segments] == [4, 4, 0], "the codec in the attributes of the first batch"

@@ -70,7 +70,7 @@ impl SourceArgs {
         // Before a target or a file is created.
         refuse_held(session, &ranges).await?;
         warn_of_open_transactions(session, &ranges, screen).await?;
-        Ok(Source { shape: Shape::of(session, &topic, screen).await?, topic, ranges, filter })
+        Ok(Source { shape: Shape::of(session, &topic, &ranges, screen).await?, topic, ranges, filter })
     }
 
     /// The same text for the same options.

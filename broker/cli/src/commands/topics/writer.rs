@@ -22,7 +22,7 @@ use crate::commands::position::Position;
 use crate::commands::produce::Codec;
 use crate::commands::produce::record::InputRecord;
 use crate::commands::screen::Screen;
-use crate::commands::search::ranges;
+use crate::commands::search::{Ranges, ranges};
 use crate::commands::session::{Session, partitions_of};
 use crate::commands::target::{
     AGAIN, batch_bytes_max, find_or_create, new_batch, record_bytes, settings, value,
@@ -32,6 +32,7 @@ use crate::commands::{units, value_name};
 /// The batches of all partitions are sent when they have this size together.
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 const IN_FLIGHT_MAX: usize = 64;
+const SAMPLED_PARTITIONS: usize = 3;
 
 /// The settings that decide which records a topic accepts and keeps. Others, such as `min.insync.replicas`, depend on the cluster.
 const COPIED_SETTINGS: [&str; 9] = [
@@ -54,7 +55,7 @@ pub(super) struct WriteArgs {
     /// Keep the schema ids in the records, whatever they mean in the target's registry
     #[arg(long)]
     pub(super) ignore_schemas: bool,
-    /// Compression codec
+    /// Compression codec [default: that of the source]
     #[arg(short = 'z', long, value_enum, value_name = "CODEC")]
     compression: Option<Codec>,
     /// Where to keep the progress [default: ~/.local/state/millrace]
@@ -67,20 +68,38 @@ pub(super) struct WriteArgs {
 pub(super) struct Shape {
     pub(super) partitions: i32,
     pub(super) settings: BTreeMap<String, String>,
+    /// The codec of the source's producers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) compression: Option<String>,
 }
 
 impl Shape {
     pub(super) async fn of(
         session: &Session,
         topic: &TopicView,
+        ranges: &Ranges,
         screen: &mut Screen<'_>,
     ) -> Result<Self, Failure> {
         let entries = settings(session, &topic.name, screen).await?.into_iter();
         let entries =
             entries.filter(|it| it.source != ConfigSource::Default && COPIED_SETTINGS.contains(&&*it.name));
         let settings = entries.filter_map(|entry| Some((entry.name, entry.value?))).collect();
-        Ok(Self { partitions: topic.partitions.len() as i32, settings })
+        let compression = first_codec(session, ranges).await.map(|codec| codec.name().to_owned());
+        Ok(Self { partitions: topic.partitions.len() as i32, settings, compression })
     }
+}
+
+/// The codec of the first compressed batch in a sample. Producers leave batches uncompressed that would not shrink.
+async fn first_codec(session: &Session, ranges: &Ranges) -> Option<Compression> {
+    for (partition, range) in ranges.iter().filter(|(_, range)| !range.is_empty()).take(SAMPLED_PARTITIONS) {
+        // The scan reports a partition that cannot be read.
+        let batches = session.admin().read_batches(partition, range.start).await.ok()?;
+        let mut codecs = batches.iter().filter_map(|batch| batch.header.attributes.compression().ok());
+        if let Some(codec) = codecs.find(|codec| *codec != Compression::None) {
+            return Some(codec);
+        }
+    }
+    None
 }
 
 /// Tells a topic from others of the same name: in another cluster, or before it was deleted.
@@ -120,7 +139,11 @@ impl Writer {
         screen: &mut Screen<'_>,
     ) -> Result<Self, Failure> {
         let codec = Vec::from_iter(args.compression.map(|codec| ("compression.type", value_name(&codec))));
-        let config = ProducerConfig::from_properties(session.properties(&codec))?;
+        let mut properties = session.properties(&codec);
+        if let Some(codec) = &shape.compression {
+            properties.entry("compression.type".to_owned()).or_insert_with(|| codec.clone());
+        }
+        let config = ProducerConfig::from_properties(properties)?;
         let (topic, settings) = prepare_target(session, name, shape, screen).await?;
         let file = CheckpointFile::lock(
             args.state_dir.as_deref(),
