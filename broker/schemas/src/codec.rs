@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
+use crate::json_writer::Decimals;
 use crate::limits::{Budget, Checked};
 use crate::schema::{Schema, Types};
 use crate::{avro, json, json_text, protobuf};
@@ -108,7 +109,7 @@ impl Codec {
     /// # Errors
     /// Why the bytes do not fit the schema or the limits, with the field.
     pub fn decode(&self, payload: &[u8]) -> Result<String, String> {
-        self.decode_parts(None, payload)
+        self.decode_parts(None, payload, Decimals::Bytes)
     }
 
     /// As [`Codec::decode`].
@@ -116,12 +117,16 @@ impl Codec {
     /// # Errors
     /// As [`Codec::decode`].
     pub fn decode_framed(&self, framed: &Framed<'_>) -> Result<String, String> {
-        self.decode_parts(framed.in_header, framed.payload)
+        self.decode_with(framed, Decimals::Bytes)
     }
 
-    fn decode_parts(&self, in_header: Option<&[u8]>, payload: &[u8]) -> Checked<String> {
+    pub(crate) fn decode_with(&self, framed: &Framed<'_>, decimals: Decimals) -> Checked<String> {
+        self.decode_parts(framed.in_header, framed.payload, decimals)
+    }
+
+    fn decode_parts(&self, in_header: Option<&[u8]>, payload: &[u8], decimals: Decimals) -> Checked<String> {
         match &self.0 {
-            Model::Avro(schema) => schema.decode(payload),
+            Model::Avro(schema) => schema.decode(payload, decimals),
             Model::Json(..) => {
                 let json: &RawValue = serde_json::from_slice(payload).map_err(not_json)?;
                 Ok(json_text::compact(json.get()))
@@ -147,6 +152,20 @@ impl Codec {
     /// # Errors
     /// Why the JSON does not fit the schema, with the field.
     pub fn encode(&self, id: i32, message: Option<&str>, json: &[u8]) -> Result<Vec<u8>, String> {
+        self.encode_and_warn(id, message, json, drop)
+    }
+
+    /// As [`Codec::encode`]. Calls `warn` if a value is probably not meant as it is stored.
+    ///
+    /// # Errors
+    /// As [`Codec::encode`].
+    pub fn encode_and_warn(
+        &self,
+        id: i32,
+        message: Option<&str>,
+        json: &[u8],
+        warn: impl FnMut(String),
+    ) -> Result<Vec<u8>, String> {
         let value: Value = serde_json::from_slice(json).map_err(not_json)?;
         let mut out = [&[0][..], &id.to_be_bytes()].concat();
         match &self.0 {
@@ -155,7 +174,7 @@ impl Codec {
                 messages.encode(id, &value, &mut out)?;
             }
             _ if message.is_some() => return Err("only a Protobuf schema has messages".to_owned()),
-            Model::Avro(schema) => schema.encode(&value, &mut out)?,
+            Model::Avro(schema) => schema.encode(&value, json, &mut out)?.into_iter().for_each(warn),
             Model::Json(schema, validator) => {
                 let validator = validator.get_or_init(|| json::Validator::new(schema, &mut Budget::new()));
                 validator.as_ref().map_err(String::clone)?.check(&value, &mut Budget::new())?;

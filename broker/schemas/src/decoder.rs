@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::codec::{Codec, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
+use crate::json_writer::Decimals;
 use crate::limits::{Budget, Checked, REFERENCED_BYTES_MAX, REFERENCES_MAX, weight};
 use crate::schema::{AVRO, Schema};
 
@@ -127,9 +128,15 @@ struct Known {
 pub struct Decoder {
     known: HashMap<SchemaId, Known>,
     text_bytes: usize,
+    decimals: Decimals,
 }
 
 impl Decoder {
+    /// A decoder for people and filters, which writes Avro's decimals as numbers instead of bytes.
+    pub fn for_people() -> Self {
+        Self { decimals: Decimals::Numbers, ..Self::default() }
+    }
+
     /// Whether it takes no further schemas.
     pub fn is_full(&self) -> bool {
         self.known.len() >= SCHEMAS_MAX || self.text_bytes >= TEXT_BYTES_MAX
@@ -160,7 +167,9 @@ impl Decoder {
         let source = known.source.as_ref().map_err(|reason| unavailable(reason))?;
         let codec = known.codec.get_or_init(|| source.codec()).as_ref();
         let codec = codec.map_err(|reason| format!("the schema {id} is invalid: {reason}"))?;
-        codec.decode_framed(framed).map_err(|reason| format!("it does not fit the schema {id}: {reason}"))
+        codec
+            .decode_with(framed, self.decimals)
+            .map_err(|reason| format!("it does not fit the schema {id}: {reason}"))
     }
 }
 

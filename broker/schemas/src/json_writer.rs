@@ -14,17 +14,27 @@ const GROWTH_MAX: usize = 256;
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 const PLACE: &str = "field '";
 
+/// How Avro's decimals appear in JSON.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Decimals {
+    /// As in Avro's specification.
+    #[default]
+    Bytes,
+    Numbers,
+}
+
 /// Each value adds a byte or more, so the limit of the size also limits values that take no bytes in a record.
 pub(crate) struct JsonWriter {
     text: String,
     bytes_max: usize,
     depth: usize,
+    pub(crate) decimals: Decimals,
 }
 
 impl JsonWriter {
     pub(crate) fn for_record(bytes: &[u8]) -> Self {
         let bytes_max = bytes.len().saturating_mul(GROWTH_MAX).saturating_add(BYTES_MIN).min(BYTES_MAX);
-        Self { text: String::new(), bytes_max, depth: 0 }
+        Self { text: String::new(), bytes_max, depth: 0, decimals: Decimals::Bytes }
     }
 
     pub(crate) fn finish(self) -> String {

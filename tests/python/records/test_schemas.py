@@ -1,10 +1,17 @@
 """Records with schemas keep their meaning."""
 
 import json
+from decimal import Decimal
+from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
+from harness.paths import require
+from harness.process import run_python
+
 from .support import Commands, avro_record
+from .test_selections import selected
 
 pytestmark = pytest.mark.xdist_group("records")
 
@@ -44,3 +51,39 @@ def test_another_cluster_reads_the_same_values_or_gets_none(cluster: Commands, s
     assert cluster.lines("consume unchanged --to 1")[0]["value"] == record["value"]
     source.run(f"topics save payments {file} --force --ignore-schemas")
     assert "may mean another schema" in cluster.run(f"topics load unchanged {file} --append").stderr
+
+
+def read_with_fastavro(commands: Commands, topic: str, schema: str) -> list[dict[str, str | float]]:
+    require("schema-registry")
+    values = [line.get("value_hex") or line["value"].encode().hex() for line in commands.lines(f"consume {topic} --to latest")]
+    printed = run_python("schema-registry", Path(__file__).with_name("read_avro.py"), schema, *(value[10:] for value in values), bootstrap="")
+    return [json.loads(line) for line in printed.splitlines()]
+
+
+def test_decimals_keep_all_their_digits(cluster: Commands) -> None:
+    decimal = {"type": "bytes", "logicalType": "decimal", "precision": 50, "scale": 2}
+    schema = avro_record(price=["null", decimal], total=decimal | {"type": "fixed", "name": "Total", "size": 21})
+    numbers = ["12.34", "0", "-0.0", "-0.01", "1.27", "1.28", "-1.28", "-1.29", "-2.56", "1.500", "12e3", "9" * 48 + ".99", "-" + "9" * 48 + ".98"]
+    cluster.register("amounts-value", schema)
+    cluster.run("topics create amounts --partitions 1")
+    produce = "produce amounts --schema amounts-value"
+    cluster.run(produce, "".join(f'{{"price": {number}, "total": {number}}}\n' for number in numbers))
+    assert "which mean 125.94" in cluster.run(produce, '{"price": "12", "total": 125.94}').stderr
+    for number in ["12.345", "1e48", "0.10000000000000000001"]:
+        assert f"field 'price': {number} does not fit" in cluster.run(produce, f'{{"price": {number}, "total": 0}}', 1).stderr
+
+    expected = [{"price": Decimal(number), "total": Decimal(number)} for number in [*numbers, "125.94"]]
+    assert [{name: Decimal(text) for name, text in row.items()} for row in read_with_fastavro(cluster, "amounts", schema)] == expected
+    assert selected(cluster, "amounts", "field", "price=125.94") == [13]
+    assert selected(cluster, "amounts", "field", "total<-1.28") == [7, 8, 12]
+    with urlopen(f"http://localhost:{cluster.broker.http_port}/api/records?topic=amounts", timeout=90) as response:
+        assert [json.loads(record["value"], parse_float=Decimal) for record in json.load(response)["records"]] == expected[::-1]
+    assert decoded(cluster, "amounts")[-1] == {"price": "12", "total": "\0" * 19 + "12"}
+
+
+def test_a_union_takes_a_branch_that_does_not_round(cluster: Commands) -> None:
+    schema, rows = avro_record(n=["float", "double", "long"]), [{"n": number} for number in [1234567.89, 0.5, 2**24 + 1, 2**53 + 1]]
+    cluster.register("unions-value", schema)
+    cluster.run("topics create unions --partitions 1")
+    cluster.run("produce unions --schema unions-value", "\n".join(map(json.dumps, rows)))
+    assert read_with_fastavro(cluster, "unions", schema) == rows

@@ -36,14 +36,19 @@ pub(crate) struct RecordDecoder<'a> {
 
 impl<'a> RecordDecoder<'a> {
     pub(crate) fn new(session: &'a Session, is_requested: bool) -> Self {
-        let (decoder, warned) = Default::default();
+        let (decoder, warned) = (Self::empty(is_requested), HashSet::new());
         Self { admin: session.admin(), decoder, created: Instant::now(), is_requested, warned }
+    }
+
+    /// Programs read the output of `--decode`, so it has the JSON of Avro's specification.
+    fn empty(is_requested: bool) -> Decoder {
+        if is_requested { Decoder::default() } else { Decoder::for_people() }
     }
 
     /// Gets the schemas that these records name.
     pub(crate) async fn load<'r>(&mut self, records: impl IntoIterator<Item = &'r ConsumerRecord>) {
         if self.created.elapsed() > CACHE_TIME {
-            (self.decoder, self.created) = (Decoder::default(), Instant::now());
+            (self.decoder, self.created) = (Self::empty(self.is_requested), Instant::now());
         }
         let admin = self.admin;
         for record in records {
@@ -113,8 +118,8 @@ impl Encoder {
         Ok(Some(Self { subject: name.to_owned(), id, codec: source.codec().map_err(failed)?, message }))
     }
 
-    pub(crate) fn encode(&self, json: &[u8]) -> Result<Vec<u8>, String> {
-        let encoded = self.codec.encode(self.id, self.message.as_deref(), json);
+    pub(crate) fn encode(&self, json: &[u8], warn: impl FnMut(String)) -> Result<Vec<u8>, String> {
+        let encoded = self.codec.encode_and_warn(self.id, self.message.as_deref(), json, warn);
         encoded.map_err(|reason| format!("does not fit '{}': {reason}", self.subject))
     }
 }

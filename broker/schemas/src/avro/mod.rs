@@ -1,6 +1,7 @@
 //! Parses Avro schemas.
 
 mod compatibility;
+mod decimal;
 mod records;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -9,6 +10,7 @@ use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::compatibility::compare;
+use self::decimal::Decimal;
 use crate::json_text;
 use crate::limits::{Checked, check_length, is_identifier, short};
 use crate::schema::Imports;
@@ -45,6 +47,7 @@ struct Field {
 
 pub(crate) struct Schema {
     types: Vec<Type>,
+    decimals: HashMap<TypeId, Decimal>,
     root: TypeId,
     /// A hash of the JSON with full names and plain primitives. Unlike Avro's canonical form, it covers defaults and other
     /// attributes. It is the same whether a named type is defined in the schema or in a reference.
@@ -101,13 +104,23 @@ impl Schema {
         let (mut canonical, text) = json_text::parse(text)?;
         let root = parser.parse(&mut canonical, "")?;
         let identity = parser.identity(root, &canonical);
-        Ok((Self { types: parser.types, root, identity, invalid_name: parser.invalid_name }, text))
+        Ok((
+            Self {
+                types: parser.types,
+                decimals: parser.decimals,
+                root,
+                identity,
+                invalid_name: parser.invalid_name,
+            },
+            text,
+        ))
     }
 }
 
 #[derive(Default)]
 struct Parser {
     types: Vec<Type>,
+    decimals: HashMap<TypeId, Decimal>,
     names: HashMap<String, TypeId>,
     /// The hash of each named type's canonical form.
     definitions: HashMap<TypeId, [u8; 32]>,
@@ -201,6 +214,7 @@ impl Parser {
     }
 
     fn object(&mut self, object: &mut Map<String, Value>, namespace: &str) -> Checked<TypeId> {
+        let decimal = Decimal::of(object);
         let Some(Value::String(kind)) = object.get_mut("type") else {
             return Err("an object needs a \"type\" that is a string".to_owned());
         };
@@ -230,7 +244,12 @@ impl Parser {
                 let size =
                     object.get("size").and_then(Value::as_u64).filter(|size| i32::try_from(*size).is_ok());
                 let size = size.ok_or_else(|| format!("fixed {} needs a \"size\" in bytes", name.full))?;
+                self.decimals.extend(decimal.map(|decimal| (self.types.len(), decimal)));
                 Ok(self.add(Type::Fixed(name, size)))
+            }
+            "bytes" if let Some(decimal) = decimal => {
+                self.decimals.insert(self.types.len(), decimal);
+                Ok(self.add(Type::Primitive("bytes")))
             }
             _ => self.find(kind, namespace),
         }

@@ -1,17 +1,22 @@
 //! Converts Avro's binary encoding to JSON and back. The JSON is that of Avro's specification, except that a union of null and
 //! one other type has no object around its value.
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
+use super::decimal::{WrittenNumbers, significant};
 use super::{Field, Schema, Type, TypeId};
 use crate::binary::{read_signed, take, take_array, utf8, write_signed};
-use crate::json_writer::{JsonWriter, deeper, double_of, expected, float_of, within};
+use crate::json_writer::{Decimals, JsonWriter, deeper, double_of, expected, float_of, within};
 use crate::limits::{Budget, Checked, short};
 
 impl Type {
     /// The key of a union's value.
     fn branch_name(&self) -> &str {
         self.name().map_or_else(|| self.kind(), |name| &name.full)
+    }
+
+    fn fixed_size(&self) -> Option<u64> {
+        if let Self::Fixed(_, size) = self { Some(*size) } else { None }
     }
 
     fn is_null(&self) -> bool {
@@ -61,8 +66,9 @@ fn bytes_of(value: &Value) -> Checked<Vec<u8>> {
 }
 
 impl Schema {
-    pub(crate) fn decode(&self, mut bytes: &[u8]) -> Checked<String> {
+    pub(crate) fn decode(&self, mut bytes: &[u8], decimals: Decimals) -> Checked<String> {
         let mut out = JsonWriter::for_record(bytes);
+        out.decimals = decimals;
         self.read(self.root, &mut bytes, &mut out)?;
         if !bytes.is_empty() {
             return Err(format!("{} bytes follow its last field", bytes.len()));
@@ -70,8 +76,17 @@ impl Schema {
         Ok(out.finish())
     }
 
-    pub(crate) fn encode(&self, value: &Value, out: &mut Vec<u8>) -> Checked {
-        Encoder { schema: self, out, budget: Budget::new() }.write(self.root, value, 0)
+    /// `value` was parsed from `json`. Returns a warning about the first value that is probably not meant as it is stored.
+    pub(crate) fn encode(&self, value: &Value, json: &[u8], out: &mut Vec<u8>) -> Checked<Option<String>> {
+        let mut numbers = WrittenNumbers::default();
+        if !self.decimals.is_empty() {
+            serde_json::from_slice(json)
+                .and_then(|json| numbers.collect(value, json))
+                .map_err(|error| error.to_string())?;
+        }
+        let mut encoder = Encoder { schema: self, out, budget: Budget::new(), numbers, warning: None };
+        encoder.write(self.root, value, 0)?;
+        Ok(encoder.warning)
     }
 
     /// Whether the value alone tells the branch of a union.
@@ -80,6 +95,18 @@ impl Schema {
     }
 
     fn read(&self, id: TypeId, bytes: &mut &[u8], out: &mut JsonWriter) -> Checked {
+        if out.decimals == Decimals::Numbers
+            && let Some(decimal) = self.decimals.get(&id)
+        {
+            let bytes = match self.types[id].fixed_size() {
+                Some(size) => take(bytes, size)?,
+                None => sized(bytes)?,
+            };
+            return match decimal.text(bytes) {
+                Some(number) => out.plain(number),
+                None => out.string(&as_characters(bytes)),
+            };
+        }
         match &self.types[id] {
             Type::Primitive(name) => read_primitive(name, bytes, out),
             Type::Fixed(_, size) => out.string(&as_characters(take(bytes, *size)?)),
@@ -132,13 +159,33 @@ struct Encoder<'a> {
     out: &'a mut Vec<u8>,
     /// Defaults can contain defaults, and each branch of a union is tried.
     budget: Budget,
+    numbers: WrittenNumbers<'a>,
+    warning: Option<String>,
 }
 
 impl Encoder<'_> {
     fn write(&mut self, id: TypeId, value: &Value, depth: usize) -> Checked {
         self.budget.read(value.as_str().unwrap_or_default())?;
         let schema = self.schema;
+        let decimal = schema.decimals.get(&id);
+        if let (Some(decimal), Value::String(text), None) = (decimal, value, &self.warning)
+            && text.parse::<f64>().is_ok_and(f64::is_finite)
+            && let Some(number) = decimal.text(text.as_bytes())
+        {
+            self.warning = Some(format!(
+                "the string {value} is stored as the bytes of a decimal, which mean {number}; write a number without quotes"
+            ));
+        }
         match (&schema.types[id], value) {
+            (underlying, Value::Number(_)) if let Some(decimal) = decimal => {
+                let number = self.numbers.text(value);
+                self.budget.read(&number)?;
+                let bytes = decimal.bytes(&number, underlying.fixed_size())?;
+                match underlying {
+                    Type::Fixed(..) => self.out.extend(bytes),
+                    _ => write_sized(self.out, &bytes),
+                }
+            }
             (Type::Primitive(name), _) => self.primitive(name, value)?,
             (Type::Union(branches), _) => self.union(branches, value, depth)?,
             (Type::Record(_, fields), Value::Object(object)) => {
@@ -223,7 +270,21 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    /// Takes the branch that an object names, or else the first that fits.
+    /// Orders the branches of a union for a number: those that would round it come last.
+    fn rank(&self, id: TypeId, number: &Value) -> u8 {
+        let double = number.as_f64().unwrap_or_default();
+        let fits_double = || match number.as_number().and_then(Number::as_i128) {
+            Some(whole) => double as i128 == whole,
+            None => significant(&self.numbers.text(number)) == significant(&format!("{double:e}")),
+        };
+        match self.schema.types[id] {
+            Type::Primitive("float") if f64::from(double as f32) != double || !fits_double() => 3,
+            Type::Primitive("double") if !fits_double() => 2,
+            _ => self.schema.decimals.contains_key(&id).into(),
+        }
+    }
+
+    /// Takes the branch that an object names, or else the first that fits, if possible without rounding.
     fn union(&mut self, branches: &[TypeId], value: &Value, depth: usize) -> Checked {
         let (schema, start) = (self.schema, self.out.len());
         self.budget.spend(branches.len())?;
@@ -233,17 +294,21 @@ impl Encoder<'_> {
         });
         let fitting = all().filter(|(_, id)| schema.types[*id].is_null() == value.is_null());
         let mut attempts: Vec<_> = fitting.map(|(index, id)| (index, id, value)).collect();
+        if value.is_number() {
+            attempts.sort_by_cached_key(|(_, id, _)| self.rank(*id, value));
+        }
         let is_plain = schema.is_plain(branches);
         if let Some(named) = named {
             // What decoding writes comes first.
             attempts.insert(if is_plain { attempts.len() } else { 0 }, named);
         }
-        let mut first_error = None;
+        let (mut first_error, had_warning) = (None, self.warning.is_some());
         for (index, id, value) in attempts {
             write_signed(self.out, index as i64);
             let Err(error) = self.write(id, value, depth) else { return Ok(()) };
             self.budget.read(&error)?;
             self.out.truncate(start);
+            self.warning.take_if(|_| !had_warning);
             first_error.get_or_insert(error);
         }
         Err(first_error.filter(|_| is_plain || named.is_some()).unwrap_or_else(|| {

@@ -52,6 +52,11 @@ impl ReadableSchemas {
         RecordDecoder { schemas: self, decoder: Decoder::default(), json_bytes: 0, spent: Duration::ZERO }
     }
 
+    /// As [`Self::decoder`], with the JSON of [`Decoder::for_people`].
+    pub fn decoder_for_people(&self) -> RecordDecoder<'_> {
+        RecordDecoder { decoder: Decoder::for_people(), ..self.decoder() }
+    }
+
     fn get(&self, target: &str) -> Result<Value, String> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let (method, path, query) = ("GET".to_owned(), path.to_owned(), query.to_owned());

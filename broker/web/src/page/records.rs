@@ -102,7 +102,7 @@ pub(super) async fn last_records(
     }
     let read = sources.len();
     let schemas = service.readable_schemas(principal).await;
-    let records = service.compute(move || decode(&sources, &mut schemas.decoder())).await?;
+    let records = service.compute(move || decode(&sources, &mut schemas.decoder_for_people())).await?;
     Ok(json!({
         "partitions_read": read + empty,
         "partitions_unavailable": unavailable,

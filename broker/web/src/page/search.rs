@@ -260,7 +260,7 @@ fn select(
 ) -> Result<(Vec<Value>, i64), Failure> {
     // Without batches, compaction has removed the rest.
     let (mut records, mut position) = (Vec::new(), offsets.end);
-    let mut decoder = schemas.decoder();
+    let mut decoder = schemas.decoder_for_people();
     for (batch, visibility) in batches {
         if !batch.header.attributes.is_control() {
             let body = batch.check_crc().and_then(|()| batch.body(limits.decompressed_bytes_max));

@@ -239,7 +239,7 @@ async fn send_lines(
     };
     let mut lines = read_lines(standard, args.files.clone(), framing, bytes_max);
     let (mut partition_count, mut has_fewer_partitions) = (0, false);
-    let mut has_seconds = false;
+    let (mut has_seconds, mut has_quoted_decimal) = (false, false);
     while let Some(line) = lines.recv().await {
         let InputLine { location, bytes, bytes_read, warning, .. } = line?;
         if let Some(warning) = warning {
@@ -259,8 +259,13 @@ async fn send_lines(
             encoders.iter().zip([("key", &mut record.key), ("value", &mut record.value)])
         {
             if let (Some(encoder), Some(json)) = (encoder, part) {
+                let warn = |warning| {
+                    if !std::mem::replace(&mut has_quoted_decimal, true) {
+                        screen.warn(format!("{location}: {warning}"));
+                    }
+                };
                 *json = encoder
-                    .encode(json)
+                    .encode(json, warn)
                     .map_err(|reason| Failure::new(format!("{location}: the {name} {reason}")))?;
             }
         }
