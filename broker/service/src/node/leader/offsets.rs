@@ -44,12 +44,13 @@ impl Leaders<'_> {
         ids: &[PartitionId],
         timeout: Duration,
     ) -> Offsets {
-        self.offsets(image, ids, EARLIEST, Partition::log_start_offset, timeout).await
+        self.offsets(image, ids, EARLIEST, |partition| Ok(partition.log_start_offset()), timeout).await
     }
 
-    /// The high watermarks.
+    /// The high watermarks. A new leader has an error until it knows which records are committed (KIP-207).
     pub(crate) async fn ends(self, image: &ClusterImage, ids: &[PartitionId], timeout: Duration) -> Offsets {
-        self.offsets(image, ids, LATEST, Partition::high_watermark, timeout).await
+        let end = |partition: &Partition| partition.latest_offset(FetchIsolation::HighWatermark);
+        self.offsets(image, ids, LATEST, end, timeout).await
     }
 
     async fn offsets(
@@ -57,13 +58,13 @@ impl Leaders<'_> {
         image: &ClusterImage,
         ids: &[PartitionId],
         timestamp: i64,
-        read_local: fn(&Partition) -> i64,
+        read_local: fn(&Partition) -> Result<i64, ErrorCode>,
         timeout: Duration,
     ) -> Offsets {
         let (mut offsets, mut remote) = (Offsets::new(), BTreeMap::new());
         for &id in ids {
             if let Ok(partition) = self.partitions.leader(id.0, id.1) {
-                offsets.insert(id, Ok(read_local(&partition)));
+                offsets.insert(id, read_local(&partition));
             } else {
                 remote.insert(id, timestamp);
             }
