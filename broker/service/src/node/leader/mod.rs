@@ -12,7 +12,7 @@ use millrace_client::net::{Connection, ConnectionKind, NodeAddress, RequestOptio
 use millrace_metadata::image::{ClusterImage, TopicImage};
 use millrace_network::Peers;
 use millrace_partitions::{Failure, FetchIsolation, Partitions};
-use millrace_protocol::{ErrorCode, Request};
+use millrace_protocol::{ApiKey, ErrorCode, Request};
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::fetch::{Fetch, Wait};
@@ -79,7 +79,13 @@ impl<'a> Leaders<'a> {
     ) -> Result<R::Response, Failure> {
         let link = self.link(image, broker, kind)?;
         let response = link.send(request, timeout).await;
-        response.map_err(|error| Failure::new(ErrorCode::NETWORK_EXCEPTION, error.to_string()))
+        response.map_err(|error| match error {
+            // The request was not sent, so even a write can be repeated.
+            ClientError::Unreachable { .. } | ClientError::Disconnected { api: ApiKey::ApiVersions, .. } => {
+                unavailable(error)
+            }
+            _ => Failure::new(ErrorCode::NETWORK_EXCEPTION, error.to_string()),
+        })
     }
 }
 
@@ -122,13 +128,17 @@ pub(crate) async fn retry<T, F: Future<Output = Result<T, Failure>>>(
     retry_while(is_leader_change, deadline, attempt).await
 }
 
-/// As [`retry`], and also after a timeout, because a second read does no harm.
+/// As [`retry`], and also after a timeout, because a second read does no harm. The leader can change at any time of the `wait`
+/// for records, so such a change is followed for that much longer.
 pub(crate) async fn retry_read<T, F: Future<Output = Result<T, Failure>>>(
     deadline: Instant,
+    wait: Duration,
     attempt: impl FnMut() -> F,
 ) -> Result<T, Failure> {
-    retry_while(|code| is_leader_change(code) || code == ErrorCode::REQUEST_TIMED_OUT, deadline, attempt)
-        .await
+    let is_retriable = move |code| {
+        is_leader_change(code) || code == ErrorCode::REQUEST_TIMED_OUT && Instant::now() < deadline
+    };
+    retry_while(is_retriable, deadline + wait, attempt).await
 }
 
 fn is_leader_change(code: ErrorCode) -> bool {
@@ -142,7 +152,7 @@ fn is_leader_change(code: ErrorCode) -> bool {
 }
 
 pub(crate) async fn retry_while<T, F: Future<Output = Result<T, Failure>>>(
-    is_retriable: fn(ErrorCode) -> bool,
+    is_retriable: impl Fn(ErrorCode) -> bool,
     deadline: Instant,
     mut attempt: impl FnMut() -> F,
 ) -> Result<T, Failure> {

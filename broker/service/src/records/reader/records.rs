@@ -65,7 +65,7 @@ impl Service {
             let fetch =
                 Fetch { index, offset: next_offset, bytes_max, isolation: FetchIsolation::LastStable };
             let attempt = || self.read_on_leader(name, fetch, budget, started + wait);
-            let (found, memory) = match leader::retry_read(started + AVAILABLE_MAX, attempt).await {
+            let (found, memory) = match leader::retry_read(started + AVAILABLE_MAX, wait, attempt).await {
                 Ok(Some(found)) => found,
                 Ok(None) => return Ok(RecordsAt { next_offset, ..RecordsAt::default() }),
                 Err(Failure { code: code @ ErrorCode::OFFSET_OUT_OF_RANGE, .. }) => {
@@ -120,6 +120,15 @@ impl Service {
             Location::Local => self.read_here(&topic, fetch, budget, deadline).await,
             Location::Remote(leader) => self.read_there(leader, &topic, fetch, budget, deadline).await,
         };
+        if found.as_ref().is_err_and(|failure| failure.code == ErrorCode::OFFSET_OUT_OF_RANGE) {
+            // A replaced leader lacks the newest offsets, and a client that believes it would give up its position.
+            let image = self.metadata.load();
+            let confirmed =
+                Box::pin(self.leaders().confirmed_offsets(&self.controller, &image, &topic, fetch.index));
+            confirmed
+                .await
+                .map_err(|failure| Failure { code: ErrorCode::LEADER_NOT_AVAILABLE, ..failure })?;
+        }
         found.map_err(of_peer)
     }
 
