@@ -1,6 +1,19 @@
 //! Whether this node could create a second cluster at its address, or meets one.
 
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use millrace_client::net::{ConnectionKind, NodeAddress};
+use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
+use tokio::time::timeout;
+
+use crate::controller::CONTROLLER_ENDPOINTS;
 use crate::service::Service;
+
+/// Less than `millrace cluster health` waits, so that a silent controller does not hide the problems of the others.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// Longer than [`WAIT_MAX`], because it closes a connection that the requests of clients share.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A danger to the identity of the cluster.
 #[derive(Debug)]
@@ -15,6 +28,27 @@ pub struct IdentityProblem {
 }
 
 impl Service {
+    /// The problems of the controllers that are not brokers, as their responses to DescribeCluster word them.
+    pub async fn identity_problems_of_controllers(&self) -> Vec<String> {
+        let (image, voters) = (self.metadata.load(), self.quorum.voters());
+        let ask = |id: i32| async move {
+            let address = NodeAddress { id: None, ..self.quorum.address(id)? };
+            let request =
+                DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
+            let call = self.peers.call_controller(&address, ConnectionKind::Shared, request, CALL_TIMEOUT);
+            let response = timeout(WAIT_MAX, call).await.ok()?.ok()?;
+            response.error_message.filter(|_| response.error_code.is_ok())
+        };
+        let requests: Vec<_> = voters
+            .keys
+            .iter()
+            .map(|voter| voter.id)
+            .filter(|id| image.brokers.values().all(|broker| broker.id != *id))
+            .map(ask)
+            .collect();
+        join_all(requests).await.into_iter().flatten().collect()
+    }
+
     /// The most serious problem that this node knows of.
     pub fn identity_problem(&self) -> Option<IdentityProblem> {
         let (config, image) = (self.config.load(), self.metadata.load());

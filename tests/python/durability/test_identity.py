@@ -120,3 +120,16 @@ def test_a_node_of_an_existing_cluster_starts_in_no_other(nodes: list[MillraceBr
     first.overrides["existing.cluster.id"] = cluster_id
     wait_for_health(first.start(), 0, "3 of 3")
     assert millrace(first, "consume orders --from-beginning --until-end").stdout == RECORDS
+
+
+def test_health_warns_of_a_dedicated_controller_that_names_only_itself(nodes: list[MillraceBroker]) -> None:
+    controller, broker = nodes[:2]
+    address = controller.overrides[SERVERS]
+    controller.overrides |= {"process.roles": "controller", "listeners": f"CONTROLLER://{address}"}
+    broker.overrides |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{broker.bootstrap}", SERVERS: address}
+    controller.launch()
+    health = wait_for_health(broker.start(), 0, "node 0 names no other controller")
+    controller.stop()
+    controller.overrides["existing.cluster.id"] = re.findall(r"existing\.cluster\.id=([\w-]+)", health)[0]
+    controller.launch()
+    assert "second cluster" not in wait_for_health(broker, 0, "1 of 1")

@@ -21,6 +21,8 @@ use super::{backup, units};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of topics that a problem names.
 const TOPICS_SHOWN: usize = 3;
+/// With this endpoint type in DescribeCluster, a broker asks the controllers for their problems. Apache Kafka refuses it.
+const CONTROLLER_PROBLEMS: i8 = 100;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct HealthArgs {
@@ -167,15 +169,26 @@ async fn check_backup(session: &Session, report: &mut Report) {
     report.problems.extend(backup::problems(&state).into_iter().map(|problem| (Health::Healthy, problem)));
 }
 
-/// Asks each broker whether it meets a second cluster, or could create one. The latter affects no client yet.
+/// Asks each node whether it meets a second cluster, or could create one. The latter affects no client yet.
 async fn identity_problems(session: &Session, cluster: &Cluster) -> Vec<(Health, String)> {
     let running = cluster.brokers.iter().filter(|broker| broker.state == "running");
-    let requests = Vec::from_iter(running.map(|broker| {
-        let request = session.client().send(Target::Broker(broker.id), DescribeClusterRequest::default());
-        tokio::time::timeout(RESPONSE_TIMEOUT, request)
+    let mut requests = Vec::from_iter(running.map(|broker| (broker.id, DescribeClusterRequest::default())));
+    let is_broker = |id: i32| cluster.brokers.iter().any(|broker| broker.id == id);
+    if cluster.quorum.iter().flat_map(|quorum| &quorum.voters).any(|voter| !is_broker(voter.id))
+        && let Some(&(broker, _)) = requests.first()
+    {
+        requests.push((
+            broker,
+            DescribeClusterRequest { endpoint_type: CONTROLLER_PROBLEMS, ..Default::default() },
+        ));
+    }
+    let requests = Vec::from_iter(requests.into_iter().map(|(broker, request)| {
+        tokio::time::timeout(RESPONSE_TIMEOUT, session.client().send(Target::Broker(broker), request))
     }));
     let responses = futures_util::future::join_all(requests).await.into_iter().flatten().flatten();
-    let problems = responses.filter_map(|response| match response.error_message?.split_once(": ")? {
+    let messages = Vec::from_iter(responses.filter_map(|response| response.error_message));
+    let lines = messages.iter().flat_map(|message| message.lines());
+    let problems = lines.filter_map(|line| match line.split_once(": ")? {
         ("error", problem) => Some((Health::Degraded, problem.to_owned())),
         ("warning", problem) => Some((Health::Healthy, problem.to_owned())),
         _ => None,

@@ -108,7 +108,10 @@ apis! {
     ApiVersions:                  All,        Never,    Debt,    Anyone,                    |s, c, r| H::done(api_versions::api_versions(&s.metadata.load(), s.metadata.end_offset(), s.quorum.kraft_version(), s.quorum.node_id(), &c, &r));
     Metadata:                     Broker,     Never,    Debt,    PerResource,               metadata::metadata;
     DescribeTopicPartitions:      Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(metadata::describe_topic_partitions(&s.metadata, &s.config, &c, &r));
-    DescribeCluster:              All,        Never,    Debt,    PerResource,               |s, c, r| H::done(cluster::describe_cluster(&s.service, &s.metadata.load(), &c, &r));
+    DescribeCluster:              All,        Never,    Debt,    PerResource,               |s, c, r: cluster::DescribeClusterRequest| match r.endpoint_type {
+        cluster::CONTROLLER_PROBLEMS => H::pending(async move { cluster::describe_controller_problems(&s.service, &c).await }),
+        _ => H::done(cluster::describe_cluster(&s.service, &s.metadata.load(), &c, &r)),
+    };
     DescribeQuorum:               All,        Allowed,  Debt,    Cluster(DESCRIBE),         |s, c, r| H::pending(async move { cluster::describe_quorum(&s.quorum, &s.controller, &c, r).await });
 
     AddRaftVoter:                 All,        Allowed,  Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { voters::add_raft_voter(&s.quorum, &s.controller, &c, r).await });

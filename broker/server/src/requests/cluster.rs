@@ -4,9 +4,8 @@ use millrace_client::net::ConnectionKind;
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::{BrokerImage, CLUSTER_METADATA_TOPIC, ClusterImage, EndpointImage};
 use millrace_protocol::messages::control_records::Endpoint;
-use millrace_protocol::messages::describe_cluster::{
-    DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
-};
+pub(super) use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
+use millrace_protocol::messages::describe_cluster::{DescribeClusterBroker, DescribeClusterResponse};
 use millrace_protocol::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic, QuorumListener, QuorumNode,
     QuorumPartition, QuorumReplica, QuorumTopic,
@@ -23,6 +22,8 @@ use super::listener_view::ListenerView;
 
 /// The endpoint type of brokers in DescribeCluster.
 const BROKERS: i8 = 1;
+/// Millrace's own endpoint type, with which `millrace cluster health` asks a broker for the problems of the controllers.
+pub(super) const CONTROLLER_PROBLEMS: i8 = 100;
 /// The first version of DescribeQuorum with nodes and directory ids (KIP-853).
 const FIRST_WITH_NODES: i16 = 2;
 
@@ -75,6 +76,7 @@ pub(super) fn describe_cluster(
             cluster_id: image.cluster_id.to_string(),
             controller_id: quorum.status().leader.unwrap_or(-1),
             brokers: controllers.collect(),
+            error_message: identity_problem(service),
             ..DescribeClusterResponse::default()
         };
     }
@@ -112,15 +114,32 @@ pub(super) fn describe_cluster(
         brokers,
         ..DescribeClusterResponse::default()
     };
-    // For `millrace cluster health`. Kafka's clients read the message only together with an error code.
-    if let Some(problem) = service.identity_problem()
-        && context.access.allows(Operation::DESCRIBE, Resource::CLUSTER)
-    {
-        let level = if problem.is_split { "error" } else { "warning" };
-        response.error_message = Some(format!("{level}: {}. {}", problem.what, problem.help));
-    }
+    response.error_message =
+        identity_problem(service).filter(|_| context.access.allows(Operation::DESCRIBE, Resource::CLUSTER));
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = context.access.operations(Resource::CLUSTER);
+    }
+    response
+}
+
+/// For `millrace cluster health`. Kafka's clients read the message only together with an error code.
+fn identity_problem(service: &Service) -> Option<String> {
+    let problem = service.identity_problem()?;
+    let level = if problem.is_split { "error" } else { "warning" };
+    Some(format!("{level}: {}. {}", problem.what, problem.help))
+}
+
+/// DescribeCluster for [`CONTROLLER_PROBLEMS`]. The message has a line for each problem.
+pub(super) async fn describe_controller_problems(
+    service: &Service,
+    context: &RequestContext,
+) -> DescribeClusterResponse {
+    let mut response =
+        DescribeClusterResponse { endpoint_type: CONTROLLER_PROBLEMS, ..DescribeClusterResponse::default() };
+    if context.access.allows(Operation::DESCRIBE, Resource::CLUSTER) {
+        response.error_message = Some(service.identity_problems_of_controllers().await.join("\n"));
+    } else {
+        response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
     }
     response
 }
@@ -185,7 +204,8 @@ async fn describe_replicas(quorum: &Quorum) -> DescribeQuorumResponse {
     };
     let voters = quorum.voters();
     let observers = progress.iter().map(|known| known.replica).filter(|key| !voters.contains(key));
-    let is_active = quorum.is_active();
+    // The high watermark in `status` is current only if this node had caught up by then.
+    let is_active = status.leader == Some(quorum.node_id()) && status.has_caught_up && quorum.is_active();
     let error_code = if is_active { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER };
     let partition = QuorumPartition {
         error_code,
