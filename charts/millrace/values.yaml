@@ -35,7 +35,8 @@ operator:
   logLevel: info
   resources:
     requests:
-      cpu: 10m
+      # On a busy node, the operator gets only this much. It must still renew its Lease in time.
+      cpu: 100m
       memory: 32Mi
     limits:
       memory: 128Mi

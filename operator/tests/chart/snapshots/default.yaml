@@ -336,7 +336,7 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 100m
               memory: 32Mi
 ---
 # Source: millrace/templates/clean-up.yaml
@@ -504,5 +504,5 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 100m
               memory: 32Mi

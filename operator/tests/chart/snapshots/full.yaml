@@ -376,7 +376,7 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 100m
               memory: 32Mi
       affinity:
         podAntiAffinity:
@@ -1305,7 +1305,7 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 100m
               memory: 32Mi
 ---
 # Source: millrace/templates/uninstall.yaml
@@ -1367,7 +1367,7 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 100m
               memory: 32Mi
 ---
 # Source: millrace/templates/tests/produce-consume.yaml

@@ -365,7 +365,7 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 100m
               memory: 32Mi
 ---
 # Source: millrace/templates/podmonitor.yaml
@@ -592,5 +592,5 @@ spec:
             limits:
               memory: 128Mi
             requests:
-              cpu: 10m
+              cpu: 100m
               memory: 32Mi
