@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use millrace_client::TopicPartition;
+use millrace_metadata::config::RESTORE_FROM;
 use owo_colors::OwoColorize;
 use similar::{ChangeTag, TextDiff};
 
@@ -47,6 +48,9 @@ pub(super) fn topic(
                 partitions = or_default(new.num_partitions.map(|count| count.to_string()));
                 replicas = or_default(new.replication_factor.map(|count| count.to_string()));
                 configs = new.configs.iter().cloned().collect();
+                if new.num_partitions.is_none() && new.configs.iter().any(|(name, _)| name == RESTORE_FROM) {
+                    partitions = "as in the backup".to_owned();
+                }
             }
             TopicChange::Reassign { to, .. } => replicas = to.to_string(),
             TopicChange::AddPartitions { to, .. } => partitions = to.to_string(),

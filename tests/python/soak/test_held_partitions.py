@@ -33,7 +33,8 @@ def grow_with_a_hold(app: Application) -> None:
     app.command(f"config set topic orders held.partitions=2:{YEAR_2100_MS}")
     assert "a multiple of 2" in refusal(app, "topics alter orders --partitions 3")
     app.command("topics alter orders --partitions 4")
-    assert "already grown" in refusal(app, "topics alter orders --partitions 8")
+    again = refusal(app, "topics alter orders --partitions 8")
+    assert "already grown" in again and "not removed" not in again, again
     assert "an earlier growth" in refusal(app, f"config set topic orders held.partitions=4:{YEAR_2100_MS}")
 
 

@@ -7,6 +7,7 @@ use std::path::Path;
 use clap::error::ErrorKind;
 use millrace_client::ClientError;
 use millrace_client::escape;
+use millrace_metadata::config::HELD_PARTITIONS;
 use millrace_protocol::ErrorCode;
 
 /// Exit status of a command that failed.
@@ -140,6 +141,8 @@ fn hint(error: &ClientError) -> Option<String> {
             "the user needs an ACL for it; an administrator can add one with `millrace users grant`"
                 .to_owned(),
         ),
+        // The refusal to grow a held topic has its own remedy.
+        ClientError::Api { message: Some(message), .. } if message.contains(HELD_PARTITIONS) => None,
         _ => error.hint(),
     }
 }

@@ -271,7 +271,7 @@ pub(super) fn invalid(message: String) -> ApiError {
 pub(super) fn unreadable(error: StoreError) -> ApiError {
     match error.kind {
         ErrorKind::Conflict => invalid(format!("In the backup, {}.", error.reason)),
-        ErrorKind::NotFound => invalid(format!("Cannot read the backup: {error}")),
+        ErrorKind::NotFound => invalid(format!("Not found in the backup: {error}")),
         _ => ApiError::new(ErrorCode::KAFKA_STORAGE_ERROR, format!("Cannot read the backup: {error}")),
     }
 }
