@@ -1,13 +1,14 @@
 //! Groups that list topics in `consumer.earliest.topics`, but have no member and no offset. Kafka's APIs neither list nor describe
 //! them, although they have a lag and can lose records.
 
-use millrace_client::{Admin, GroupDescription, GroupDetails, Target};
+use millrace_client::{Admin, GroupDescription, GroupDetails, Target, TopicScope};
 use millrace_metadata::image::ResourceType;
 use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use millrace_protocol::messages::find_coordinator::FindCoordinatorRequest;
 use millrace_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use tokio::time::timeout;
 
+use super::OFFSETS_TOPIC;
 use crate::commands::cluster::RESPONSE_TIMEOUT;
 
 /// The bit of DescribeConfigs among the authorized operations (KIP-430).
@@ -23,6 +24,9 @@ pub(super) async fn configured_groups(admin: &Admin) -> Vec<String> {
         if cluster.cluster_authorized_operations & DESCRIBE_CONFIGS == 0 {
             return None;
         }
+        // Without this topic no loss is stored, and a question about a group would create it.
+        let scope = TopicScope::Named(vec![OFFSETS_TOPIC.to_owned()]);
+        admin.client().metadata(scope).await.ok()?.topic(OFFSETS_TOPIC)?;
         let request = ListConfigResourcesRequest { resource_types: vec![ResourceType::Group.wire_id()] };
         Some(admin.client().send(Target::Any, request).await.ok()?.config_resources)
     };
