@@ -267,6 +267,8 @@ def test_tls_logins_and_permissions(tmp_path):
         with working(own) as wait_for:
             own.send("own")
             assert wait_for(1)[0].attempts_max == 3
+        run("users", "grant", "worker", "--queue", "jobs")
+        assert own.client.request("POST", "/queues/jobs.results/receive", {"topic": "dlq.jobs"})["records"] == []
 
 
 def test_a_client_certificate_is_a_login(tmp_path):

@@ -34,8 +34,8 @@ pub(super) struct GrantArgs {
     /// Allow joining this consumer group and committing its offsets; can be a prefix; can be repeated
     #[arg(long, value_name = "GROUP", group = "role")]
     group: Vec<String>,
-    /// Allow setting up this queue, adding jobs and working on them: the group and the topic NAME, and the topic dlq.NAME;
-    /// can be a prefix; can be repeated
+    /// Allow setting up this queue, adding jobs and working on them: the group and the topic NAME, the topic dlq.NAME, and
+    /// the group NAME.results; can be a prefix; can be repeated
     #[arg(long, value_name = "NAME", group = "role")]
     queue: Vec<String>,
 }
@@ -85,6 +85,9 @@ pub(super) async fn grant(
 ) -> Result<(), Failure> {
     let dead_letters: Vec<_> = args.queue.iter().map(|queue| format!("dlq.{queue}")).collect();
     let queue_topics = [&args.queue[..], &dead_letters].concat();
+    // Django's workers read the dead letters in this group. A prefix covers it already.
+    let single_queues = args.queue.iter().filter(|queue| !queue.ends_with('*'));
+    let result_groups: Vec<_> = single_queues.map(|queue| format!("{queue}.results")).collect();
     let roles = [
         (&args.produce, ResourceKind::TOPIC, producer_operations(ResourceKind::TOPIC)),
         (&args.consume, ResourceKind::TOPIC, consumer_operations(ResourceKind::TOPIC)),
@@ -92,6 +95,7 @@ pub(super) async fn grant(
         (&queue_topics, ResourceKind::TOPIC, producer_operations(ResourceKind::TOPIC)),
         (&queue_topics, ResourceKind::TOPIC, consumer_operations(ResourceKind::TOPIC)),
         (&args.queue, ResourceKind::GROUP, &[Operation::READ, Operation::ALTER_CONFIGS]),
+        (&result_groups, ResourceKind::GROUP, &[Operation::READ]),
     ];
     let mut granted = BTreeSet::new();
     for (names, kind, operations) in roles {
