@@ -358,3 +358,12 @@ def test_existing_topics_that_can_lose_jobs_cause_warnings(caplog: pytest.LogCap
         assert "set retention.queue=old" in of_jobs and "set retention.ms=-1" in of_dead_letters
         until("the broker warns too", lambda: of_jobs in broker.log())
         assert "retention.queue=new" not in broker.log()
+
+
+def test_a_topic_that_returns_after_its_deletion_has_a_lag_without_a_worker(broker: Any) -> None:
+    jobs = Jobs(broker, "jobs")
+    until("the queue exists", lambda: jobs.lag() == 0)
+    jobs.shell("millrace topics delete $Q --yes && millrace topics create $Q --config retention.queue=$Q")
+    jobs.add(3)
+    until("the jobs count", lambda: jobs.lag() == 3, 30, 0.3)
+    assert len(until("they are delivered", jobs.receive)) == 3

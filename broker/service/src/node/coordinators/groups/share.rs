@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_coordinator::{Client, Input, ShareCommand, ShareInput};
-use millrace_metadata::image::TopicImage;
+use millrace_metadata::config::BacklogConfig;
+use millrace_metadata::image::{ClusterImage, ResourceType, TopicImage};
 use millrace_protocol::groups::{Progress, lag};
 use millrace_protocol::messages::describe_share_group_offsets::{
     DescribeShareGroupOffsetsRequestTopic as RequestTopic,
@@ -121,7 +122,8 @@ impl Groups {
     /// `deadline` is an error of its partition.
     ///
     /// An added partition gets its state, which starts at offset 0, only with a member's next heartbeat. Unlike in Kafka, it is
-    /// listed before that if it has records. Otherwise a queue without members would show no lag there.
+    /// listed before that if it has records. Otherwise a queue without members would show no lag there. The same applies
+    /// to the topics of [`waiting_topics`].
     ///
     /// # Errors
     /// As [`Groups::read`], only for all partitions.
@@ -136,10 +138,20 @@ impl Groups {
         let topics = match topics {
             Some(topics) => topics,
             None => {
-                let topics = self.read(group, |shard| shard.share_partitions(group))?.into_iter().flatten();
-                let named = topics.filter_map(|(id, mut partitions)| {
+                let Some(topics) = self.read(group, |shard| shard.share_partitions(group))? else {
+                    return Ok(Vec::new());
+                };
+                let mut topics: Vec<(Uuid, Vec<i32>)> =
+                    topics.into_iter().filter(|(_, partitions)| !partitions.is_empty()).collect();
+                for waiting in waiting_topics(&image, group) {
+                    if topics.iter().all(|(id, _)| *id != waiting) {
+                        topics.push((waiting, Vec::new()));
+                    }
+                }
+                let named = topics.into_iter().filter_map(|(id, mut partitions)| {
                     let topic = image.topics.by_id(id)?;
-                    let without_state = partitions.iter().max()? + 1..topic.partition_count();
+                    let without_state =
+                        partitions.iter().max().map_or(0, |last| last + 1)..topic.partition_count();
                     added.extend(without_state.clone().map(|index| (id, index)));
                     partitions.extend(without_state);
                     Some(RequestTopic { topic_name: topic.name.to_string(), partitions })
@@ -177,7 +189,9 @@ impl Groups {
                 .filter(|found| found.lag != 0 || !added.contains(&(topic_id, found.partition_index)));
             ResponseTopic { partitions: partitions.collect(), topic_name, topic_id }
         });
-        Ok(topics.collect())
+        Ok(topics
+            .filter(|topic| !topic.partitions.is_empty() || !added.contains(&(topic.topic_id, 0)))
+            .collect())
     }
 
     /// Whether a share group has no start offset in a partition of this topic, or that is unknown.
@@ -226,6 +240,19 @@ impl Groups {
         }
         summaries
     }
+}
+
+/// The topics that keep their jobs for a group that starts at the first record. After such a topic is deleted and restored, the
+/// group has no state in it.
+fn waiting_topics(image: &ClusterImage, group: &str) -> Vec<Uuid> {
+    let reset = image.configs.of(ResourceType::Group, group).get("share.auto.offset.reset");
+    if reset.is_none_or(|reset| reset.trim() != "earliest") {
+        return Vec::new();
+    }
+    let topics = image.configs.iter().filter(|(kind, _, configs)| {
+        *kind == ResourceType::Topic && BacklogConfig::of(configs).queue == Some(group)
+    });
+    topics.filter_map(|(_, name, _)| Some(image.topics.by_name(name)?.id)).collect()
 }
 
 fn has_lag(summary: &PartitionResult) -> bool {
