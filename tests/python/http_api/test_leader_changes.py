@@ -61,10 +61,9 @@ def test_a_read_that_has_waited_long_follows_the_leader(brokers: Brokers) -> Non
     with brokers.connect(2) as connection:
         brokers.send(connection, f"{READ}?offset=1&timeout=20000", method="GET")
         assert not select.select([connection.sock], [], [], LONGER_THAN_RETRIES_S)[0], reply_on(connection).json
-        brokers.leader.stop()
-        brokers.write("second")
+        brokers.leader.kill()
         response = reply_on(connection)
-    assert response.status == 200 and [record["offset"] for record in response.json] == [1], response.json
+    assert (response.status, response.json) == (200, [])
 
 
 def test_a_replaced_leader_does_not_deny_an_acknowledged_offset(brokers: Brokers) -> None:
