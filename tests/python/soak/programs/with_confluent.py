@@ -62,6 +62,9 @@ def consume(group: str, topic: str, decode: Callable[[bytes], str] = bytes.decod
     consumer.subscribe([topic])
     for _ in batches(partial(consumer.consume, 1, 0.5), decode):
         pass
+    if topic == "invoices":
+        # As transactions.md advises: `close` would commit past a fetched marker and the unread records before it, also with Kafka.
+        consumer.pause(consumer.assignment())
     consumer.close()
 
 
