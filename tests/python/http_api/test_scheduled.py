@@ -247,6 +247,19 @@ def test_jobs_follow_an_undelete_but_not_a_new_topic_of_the_same_name(one: Broke
     assert one.sent("recreated") == ["new"]
 
 
+@pytest.mark.long
+def test_jobs_return_after_a_client_has_created_their_topic_again(one: Brokers) -> None:
+    one.add("jobs", {"id": "old", "delayMs": DAY_MS})
+    [topic] = json.loads(one.command("topics describe jobs -o json"))
+    one.command("backup now")
+    one.command("topics delete jobs --yes")
+    one.ok("/topics/jobs", "new", "text/plain")
+    one.command("topics delete jobs --yes")
+    one.command(f"backup restore jobs --id={topic['id']}")
+    one.skip_days(2)
+    assert until(lambda: one.sent("jobs")) == ["old"]
+
+
 def test_jobs_survive_compaction_and_added_partitions(one: Brokers) -> None:
     def stored_bytes() -> int:
         return sum(log["bytes"] for log in json.loads(one.command("topics describe __scheduled_jobs -o json"))[0]["partitions"])
