@@ -367,3 +367,13 @@ def test_a_topic_that_returns_after_its_deletion_has_a_lag_without_a_worker(brok
     jobs.add(3)
     until("the jobs count", lambda: jobs.lag() == 3, 30, 0.3)
     assert len(until("they are delivered", jobs.receive)) == 3
+
+
+def test_a_job_that_creates_its_deleted_topic_again_has_a_lag_and_a_warning(broker: Any, caplog: pytest.LogCaptureFixture) -> None:
+    jobs = Jobs(broker, "jobs")
+    jobs.queue.send("purged")
+    until("the first job counts", lambda: jobs.lag() == 1)
+    jobs.shell("millrace topics delete $Q --yes")
+    jobs.queue.send("waiting")
+    assert "set retention.queue=jobs" in caplog.text
+    until("the second job counts", lambda: jobs.lag() == 1)

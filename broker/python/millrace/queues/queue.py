@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
 from http import HTTPStatus
@@ -11,7 +12,7 @@ from typing import Any
 from urllib.parse import quote
 from weakref import WeakKeyDictionary
 
-from millrace.queues.client import Client, Position, RefusedError
+from millrace.queues.client import Client, Position, RefusedError, UnavailableError
 
 DELAY_SECONDS_MAX = 3600
 
@@ -70,12 +71,20 @@ class Queue:
         self, value: str | bytes, *, key: str | bytes | None = None, headers: Mapping[str, str | bytes] | None = None
     ) -> Position:
         """Adds a job, as `Client.send` does."""
+        was_prepared = (self.name, self.topic) in _prepared.get(self.client, ())
         self.prepare()
         try:
-            return self.client.send(self.topic, value, key=key, headers=headers)
+            position = self.client.send(self.topic, value, key=key, headers=headers)
         except RefusedError as error:
             if error.status != HTTPStatus.NOT_FOUND or not self.create:
                 raise
+        else:
+            if was_prepared and position.offset == 0:
+                # The topic may have been deleted, and created again by this job. Then the queue does not know it yet.
+                _prepared[self.client].discard((self.name, self.topic))
+                with suppress(UnavailableError):
+                    self.prepare()
+            return position
         # The brokers do not create topics on first use, and the topic is missing.
         self.client.request("PUT", self.path, self.definition())
         return self.client.send(self.topic, value, key=key, headers=headers)
