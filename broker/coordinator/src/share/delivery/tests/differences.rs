@@ -102,7 +102,9 @@ fn a_huge_loaded_range_needs_bounded_memory() {
     let mut queue = Queue::new(&[30_000]);
     queue.load(0, vec![stored(0, i64::MAX, 0, 1)]);
     assert_eq!((queue.delivery.unfinished.len(), queue.lag()), (20_000, 30_000));
-    assert_eq!(queue.fetch(A, 30_000), [(0, 19_999, 2)]);
-    queue.ack(A, 0, 19_999, Accept).unwrap();
+    for first in (0..20_000_i64).step_by(DEFAULTS.locks_max) {
+        assert_eq!(queue.fetch(A, 30_000), [(first, first + 1999, 2)]);
+        queue.ack(A, first, first + 1999, Accept).unwrap();
+    }
     assert_eq!(queue.fetch(A, 30_000), [(20_000, 21_999, 1)]);
 }
