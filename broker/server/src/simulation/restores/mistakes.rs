@@ -208,7 +208,8 @@ mod long {
             topic.wait_for(STEP_MAX, "no leader", |state| state.leader.is_none()).await;
             restore_as(&admin_of(&mut cluster), "before", "t@lost").await.unwrap();
             cluster.start_broker(2);
-            topic.online(2).await;
+            // An empty disk takes the place of the only replica only in an unclean election.
+            topic.stays_without_leader(seconds(5)).await;
             restore_as(&admin_of(&mut cluster), "after", "t@lost").await.unwrap();
             for name in ["before", "after"] {
                 assert_eq!(read(&mut cluster, name).await, Vec::from_iter(numbers(0..10)), "{name}");
