@@ -227,6 +227,7 @@ def test_retention_warns_and_then_counts_the_loss(brokers: Brokers, limit: str) 
     assert all("groups that have lost records" in page for page in brokers.get("/api/status"))
 
 
+@pytest.mark.long
 def test_a_commit_beyond_the_end_is_shown_everywhere(brokers: Brokers) -> None:
     require("confluent-kafka")
     brokers.run("topics create shortened --partitions 3 --replicas 1")

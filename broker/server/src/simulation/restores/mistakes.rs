@@ -61,37 +61,38 @@ fn an_undelete_has_its_own_pause_and_does_not_choose_between_two_topics() {
     });
 }
 
-#[test]
-fn a_cluster_that_runs_again_after_its_restore_is_reported_and_not_restored_silently() {
-    scenario(Nodes::Three, &BACKUP, async |mut first| {
-        let name = back_up(&mut first, &[], numbers(0..10)).await;
-        (1..=3).for_each(|id| first.crash_broker(id, Crash::Kill));
-        let mut second = first.without_brokers(&[LATEST]);
-        (1..=3).for_each(|id| second.start_broker(id));
-        let admin = admin_of(&mut second);
-        await_restore(&admin).await;
-        write(&mut second, "t", numbers(10..20)).await;
-        let advice = format!("object.storage.restore.from={}", await_point(&admin).await.backup);
-        let warning =
-            async || admin.describe_backup_with(&DescribeBackupRequest::default()).await.unwrap().not_latest;
-        assert_eq!(warning().await, None);
-
-        (1..=3).for_each(|id| first.start_broker(id));
-        await_point(&admin_of(&mut first)).await;
-        first.lose_power_everywhere();
-        within(STEP_MAX, async || warning().await.ok_or_else(|| "no warning".to_owned())).await;
-        let from = format!("object.storage.restore.from={name}");
-        replace(&mut second, 1, 1, &[&from, "object.storage.restore.brokers=1"]).await;
-        let error = refusal(&mut second).await;
-        assert!(error.contains(&advice), "{error}");
-        second.configure(&[&advice]);
-        second.start_broker(1);
-        assert_eq!(read(&mut second, "t").await, Vec::from_iter(numbers(0..20)));
-    });
-}
-
 mod long {
     use super::*;
+
+    #[test]
+    fn a_cluster_that_runs_again_after_its_restore_is_reported_and_not_restored_silently() {
+        scenario(Nodes::Three, &BACKUP, async |mut first| {
+            let name = back_up(&mut first, &[], numbers(0..10)).await;
+            (1..=3).for_each(|id| first.crash_broker(id, Crash::Kill));
+            let mut second = first.without_brokers(&[LATEST]);
+            (1..=3).for_each(|id| second.start_broker(id));
+            let admin = admin_of(&mut second);
+            await_restore(&admin).await;
+            write(&mut second, "t", numbers(10..20)).await;
+            let advice = format!("object.storage.restore.from={}", await_point(&admin).await.backup);
+            let warning = async || {
+                admin.describe_backup_with(&DescribeBackupRequest::default()).await.unwrap().not_latest
+            };
+            assert_eq!(warning().await, None);
+
+            (1..=3).for_each(|id| first.start_broker(id));
+            await_point(&admin_of(&mut first)).await;
+            first.lose_power_everywhere();
+            within(STEP_MAX, async || warning().await.ok_or_else(|| "no warning".to_owned())).await;
+            let from = format!("object.storage.restore.from={name}");
+            replace(&mut second, 1, 1, &[&from, "object.storage.restore.brokers=1"]).await;
+            let error = refusal(&mut second).await;
+            assert!(error.contains(&advice), "{error}");
+            second.configure(&[&advice]);
+            second.start_broker(1);
+            assert_eq!(read(&mut second, "t").await, Vec::from_iter(numbers(0..20)));
+        });
+    }
 
     /// The live keys are the oldest records, and the values of one busy key exceed `retention.bytes`.
     #[test]
