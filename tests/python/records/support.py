@@ -78,7 +78,9 @@ class Commands:
         headers = [{"key": "raw", "value_hex": "ff00"}, {"key": "raw", "value": None}]
         jobs = ({"key": f"k{number}", "value": {"id": number, "padding": "x" * 1000}, "partition": number % 2, "headers": headers} for number in range(count))
         self.run(f"produce {name} --format json", "".join(json.dumps(job) + "\n" for job in jobs))
-        self.run(f"consume {name} --queue {name} --reject --count {count} --format %k")
+        # Into a pipe, the command would take one job at a time.
+        reject = self.argv(f"consume {name} --queue {name} --reject --count {count}")
+        subprocess.run(reject, stdout=subprocess.DEVNULL, timeout=150, env=self.environment, check=True)
         until("the dead letters are stored", lambda: len(self.lines(f"dead-letters list {name}")) == count, 90)
 
 
