@@ -70,6 +70,7 @@ impl Service {
     }
 
     async fn send_round(&self, round: &Round) -> Result<Outcome, Failure> {
+        self.check_origin_of_jobs()?;
         let jobs = self.queues.scheduler.read(&round.topic, round.slots.clone()).await?;
         let (mut outcome, mut due) = (Outcome::default(), Vec::new());
         for (&slot, job) in round.slots.iter().zip(jobs) {

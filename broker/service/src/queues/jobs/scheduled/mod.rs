@@ -224,6 +224,19 @@ impl Service {
         self.metadata.load().topics.by_name(SCHEDULED_JOBS_TOPIC).is_some()
     }
 
+    /// Refuses a `__scheduled_jobs` that is older than the feature. Clients could write to it in Kafka and in earlier versions, and
+    /// their records must not be sent with the broker's permissions.
+    fn check_origin_of_jobs(&self) -> Result<(), Failure> {
+        let image = self.metadata.load();
+        if image.feature_level(SCHEDULE_VERSION) > 0 || image.topics.by_name(SCHEDULED_JOBS_TOPIC).is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "A client has created the topic {SCHEDULED_JOBS_TOPIC}. Save its records and delete it to use scheduled jobs."
+        );
+        Err(Failure::new(ErrorCode::POLICY_VIOLATION, message))
+    }
+
     /// Applies the topic's rules now, while the client can still be told.
     async fn check_records(
         &self,
@@ -256,6 +269,7 @@ impl Service {
         if limit(&image, &self.config, JOBS_MAX) == 0 {
             return refuse(&format!("{JOBS_MAX} is 0."));
         }
+        self.check_origin_of_jobs()?;
         if image.feature_level(SCHEDULE_VERSION) == 0 {
             let feature = SCHEDULE_VERSION.to_owned();
             let update =
