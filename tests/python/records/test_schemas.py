@@ -52,6 +52,15 @@ def test_another_cluster_reads_the_same_values_or_gets_none(cluster: Commands, s
     source.run(f"topics save payments {file} --force --ignore-schemas")
     assert "may mean another schema" in cluster.run(f"topics load unchanged {file} --append").stderr
 
+    number = {"value": in_header["key"]}
+    source.run("topics create numbers")
+    source.run("produce numbers --format json", json.dumps(number))
+    copy = copy.replace("payments", "numbers")
+    source.run(f"{copy} numbers")
+    assert cluster.lines("consume numbers --to latest")[0]["value"] == number["value"]
+    cluster.register("mistaken-value", schema)
+    assert "but does not fit it" in source.error(f"{copy} mistaken")
+
 
 def read_with_fastavro(commands: Commands, topic: str, schema: str) -> list[dict[str, str | float]]:
     require("schema-registry")

@@ -23,6 +23,9 @@ const UNKNOWN_IDS_MAX: usize = 1000;
 /// The limits of a registry.
 const SCHEMAS_MAX: usize = 100_000;
 const SCHEMA_BYTES_MAX: usize = 256 << 20;
+/// A number or a UUID can begin like a schema's id, and is at most this long.
+const NUMBER_BYTES_MAX: usize = 16;
+const FORBIDDEN: i32 = 40301;
 const IGNORE: &str = "to keep the bytes of the records whatever they mean, pass --ignore-schemas";
 
 /// A schema with its id or GUID in the source's registry.
@@ -44,8 +47,12 @@ async fn find(admin: &Admin, path: &str) -> Result<Option<Value>, String> {
     }
 }
 
+fn path_of(id: SchemaId) -> String {
+    format!("/schemas/{}/{id}", if matches!(id, SchemaId::Id(_)) { "ids" } else { "guids" })
+}
+
 async fn find_schema(admin: &Admin, id: SchemaId) -> Result<Option<Source>, String> {
-    let path = format!("/schemas/{}/{id}", if matches!(id, SchemaId::Id(_)) { "ids" } else { "guids" });
+    let path = path_of(id);
     if find(admin, &path).await?.is_none() {
         return Ok(None);
     }
@@ -83,6 +90,14 @@ impl<'a> SourceSchemas<'a> {
             if *unknown_count == UNKNOWN_IDS_MAX || !self.seen.insert(id) {
                 continue;
             }
+            // A key of 64 bits can begin like the id of another user's schema. The command that writes it warns of that id.
+            if name == PARTS[KEY].0
+                && record.key.as_ref().is_some_and(|key| key.len() == size_of::<i64>())
+                && matches!(self.admin.registry("GET", &path_of(id), None).await, Ok(Err(refusal)) if refusal.code == FORBIDDEN)
+            {
+                *unknown_count += 1;
+                continue;
+            }
             let failed = |reason| {
                 Failure::new(format!("cannot get the schema {id} of a {name}: {reason}")).hint(IGNORE)
             };
@@ -100,12 +115,12 @@ impl<'a> SourceSchemas<'a> {
     }
 }
 
-/// What happens to the keys or the values that name one schema.
+/// What happens to the keys or the values that name one schema. A codec recognizes numbers that only begin like its id.
 enum Translation {
     Keep,
     /// The bytes of the target's id or GUID.
-    Replace(Vec<u8>),
-    /// The target lacks the schema. The codec recognizes binary keys that only begin like its id.
+    Replace(Vec<u8>, Option<Box<Codec>>),
+    /// The target lacks the schema.
     Refuse(Option<Box<Codec>>),
 }
 
@@ -161,9 +176,12 @@ impl<'a> Translator<'a> {
                     .hint(IGNORE)
                 })?;
             }
+            let length = [&record.key, &record.value][part].as_ref().map_or(0, Vec::len);
+            let is_number =
+                |codec: &Codec| length <= NUMBER_BYTES_MAX && codec.decode_framed(&framed).is_err();
             match self.translations[part].get(&id) {
                 None | Some(Translation::Keep) => {}
-                Some(Translation::Refuse(Some(codec))) if codec.decode_framed(&framed).is_err() => {}
+                Some(Translation::Refuse(Some(codec))) if is_number(codec) => {}
                 Some(Translation::Refuse(_)) => {
                     return Err(Failure::new(format!(
                         "a {name} has the schema {id}, which the target's registry has neither under that id nor in {topic}-{name}"
@@ -172,7 +190,13 @@ impl<'a> Translator<'a> {
                         "add it to the target with `millrace schemas register {topic}-{name} FILE`, and run the command again; {IGNORE}"
                     )));
                 }
-                Some(Translation::Replace(new)) => {
+                // Other numbers would fit the schema by chance, and be changed.
+                Some(Translation::Replace(_, Some(codec))) if is_number(codec) => {
+                    let message =
+                        format!("a {name} begins like the id of the schema {id}, but does not fit it");
+                    return Err(Failure::new(message).hint(IGNORE));
+                }
+                Some(Translation::Replace(new, _)) => {
                     let replaced = |old: &[u8]| [&old[..1], new, &old[1 + new.len()..]].concat();
                     let header = record.headers.iter_mut().rfind(|header| header.key == header_name);
                     if let Some(value) = header.and_then(|header| header.value.as_mut()) {
@@ -217,9 +241,9 @@ impl<'a> Translator<'a> {
                     "keys with the schema {id} get the target's id, so its producers may send the same keys to other partitions"
                 ));
             }
-            Translation::Replace(new.ok_or("the registry names no id")?)
+            Translation::Replace(new.ok_or("the registry names no id")?, source.codec().ok().map(Box::new))
         } else {
-            Translation::Refuse(source.codec().ok().filter(|_| part == KEY).map(Box::new))
+            Translation::Refuse(source.codec().ok().map(Box::new))
         };
         self.translations[part].insert(id, translation);
         Ok(())
