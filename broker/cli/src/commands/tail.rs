@@ -18,7 +18,7 @@ pub(crate) async fn tail_offsets(
 ) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
     let mut tails: BTreeMap<_, _> = logs
         .iter()
-        .map(|(partition, log)| (partition.clone(), Tail { start: log.end, records: 0 }))
+        .map(|(partition, log)| (partition.clone(), Tail { start: log.end, records: 0, in_window: 0 }))
         .collect();
     // Each tail grows by ever larger windows, until it has enough records.
     let (mut width, mut last_windows) = (count, Ranges::new());
@@ -29,7 +29,7 @@ pub(crate) async fn tail_offsets(
                 tail.start = log.start;
             } else if tail.records < count && tail.start > log.start {
                 let window = tail.start.saturating_sub(width).max(log.start)..tail.start;
-                tail.start = window.start;
+                (tail.start, tail.in_window) = (window.start, 0);
                 windows.insert(partition.clone(), window);
             }
         }
@@ -37,18 +37,29 @@ pub(crate) async fn tail_offsets(
             break;
         }
         last_windows.extend(windows.clone());
-        read(session, windows, isolation, &mut tails, |tail, _| tail.records += 1).await?;
+        let add = |tail: &mut Tail, _: &ConsumerRecord| {
+            tail.records += 1;
+            tail.in_window += 1;
+        };
+        read(session, windows, isolation, &mut tails, add).await?;
         width = width.saturating_mul(4);
     }
     // A second read drops the surplus, so that no list of offsets is needed.
     last_windows.retain(|partition, _| tails.get(partition).is_some_and(|tail| tail.records > count));
     let shorten = |tail: &mut Tail, record: &ConsumerRecord| {
         if tail.records >= count {
-            *tail = Tail { start: record.offset, records: tail.records - 1 };
+            (tail.start, tail.records) = (record.offset, tail.records - 1);
         }
+        tail.in_window -= 1;
     };
     if !last_windows.is_empty() {
-        read(session, last_windows, isolation, &mut tails, shorten).await?;
+        read(session, last_windows.clone(), isolation, &mut tails, shorten).await?;
+    }
+    let changed =
+        tails.iter().find(|(partition, tail)| last_windows.contains_key(*partition) && tail.in_window != 0);
+    if let Some((partition, _)) = changed {
+        return Err(Failure::new(format!("{partition} was compacted while its records were counted"))
+            .hint("run the command again"));
     }
     Ok(tails.into_iter().map(|(partition, tail)| (partition, tail.start)).collect())
 }
@@ -56,6 +67,8 @@ pub(crate) async fn tail_offsets(
 struct Tail {
     start: i64,
     records: i64,
+    /// The records of the last window, which the second read must find again.
+    in_window: i64,
 }
 
 async fn read(
