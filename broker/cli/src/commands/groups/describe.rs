@@ -405,6 +405,7 @@ pub(super) mod tests {
             member_id: client_id.map(|id| format!("{id}-7")),
             host: client_id.map(|_| "127.0.0.1".to_owned()),
             is_deleted: false,
+            is_denied: false,
         };
         let group = GroupDescription {
             group: "billing".into(),

@@ -39,6 +39,9 @@ pub(crate) struct PartitionLag {
     /// The topic does not exist any more.
     #[serde(skip)]
     pub(crate) is_deleted: bool,
+    /// The user may not describe the topic.
+    #[serde(skip)]
+    pub(crate) is_denied: bool,
 }
 
 impl PartitionLag {
@@ -86,7 +89,8 @@ impl GroupLag {
 
     /// Fails if the lag is unknown because a leader has not answered. A queue that has not started in a partition is no failure.
     pub(super) fn check_known(&self) -> Result<(), Failure> {
-        let unknown = self.partitions.iter().find(|lag| lag.end.is_none() && lag.records().is_none());
+        let unknown =
+            self.partitions.iter().find(|lag| lag.end.is_none() && lag.records().is_none() && !lag.is_denied);
         let Some(partition) = unknown.map(PartitionLag::name) else { return Ok(()) };
         Err(Failure::new(format!("the lag of group '{}' in {partition} is unknown", self.group.group))
             .hint("no leader has reported the partition's end; `millrace cluster health` shows why"))
@@ -171,6 +175,7 @@ async fn offset_differences(
             member_id: member.map(|member| member.member_id.clone()),
             host: member.map(|member| member.host.trim_start_matches('/').to_owned()),
             is_deleted: topic_error == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            is_denied: topic_error == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         }
     });
     Ok(lags.collect())

@@ -71,6 +71,7 @@ pub(super) async fn share_lags(
             member_id: None,
             host: None,
             is_deleted: false,
+            is_denied: false,
         }
     });
     Ok(lags.collect())
