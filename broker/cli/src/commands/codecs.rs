@@ -1,9 +1,10 @@
 //! Decodes and encodes records with the schemas in the brokers' registry.
 
 use std::collections::HashSet;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use millrace_client::{Admin, ClientError, ConsumerRecord, subject_in_path};
+use millrace_client::{Admin, ClientError, ConsumerRecord, RegistryRefusal, subject_in_path};
 use millrace_schemas::{Codec, Decoded, Decoder, Source, frames};
 use serde_json::Value;
 
@@ -15,9 +16,14 @@ use super::session::Session;
 /// After this time, schemas that were not available are requested again.
 const CACHE_TIME: Duration = Duration::from_secs(60);
 const WARNINGS_MAX: usize = 10;
+const UNAVAILABLE: i32 = 50301;
 
 pub(crate) async fn get(admin: &Admin, target: String) -> Result<Value, String> {
-    match admin.registry("GET", &target, None).await {
+    reply_or_reason(admin.registry("GET", &target, None).await)
+}
+
+fn reply_or_reason(response: Result<Result<Value, RegistryRefusal>, ClientError>) -> Result<Value, String> {
+    match response {
         Ok(reply) => reply.map_err(|refusal| refusal.message),
         Err(ClientError::Unsupported { .. }) => Err("these brokers have no schema registry".to_owned()),
         Err(error) => Err(error.message_text()),
@@ -27,7 +33,10 @@ pub(crate) async fn get(admin: &Admin, target: String) -> Result<Value, String> 
 /// Decodes the records that a command reads, and warns of those that stay as they are.
 pub(crate) struct RecordDecoder<'a> {
     admin: &'a Admin,
-    decoder: Decoder,
+    /// For keys and for values, because binary keys can fill a decoder.
+    decoders: [Decoder; 2],
+    /// Why the registry has not answered a request.
+    outage: OnceLock<String>,
     created: Instant,
     /// Whether the user has asked for decoding. Otherwise a key may only happen to begin like one with a schema.
     is_requested: bool,
@@ -36,38 +45,57 @@ pub(crate) struct RecordDecoder<'a> {
 
 impl<'a> RecordDecoder<'a> {
     pub(crate) fn new(session: &'a Session, is_requested: bool) -> Self {
-        let (decoder, warned) = (Self::empty(is_requested), HashSet::new());
-        Self { admin: session.admin(), decoder, created: Instant::now(), is_requested, warned }
+        let (decoders, outage, warned) = (Self::empty(is_requested), OnceLock::new(), HashSet::new());
+        Self { admin: session.admin(), decoders, outage, created: Instant::now(), is_requested, warned }
     }
 
     /// Programs read the output of `--decode`, so it has the JSON of Avro's specification.
-    fn empty(is_requested: bool) -> Decoder {
-        if is_requested { Decoder::default() } else { Decoder::for_people() }
+    fn empty(is_requested: bool) -> [Decoder; 2] {
+        std::array::from_fn(|_| if is_requested { Decoder::default() } else { Decoder::for_people() })
     }
 
     /// Gets the schemas that these records name.
     pub(crate) async fn load<'r>(&mut self, records: impl IntoIterator<Item = &'r ConsumerRecord>) {
         if self.created.elapsed() > CACHE_TIME {
-            (self.decoder, self.created) = (Self::empty(self.is_requested), Instant::now());
+            (self.decoders, self.created) = (Self::empty(self.is_requested), Instant::now());
         }
-        let admin = self.admin;
+        let (admin, outage) = (self.admin, &self.outage);
+        let request = move |target: String| async move {
+            let response = admin.registry("GET", &target, None).await;
+            let is_outage = match &response {
+                Ok(reply) => reply.as_ref().is_err_and(|refusal| refusal.code == UNAVAILABLE),
+                Err(error) => !matches!(error, ClientError::Unsupported { .. }),
+            };
+            reply_or_reason(response).inspect_err(|reason| {
+                if is_outage {
+                    outage.get_or_init(|| reason.clone());
+                }
+            })
+        };
         for record in records {
             let parts = frames(
                 record.key.as_deref(),
                 record.value.as_deref(),
                 payload::header_bytes(&record.headers),
             );
-            for framed in parts.into_iter().flatten() {
-                self.decoder.load(framed.id, |target| get(admin, target)).await;
+            for (framed, decoder) in parts.into_iter().zip(&mut self.decoders) {
+                if let Some(framed) = framed {
+                    decoder.load(framed.id, request).await;
+                }
             }
         }
+    }
+
+    /// Fails if [`Self::load`] has missed a schema because the registry did not answer.
+    pub(crate) fn check_loaded(&self) -> Result<(), Failure> {
+        self.outage.get().map_or(Ok(()), |reason| Err(Failure::new(format!("cannot get a schema: {reason}"))))
     }
 
     /// Needs [`Self::load`] first.
     pub(crate) fn decode(&mut self, record: &ConsumerRecord, screen: &mut Screen<'_>) -> Decoded {
         let parts =
             frames(record.key.as_deref(), record.value.as_deref(), payload::header_bytes(&record.headers));
-        let [key, value] = parts.map(|framed| framed.map(|framed| self.decoder.decode(&framed)));
+        let [key, value] = [0, 1].map(|part| parts[part].map(|framed| self.decoders[part].decode(&framed)));
         for (name, part) in [("key", &key), ("value", &value)] {
             if let Some(Err(reason)) = part
                 && (self.is_requested || name == "value")

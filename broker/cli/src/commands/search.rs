@@ -71,11 +71,11 @@ impl<'a> Selector<'a> {
         Self { decoder: (!filter.conditions.is_empty()).then(|| RecordDecoder::new(session, false)), filter }
     }
 
-    /// Gets the schemas that these records name.
-    pub(crate) async fn load(&mut self, records: &[ConsumerRecord]) {
-        if let Some(decoder) = &mut self.decoder {
-            decoder.load(records).await;
-        }
+    /// Gets the schemas that these records name. Without an answer of the registry, the filter would miss records.
+    pub(crate) async fn load(&mut self, records: &[ConsumerRecord]) -> Result<(), Failure> {
+        let Some(decoder) = &mut self.decoder else { return Ok(()) };
+        decoder.load(records).await;
+        decoder.check_loaded()
     }
 
     /// Needs [`Self::load`] first.

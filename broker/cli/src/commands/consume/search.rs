@@ -50,7 +50,7 @@ pub(super) async fn run(
                 break;
             }
         };
-        selector.load(&records).await;
+        selector.load(&records).await?;
         if let Some(decoder) = &mut decoder {
             decoder.load(&records).await;
         }

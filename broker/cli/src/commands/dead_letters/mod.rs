@@ -149,7 +149,7 @@ impl SelectArgs {
         let (mut missing, mut foreign, mut is_wanted) = (self.ids.clone(), 0, true);
         let mut selector = Selector::new(session, filter);
         while is_wanted && let Some(records) = scan.next().await? {
-            selector.load(&records).await;
+            selector.load(&records).await?;
             scan.bar.suspend(|| {
                 for record in &records {
                     let id = Id(record.partition.partition, record.offset);

@@ -144,7 +144,7 @@ pub(super) async fn run(session: &Session, args: CopyArgs, screen: &mut Screen<'
     let mut schemas = SourceSchemas::new(session.admin(), screen);
     let mut translator = Translator::new(target.admin(), &args.target, screen);
     while let Some(records) = scan.next().await? {
-        selector.load(&records).await;
+        selector.load(&records).await?;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {
             let mut copy = InputRecord {
                 timestamp_ms: Some(record.timestamp_ms),

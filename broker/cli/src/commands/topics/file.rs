@@ -101,7 +101,7 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     let mut selector = Selector::new(session, filter);
     let mut schemas = SourceSchemas::new(session.admin(), screen);
     while let Some(records) = scan.next().await? {
-        selector.load(&records).await;
+        selector.load(&records).await?;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {
             if !args.ignore_schemas {
                 for schema in schemas.first_named_by(record).await? {
