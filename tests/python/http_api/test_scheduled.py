@@ -295,6 +295,7 @@ def test_only_the_first_job_changes_the_cluster_and_that_can_be_undone(one: Brok
     assert "schedule" not in features("describe")
     one.command("topics create __scheduled_jobs --config cleanup.policy=compact")
     assert "A client has created the topic" in one.command("scheduled add jobs v --in 1h", status=1)
+    assert "Delete the topic" in features("upgrade --feature schedule.version=1")
     assert "schedule" not in features("describe")
     one.command("topics delete __scheduled_jobs --yes")
     one.add("jobs", {"id": "again", "delayMs": 0})

@@ -179,10 +179,11 @@ fn check_tiered_topics(image: &ClusterImage, update: &FeatureUpdateKey) -> Resul
     tiered.map_or(Ok(()), |topic| Err(format!("The topic {} has remote.storage.enable=true.", topic.name)))
 }
 
-/// Refuses to let in brokers that would never send the scheduled jobs.
+/// Refuses to let in brokers that would never send the scheduled jobs, and to take the records of a client for such jobs.
 fn check_scheduled_jobs(image: &ClusterImage, update: &FeatureUpdateKey) -> Result<(), String> {
-    let ends_scheduling = update.feature == SCHEDULE_VERSION && update.max_version_level == 0;
-    if ends_scheduling && image.topics.by_name(SCHEDULED_JOBS_TOPIC).is_some() {
+    let is_change = update.feature == SCHEDULE_VERSION
+        && update.max_version_level != image.feature_level(SCHEDULE_VERSION);
+    if is_change && image.topics.by_name(SCHEDULED_JOBS_TOPIC).is_some() {
         return Err(format!(
             "Delete the topic {SCHEDULED_JOBS_TOPIC} first, which discards all scheduled jobs."
         ));

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::controller::{auto_created_topic, validate_topic_name};
-use millrace_metadata::image::{ClusterImage, PartitionImage, TopicImage, is_internal_topic};
+use millrace_metadata::image::{
+    ClusterImage, PartitionImage, SCHEDULED_JOBS_TOPIC, TopicImage, is_internal_topic,
+};
 use millrace_protocol::messages::create_topics::CreateTopicsRequest;
 use millrace_protocol::messages::describe_topic_partitions::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponseCursor,
@@ -79,6 +81,8 @@ pub(super) fn metadata(
         for name in names
             .iter()
             .filter(is_missing)
+            // Only the first scheduled job creates this topic.
+            .filter(|name| name.as_str() != SCHEDULED_JOBS_TOPIC)
             .filter(|name| access.allows(Operation::DESCRIBE, Resource::topic(name)))
         {
             if access.check_cluster_or_topic(Operation::CREATE, name).is_ok() {
