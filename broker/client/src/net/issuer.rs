@@ -171,11 +171,21 @@ pub(super) async fn token(source: &TokenSource) -> Result<Secret, IssuerError> {
         let token = oauth::token_in_file(&read_location(location, None).await?);
         return token.ok_or_else(|| IssuerError::new(location, oauth::NO_TOKEN));
     };
-    let cache = cache(source);
-    let mut cached = cache.lock().await;
+    let mut cached = cache(source).lock_owned().await;
     if let Some(cached) = cached.as_ref().filter(|cached| Instant::now() < cached.refresh_at) {
         return Ok(cached.token.clone());
     }
+    // A login can be cancelled sooner than the endpoint answers, as by an election. The next one then gets this token.
+    let (endpoint, request) = (location.clone(), request.clone());
+    let refreshed = tokio::spawn(async move { refresh(&endpoint, &request, &mut cached).await });
+    refreshed.await.map_err(|error| IssuerError::new(location, error))?
+}
+
+async fn refresh(
+    location: &Location,
+    request: &TokenRequest,
+    cached: &mut Option<CachedToken>,
+) -> Result<Secret, IssuerError> {
     let requested = request_token(location, request).await;
     match (requested, cached.as_mut()) {
         (Ok(new), _) => Ok(cached.insert(new).token.clone()),
@@ -217,4 +227,32 @@ fn cache(source: &TokenSource) -> Arc<Cache> {
     tokens.push_front((source.clone(), Arc::clone(&cache)));
     tokens.truncate(SOURCES_MAX);
     cache
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_security::sasl::jaas::Modules;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_next_login_gets_the_token_of_a_cancelled_one() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/token", listener.local_addr().unwrap());
+        let get = |key| Some(if key == oauth::TOKEN_URL { url.as_str() } else { "node" });
+        let source = TokenSource::new(get, &Modules::default(), "").unwrap();
+        let (mut socket, _) = tokio::select! {
+            accepted = listener.accept() => accepted.unwrap(),
+            early = token(&source) => panic!("{early:?}"),
+        };
+        // A second request would fail.
+        drop(listener);
+        socket.read_u8().await.unwrap();
+        let body = r#"{"access_token": "first", "expires_in": 600}"#;
+        let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        socket.write_all(response.as_bytes()).await.unwrap();
+        assert_eq!(token(&source).await.unwrap().expose(), "first");
+    }
 }
