@@ -11,7 +11,7 @@ use kube::ResourceExt;
 use kube::core::PartialObjectMeta;
 use kube::runtime::controller::{Action, Controller as Runner};
 use kube::runtime::reflector::ObjectRef;
-use millrace_crds::{BrokerCluster, SecurityPhase};
+use millrace_crds::{BrokerCluster, ConditionStatus, SecurityPhase};
 
 use super::ValidatedCluster;
 use super::children::Children;
@@ -33,7 +33,7 @@ use crate::api::apply::{AppliedObjects, Child, MANAGED_BY};
 use crate::api::error::ReconcileError;
 use crate::api::{namespaced, watches};
 use crate::certificates::now;
-use crate::conditions::{UPGRADING, find};
+use crate::conditions::{READY, UPGRADING, find, has};
 use crate::context::Context;
 use crate::controller::{Controller, Reconciler};
 use crate::index::{ClusterEntry, ReconcileQueue};
@@ -123,6 +123,12 @@ impl Controller for BrokerClusterController {
             && monitor.health() != Health::Unknown
         {
             reconciler.context.index.enqueue_dependents(&key);
+        }
+        // A restarted operator would otherwise clear the quorum and the replicas in the status, and set them again.
+        if let Some(wait) = monitor.first_poll_wait()
+            && has(&reconciler.status.conditions, READY, ConditionStatus::True)
+        {
+            return Err(ReconcileError::Postponed(wait));
         }
         let mut pass = Pass::new(cluster, children, certificates);
         pass.claims = claims;

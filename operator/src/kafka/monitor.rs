@@ -39,6 +39,8 @@ pub use topic::{DisplayedStats, TopicStats};
 const BATCH_MAX: usize = 200;
 /// How long a cluster, topic or group may fail before that is reported. The restart of a broker is shorter.
 const FAILURE_GRACE: Duration = Duration::from_secs(30);
+/// How long the first poll may delay the reconcile of a cluster.
+const FIRST_POLL_WAIT: Duration = Duration::from_secs(10);
 /// For observing groups on request. A new cluster first has to create the topic in which offsets are stored.
 const GROUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrent reconciles of one cluster's topics, of its groups, and of its users. Half of all, so that a cluster that does
@@ -110,6 +112,7 @@ pub struct ClusterMonitor {
     observe_groups: Batcher<GroupQuery, Result<GroupObservation, ClientError>>,
     poll_now: Arc<Notify>,
     stop: CancellationToken,
+    started: Instant,
     /// For each broker while replicas are copied to other brokers, in bytes per second.
     reassignment_limit: Mutex<Option<i64>>,
     /// Locked while reassignments start, so that `throttle` does not remove the limit in between.
@@ -155,6 +158,7 @@ impl ClusterMonitor {
             state,
             poll_now,
             stop,
+            started: Instant::now(),
             reassignment_limit: Mutex::default(),
             limited_topics: AsyncMutex::default(),
             topic_permits: Semaphore::new(RECONCILES_MAX),
@@ -170,6 +174,11 @@ impl ClusterMonitor {
 
     pub fn health(&self) -> Health {
         self.state.lock().health.clone()
+    }
+
+    /// How much longer to wait for the result of the first poll; `None` if it is there or overdue.
+    pub(crate) fn first_poll_wait(&self) -> Option<Duration> {
+        FIRST_POLL_WAIT.checked_sub(self.started.elapsed()).filter(|_| self.health() == Health::Unknown)
     }
 
     pub fn cluster(&self) -> Option<Arc<ClusterObservation>> {
