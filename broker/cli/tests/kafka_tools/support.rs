@@ -3,7 +3,7 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use millrace_cli::{Io, Tool, run_tool};
@@ -271,6 +271,9 @@ const VARYING: [(&str, &str); 11] = [
     (r"(?m)^(\d+ [\w-]{22}) \d+ (\d+) \d+ \d+ ", "$1 N $2 N N "),
 ];
 
+static VARYING_PATTERNS: LazyLock<Vec<(Regex, &str)>> =
+    LazyLock::new(|| VARYING.iter().map(|(pattern, name)| (Regex::new(pattern).unwrap(), *name)).collect());
+
 impl fmt::Display for Output {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Kafka's tools print their whole help after a usage error.
@@ -289,9 +292,9 @@ impl Output {
         {
             return None;
         }
-        let text = VARYING.iter().fold(self.out.clone(), |text, (pattern, name)| {
-            Regex::new(pattern).unwrap().replace_all(&text, *name).into_owned()
-        });
+        let text = VARYING_PATTERNS
+            .iter()
+            .fold(self.out.clone(), |text, (pattern, name)| pattern.replace_all(&text, *name).into_owned());
         let mut lines: Vec<String> =
             text.lines().filter(|line| !line.is_empty() && !is_message(line)).map(sorted_values).collect();
         if tool != Tool::ConsoleConsumer {
