@@ -2,7 +2,10 @@
 //!
 //! The writer is reduced to a list of schemas that all hold, and split at each `anyOf` and `oneOf`. Each keyword of the reader
 //! must then follow from these. Ignoring a keyword of the writer can only cause a refusal, never a wrong approval.
+//!
+//! The lenient policy adds one assumption: a writer puts no property into an open object that its schema does not name.
 
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::collections::{BTreeSet, HashSet};
 
@@ -11,7 +14,8 @@ use serde_json::{Map, Value};
 use super::values::{self, ANY, ARRAY, BOUNDS, INTEGER, Kinds, NUMBER, OBJECT, STRING};
 use super::{Links, Schema, Shape, address, elements, shape};
 use crate::comparison::Comparison;
-use crate::limits::{Checked, short};
+use crate::limits::{Budget, Checked, short};
+use crate::schema::{self, Types};
 
 /// Keywords that are compatible only if the writer has the same ones, and the kinds that they apply to.
 const UNCHANGED: [(&[&str], Kinds); 8] = [
@@ -29,10 +33,39 @@ pub(super) const CONTEXTUAL: [&str; 4] =
     ["unevaluatedItems", "unevaluatedProperties", "$dynamicRef", "$recursiveRef"];
 
 pub(crate) fn compare<'a>(reader: &'a Schema, writer: &'a Schema, cx: &mut Comparison<'a>) -> Checked {
+    compare_with(Policy::Strict, reader, writer, cx)
+}
+
+/// As [`schema::problems`], with the `compatibilityPolicy` `LENIENT`. It affects only JSON Schema.
+pub(crate) fn lenient_problems(
+    reader: (&schema::Schema, &str),
+    writer: (&schema::Schema, &str),
+    budget: &mut Budget,
+) -> Checked<Vec<String>> {
+    let (Types::Json(reading), Types::Json(writing)) = (&reader.0.types, &writer.0.types) else {
+        return schema::problems(reader, writer, budget);
+    };
+    let mut comparison = Comparison::new(budget, reader.1, writer.1);
+    compare_with(Policy::Lenient, reading, writing, &mut comparison)?;
+    Ok(comparison.into_problems())
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Policy {
+    Strict,
+    Lenient,
+}
+
+fn compare_with<'a>(
+    policy: Policy,
+    reader: &'a Schema,
+    writer: &'a Schema,
+    cx: &mut Comparison<'a>,
+) -> Checked {
     let mut links = reader.link(cx.budget)?;
     links.extend(writer.link(cx.budget)?);
     let is_unchanged = reader.root == writer.root && reader.imports == writer.imports;
-    Checker { links, is_unchanged }.value(&reader.root, &[&writer.root], cx)
+    Checker { links, is_unchanged, policy: Cell::new(policy) }.value(&reader.root, &[&writer.root], cx)
 }
 
 /// A set of values that the writer can write.
@@ -61,6 +94,7 @@ struct Checker<'a> {
     links: Links<'a>,
     /// Whether the documents are equal. Only then is the target of a dynamic reference known to be the same.
     is_unchanged: bool,
+    policy: Cell<Policy>,
 }
 
 fn entries<'a>(schema: &'a Value, keyword: &str) -> impl Iterator<Item = (&'a String, &'a Value)> + use<'a> {
@@ -106,7 +140,8 @@ impl<'a> Checker<'a> {
             };
             address(self.links.get(&address(schema)).filter(|_| !has_others()).unwrap_or(schema))
         };
-        if !cx.is_first_visit([&reader].into_iter().chain(writers).map(target).collect()) {
+        let schemas = [&reader].into_iter().chain(writers).map(target);
+        if !cx.is_first_visit(schemas.chain([self.policy.get() as usize]).collect()) {
             return Ok(());
         }
         let written = self.restrict(Written::anything(), writers, cx)?;
@@ -200,13 +235,16 @@ impl<'a> Checker<'a> {
             }
             self.plain_keywords(reader, &writers, written.kinds, cx)?;
             if let Some(excluded) = reader.get("not") {
+                // The schema in `not` describes no writer.
+                let policy = self.policy.replace(Policy::Strict);
                 self.exclusion(excluded, &writers, cx)?;
+                self.policy.set(policy);
             }
             if written.kinds & ARRAY != 0 {
                 self.array(reader, &writers, cx)?;
             }
             if written.kinds & OBJECT != 0 {
-                self.object(reader, &writers, cx)?;
+                self.object(reader, &writers, self.names_its_properties(written), cx)?;
             }
             Ok(())
         })
@@ -385,7 +423,24 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    fn object(&self, reader: &'a Value, writers: &[&'a Value], cx: &mut Comparison<'a>) -> Checked {
+    /// Whether the writer describes no properties by a pattern, or beside a `$ref`, where the comparison does not see them.
+    fn names_its_properties(&self, written: &Written<'a>) -> bool {
+        written.all.iter().all(|schema| {
+            let hidden = ["properties", "additionalProperties", "allOf", "anyOf", "oneOf"];
+            entries(schema, "patternProperties").next().is_none()
+                && !(self.links.contains_key(&address(schema))
+                    && hidden.iter().any(|keyword| schema.get(keyword).is_some()))
+        })
+    }
+
+    fn object(
+        &self,
+        reader: &'a Value,
+        writers: &[&'a Value],
+        names_its_properties: bool,
+        cx: &mut Comparison<'a>,
+    ) -> Checked {
+        let is_lenient = names_its_properties && self.policy.get() == Policy::Lenient;
         let (new, old) = (cx.reader, cx.writer);
         let (mut required, mut names) = (HashSet::new(), BTreeSet::new());
         for writer in writers {
@@ -414,12 +469,14 @@ impl<'a> Checker<'a> {
                 if names.contains(name) || written.iter().any(|it| **it != true) {
                     return self.value(schema, &written, cx);
                 }
-                if cx.attempt(|cx| self.value(schema, &written, cx))?.is_empty() {
+                let is_new = names_its_properties && !required.contains(name);
+                if is_lenient && is_new || cx.attempt(|cx| self.value(schema, &written, cx))?.is_empty() {
                     return Ok(());
                 }
+                let advice = if is_new { r#", or with "compatibilityPolicy": "LENIENT" in /config"# } else { "" };
                 cx.refuse(&format!(
                     "{old} allows any value for it, but {new} restricts it; properties can be added only to objects with \
-                     \"additionalProperties\": false"
+                     \"additionalProperties\": false{advice}"
                 ))
             })
         };
@@ -457,7 +514,14 @@ impl<'a> Checker<'a> {
                 named(schema, name, cx)?;
             }
             let written = others(reader, cx)?;
-            cx.within("*", |cx| self.value(schema, &written, cx))?;
+            // An object without named properties is a map, whose writer certainly has other properties.
+            let has_no_others = is_lenient
+                && written.is_empty()
+                && !names.is_empty()
+                && required.iter().all(|name| names.contains(name));
+            if !has_no_others {
+                cx.within("*", |cx| self.value(schema, &written, cx))?;
+            }
         }
         Ok(())
     }

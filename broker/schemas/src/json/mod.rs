@@ -9,7 +9,7 @@ use std::collections::{HashMap, HashSet};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-pub(crate) use self::compatibility::compare;
+pub(crate) use self::compatibility::{compare, lenient_problems};
 pub(crate) use self::validator::Validator;
 use crate::json_text;
 use crate::limits::{Budget, Checked, short};
