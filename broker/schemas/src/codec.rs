@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
-use crate::json_writer::Decimals;
+use crate::json_writer::Style;
 use crate::limits::{Budget, Checked};
 use crate::schema::{Schema, Types};
 use crate::{avro, json, json_text, protobuf};
@@ -109,7 +109,7 @@ impl Codec {
     /// # Errors
     /// Why the bytes do not fit the schema or the limits, with the field.
     pub fn decode(&self, payload: &[u8]) -> Result<String, String> {
-        self.decode_parts(None, payload, Decimals::Bytes)
+        self.decode_parts(None, payload, Style::Standard)
     }
 
     /// As [`Codec::decode`].
@@ -117,16 +117,25 @@ impl Codec {
     /// # Errors
     /// As [`Codec::decode`].
     pub fn decode_framed(&self, framed: &Framed<'_>) -> Result<String, String> {
-        self.decode_with(framed, Decimals::Bytes)
+        self.decode_with(framed, Style::Standard)
     }
 
-    pub(crate) fn decode_with(&self, framed: &Framed<'_>, decimals: Decimals) -> Checked<String> {
-        self.decode_parts(framed.in_header, framed.payload, decimals)
+    pub(crate) fn decode_with(&self, framed: &Framed<'_>, style: Style) -> Checked<String> {
+        self.decode_parts(framed.in_header, framed.payload, style)
     }
 
-    fn decode_parts(&self, in_header: Option<&[u8]>, payload: &[u8], decimals: Decimals) -> Checked<String> {
+    /// Whether [`Style::Alternative`] can have values that [`Style::Readable`] lacks.
+    pub(crate) fn has_alternative(&self) -> bool {
         match &self.0 {
-            Model::Avro(schema) => schema.decode(payload, decimals),
+            Model::Avro(schema) => schema.has_times(),
+            Model::Json(..) => false,
+            Model::Protobuf(messages) => messages.has_any_or_mask(),
+        }
+    }
+
+    fn decode_parts(&self, in_header: Option<&[u8]>, payload: &[u8], style: Style) -> Checked<String> {
+        match &self.0 {
+            Model::Avro(schema) => schema.decode(payload, style),
             Model::Json(..) => {
                 let json: &RawValue = serde_json::from_slice(payload).map_err(not_json)?;
                 Ok(json_text::compact(json.get()))
@@ -139,8 +148,8 @@ impl Codec {
                     Checked::Ok((id, if in_header.is_some() { payload } else { rest }))
                 });
                 let (id, bytes) = counting.or_else(|_| skipping.clone())?;
-                messages.decode(id, bytes).or_else(|reason| match skipping {
-                    Ok((other, _)) if other != id => messages.decode(other, bytes).map_err(|_| reason),
+                messages.decode(id, bytes, style).or_else(|reason| match skipping {
+                    Ok((other, _)) if other != id => messages.decode(other, bytes, style).map_err(|_| reason),
                     _ => Err(reason),
                 })
             }
@@ -166,6 +175,31 @@ impl Codec {
         json: &[u8],
         warn: impl FnMut(String),
     ) -> Result<Vec<u8>, String> {
+        self.encode_with(id, message, json, Style::Standard, warn)
+    }
+
+    /// As [`Codec::encode_and_warn`], for the JSON of [`Decoder::for_people`](crate::Decoder::for_people).
+    ///
+    /// # Errors
+    /// As [`Codec::encode`].
+    pub fn encode_readable(
+        &self,
+        id: i32,
+        message: Option<&str>,
+        json: &[u8],
+        warn: impl FnMut(String),
+    ) -> Result<Vec<u8>, String> {
+        self.encode_with(id, message, json, Style::Readable, warn)
+    }
+
+    fn encode_with(
+        &self,
+        id: i32,
+        message: Option<&str>,
+        json: &[u8],
+        style: Style,
+        warn: impl FnMut(String),
+    ) -> Checked<Vec<u8>> {
         let value: Value = serde_json::from_slice(json).map_err(not_json)?;
         let mut out = [&[0][..], &id.to_be_bytes()].concat();
         match &self.0 {
@@ -174,7 +208,7 @@ impl Codec {
                 messages.encode(id, &value, &mut out)?;
             }
             _ if message.is_some() => return Err("only a Protobuf schema has messages".to_owned()),
-            Model::Avro(schema) => schema.encode(&value, json, &mut out)?.into_iter().for_each(warn),
+            Model::Avro(schema) => schema.encode(&value, json, style, &mut out)?.into_iter().for_each(warn),
             Model::Json(schema, validator) => {
                 let validator = validator.get_or_init(|| json::Validator::new(schema, &mut Budget::new()));
                 validator.as_ref().map_err(String::clone)?.check(&value, &mut Budget::new())?;

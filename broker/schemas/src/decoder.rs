@@ -1,6 +1,7 @@
 //! Gets schemas with their references from a registry, and keeps them to decode records. The caller sends the requests, so the
 //! registry checks the caller's permissions.
 
+use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::codec::{Codec, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
-use crate::json_writer::Decimals;
+use crate::json_writer::Style;
 use crate::limits::{Budget, Checked, REFERENCED_BYTES_MAX, REFERENCES_MAX, weight};
 use crate::schema::{AVRO, Schema};
 
@@ -128,13 +129,13 @@ struct Known {
 pub struct Decoder {
     known: HashMap<SchemaId, Known>,
     text_bytes: usize,
-    decimals: Decimals,
+    style: Style,
 }
 
 impl Decoder {
-    /// A decoder for people and filters, which writes Avro's decimals as numbers instead of bytes.
+    /// A decoder for the readable format, which has decimals, times and other logical types as people write them.
     pub fn for_people() -> Self {
-        Self { decimals: Decimals::Numbers, ..Self::default() }
+        Self { style: Style::Readable, ..Self::default() }
     }
 
     /// Whether it takes no further schemas.
@@ -167,9 +168,19 @@ impl Decoder {
         let source = known.source.as_ref().map_err(|reason| unavailable(reason))?;
         let codec = known.codec.get_or_init(|| source.codec()).as_ref();
         let codec = codec.map_err(|reason| format!("the schema {id} is invalid: {reason}"))?;
-        codec
-            .decode_with(framed, self.decimals)
-            .map_err(|reason| format!("it does not fit the schema {id}: {reason}"))
+        let json = match codec.decode_with(framed, self.style) {
+            // The message in an `Any` may be of another version than the schema's.
+            Err(_) if self.style == Style::Readable => codec.decode_with(framed, Style::Alternative),
+            json => json,
+        };
+        json.map_err(|reason| format!("it does not fit the schema {id}: {reason}"))
+    }
+
+    /// The other JSON that filters match, which has Avro's times as numbers, and `Any` and `FieldMask` as ordinary messages.
+    /// `None` if the schema has none of them. Needs [`Self::decode`] first.
+    pub fn decode_alternative(&self, framed: &Framed<'_>) -> Option<String> {
+        let codec = self.known.get(&framed.id)?.codec.get()?.as_ref().ok()?;
+        codec.has_alternative().then(|| codec.decode_with(framed, Style::Alternative).ok())?
     }
 }
 
@@ -202,6 +213,22 @@ pub struct Decoded {
 }
 
 impl Decoded {
+    /// All forms of the key and of the value that filters match: the JSON, that of [`Decoder::decode_alternative`], and the
+    /// bytes. A key that is a string has no quotes.
+    pub fn forms<'a>(
+        &'a self,
+        bytes: [Option<&'a [u8]>; 2],
+        alternatives: &'a [Option<String>; 2],
+    ) -> [Vec<Cow<'a, [u8]>>; 2] {
+        [(0, &self.key), (1, &self.value)].map(|(part, json)| {
+            let texts = json.iter().flatten().chain(&alternatives[part]).map(|json| {
+                let unquoted = (part == 0).then(|| serde_json::from_str::<String>(json).ok()).flatten();
+                unquoted.map_or(Cow::Borrowed(json.as_bytes()), |text| Cow::Owned(text.into_bytes()))
+            });
+            texts.chain(bytes[part].map(Cow::Borrowed)).collect()
+        })
+    }
+
     /// Whether `matches` accepts the record's key and value, each as bytes or as JSON. A key that is a string has no quotes.
     pub fn is_found(
         &self,

@@ -14,13 +14,17 @@ const GROWTH_MAX: usize = 256;
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 const PLACE: &str = "field '";
 
-/// How Avro's decimals appear in JSON.
+/// How Avro's logical types and Protobuf's well-known types appear in JSON.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Decimals {
-    /// As in Avro's specification.
+pub(crate) enum Style {
+    /// Logical types are their underlying types, and `Any` and `FieldMask` are ordinary messages.
     #[default]
-    Bytes,
-    Numbers,
+    Standard,
+    /// As people write them.
+    Readable,
+    /// What filters match besides `Readable`. It is `Standard`, except that no logical type appears as bytes: the bytes of a
+    /// decimal can look like another number.
+    Alternative,
 }
 
 /// Each value adds a byte or more, so the limit of the size also limits values that take no bytes in a record.
@@ -28,13 +32,13 @@ pub(crate) struct JsonWriter {
     text: String,
     bytes_max: usize,
     depth: usize,
-    pub(crate) decimals: Decimals,
+    pub(crate) style: Style,
 }
 
 impl JsonWriter {
-    pub(crate) fn for_record(bytes: &[u8]) -> Self {
+    pub(crate) fn for_record(bytes: &[u8], style: Style) -> Self {
         let bytes_max = bytes.len().saturating_mul(GROWTH_MAX).saturating_add(BYTES_MIN).min(BYTES_MAX);
-        Self { text: String::new(), bytes_max, depth: 0, decimals: Decimals::Bytes }
+        Self { text: String::new(), bytes_max, depth: 0, style }
     }
 
     pub(crate) fn finish(self) -> String {

@@ -15,6 +15,7 @@ mod limits;
 mod protobuf;
 mod registry;
 mod schema;
+mod times;
 
 pub use self::codec::{Codec, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 pub use self::decoder::{Decoded, Decoder, Source, frames};

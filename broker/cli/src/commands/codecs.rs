@@ -5,7 +5,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use millrace_client::{Admin, ClientError, ConsumerRecord, RegistryRefusal, subject_in_path};
-use millrace_schemas::{Codec, Decoded, Decoder, Source, frames};
+use millrace_schemas::{Codec, Decoded, Decoder, Framed, Source, frames};
 use serde_json::Value;
 
 use super::failure::Failure;
@@ -30,6 +30,17 @@ fn reply_or_reason(response: Result<Result<Value, RegistryRefusal>, ClientError>
     }
 }
 
+/// Why a command decodes records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Decoding {
+    /// For `--decode`.
+    Standard,
+    /// For `--readable`.
+    Readable,
+    /// The readable format for a filter or a terminal. A key may only happen to begin like one with a schema.
+    Automatic,
+}
+
 /// Decodes the records that a command reads, and warns of those that stay as they are.
 pub(crate) struct RecordDecoder<'a> {
     admin: &'a Admin,
@@ -38,26 +49,26 @@ pub(crate) struct RecordDecoder<'a> {
     /// Why the registry has not answered a request.
     outage: OnceLock<String>,
     created: Instant,
-    /// Whether the user has asked for decoding. Otherwise a key may only happen to begin like one with a schema.
-    is_requested: bool,
+    decoding: Decoding,
     warned: HashSet<String>,
 }
 
 impl<'a> RecordDecoder<'a> {
-    pub(crate) fn new(session: &'a Session, is_requested: bool) -> Self {
-        let (decoders, outage, warned) = (Self::empty(is_requested), OnceLock::new(), HashSet::new());
-        Self { admin: session.admin(), decoders, outage, created: Instant::now(), is_requested, warned }
+    pub(crate) fn new(session: &'a Session, decoding: Decoding) -> Self {
+        let (decoders, outage, warned) = (Self::empty(decoding), OnceLock::new(), HashSet::new());
+        Self { admin: session.admin(), decoders, outage, created: Instant::now(), decoding, warned }
     }
 
-    /// Programs read the output of `--decode`, so it has the JSON of Avro's specification.
-    fn empty(is_requested: bool) -> [Decoder; 2] {
-        std::array::from_fn(|_| if is_requested { Decoder::default() } else { Decoder::for_people() })
+    fn empty(decoding: Decoding) -> [Decoder; 2] {
+        std::array::from_fn(|_| {
+            if decoding == Decoding::Standard { Decoder::default() } else { Decoder::for_people() }
+        })
     }
 
     /// Gets the schemas that these records name.
     pub(crate) async fn load<'r>(&mut self, records: impl IntoIterator<Item = &'r ConsumerRecord>) {
         if self.created.elapsed() > CACHE_TIME {
-            (self.decoders, self.created) = (Self::empty(self.is_requested), Instant::now());
+            (self.decoders, self.created) = (Self::empty(self.decoding), Instant::now());
         }
         let (admin, outage) = (self.admin, &self.outage);
         let request = move |target: String| async move {
@@ -73,12 +84,7 @@ impl<'a> RecordDecoder<'a> {
             })
         };
         for record in records {
-            let parts = frames(
-                record.key.as_deref(),
-                record.value.as_deref(),
-                payload::header_bytes(&record.headers),
-            );
-            for (framed, decoder) in parts.into_iter().zip(&mut self.decoders) {
+            for (framed, decoder) in frames_of(record).into_iter().zip(&mut self.decoders) {
                 if let Some(framed) = framed {
                     decoder.load(framed.id, request).await;
                 }
@@ -93,12 +99,11 @@ impl<'a> RecordDecoder<'a> {
 
     /// Needs [`Self::load`] first.
     pub(crate) fn decode(&mut self, record: &ConsumerRecord, screen: &mut Screen<'_>) -> Decoded {
-        let parts =
-            frames(record.key.as_deref(), record.value.as_deref(), payload::header_bytes(&record.headers));
+        let parts = frames_of(record);
         let [key, value] = [0, 1].map(|part| parts[part].map(|framed| self.decoders[part].decode(&framed)));
         for (name, part) in [("key", &key), ("value", &value)] {
             if let Some(Err(reason)) = part
-                && (self.is_requested || name == "value")
+                && (self.decoding != Decoding::Automatic || name == "value")
                 && self.warned.len() < WARNINGS_MAX
                 && self.warned.insert(reason.clone())
             {
@@ -110,6 +115,16 @@ impl<'a> RecordDecoder<'a> {
         }
         Decoded { key, value }
     }
+
+    /// [`Decoder::decode_alternative`] for the key and the value.
+    pub(crate) fn alternatives(&self, record: &ConsumerRecord) -> [Option<String>; 2] {
+        let parts = frames_of(record);
+        [0, 1].map(|part| self.decoders[part].decode_alternative(&parts[part]?))
+    }
+}
+
+pub(crate) fn frames_of(record: &ConsumerRecord) -> [Option<Framed<'_>>; 2] {
+    frames(record.key.as_deref(), record.value.as_deref(), payload::header_bytes(&record.headers))
 }
 
 /// The record with JSON for each part that was decoded.
@@ -146,8 +161,18 @@ impl Encoder {
         Ok(Some(Self { subject: name.to_owned(), id, codec: source.codec().map_err(failed)?, message }))
     }
 
-    pub(crate) fn encode(&self, json: &[u8], warn: impl FnMut(String)) -> Result<Vec<u8>, String> {
-        let encoded = self.codec.encode_and_warn(self.id, self.message.as_deref(), json, warn);
+    pub(crate) fn encode(
+        &self,
+        json: &[u8],
+        is_readable: bool,
+        warn: impl FnMut(String),
+    ) -> Result<Vec<u8>, String> {
+        let message = self.message.as_deref();
+        let encoded = if is_readable {
+            self.codec.encode_readable(self.id, message, json, warn)
+        } else {
+            self.codec.encode_and_warn(self.id, message, json, warn)
+        };
         encoded.map_err(|reason| format!("does not fit '{}': {reason}", self.subject))
     }
 }

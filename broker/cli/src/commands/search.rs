@@ -9,7 +9,7 @@ use millrace_client::{ConsumerRecord, IsolationLevel, OffsetSpec, Target, TopicP
 use millrace_metadata::acls::Operation;
 use millrace_protocol::messages::metadata::MetadataRequest;
 
-use super::codecs::RecordDecoder;
+use super::codecs::{Decoding, RecordDecoder};
 use super::failure::Failure;
 use super::payload;
 use super::position::{Position, Selection};
@@ -68,7 +68,11 @@ pub(crate) struct Selector<'a> {
 
 impl<'a> Selector<'a> {
     pub(crate) fn new(session: &'a Session, filter: Filter) -> Self {
-        Self { decoder: (!filter.conditions.is_empty()).then(|| RecordDecoder::new(session, false)), filter }
+        Self {
+            decoder: (!filter.conditions.is_empty())
+                .then(|| RecordDecoder::new(session, Decoding::Automatic)),
+            filter,
+        }
     }
 
     /// Gets the schemas that these records name. Without an answer of the registry, the filter would miss records.
@@ -81,9 +85,15 @@ impl<'a> Selector<'a> {
     /// Needs [`Self::load`] first.
     pub(crate) fn matches(&mut self, record: &ConsumerRecord, screen: &mut Screen<'_>) -> bool {
         let decoded = self.decoder.as_mut().map(|decoder| decoder.decode(record, screen)).unwrap_or_default();
-        decoded.is_found((record.key.as_deref(), record.value.as_deref()), |key, value| {
-            self.filter.matches(record.timestamp_ms, key, value, &payload::header_bytes(&record.headers))
-        })
+        let alternatives =
+            self.decoder.as_ref().map(|decoder| decoder.alternatives(record)).unwrap_or_default();
+        let [keys, values] = decoded.forms([record.key.as_deref(), record.value.as_deref()], &alternatives);
+        self.filter.matches_forms(
+            record.timestamp_ms,
+            &keys,
+            &values,
+            &payload::header_bytes(&record.headers),
+        )
     }
 }
 
@@ -178,6 +188,28 @@ pub(crate) async fn ranges(
         (partition, first..end.max(first))
     });
     Ok(ranges.collect())
+}
+
+/// As [`Position::offsets`], but it counts the last records by reading them, and warns if it cannot.
+pub(crate) async fn counted_offsets(
+    session: &Session,
+    partitions: &[TopicPartition],
+    position: Position,
+    isolation: IsolationLevel,
+    screen: &mut Screen<'_>,
+) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
+    let mut offsets = position.offsets(session, partitions).await?;
+    if let Position::Last(count) = position {
+        let with_leaders = Vec::from_iter(offsets.keys().cloned());
+        match Box::pin(ranges(session, &with_leaders, (position, Position::Latest), isolation)).await {
+            Ok(tails) => offsets.extend(tails.into_iter().map(|(partition, tail)| (partition, tail.start))),
+            // A consumer can wait for a partition that is held.
+            Err(failure) => {
+                screen.warn(format!("-{count} counts offsets instead of records: {}", failure.message))
+            }
+        }
+    }
+    Ok(offsets)
 }
 
 /// Warns if `ranges` end at an open transaction, where a read of committed records stops.

@@ -3,6 +3,9 @@
 use std::cmp::Ordering;
 use std::fmt;
 
+use jiff::civil::{Date, DateTime, Time};
+use jiff::fmt::temporal::Pieces;
+use jiff::tz::Offset;
 use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
@@ -24,6 +27,7 @@ pub(super) struct FieldTest {
     /// The content of `expected` if that is a JSON string.
     unquoted: Option<String>,
     number: Option<Number>,
+    time: Option<Moment>,
 }
 
 impl FieldTest {
@@ -52,11 +56,14 @@ impl FieldTest {
             return Err("write the path as names with dots, such as items.sku=7".to_owned());
         }
         let (unquoted, number) = (string_of(expected), Number::parse(expected));
-        Ok(Self { path: path.to_owned(), operator, expected: expected.to_owned(), unquoted, number })
+        let time = Moment::parse(unquoted.as_deref().unwrap_or(expected));
+        Ok(Self { path: path.to_owned(), operator, expected: expected.to_owned(), unquoted, number, time })
     }
 
-    pub(super) fn matches(&self, json: &RawValue) -> bool {
-        let any = |accepts: &dyn Fn(&str) -> bool| Field { path: Some(&self.path), accepts }.is_in(json);
+    pub(super) fn matches(&self, forms: &[&RawValue]) -> bool {
+        let any = |accepts: &dyn Fn(&str) -> bool| {
+            forms.iter().any(|json| Field { path: Some(&self.path), accepts }.is_in(json))
+        };
         match self.operator {
             Operator::Equal => any(&|value| self.equals(value)),
             Operator::NotEqual => any(&|_| true) && !any(&|value| self.equals(value)),
@@ -66,7 +73,13 @@ impl FieldTest {
 
     fn equals(&self, json: &str) -> bool {
         match string_of(json) {
-            Some(text) => text == self.expected || Some(text) == self.unquoted,
+            Some(text) if let Some(unquoted) = &self.unquoted => text == self.expected || text == *unquoted,
+            Some(text) => {
+                text == self.expected
+                    || self
+                        .time
+                        .is_some_and(|time| Moment::parse(&text).is_some_and(|found| found.is_same(time)))
+            }
             None => json == self.expected || self.compare(json) == Some(Ordering::Equal),
         }
     }
@@ -76,8 +89,18 @@ impl FieldTest {
         match &self.number {
             // Protobuf's numbers of 64 bits are strings.
             Some(number) => Some(Number::parse(text.as_deref().unwrap_or(json))?.compare(number)),
-            None => Some(sortable(&text?).cmp(sortable(self.unquoted.as_ref().unwrap_or(&self.expected)))),
+            None => Some(self.compare_text(&text?)),
         }
+    }
+
+    fn compare_text(&self, text: &str) -> Ordering {
+        let expected = self.unquoted.as_deref().unwrap_or(&self.expected);
+        // Protobuf's durations, such as `1.5s`.
+        let seconds = |text: &str| Number::parse(text.strip_suffix('s')?);
+        self.time
+            .and_then(|time| Moment::parse(text)?.compare(time))
+            .or_else(|| Some(seconds(text)?.compare(&seconds(expected)?)))
+            .unwrap_or_else(|| text.cmp(expected))
     }
 }
 
@@ -85,12 +108,45 @@ fn string_of(json: &str) -> Option<String> {
     json.starts_with('"').then(|| serde_json::from_str(json).ok())?
 }
 
-/// Shortens a time in UTC, so that `12:00:00Z` sorts before `12:00:00.250Z`. Other text is unchanged.
-fn sortable(text: &str) -> &str {
-    let is_time = matches!(text.as_bytes().get(7..14), Some([b'-', _, _, b'T', _, _, b':']));
-    match text.strip_suffix('Z').or_else(|| text.strip_suffix("+00:00")).filter(|_| is_time) {
-        Some(time) if time.contains('.') => time.trim_end_matches('0').trim_end_matches('.'),
-        time => time.unwrap_or(text),
+/// A date, a time of day or both, in ISO 8601.
+#[derive(Debug, Clone, Copy)]
+struct Moment {
+    date: Option<Date>,
+    time: Option<Time>,
+    offset: Option<Offset>,
+}
+
+impl Moment {
+    fn parse(text: &str) -> Option<Self> {
+        match text.as_bytes() {
+            [_, _, _, _, b'-', ..] => {
+                let pieces = Pieces::parse(text).ok()?;
+                Some(Self {
+                    date: Some(pieces.date()),
+                    time: pieces.time(),
+                    offset: pieces.to_numeric_offset(),
+                })
+            }
+            [_, _, b':', ..] if !text.contains(['+', '-', '[']) => {
+                Some(Self { date: None, time: Some(text.parse().ok()?), offset: None })
+            }
+            _ => None,
+        }
+    }
+
+    /// Unless both have an offset, they are compared as they are written.
+    fn compare(self, other: Self) -> Option<Ordering> {
+        let civil = |moment: Self| {
+            DateTime::from_parts(moment.date.unwrap_or(Date::ZERO), moment.time.unwrap_or(Time::MIN))
+        };
+        let shift =
+            self.offset.zip(other.offset).map(|(own, other)| own.duration_since(other)).unwrap_or_default();
+        (self.date.is_some() == other.date.is_some())
+            .then(|| civil(self).duration_since(civil(other)).cmp(&shift))
+    }
+
+    fn is_same(self, other: Self) -> bool {
+        self.time.is_some() == other.time.is_some() && self.compare(other) == Some(Ordering::Equal)
     }
 }
 

@@ -68,8 +68,20 @@ impl Filter {
         value: Option<&[u8]>,
         headers: &(impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone),
     ) -> bool {
+        self.matches_forms(timestamp_ms, key.as_slice(), value.as_slice(), headers)
+    }
+
+    /// As [`Self::matches`], for a key and a value with several forms, such as their bytes and their JSON. A condition is met if
+    /// one form meets it, but `!=` only if no form is equal.
+    pub fn matches_forms<'a>(
+        &self,
+        timestamp_ms: i64,
+        keys: &[impl AsRef<[u8]>],
+        values: &[impl AsRef<[u8]>],
+        headers: &(impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone),
+    ) -> bool {
         let is_met = |condition: &Condition| match &condition.test {
-            Test::Key(expected) => expected.equals(key),
+            Test::Key(expected) => keys.iter().any(|key| expected.equals(Some(key.as_ref()))),
             Test::Header(name, expected) => headers.clone().any(|(key, value)| {
                 key == name.as_bytes() && expected.as_ref().is_none_or(|it| it.equals(value))
             }),
@@ -79,12 +91,20 @@ impl Filter {
                         regex.is_match(bytes) || (bytes.contains(&b'\\') && regex.is_match(&unescaped(bytes)))
                     })
                 };
-                contains(key) || contains(value) || headers.clone().any(|(_, value)| contains(value))
+                keys.iter().any(|key| contains(Some(key.as_ref())))
+                    || values.iter().any(|value| contains(Some(value.as_ref())))
+                    || headers.clone().any(|(_, value)| contains(value))
             }
-            Test::Field(test) => value
-                .map(|value| value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value))
-                .and_then(|value| serde_json::from_slice::<&RawValue>(value).ok())
-                .is_some_and(|json| test.matches(json)),
+            Test::Field(test) => {
+                let forms = values.iter().filter_map(|value| {
+                    let value: &[u8] = value.as_ref();
+                    serde_json::from_slice::<&RawValue>(
+                        value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value),
+                    )
+                    .ok()
+                });
+                test.matches(&Vec::from_iter(forms))
+            }
         };
         self.from_ms.is_none_or(|from| timestamp_ms >= from)
             && self.to_ms.is_none_or(|to| timestamp_ms < to)

@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod decimal;
+mod logical;
 mod records;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -11,6 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 pub(crate) use self::compatibility::compare;
 use self::decimal::Decimal;
+use self::logical::Logical;
 use crate::json_text;
 use crate::limits::{Checked, check_length, is_identifier, short};
 use crate::schema::Imports;
@@ -48,6 +50,7 @@ struct Field {
 pub(crate) struct Schema {
     types: Vec<Type>,
     decimals: HashMap<TypeId, Decimal>,
+    logical: HashMap<TypeId, Logical>,
     root: TypeId,
     /// A hash of the JSON with full names and plain primitives. Unlike Avro's canonical form, it covers defaults and other
     /// attributes. It is the same whether a named type is defined in the schema or in a reference.
@@ -108,6 +111,7 @@ impl Schema {
             Self {
                 types: parser.types,
                 decimals: parser.decimals,
+                logical: parser.logical,
                 root,
                 identity,
                 invalid_name: parser.invalid_name,
@@ -121,6 +125,7 @@ impl Schema {
 struct Parser {
     types: Vec<Type>,
     decimals: HashMap<TypeId, Decimal>,
+    logical: HashMap<TypeId, Logical>,
     names: HashMap<String, TypeId>,
     /// The hash of each named type's canonical form.
     definitions: HashMap<TypeId, [u8; 32]>,
@@ -214,7 +219,7 @@ impl Parser {
     }
 
     fn object(&mut self, object: &mut Map<String, Value>, namespace: &str) -> Checked<TypeId> {
-        let decimal = Decimal::of(object);
+        let (decimal, logical) = (Decimal::of(object), Logical::of(object));
         let Some(Value::String(kind)) = object.get_mut("type") else {
             return Err("an object needs a \"type\" that is a string".to_owned());
         };
@@ -245,11 +250,17 @@ impl Parser {
                     object.get("size").and_then(Value::as_u64).filter(|size| i32::try_from(*size).is_ok());
                 let size = size.ok_or_else(|| format!("fixed {} needs a \"size\" in bytes", name.full))?;
                 self.decimals.extend(decimal.map(|decimal| (self.types.len(), decimal)));
+                self.logical.extend(logical.map(|logical| (self.types.len(), logical)));
                 Ok(self.add(Type::Fixed(name, size)))
             }
             "bytes" if let Some(decimal) = decimal => {
                 self.decimals.insert(self.types.len(), decimal);
                 Ok(self.add(Type::Primitive("bytes")))
+            }
+            _ if let Some(logical) = logical => {
+                let underlying = self.types[self.find(kind, namespace)?].kind();
+                self.logical.insert(self.types.len(), logical);
+                Ok(self.add(Type::Primitive(underlying)))
             }
             _ => self.find(kind, namespace),
         }

@@ -4,9 +4,10 @@
 use serde_json::{Map, Number, Value};
 
 use super::decimal::{WrittenNumbers, significant};
+use super::logical::Logical;
 use super::{Field, Schema, Type, TypeId};
 use crate::binary::{read_signed, take, take_array, utf8, write_signed};
-use crate::json_writer::{Decimals, JsonWriter, deeper, double_of, expected, float_of, within};
+use crate::json_writer::{JsonWriter, Style, deeper, double_of, expected, float_of, within};
 use crate::limits::{Budget, Checked, short};
 
 impl Type {
@@ -66,9 +67,8 @@ fn bytes_of(value: &Value) -> Checked<Vec<u8>> {
 }
 
 impl Schema {
-    pub(crate) fn decode(&self, mut bytes: &[u8], decimals: Decimals) -> Checked<String> {
-        let mut out = JsonWriter::for_record(bytes);
-        out.decimals = decimals;
+    pub(crate) fn decode(&self, mut bytes: &[u8], style: Style) -> Checked<String> {
+        let mut out = JsonWriter::for_record(bytes, style);
         self.read(self.root, &mut bytes, &mut out)?;
         if !bytes.is_empty() {
             return Err(format!("{} bytes follow its last field", bytes.len()));
@@ -77,16 +77,26 @@ impl Schema {
     }
 
     /// `value` was parsed from `json`. Returns a warning about the first value that is probably not meant as it is stored.
-    pub(crate) fn encode(&self, value: &Value, json: &[u8], out: &mut Vec<u8>) -> Checked<Option<String>> {
+    pub(crate) fn encode(
+        &self,
+        value: &Value,
+        json: &[u8],
+        style: Style,
+        out: &mut Vec<u8>,
+    ) -> Checked<Option<String>> {
         let mut numbers = WrittenNumbers::default();
         if !self.decimals.is_empty() {
             serde_json::from_slice(json)
                 .and_then(|json| numbers.collect(value, json))
                 .map_err(|error| error.to_string())?;
         }
-        let mut encoder = Encoder { schema: self, out, budget: Budget::new(), numbers, warning: None };
+        let mut encoder = Encoder { schema: self, style, out, budget: Budget::new(), numbers, warning: None };
         encoder.write(self.root, value, 0)?;
         Ok(encoder.warning)
+    }
+
+    pub(crate) fn has_times(&self) -> bool {
+        self.logical.values().any(|logical| matches!(logical, Logical::Time { .. }))
     }
 
     /// Whether the value alone tells the branch of a union.
@@ -95,7 +105,11 @@ impl Schema {
     }
 
     fn read(&self, id: TypeId, bytes: &mut &[u8], out: &mut JsonWriter) -> Checked {
-        if out.decimals == Decimals::Numbers
+        if let Some((text, rest)) = self.logical.get(&id).and_then(|logical| logical.read(bytes, out.style)) {
+            *bytes = rest;
+            return out.string(&text);
+        }
+        if out.style != Style::Standard
             && let Some(decimal) = self.decimals.get(&id)
         {
             let bytes = match self.types[id].fixed_size() {
@@ -156,6 +170,7 @@ fn read_primitive(name: &str, bytes: &mut &[u8], out: &mut JsonWriter) -> Checke
 
 struct Encoder<'a> {
     schema: &'a Schema,
+    style: Style,
     out: &'a mut Vec<u8>,
     /// Defaults can contain defaults, and each branch of a union is tried.
     budget: Budget,
@@ -167,8 +182,9 @@ impl Encoder<'_> {
     fn write(&mut self, id: TypeId, value: &Value, depth: usize) -> Checked {
         self.budget.read(value.as_str().unwrap_or_default())?;
         let schema = self.schema;
-        let decimal = schema.decimals.get(&id);
+        let (decimal, is_readable) = (schema.decimals.get(&id), self.style == Style::Readable);
         if let (Some(decimal), Value::String(text), None) = (decimal, value, &self.warning)
+            && !is_readable
             && text.parse::<f64>().is_ok_and(f64::is_finite)
             && let Some(number) = decimal.text(text.as_bytes())
         {
@@ -177,8 +193,23 @@ impl Encoder<'_> {
             ));
         }
         match (&schema.types[id], value) {
-            (underlying, Value::Number(_)) if let Some(decimal) = decimal => {
-                let number = self.numbers.text(value);
+            (_, Value::String(text)) if is_readable && let Some(logical) = schema.logical.get(&id) => {
+                logical.write(text, self.out)?;
+            }
+            (_, Value::String(_)) if let Some(Logical::Time { .. }) = schema.logical.get(&id) => {
+                return Err(
+                    expected("a whole number", value) + "; only the readable format takes a time as text"
+                );
+            }
+            (underlying, _)
+                if (is_readable || value.is_number())
+                    && let Some(decimal) = decimal =>
+            {
+                let number = match value {
+                    Value::Number(_) => self.numbers.text(value),
+                    Value::String(text) if text.parse::<Number>().is_ok() => text.clone(),
+                    _ => return Err(expected("a decimal such as 12.34", value)),
+                };
                 self.budget.read(&number)?;
                 let bytes = decimal.bytes(&number, underlying.fixed_size())?;
                 match underlying {
@@ -261,9 +292,16 @@ impl Encoder<'_> {
             }
         }
         for field in fields {
-            let written = match object.get(&field.name).or(field.default.as_ref()) {
-                Some(value) => self.write(field.type_id, value, depth),
-                None => Err("it is missing, and has no default".to_owned()),
+            let written = match (object.get(&field.name), &field.default) {
+                (Some(value), _) => self.write(field.type_id, value, depth),
+                (None, Some(default)) => {
+                    // A schema has its defaults in Avro's own JSON.
+                    let style = std::mem::take(&mut self.style);
+                    let written = self.write(field.type_id, default, depth);
+                    self.style = style;
+                    written
+                }
+                (None, None) => Err("it is missing, and has no default".to_owned()),
             };
             written.map_err(|error| within(&field.name, error))?;
         }

@@ -57,6 +57,11 @@ impl ReadableSchemas {
         RecordDecoder { decoder: Decoder::for_people(), ..self.decoder() }
     }
 
+    /// Why the newest schemas may be missing.
+    pub fn outage(&self) -> Option<&str> {
+        self.failure.as_deref()
+    }
+
     fn get(&self, target: &str) -> Result<Value, String> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let (method, path, query) = ("GET".to_owned(), path.to_owned(), query.to_owned());
@@ -99,6 +104,12 @@ impl RecordDecoder<'_> {
             })
         });
         Decoded { key, value }
+    }
+
+    /// [`Decoder::decode_alternative`] for the key and the value.
+    pub fn alternatives(&self, record: &RecordRef<'_>) -> [Option<String>; 2] {
+        frames(record.key, record.value, record.headers())
+            .map(|framed| self.decoder.decode_alternative(&framed?))
     }
 
     fn part(&mut self, framed: &Framed<'_>) -> Result<String, String> {

@@ -125,6 +125,8 @@ pub(super) enum Format {
     Binary,
     /// Decoded with the schema that they name, and otherwise as `Json`.
     Schema,
+    /// As `Schema`, with logical types as people write them.
+    Readable,
 }
 
 impl Format {
@@ -156,11 +158,15 @@ impl Format {
         principal: &Principal,
         bytes: &mut usize,
     ) -> Option<ReadableSchemas> {
-        if !matches!(self, Self::Schema) || *bytes == 0 {
+        if !matches!(self, Self::Schema | Self::Readable) || *bytes == 0 {
             return None;
         }
         *bytes = usize::MAX;
         Some(Box::pin(service.readable_schemas(principal)).await)
+    }
+
+    pub(super) fn decoder(self, schemas: &ReadableSchemas) -> RecordDecoder<'_> {
+        if matches!(self, Self::Readable) { schemas.decoder_for_people() } else { schemas.decoder() }
     }
 
     /// As [`Format::show`], also with the reason why bytes that name a schema are not decoded.
@@ -187,7 +193,7 @@ impl Format {
         let Some(bytes) = bytes else { return (None, None) };
         let data = match self {
             Self::Text => str::from_utf8(bytes).ok().map(|text| Data::Text(text.into())),
-            Self::Json | Self::Schema => {
+            Self::Json | Self::Schema | Self::Readable => {
                 serde_json::from_slice::<&RawValue>(bytes).ok().filter(|it| is_shallow(it)).map(Data::Json)
             }
             Self::Binary => Some(Data::Text(BASE64_STANDARD.encode(bytes).into())),

@@ -15,9 +15,9 @@ use bytes::{Buf as _, Bytes};
 use futures_util::future::join;
 use millrace_protocol::Uuid;
 use millrace_protocol::messages::jobs::{AcquiredJob, JobAcknowledgement};
+use millrace_service::Sender;
 use millrace_service::jobs::{AcknowledgeType, Received, Setup};
 use millrace_service::share::{JOBS_MAX, REASON_BYTES_MAX};
-use millrace_service::{ReadableSchemas, Sender};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -303,7 +303,7 @@ async fn receive(
     let mut bytes = received.jobs.iter().map(|job| job.record.size_bytes()).sum();
     let schemas = format.schemas(&api.service, &sender.principal, &mut bytes).await;
     let encode = move || {
-        let mut decoder = schemas.as_ref().map(ReadableSchemas::decoder);
+        let mut decoder = schemas.as_ref().map(|schemas| format.decoder(schemas));
         let records = received.jobs.iter().map(|job| {
             let mut shown = Shown::new(&topic, job.partition_index, &job.record, format, decoder.as_mut());
             shown.lock =

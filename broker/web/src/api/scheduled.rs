@@ -195,7 +195,7 @@ async fn list(
     query: Result<Query<ListQuery>, QueryRejection>,
 ) -> Result<Response, ApiError> {
     let (Path(topic), Query(ListQuery { after, limit, periodic, format })) = (path?, query?);
-    if matches!(format, Format::Schema) {
+    if matches!(format, Format::Schema | Format::Readable) {
         return Err(ApiError::invalid("format: expected text, json or binary"));
     }
     let page = (after, within("limit", limit.unwrap_or(100), 1..=1000)?);

@@ -13,7 +13,7 @@ use base64::Engine as _;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use bytes::Bytes;
 use millrace_protocol::records::Header;
-use millrace_service::{NewRecord, Produced, ReadableSchemas, RecordsAt, Sender};
+use millrace_service::{NewRecord, Produced, RecordsAt, Sender};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
@@ -133,10 +133,10 @@ fn decode<D: Data>(body: &[u8]) -> Result<Vec<NewRecord>, ApiError> {
 fn records_of(media_type: &str, body: Bytes, normalizes_keys: bool) -> Result<Vec<NewRecord>, ApiError> {
     let records = match Format::of_body(media_type)? {
         Some(Format::Text) => decode::<String>(&body)?,
-        Some(Format::Json | Format::Schema) if normalizes_keys => {
+        Some(Format::Json | Format::Schema | Format::Readable) if normalizes_keys => {
             normalize_keys(decode::<Box<RawValue>>(&body)?)?
         }
-        Some(Format::Json | Format::Schema) => decode::<Box<RawValue>>(&body)?,
+        Some(Format::Json | Format::Schema | Format::Readable) => decode::<Box<RawValue>>(&body)?,
         Some(Format::Binary) => decode::<Base64>(&body)?,
         // curl sends this type if the header is forgotten.
         None if media_type == "application/x-www-form-urlencoded"
@@ -285,7 +285,7 @@ async fn read(
     let mut bytes = records.iter().map(|record| record.size_bytes()).sum();
     let schemas = format.schemas(&api.service, &sender.principal, &mut bytes).await;
     let encode = move || {
-        let mut decoder = schemas.as_ref().map(ReadableSchemas::decoder);
+        let mut decoder = schemas.as_ref().map(|schemas| format.decoder(schemas));
         let shown: Vec<_> = records
             .iter()
             .map(|record| Shown::new(&topic, partition, record, format, decoder.as_mut()))

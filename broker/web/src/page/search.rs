@@ -271,9 +271,16 @@ fn select(
                     continue;
                 }
                 let decoded = decoder.decode(&record);
-                if decoded.is_found((record.key, record.value), |key, value| {
-                    filter.matches(record.timestamp_ms, key, value, &record.headers())
-                }) {
+                if let Some(reason) = schemas.outage()
+                    && !filter.conditions.is_empty()
+                    && matches!((&decoded.key, &decoded.value), (Some(Err(_)), _) | (_, Some(Err(_))))
+                {
+                    let message = format!("the schema registry is not available: {reason}");
+                    return Err(Failure::new(ErrorCode::LEADER_NOT_AVAILABLE, message));
+                }
+                let alternatives = decoder.alternatives(&record);
+                let [keys, values] = decoded.forms([record.key, record.value], &alternatives);
+                if filter.matches_forms(record.timestamp_ms, &keys, &values, &record.headers()) {
                     records.push(record_json(index, &batch.header, *visibility, &record, &decoded));
                 }
                 if records.len() == limits.records || decoder.is_exhausted() {

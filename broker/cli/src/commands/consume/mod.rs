@@ -13,13 +13,13 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use millrace_client::{Consumer, ConsumerConfig, ConsumerRecord, TopicPartition};
 
-use super::codecs::{RecordDecoder, with_json};
+use super::codecs::{Decoding, RecordDecoder, with_json};
 use super::completion;
 use super::failure::Failure;
 use super::holds::describe_holds;
 use super::position::{Position, Selection, partition_numbers, selected_partitions};
 use super::screen::Screen;
-use super::search::{FilterArgs, expand_patterns, ranges};
+use super::search::{FilterArgs, counted_offsets, expand_patterns};
 use super::session::Session;
 use super::value_name;
 use crate::io::{STOP_TIMEOUT, Signals};
@@ -78,9 +78,12 @@ pub struct ConsumeArgs {
     /// Print partition, offset, time, key and headers with each value
     #[arg(short, long)]
     verbose: bool,
-    /// Print keys and values that name a schema as JSON [default: on a terminal, without --format and --output json]
+    /// Print keys and values that name a schema as JSON, with Avro's logical types as stored
     #[arg(long)]
     decode: bool,
+    /// Like --decode, with decimals and times as people write them [default: on a terminal, without --format and --output json]
+    #[arg(long)]
+    readable: bool,
     /// Isolation level [default: the property isolation.level, or read-uncommitted]
     #[arg(long, value_enum)]
     isolation: Option<Isolation>,
@@ -96,12 +99,15 @@ pub struct ConsumeArgs {
 
 impl ConsumeArgs {
     /// Output for programs has the bytes of the records, unless they ask for JSON.
-    fn prints_decoded(&self, screen: &Screen<'_>) -> bool {
-        self.decode || screen.is_terminal() && self.format.is_none() && !screen.is_json()
-    }
-
     fn decoder<'a>(&self, session: &'a Session, screen: &Screen<'_>) -> Option<RecordDecoder<'a>> {
-        self.prints_decoded(screen).then(|| RecordDecoder::new(session, self.decode))
+        let is_for_person =
+            screen.is_terminal() && self.format.is_none() && self.exec.is_none() && !screen.is_json();
+        let decoding = match (self.readable, self.decode) {
+            (true, _) => Decoding::Readable,
+            (_, true) => Decoding::Standard,
+            _ => is_for_person.then_some(Decoding::Automatic)?,
+        };
+        Some(RecordDecoder::new(session, decoding))
     }
 }
 
@@ -194,20 +200,11 @@ async fn set_positions(
         return Ok(());
     }
     consumer.assign(partitions.iter().cloned())?;
+    let isolation = ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
     // Looked up now, so that records written before the first poll are included.
-    let mut offsets = args.from.unwrap_or(Position::Latest).offsets(session, &partitions).await?;
-    if let Some(last @ Position::Last(_)) = args.from {
-        let isolation =
-            ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
-        let with_leaders = Vec::from_iter(offsets.keys().cloned());
-        match ranges(session, &with_leaders, (last, Position::Latest), isolation).await {
-            Ok(tails) => offsets.extend(tails.into_iter().map(|(partition, tail)| (partition, tail.start))),
-            // The consumer can wait for a partition that is held.
-            Err(failure) => {
-                screen.warn(format!("--from counts offsets instead of records: {}", failure.message))
-            }
-        }
-    }
+    let offsets =
+        counted_offsets(session, &partitions, args.from.unwrap_or(Position::Latest), isolation, screen)
+            .await?;
     offsets.iter().try_for_each(|(partition, offset)| consumer.seek(partition, *offset))?;
     Ok(())
 }

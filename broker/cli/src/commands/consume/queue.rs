@@ -91,7 +91,7 @@ async fn print_records(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let printer = Printer::new(args.format.clone(), args.verbose, screen);
-    let mut decoder = args.decoder(session, screen).filter(|_| args.decode || args.exec.is_none());
+    let mut decoder = args.decoder(session, screen);
     // A running command may finish its job. A second signal ends the process.
     let mut signals = if args.exec.is_some() {
         screen.io().signals_with_grace(Duration::MAX)

@@ -13,6 +13,7 @@ use millrace_metadata::config::DEAD_LETTER_TOPIC;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+use super::codecs::{Decoding, RecordDecoder, with_json};
 use super::consume::format::json_record;
 use super::failure::Failure;
 use super::groups::share::setting;
@@ -101,6 +102,9 @@ struct ListArgs {
     /// Print the whole cause, key, value and headers of each dead letter
     #[arg(short, long)]
     verbose: bool,
+    /// Print keys and values that name a schema as JSON [default: on a terminal, without --output json]
+    #[arg(long)]
+    readable: bool,
 }
 
 pub(super) async fn run(
@@ -138,6 +142,7 @@ impl SelectArgs {
         &self,
         session: &Session,
         topic: &TopicView,
+        mut decoder: Option<RecordDecoder<'_>>,
         screen: &mut Screen<'_>,
         mut each: impl FnMut(Id, DeadLetter, &ConsumerRecord, &mut Screen<'_>) -> bool,
     ) -> Result<(), Failure> {
@@ -150,6 +155,9 @@ impl SelectArgs {
         let mut selector = Selector::new(session, filter);
         while is_wanted && let Some(records) = scan.next().await? {
             selector.load(&records).await?;
+            if let Some(decoder) = &mut decoder {
+                decoder.load(&records).await;
+            }
             scan.bar.suspend(|| {
                 for record in &records {
                     let id = Id(record.partition.partition, record.offset);
@@ -161,7 +169,9 @@ impl SelectArgs {
                     if is_wanted && is_named && letter.group == self.queue && selector.matches(record, screen)
                     {
                         missing.retain(|it| *it != id);
-                        is_wanted = each(id, letter, record, screen);
+                        let decoded =
+                            decoder.as_mut().map(|decoder| with_json(record, decoder.decode(record, screen)));
+                        is_wanted = each(id, letter, decoded.as_ref().unwrap_or(record), screen);
                     }
                 }
                 screen.io().flush();
@@ -226,7 +236,9 @@ async fn list(session: &Session, args: &ListArgs, screen: &mut Screen<'_>) -> Re
         }
         !screen.io().is_broken()
     };
-    args.select.find(session, &topic, screen, each).await?;
+    let is_decoded = args.readable || screen.is_terminal() && !screen.is_json();
+    let decoder = is_decoded.then(|| RecordDecoder::new(session, Decoding::Automatic));
+    args.select.find(session, &topic, decoder, screen, each).await?;
     if !rows.is_empty() {
         rows.sort_by_key(|row| (row.time_ms, row.id));
         let columns = [

@@ -102,7 +102,7 @@ pub(super) async fn run(session: &Session, args: &RetryArgs, screen: &mut Screen
         }
         letters < LETTERS_MAX
     };
-    args.select.find(session, &topic, screen, each).await?;
+    args.select.find(session, &topic, None, screen, each).await?;
     if letters == LETTERS_MAX {
         screen.warn(format!("one command sends {LETTERS_MAX} dead letters; run it again for the others"));
     }

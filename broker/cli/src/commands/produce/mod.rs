@@ -73,6 +73,9 @@ pub struct ProduceArgs {
     /// Encode each key, which is JSON, with this schema
     #[arg(long, value_name = "SUBJECT[:VERSION]")]
     key_schema: Option<String>,
+    /// With a schema: take decimals and times as people write them, such as "2026-01-31"
+    #[arg(long)]
+    readable: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -113,6 +116,9 @@ pub(super) async fn run(
     args: ProduceArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
+    if args.readable && args.schema.is_none() && args.key_schema.is_none() {
+        return Err(Failure::usage("--readable needs --schema or --key-schema"));
+    }
     let encoders = [
         Encoder::new(session, args.key_schema.as_deref(), None).await?,
         Encoder::new(session, args.schema.as_deref(), args.message.clone()).await?,
@@ -265,7 +271,7 @@ async fn send_lines(
                     }
                 };
                 *json = encoder
-                    .encode(json, warn)
+                    .encode(json, args.readable, warn)
                     .map_err(|reason| Failure::new(format!("{location}: the {name} {reason}")))?;
             }
         }

@@ -7,10 +7,12 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::{
     FIXED_32, FIXED_64, FieldType, Form, MessageId, MessageType, Messages, SIZED, VARINT, ValueType,
+    camel_case, snake_case,
 };
 use crate::binary::{read_varint, take, take_array, unzigzag, utf8};
-use crate::json_writer::{JsonWriter, deeper, within};
+use crate::json_writer::{JsonWriter, Style, deeper, within};
 use crate::limits::Checked;
+use crate::times::{SECOND_NS, TimeKind, fraction};
 
 /// The values of one message. Each needs more memory than its bytes.
 const VALUES_MAX: usize = 1_000_000;
@@ -94,13 +96,14 @@ fn last_number(raws: &[Raw<'_>]) -> u64 {
     raws.last().map_or(0, |raw| raw.number)
 }
 
-/// No digits, or 3, 6 or 9 after a dot.
-fn fraction(nanos: u32) -> String {
-    let mut digits = format!(".{nanos:09}");
-    while digits.ends_with("000") {
-        digits.truncate(digits.len() - 3);
-    }
-    digits.trim_end_matches('.').to_owned()
+/// `None` if the text would mean other paths.
+fn field_mask(values: &Values<'_>) -> Option<String> {
+    let paths = of(values, 1).iter().map(|raw| {
+        let path = utf8(raw.bytes).ok().filter(|path| !path.is_empty() && !path.contains(','))?;
+        Some(camel_case(path)).filter(|shown| snake_case(shown) == path)
+    });
+    let paths: Vec<_> = paths.collect::<Option<_>>()?;
+    values.keys().all(|number| *number == 1).then(|| paths.join(","))
 }
 
 /// `None` if it is out of range.
@@ -115,8 +118,7 @@ fn time(form: Form, values: &Values<'_>) -> Option<String> {
         let is_consistent = seconds.signum() * i64::from(nanos.signum()) >= 0;
         return is_consistent.then(|| format!("{sign}{}{fraction}s", seconds.unsigned_abs()));
     }
-    let whole = jiff::Timestamp::from_second(seconds).ok().filter(|_| nanos >= 0)?.to_string();
-    Some(format!("{}{fraction}Z", whole.trim_end_matches('Z')))
+    TimeKind::Timestamp.text(i128::from(seconds) * SECOND_NS + i128::from(nanos)).filter(|_| nanos >= 0)
 }
 
 /// The text of a whole number or a boolean.
@@ -133,8 +135,8 @@ fn whole(kind: &str, number: u64) -> String {
 }
 
 impl Messages {
-    pub(crate) fn decode(&self, id: MessageId, bytes: &[u8]) -> Checked<String> {
-        let mut out = JsonWriter::for_record(bytes);
+    pub(crate) fn decode(&self, id: MessageId, bytes: &[u8], style: Style) -> Checked<String> {
+        let mut out = JsonWriter::for_record(bytes, style);
         self.read_message(id, &[Raw { wire_type: SIZED, number: 0, bytes }], &mut out, 0)?;
         Ok(out.finish())
     }
@@ -142,34 +144,71 @@ impl Messages {
     fn read_message(&self, id: MessageId, parts: &[Raw<'_>], out: &mut JsonWriter, depth: usize) -> Checked {
         let (message, depth) = (&self.all[id], deeper(depth)?);
         let values = message.split(parts)?;
+        let is_readable = out.style == Style::Readable;
         let only = match message.form {
+            Form::FieldMask if is_readable && let Some(paths) = field_mask(&values) => {
+                return out.string(&paths);
+            }
+            Form::Any if is_readable && let Some((url, id)) = self.type_of_any(&values) => {
+                let content = of(&values, 2).last().copied();
+                return out.object(|out| {
+                    out.key("@type")?;
+                    out.string(url)?;
+                    let inner = &self.all[id];
+                    if inner.form == Form::Object {
+                        return self.read_fields(inner, inner.split(content.as_slice())?, out, depth);
+                    }
+                    out.key("value")?;
+                    self.read_message(id, content.as_slice(), out, depth)
+                });
+            }
             Form::Timestamp | Form::Duration => match time(message.form, &values) {
                 Some(text) => return out.string(&text),
                 None => None,
             },
             Form::Wrapper => message.fields.first(),
             Form::AnyJson => message.field(values.keys().next().copied().unwrap_or(1)),
-            Form::Object | Form::MapEntry => None,
+            Form::Object | Form::MapEntry | Form::Any | Form::FieldMask => None,
         };
         if let Some(field) = only.filter(|field| values.keys().all(|number| *number == field.number)) {
             return self.read_field(field, of(&values, field.number), out, depth);
         }
-        out.object(|out| {
-            values.iter().try_for_each(|(number, raws)| match message.field(*number) {
-                Some(field) => {
-                    out.key(&field.json_name)?;
-                    self.read_field(field, raws, out, depth).map_err(|error| within(&field.json_name, error))
-                }
-                None => {
-                    out.key(&number.to_string())?;
-                    out.array(|out| {
-                        raws.iter().try_for_each(|raw| match raw.wire_type {
-                            SIZED => out.string(&STANDARD.encode(raw.bytes)),
-                            _ => out.plain(raw.number),
-                        })
+        out.object(|out| self.read_fields(message, values, out, depth))
+    }
+
+    /// The URL and its message, if the schema has that message.
+    fn type_of_any<'a>(&self, values: &Values<'a>) -> Option<(&'a str, MessageId)> {
+        let url = utf8(of(values, 1).last()?.bytes).ok()?;
+        values.keys().all(|number| *number <= 2).then_some((url, self.of_type_url(url)?))
+    }
+
+    fn read_fields(
+        &self,
+        message: &MessageType,
+        mut values: Values<'_>,
+        out: &mut JsonWriter,
+        depth: usize,
+    ) -> Checked {
+        // Otherwise a filter such as `count<5` would miss the count 0.
+        if out.style == Style::Readable && message.form == Form::Object {
+            for number in &message.implicit {
+                values.entry(*number).or_default();
+            }
+        }
+        values.iter().try_for_each(|(number, raws)| match message.field(*number) {
+            Some(field) => {
+                out.key(&field.json_name)?;
+                self.read_field(field, raws, out, depth).map_err(|error| within(&field.json_name, error))
+            }
+            None => {
+                out.key(&number.to_string())?;
+                out.array(|out| {
+                    raws.iter().try_for_each(|raw| match raw.wire_type {
+                        SIZED => out.string(&STANDARD.encode(raw.bytes)),
+                        _ => out.plain(raw.number),
                     })
-                }
-            })
+                })
+            }
         })
     }
 

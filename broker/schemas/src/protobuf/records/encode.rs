@@ -6,10 +6,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use serde_json::{Map, Value, json};
 
-use super::{FIXED_32, FIXED_64, FieldType, Form, MessageId, MessageType, Messages, SIZED, ValueType};
+use super::{
+    FIXED_32, FIXED_64, FieldType, Form, MessageId, MessageType, Messages, SIZED, ValueType, snake_case,
+};
 use crate::binary::{write_varint, zigzag};
 use crate::json_writer::{deeper, double_of, expected, float_of, within};
 use crate::limits::Checked;
+use crate::times::TimeKind;
 
 fn write_sized(out: &mut Vec<u8>, bytes: &[u8]) {
     write_varint(out, bytes.len() as u64);
@@ -28,7 +31,7 @@ fn duration(text: &str) -> Option<(i64, i32)> {
 }
 
 fn timestamp(text: &str) -> Option<(i64, i32)> {
-    let nanos = text.parse::<jiff::Timestamp>().ok()?.as_nanosecond();
+    let nanos = TimeKind::Timestamp.nanos(text)?;
     Some((nanos.div_euclid(1_000_000_000).try_into().ok()?, nanos.rem_euclid(1_000_000_000).try_into().ok()?))
 }
 
@@ -98,6 +101,14 @@ impl Messages {
                 write(0, &json!(seconds))?;
                 write(1, &json!(nanos))
             }
+            (Form::FieldMask, Value::String(paths)) => {
+                write(0, &paths.split_terminator(',').map(|path| snake_case(path.trim())).collect())
+            }
+            (Form::Any, Value::Object(object)) if let Some(url) = object.get("@type") => {
+                let content = self.content_of_any(url, object, depth)?;
+                write(0, url)?;
+                write(1, &STANDARD_NO_PAD.encode(content).into())
+            }
             (Form::Wrapper, _) | (Form::AnyJson, Value::Null) => write(0, value),
             (Form::AnyJson, Value::Number(_)) => write(1, value),
             (Form::AnyJson, Value::String(_)) => write(2, value),
@@ -111,6 +122,24 @@ impl Messages {
             }
             _ => Err(expected("an object", value)),
         }
+    }
+
+    fn content_of_any(&self, url: &Value, object: &Map<String, Value>, depth: usize) -> Checked<Vec<u8>> {
+        let id = url.as_str().and_then(|url| self.of_type_url(url));
+        let id = id.ok_or_else(|| {
+            within("@type", expected("the URL of a message in the schema or its imports", url))
+        })?;
+        let mut content = Vec::new();
+        match object.get("value") {
+            _ if self.all[id].form == Form::Object => {
+                let mut fields = object.clone();
+                fields.remove("@type");
+                self.write_message(id, &fields.into(), &mut content, depth)?;
+            }
+            Some(value) if object.len() == 2 => self.write_message(id, value, &mut content, depth)?,
+            _ => return Err("expected only the fields '@type' and 'value'".to_owned()),
+        }
+        Ok(content)
     }
 
     /// The keys and values of an object, by the position of their field. Null means that a field is not set.

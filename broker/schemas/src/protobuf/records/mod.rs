@@ -24,6 +24,7 @@ pub(crate) struct Messages {
     enums: Vec<EnumType>,
     /// Those at the top of the schema's own file.
     top: Vec<MessageId>,
+    by_name: HashMap<String, MessageId>,
 }
 
 struct MessageType {
@@ -34,6 +35,8 @@ struct MessageType {
     /// Positions in `fields`, by the name in the schema and that in JSON.
     by_name: HashMap<String, usize>,
     required: Vec<usize>,
+    /// The numbers of the fields that have a value although a record lacks them.
+    implicit: Vec<u64>,
     nested: Vec<MessageId>,
     form: Form,
 }
@@ -45,6 +48,8 @@ enum Form {
     MapEntry,
     Timestamp,
     Duration,
+    Any,
+    FieldMask,
     /// As its only field: the wrappers, `Struct` and `ListValue`.
     Wrapper,
     /// `google.protobuf.Value`.
@@ -97,6 +102,8 @@ fn form(message: &Message) -> Form {
         (_, [_, _]) if message.is_map_entry => Form::MapEntry,
         ("Timestamp", _) if is_time => Form::Timestamp,
         ("Duration", _) if is_time => Form::Duration,
+        ("Any", [(1, "string", false), (2, "bytes", false)]) => Form::Any,
+        ("FieldMask", [(1, "string", true)]) => Form::FieldMask,
         ("Struct" | "ListValue", [(_, _, true)]) => Form::Wrapper,
         (
             "DoubleValue" | "FloatValue" | "Int64Value" | "UInt64Value" | "Int32Value" | "UInt32Value"
@@ -116,6 +123,14 @@ fn form(message: &Message) -> Form {
         ) => Form::AnyJson,
         _ => Form::Object,
     }
+}
+
+/// A path of a `FieldMask` as it is stored.
+fn snake_case(path: &str) -> String {
+    let letters = path
+        .chars()
+        .flat_map(|letter| [letter.is_ascii_uppercase().then_some('_'), Some(letter.to_ascii_lowercase())]);
+    letters.flatten().collect()
 }
 
 impl Messages {
@@ -175,6 +190,11 @@ impl Messages {
             all.push(MessageType {
                 name: message.full_name.trim_start_matches('.').to_owned(),
                 required: (0..sorted.len()).filter(|index| sorted[*index].label == Label::Required).collect(),
+                implicit: fields
+                    .iter()
+                    .filter(|field| field.is_repeated || !field.has_presence)
+                    .map(|field| field.number)
+                    .collect(),
                 fields,
                 by_name,
                 nested: nested(message)?,
@@ -187,7 +207,8 @@ impl Messages {
             numbers: it.values.iter().map(|value| (value.0.clone(), value.1)).collect(),
             is_null: it.full_name == ".google.protobuf.NullValue",
         });
-        Ok(Self { all, enums: enums.collect(), top: nested(&schema.file.top)? })
+        let by_name = all.iter().map(|message| message.name.clone()).zip(0..).collect();
+        Ok(Self { all, by_name, enums: enums.collect(), top: nested(&schema.file.top)? })
     }
 
     /// Reads the positions of a message and of those around it. An empty list means the first message.
@@ -225,6 +246,17 @@ impl Messages {
             );
         }
         Err(format!("the schema has no message {}", short(name.unwrap_or_default())).trim_end().to_owned())
+    }
+
+    pub(crate) fn has_any_or_mask(&self) -> bool {
+        ["google.protobuf.Any", "google.protobuf.FieldMask"]
+            .iter()
+            .any(|name| self.by_name.contains_key(*name))
+    }
+
+    /// The message that the URL in an `Any` names.
+    fn of_type_url(&self, url: &str) -> Option<MessageId> {
+        self.by_name.get(url.rsplit_once('/')?.1).copied()
     }
 
     /// The key and the value, if the field is a map.
