@@ -94,7 +94,8 @@ fn a_group_that_has_read_all_transactions_has_no_lag() {
             .run("consume marked -g marked-readers --from-beginning --isolation read-committed -n 10 -f %v");
         assert_eq!(read.ok(), "0123456789");
         // As most clients do, commit the offset after the last record.
-        broker.run("groups reset marked-readers --to -1 --yes").ok();
+        broker.run("groups reset marked-readers --to latest --yes").ok();
+        broker.run("groups reset marked-readers --shift -1 --yes").ok();
         let group: Value = broker.run("groups describe marked-readers -o json").json()[0].clone();
         let end = group["partitions"][0]["end"].as_i64().unwrap();
         assert!(end > 11, "several transactions: {group}");
@@ -105,7 +106,7 @@ fn a_group_that_has_read_all_transactions_has_no_lag() {
         );
         let table = broker.tool("kafka-consumer-groups", "--describe --group marked-readers").ok();
         assert_eq!(table.lines().last().unwrap().split_whitespace().nth(5), Some("0"), "{table}");
-        broker.run("groups reset marked-readers --to -2 --yes").ok();
+        broker.run("groups reset marked-readers --shift -1 --yes").ok();
         assert_eq!(broker.run("groups describe marked-readers -o json").json()[0]["lag"], 2);
     });
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgGroup, Args};
-use millrace_client::{CommittedOffset, TopicPartition};
+use millrace_client::{CommittedOffset, IsolationLevel, TopicPartition};
 use millrace_protocol::groups::GroupKind;
 use serde::Serialize;
 
@@ -13,6 +13,7 @@ use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::position::{Position, Selection, selected_partitions};
 use crate::commands::screen::{Screen, Tone};
+use crate::commands::search::counted_offsets;
 use crate::commands::session::Session;
 use crate::commands::table::{Cell, Table, left, right};
 use crate::commands::units;
@@ -32,7 +33,7 @@ pub(super) struct ResetArgs {
     /// New position: earliest, latest, an offset, -10 (the last ten), a time, or 90m (ago)
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Option<Position>,
-    /// Shift offsets by N records (negative: backwards)
+    /// Move by N offsets (negative: backwards); transaction markers have offsets too
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     shift: Option<i64>,
     /// If the group is new, create a share group instead of a consumer group
@@ -76,8 +77,20 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     }
     let targets = match args.shift {
         Some(by) => shifted(session, &partitions, &committed, by).await?,
-        None => args.to.unwrap_or(Position::Latest).offsets(session, &partitions).await?,
+        None => {
+            // With either isolation level, the group then reads at least the number of records that was asked for.
+            let position = args.to.unwrap_or(Position::Latest);
+            counted_offsets(session, &partitions, position, IsolationLevel::ReadCommitted, screen).await?
+        }
     };
+    // A group can still have offsets of a deleted topic.
+    let is_missed = |partition: &&TopicPartition| {
+        !targets.contains_key(*partition) && session.client().cluster().partition(partition).is_some()
+    };
+    if let Some(partition) = partitions.iter().find(is_missed) {
+        return Err(Failure::new(format!("no leader has reported the offsets of {partition}"))
+            .hint("no offsets were changed; wait for the leader, or select other partitions with --topic"));
+    }
     let changes = offset_changes(&committed, &targets);
     if !screen.is_json() {
         screen.table(&table(&changes));
@@ -155,7 +168,7 @@ pub(crate) async fn partitions(
     selected_partitions(session, selections).await
 }
 
-/// The committed offsets, shifted by a number of records but not beyond the log.
+/// The committed offsets, shifted, but not beyond the log.
 pub(crate) async fn shifted(
     session: &Session,
     partitions: &[TopicPartition],
