@@ -141,8 +141,8 @@ pub(super) async fn run(session: &Session, args: CopyArgs, screen: &mut Screen<'
     }
     let mut scan = Scan::start(session, ranges.clone(), ISOLATION, screen).await?;
     let mut selector = Selector::new(session, filter);
-    let mut schemas = SourceSchemas::new(session.admin(), screen);
-    let mut translator = Translator::new(target.admin(), &args.target, screen);
+    let mut schemas = SourceSchemas::new(session.admin(), &topic.name, &args.write.schemas_in, screen);
+    let mut translator = Translator::new(target.admin(), &args.target, &args.write.schemas_in, screen);
     while let Some(records) = scan.next().await? {
         selector.load(&records).await?;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {

@@ -99,7 +99,7 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     writeln!(out, "{}", json!(Frame::SavedTopic { format: FORMAT, name, shape })).map_err(failed)?;
     let (mut scan, mut count) = (Scan::start(session, ranges, ISOLATION, screen).await?, 0);
     let mut selector = Selector::new(session, filter);
-    let mut schemas = SourceSchemas::new(session.admin(), screen);
+    let mut schemas = SourceSchemas::new(session.admin(), &topic.name, &[], screen);
     while let Some(records) = scan.next().await? {
         selector.load(&records).await?;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {
@@ -147,8 +147,8 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
         return Err(not_a_file(path));
     }
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
-    let mut translator =
-        (!args.write.ignore_schemas).then(|| Translator::new(session.admin(), &args.topic, screen));
+    let mut translator = (!args.write.ignore_schemas)
+        .then(|| Translator::new(session.admin(), &args.topic, &args.write.schemas_in, screen));
     let checked = read(path, &bar, translator.as_mut(), async |_, _, _| Ok(())).await;
     bar.finish_and_clear();
     let Contents { shape, digest, count, saved_count, warning } = checked?;

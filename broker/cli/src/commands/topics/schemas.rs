@@ -4,12 +4,13 @@
 
 use std::collections::{HashMap, HashSet};
 
+use clap::ValueEnum;
 use millrace_client::{Admin, ClientError, ConsumerRecord, escape, subject_in_path};
 use millrace_schemas::{Codec, KEY_HEADER, SchemaId, Source, VALUE_HEADER, frames};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::commands::codecs::get;
+use crate::commands::codecs::{frames_of, get};
 use crate::commands::failure::Failure;
 use crate::commands::payload::header_bytes;
 use crate::commands::produce::record::InputRecord;
@@ -28,10 +29,32 @@ const NUMBER_BYTES_MAX: usize = 16;
 const FORBIDDEN: i32 = 40301;
 const IGNORE: &str = "to keep the bytes of the records whatever they mean, pass --ignore-schemas";
 
+const DECLARE: &str = "name the parts that have schemas with --schemas-in key, value or key,value; if neither has, pass --ignore-schemas";
+
+/// In the order of [`PARTS`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Part {
+    Key,
+    Value,
+}
+
+fn has(parts: &[Part], index: usize) -> bool {
+    parts.iter().any(|part| *part as usize == index)
+}
+
+/// Whether `--schemas-in` names only the other part.
+fn is_excluded(declared: &[Part], index: usize) -> bool {
+    !declared.is_empty() && !has(declared, index)
+}
+
 /// A schema with its id or GUID in the source's registry.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct SavedSchema {
     id: String,
+    /// The parts of the source topic whose subjects have the schema. In another part, its id may be the start of other binary data.
+    #[serde(default)]
+    parts: Vec<Part>,
     #[serde(flatten)]
     source: Source,
 }
@@ -62,19 +85,17 @@ async fn find_schema(admin: &Admin, id: SchemaId) -> Result<Option<Source>, Stri
 /// Gets the schemas that the records of the source name.
 pub(super) struct SourceSchemas<'a> {
     admin: &'a Admin,
-    seen: HashSet<SchemaId>,
-    unknown_counts: [usize; 2],
+    topic: &'a str,
+    declared: &'a [Part],
+    found_ids: HashSet<SchemaId>,
+    unknown_ids: [HashSet<SchemaId>; 2],
     warn: Box<dyn Fn(&str)>,
 }
 
 impl<'a> SourceSchemas<'a> {
-    pub(super) fn new(admin: &'a Admin, screen: &Screen<'_>) -> Self {
-        Self {
-            admin,
-            seen: HashSet::new(),
-            unknown_counts: [0; 2],
-            warn: Box::new(screen.background_warnings()),
-        }
+    pub(super) fn new(admin: &'a Admin, topic: &'a str, declared: &'a [Part], screen: &Screen<'_>) -> Self {
+        let (found_ids, unknown_ids) = Default::default();
+        Self { admin, topic, declared, found_ids, unknown_ids, warn: Box::new(screen.background_warnings()) }
     }
 
     /// The schemas that this record is the first to name.
@@ -83,35 +104,50 @@ impl<'a> SourceSchemas<'a> {
         record: &ConsumerRecord,
     ) -> Result<Vec<SavedSchema>, Failure> {
         let mut schemas = Vec::new();
-        let parts = frames(record.key.as_deref(), record.value.as_deref(), header_bytes(&record.headers));
-        for ((framed, unknown_count), (name, _)) in parts.into_iter().zip(&mut self.unknown_counts).zip(PARTS)
-        {
+        for (part, framed) in frames_of(record).into_iter().enumerate() {
             let Some(id) = framed.map(|framed| framed.id) else { continue };
-            if *unknown_count == UNKNOWN_IDS_MAX || !self.seen.insert(id) {
+            let (name, unknown_ids) = (PARTS[part].0, &self.unknown_ids[part]);
+            if is_excluded(self.declared, part)
+                || self.found_ids.contains(&id)
+                || unknown_ids.len() == UNKNOWN_IDS_MAX
+                || unknown_ids.contains(&id)
+            {
                 continue;
             }
             // A key of 64 bits can begin like the id of another user's schema. The command that writes it warns of that id.
-            if name == PARTS[KEY].0
+            if part == KEY
+                && self.declared.is_empty()
                 && record.key.as_ref().is_some_and(|key| key.len() == size_of::<i64>())
                 && matches!(self.admin.registry("GET", &path_of(id), None).await, Ok(Err(refusal)) if refusal.code == FORBIDDEN)
             {
-                *unknown_count += 1;
+                self.unknown_ids[part].insert(id);
                 continue;
             }
             let failed = |reason| {
                 Failure::new(format!("cannot get the schema {id} of a {name}: {reason}")).hint(IGNORE)
             };
-            match find_schema(self.admin, id).await.map_err(failed)? {
-                Some(source) => schemas.push(SavedSchema { id: id.to_string(), source }),
-                None => *unknown_count += 1,
-            }
-            if *unknown_count == UNKNOWN_IDS_MAX {
+            if let Some(source) = find_schema(self.admin, id).await.map_err(failed)? {
+                let parts = self.parts_with(id).await.map_err(failed)?;
+                self.found_ids.insert(id);
+                schemas.push(SavedSchema { id: id.to_string(), parts, source });
+            } else if self.unknown_ids[part].insert(id) && self.unknown_ids[part].len() == UNKNOWN_IDS_MAX {
                 (self.warn)(&format!(
                     "the {name}s begin with {UNKNOWN_IDS_MAX} ids that no schema has, so further ids in them count as binary data"
                 ));
             }
         }
         Ok(schemas)
+    }
+
+    async fn parts_with(&self, id: SchemaId) -> Result<Vec<Part>, String> {
+        let mut parts = vec![Part::Key, Part::Value];
+        // No data begins like a GUID by chance.
+        if matches!(id, SchemaId::Id(_)) {
+            let reply = get(self.admin, format!("{}/subjects?deleted=true", path_of(id))).await?;
+            let subjects: Vec<String> = serde_json::from_value(reply).map_err(|error| error.to_string())?;
+            parts.retain(|part| subjects.contains(&format!("{}-{}", self.topic, PARTS[*part as usize].0)));
+        }
+        Ok(parts)
     }
 }
 
@@ -128,7 +164,8 @@ enum Translation {
 pub(super) struct Translator<'a> {
     admin: &'a Admin,
     topic: &'a str,
-    sources: HashMap<String, Source>,
+    declared: &'a [Part],
+    sources: HashMap<String, (Source, Vec<Part>)>,
     source_bytes: usize,
     translations: [HashMap<SchemaId, Translation>; 2],
     unknown_ids: [HashSet<SchemaId>; 2],
@@ -136,11 +173,12 @@ pub(super) struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    pub(super) fn new(admin: &'a Admin, topic: &'a str, screen: &Screen<'_>) -> Self {
+    pub(super) fn new(admin: &'a Admin, topic: &'a str, declared: &'a [Part], screen: &Screen<'_>) -> Self {
         let (sources, translations, unknown_ids) = Default::default();
         Self {
             admin,
             topic,
+            declared,
             sources,
             source_bytes: 0,
             translations,
@@ -149,16 +187,16 @@ impl<'a> Translator<'a> {
         }
     }
 
-    pub(super) fn add(&mut self, SavedSchema { id, source }: SavedSchema) -> Result<(), Failure> {
+    pub(super) fn add(&mut self, SavedSchema { id, parts, source }: SavedSchema) -> Result<(), Failure> {
         match self.sources.get(&id) {
-            Some(known) if known.is_same(&source) => return Ok(()),
+            Some((known, _)) if known.is_same(&source) => return Ok(()),
             Some(_) => return Err(Failure::new(format!("two schemas have the id {}", escape::excerpt(&id)))),
             None => self.source_bytes += id.len() + source.bytes(),
         }
         if self.sources.len() == SCHEMAS_MAX || self.source_bytes > SCHEMA_BYTES_MAX {
             return Err(Failure::new("the records name more schemas than a registry holds").hint(IGNORE));
         }
-        self.sources.insert(id, source);
+        self.sources.insert(id, (source, parts));
         Ok(())
     }
 
@@ -166,7 +204,7 @@ impl<'a> Translator<'a> {
     pub(super) async fn translate(&mut self, record: &mut InputRecord) -> Result<(), Failure> {
         for (part, (name, header_name)) in PARTS.into_iter().enumerate() {
             let parts = frames(record.key.as_deref(), record.value.as_deref(), header_bytes(&record.headers));
-            let Some(framed) = parts[part] else { continue };
+            let Some(framed) = parts[part].filter(|_| !is_excluded(self.declared, part)) else { continue };
             let (id, topic) = (framed.id, self.topic);
             if !self.translations[part].contains_key(&id) {
                 self.look_up(part, id).await.map_err(|reason| {
@@ -179,9 +217,30 @@ impl<'a> Translator<'a> {
             let length = [&record.key, &record.value][part].as_ref().map_or(0, Vec::len);
             let is_number =
                 |codec: &Codec| length <= NUMBER_BYTES_MAX && codec.decode_framed(&framed).is_err();
+            let is_certain = || {
+                let header = record.headers.iter().rfind(|header| header.key == header_name);
+                has(self.declared, part)
+                    || header.is_some_and(|header| header.value.is_some())
+                    || self.sources.get(&id.to_string()).is_some_and(|(_, parts)| has(parts, part))
+            };
             match self.translations[part].get(&id) {
                 None | Some(Translation::Keep) => {}
                 Some(Translation::Refuse(Some(codec))) if is_number(codec) => {}
+                // Other numbers would fit the schema by chance, and be changed.
+                Some(Translation::Replace(_, Some(codec))) if is_number(codec) => {
+                    let message =
+                        format!("a {name} begins like the id of the schema {id}, but does not fit it");
+                    return Err(Failure::new(message).hint(if self.declared.is_empty() {
+                        DECLARE
+                    } else {
+                        IGNORE
+                    }));
+                }
+                Some(_) if !is_certain() => {
+                    return Err(Failure::new(format!(
+                        "a {name} begins like the id of the schema {id}, but may be other binary data: the source topic's subject for {name}s lacks that schema"
+)).hint(DECLARE));
+                }
                 Some(Translation::Refuse(_)) => {
                     return Err(Failure::new(format!(
                         "a {name} has the schema {id}, which the target's registry has neither under that id nor in {topic}-{name}"
@@ -189,12 +248,6 @@ impl<'a> Translator<'a> {
                     .hint(format!(
                         "add it to the target with `millrace schemas register {topic}-{name} FILE`, and run the command again; {IGNORE}"
                     )));
-                }
-                // Other numbers would fit the schema by chance, and be changed.
-                Some(Translation::Replace(_, Some(codec))) if is_number(codec) => {
-                    let message =
-                        format!("a {name} begins like the id of the schema {id}, but does not fit it");
-                    return Err(Failure::new(message).hint(IGNORE));
                 }
                 Some(Translation::Replace(new, _)) => {
                     let replaced = |old: &[u8]| [&old[..1], new, &old[1 + new.len()..]].concat();
@@ -213,7 +266,7 @@ impl<'a> Translator<'a> {
 
     async fn look_up(&mut self, part: usize, id: SchemaId) -> Result<(), String> {
         let (name, unknown_ids) = (PARTS[part].0, &mut self.unknown_ids[part]);
-        let Some(source) = self.sources.get(&id.to_string()) else {
+        let Some((source, _)) = self.sources.get(&id.to_string()) else {
             if unknown_ids.len() < UNKNOWN_IDS_MAX
                 && unknown_ids.insert(id)
                 && !matches!(find_schema(self.admin, id).await, Ok(None))

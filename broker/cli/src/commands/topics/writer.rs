@@ -17,6 +17,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::checkpoint::{Checkpoint, CheckpointFile, Progress};
+use super::schemas::Part;
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
 use crate::commands::produce::Codec;
@@ -55,6 +56,10 @@ pub(super) struct WriteArgs {
     /// Keep the schema ids in the records, whatever they mean in the target's registry
     #[arg(long)]
     pub(super) ignore_schemas: bool,
+    /// The parts of the records that have schemas: key, value or key,value
+    #[arg(long, value_enum, value_name = "PARTS", value_delimiter = ',', hide_possible_values = true)]
+    #[arg(conflicts_with = "ignore_schemas")]
+    pub(super) schemas_in: Vec<Part>,
     /// Compression codec [default: that of the source]
     #[arg(short = 'z', long, value_enum, value_name = "CODEC")]
     compression: Option<Codec>,
