@@ -21,11 +21,11 @@ help:
 	@$(call list-targets,run|demo|demo-down|build|install|test|verify|fix|bench|help-all,10)
 
 run: PROFILE = quick
-run: ## build and start a broker on 127.0.0.1:9092, data in ./millrace-data
+run: ## build and start a broker on 127.0.0.1:9092, HTTP API on 8081, data in ./millrace-data
 	@test -x $(BIN) || echo "The first build takes several minutes."
 	@$(MAKE) --no-print-directory broker PROFILE=$(PROFILE)
 	@echo 'The program is $(CURDIR)/$(BIN). In another terminal: export PATH="$(CURDIR)/target/$(PROFILE):$$PATH"'
-	exec $(BIN) serve
+	exec $(BIN) serve --local-api
 
 # charts/demo/README.md describes the variables.
 demo-flag = $(if $(DEMO_$(1)),--$(2)='$(DEMO_$(1))')

@@ -3,12 +3,16 @@
 import json
 import os
 import re
+import socket
 import subprocess
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, nullcontext
+from http.client import HTTPConnection
+from pathlib import Path
 
 import pytest
 
 from harness.paths import CACHE, MILLRACE, REPOSITORY, TESTS, python_of
+from harness.process import Process
 from harness.waiting import until
 
 IMAGE = "millrace:0.1.0"
@@ -265,6 +269,41 @@ def test_the_health_checks_of_compose_files_tell_whether_the_broker_is_up():
         assert [run("docker", "exec", name, "sh", "-c", script) for name in ["kafka", "zookeeper"]] == ["up\n", "down\n"]
 
 
+def http(port: int, line: str, body: object = None, host: str = "localhost") -> str:
+    """The status and the body of a response."""
+    with closing(HTTPConnection("127.0.0.1", port, timeout=90)) as connection:
+        connection.request(*line.split(), json.dumps(body) if body else None, {"Host": host})
+        response = connection.getresponse()
+        return f"{response.status} {response.read().decode()}"
+
+
+def check_records_queues_and_registry(api_port: int) -> None:
+    def expect(text: str, port: int, line: str, body: object = None) -> None:
+        until(lambda: f"{line} has {text}: {http(port, line, body)}", lambda: text in http(port, line, body), 90)
+
+    run(MILLRACE, "produce", "jobs", "-b", "localhost:9092", stdin="resize cat.png\n")
+    for line in ["GET /api/records?topic=jobs&partition=0", "GET /api/search?topics=jobs&contains=resize"]:
+        expect("cat.png", 9644, line)
+        assert http(9644, line, host="shop.example").startswith("403")
+    expect('"config"', api_port, "PUT /queues/workers", {"topic": "jobs"})
+    expect("cat.png", api_port, "POST /queues/workers/receive", {"topic": "jobs", "waitMs": 5000})
+    expect('"id":1', api_port, "POST /subjects/names-value/versions", {"schema": '"string"'})
+
+
+@pytest.mark.parametrize("port", [8081, 18081])
+def test_the_command_of_make_run_serves_the_api_also_if_its_port_is_in_use(port: int, tmp_path: Path) -> None:
+    """It is in this file because it needs the default ports of the private network."""
+    arguments = re.search(r"exec \$\(BIN\) (.*)", (REPOSITORY / "Makefile").read_text())[1].split()
+    with nullcontext() if port == 8081 else socket.create_server(("127.0.0.1", 8081)):
+        broker = Process([MILLRACE, *arguments], tmp_path / "log", cwd=tmp_path)
+        try:
+            until(broker.log_tail, lambda: f"the HTTP API is at http://127.0.0.1:{port}," in broker.log.read_text(), 60)
+            assert ("port 8081 is in use" in broker.log.read_text()) == (port != 8081)
+            check_records_queues_and_registry(port)
+        finally:
+            broker.kill()
+
+
 @pytest.mark.parametrize(
     ("file", "servers", "killed"),
     [
@@ -274,8 +313,12 @@ def test_the_health_checks_of_compose_files_tell_whether_the_broker_is_up():
 )
 def test_the_compose_files_keep_their_records(file, servers, killed):
     compose = ["docker-compose", "--file", REPOSITORY / "broker" / "container" / file]
-    run(*compose, "up", "--wait")
+    with socket.create_server(("127.0.0.1", 8081)):
+        run(*compose, "up", "--wait")
     produce(servers)
+    check_records_queues_and_registry(18081)
+    published = "".join(run("docker", "port", container) for container in run("docker", "ps", "--quiet").split())
+    assert set(re.findall(r"-> (.*):", published)) == {"127.0.0.1"}
     run(*compose, "down")
     run(*compose, "up", "--wait")
     if killed:

@@ -1,5 +1,6 @@
 //! `millrace serve`: runs a broker and handles signals.
 
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -23,6 +24,10 @@ const SAME_INTERRUPT_MAX: Duration = Duration::from_secs(1);
 
 const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
+const API_LISTEN: &str = "http.api.listen";
+/// The ports of `--local-api`. The second one keeps the address the same across restarts while the first one is in use.
+const API_PORTS: [u16; 2] = [8081, 18081];
+
 #[derive(Debug, Args)]
 pub(super) struct Serve {
     /// Path to a Kafka server.properties file
@@ -34,6 +39,10 @@ pub(super) struct Serve {
     /// Port for the status page, metrics and health checks; short for --override http.listen=127.0.0.1:PORT
     #[arg(long, value_name = "PORT")]
     http_port: Option<u16>,
+    /// Serve the HTTP API and the schema registry on 127.0.0.1:8081, or on another port if that is in use; http.api.listen
+    /// takes precedence
+    #[arg(long)]
+    local_api: bool,
     /// Data directory; short for --override log.dirs=DIR
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
@@ -80,7 +89,7 @@ impl Serve {
             overrides.push("format.new.log.dirs=true".to_owned());
         }
         let memory_limit_bytes = cgroup::memory_limit_bytes();
-        let inputs = Inputs {
+        let mut inputs = Inputs {
             file: self.properties,
             environment: environment(),
             overrides,
@@ -88,6 +97,9 @@ impl Serve {
             memory_limit_bytes,
             ..Inputs::default()
         };
+        if self.local_api {
+            add_local_api(&mut inputs);
+        }
         let (config, warnings) = match LiveConfig::load_from(inputs.clone()) {
             Ok(loaded) => loaded,
             Err(errors) => return usage_error(&errors),
@@ -116,6 +128,33 @@ impl Serve {
                 ExitCode::FAILURE
             }
         }
+    }
+}
+
+/// Adds the address of the HTTP API, unless the settings have one or would be invalid with it.
+fn add_local_api(inputs: &mut Inputs) {
+    // The caller reports invalid settings.
+    let Ok((config, _)) = LiveConfig::load_from(inputs.clone()) else { return };
+    let settings = Arc::clone(&config.load());
+    if settings.properties.contains_key(API_LISTEN) {
+        return;
+    }
+    let own: Vec<_> =
+        settings.listeners.iter().map(|listener| listener.bind).chain(settings.http_listen).collect();
+    let is_free = |port: &u16| {
+        own.iter().all(|address| address.port() != *port)
+            && TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()
+    };
+    let port = API_PORTS.into_iter().find(is_free).unwrap_or(0);
+    inputs.overrides.push(format!("{API_LISTEN}=127.0.0.1:{port}"));
+    if let Err(reason) = LiveConfig::load_from(inputs.clone()) {
+        inputs.overrides.pop();
+        warn!("the HTTP API is off: {reason}");
+    } else if port != API_PORTS[0] {
+        warn!(
+            "port {} is in use, so the HTTP API and the schema registry get another one; see below",
+            API_PORTS[0]
+        );
     }
 }
 
