@@ -105,7 +105,7 @@ pub enum CliCommand {
     #[command(alias = "transaction")]
     #[command(after_help = examples!["millrace transactions", "millrace transactions abort orders:3"])]
     Transactions(Connected<transactions::TransactionsArgs>),
-    /// List, show, register and check the schemas of records
+    /// List, show, register, check and delete the schemas of records
     #[command(alias = "schema")]
     #[command(after_help = examples!["millrace schemas list", "millrace schemas register orders-value order.avsc"])]
     Schemas(Connected<schemas::SchemasArgs>),
@@ -226,7 +226,7 @@ impl CliCommand {
             Self::Transactions(command) => {
                 command.run(io, transactions::TransactionsArgs::retry_limit, transactions::run)
             }
-            Self::Schemas(command) => command.run(io, |_| RetryLimit::Never, schemas::run),
+            Self::Schemas(command) => command.run(io, schemas::SchemasArgs::retry_limit, schemas::run),
             Self::Config(command) if command.args.is_offline() => {
                 report(io, &command.output, |screen| config::run_offline(&command.args, screen))
             }

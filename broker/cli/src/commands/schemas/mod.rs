@@ -1,15 +1,18 @@
 //! `millrace schemas`. It sends the requests of the REST API through the Kafka listener.
 
+mod delete;
+
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use millrace_client::subject_in_path;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::screen::Screen;
-use super::session::Session;
+use super::session::{RetryLimit, Session};
 use super::table::{Cell, Table, left, right};
 use crate::files;
 
@@ -18,6 +21,12 @@ use crate::files;
 pub struct SchemasArgs {
     #[command(subcommand)]
     action: Action,
+}
+
+impl SchemasArgs {
+    pub(super) fn retry_limit(&self) -> RetryLimit {
+        if matches!(self.action, Action::Delete(_)) { RetryLimit::Call } else { RetryLimit::Never }
+    }
 }
 
 #[derive(Debug, Clone, Subcommand)]
@@ -38,6 +47,9 @@ enum Action {
     /// Fail if a file is not compatible with a subject; changes nothing
     #[command(after_help = examples!["millrace schemas check orders-value order.avsc"])]
     Check(FileArgs),
+    /// Delete a subject or one version; existing records stay readable
+    #[command(after_help = examples!["millrace schemas delete orders-value 2", "millrace schemas delete orders-value 2 --permanent"])]
+    Delete(delete::DeleteArgs),
 }
 
 #[derive(Debug, Clone, Args)]
@@ -118,7 +130,14 @@ struct Registry<'a>(&'a Session);
 impl Registry<'_> {
     /// Sends GET, or POST if there is a body.
     async fn call(&self, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
-        let method = if body.is_some() { "POST" } else { "GET" };
+        self.send(if body.is_some() { "POST" } else { "GET" }, path, body).await
+    }
+
+    async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
+        serde_json::from_value(self.call(path, None).await?).map_err(|error| unexpected(&error.to_string()))
+    }
+
+    async fn send(&self, method: &str, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
         let reply = self.0.admin().registry(method, &format!("/{path}"), body).await?;
         reply.map_err(|refusal| Failure::new(refusal.message))
     }
@@ -143,15 +162,15 @@ pub(super) async fn run(
         Action::Show(args) => show(&registry, args, screen).await,
         Action::Register(args) => register(&registry, &args, screen).await,
         Action::Check(args) => check(&registry, &args, screen).await,
+        Action::Delete(args) => delete::run(&registry, &args, screen).await,
     }
 }
 
 async fn list(registry: &Registry<'_>, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let mut rows: Vec<Row> = Vec::new();
     loop {
-        let page =
-            registry.call(&format!("schemas?latestOnly=true&limit=50&offset={}", rows.len()), None).await?;
-        let page: Vec<Row> = serde_json::from_value(page).map_err(|error| unexpected(&error.to_string()))?;
+        let page: Vec<Row> =
+            registry.get(&format!("schemas?latestOnly=true&limit=50&offset={}", rows.len())).await?;
         if page.is_empty() {
             break;
         }
