@@ -19,6 +19,25 @@ pub(crate) fn load(path: Option<&Path>) -> Result<Properties, Failure> {
     Ok(properties.into_iter().map(|(_, key, value)| (key, value)).collect())
 }
 
+/// The text of a `.properties` file. It is ASCII, so that Java reads the same values.
+pub(crate) fn to_text(properties: &Properties) -> String {
+    let escaped = |text: &str, special: &[u8]| -> String {
+        let units = text.encode_utf16().enumerate().map(|(at, unit)| match u8::try_from(unit) {
+            Ok(b'\n') => r"\n".to_owned(),
+            Ok(byte) if special.contains(&byte) || (at, byte) == (0, b' ') => {
+                format!(r"\{}", char::from(byte))
+            }
+            Ok(byte @ b' '..=b'~') => char::from(byte).to_string(),
+            _ => format!(r"\u{unit:04x}"),
+        });
+        units.collect()
+    };
+    properties
+        .iter()
+        .map(|(key, value)| escaped(key, br"\ =:#!") + "=" + &escaped(value, br"\") + "\n")
+        .collect()
+}
+
 /// Parses an argument such as `acks=all`. The value may contain more equals signs.
 pub(crate) fn key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {

@@ -9,6 +9,8 @@ CACHE = Path(os.environ.get("MILLRACE_TESTS_CACHE") or REPOSITORY / "target" / "
 OUTPUT = REPOSITORY / "target" / "tests-output"
 PACKAGE = REPOSITORY / "broker" / "python"
 MILLRACE = REPOSITORY / (os.environ.get("MILLRACE_BIN") or "target/release/millrace")
+# No test may reach a cluster that the developer has saved.
+os.environ["MILLRACE_PROFILE"] = ""
 
 
 def kafka_libs() -> Path:

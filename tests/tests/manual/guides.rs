@@ -59,6 +59,8 @@ fn follow(text: &str, address: SocketAddr) {
             .args(["60", "sh", "-c", script.as_str()])
             .env("PROGRAM", paths::millrace())
             .env("MILLRACE_BOOTSTRAP_SERVER", &host)
+            .env("MILLRACE_PROFILE", "")
+            .env("XDG_CONFIG_HOME", directory.path())
             .env("XDG_STATE_HOME", directory.path())
             .current_dir(directory.path())
             .output()

@@ -1,14 +1,14 @@
 //! Completion of the names of topics, groups and settings. The shell runs `millrace` for each request.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate};
 use millrace_client::{Admin, Client, ClientConfig, ClientError, ListGroupsOptions, escape};
 use millrace_metadata::config::{GROUP_KEYS, SHARE_GROUP_KEYS, broker_defs, group_defs, topic_defs};
 
-use super::session::bootstrap_servers;
-use crate::properties;
+use super::connection::ConnectionArgs;
+use super::profiles::store::{ProfileName, ProfileStore};
 
 /// A slow broker must not block the shell.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,6 +31,13 @@ pub(super) fn groups() -> ArgValueCandidates {
     })
 }
 
+pub(super) fn profiles() -> ArgValueCandidates {
+    ArgValueCandidates::new(|| {
+        let names = ProfileStore::of_user().and_then(|store| store.names()).unwrap_or_default();
+        names.iter().map(|name| CompletionCandidate::new(name.to_string())).collect()
+    })
+}
+
 /// Names of settings, followed by `suffix`.
 pub(super) fn settings(suffix: &'static str) -> ArgValueCandidates {
     ArgValueCandidates::new(move || {
@@ -45,11 +52,23 @@ pub(super) fn settings(suffix: &'static str) -> ArgValueCandidates {
 /// no place for messages.
 fn request(names: impl AsyncFnOnce(&Admin) -> Result<Vec<String>, ClientError>) -> Vec<CompletionCandidate> {
     let words: Vec<String> = std::env::args().collect();
-    let option =
-        |names: &[&str]| words.windows(2).find(|pair| names.contains(&&*pair[0])).map(|pair| &*pair[1]);
-    let mut properties = properties::load(option(&["--command-config"]).map(Path::new)).unwrap_or_default();
-    properties
-        .insert("bootstrap.servers".to_owned(), bootstrap_servers(option(&["-b", "--bootstrap-server"])));
+    // The value can be the next word, or follow the name as in `-bHOST` and `--profile=NAME`.
+    let option = |name: &str| {
+        words.iter().enumerate().find_map(|(at, word)| match word.strip_prefix(name)? {
+            "" => words.get(at + 1).cloned(),
+            value => Some(value.trim_start_matches('=').to_owned()),
+        })
+    };
+    let Ok(profile) = option("--profile").map(|name| name.parse::<ProfileName>()).transpose() else {
+        return Vec::new();
+    };
+    let connection = ConnectionArgs {
+        bootstrap_server: option("-b").or_else(|| option("--bootstrap-server")),
+        profile,
+        command_config: option("--command-config").map(PathBuf::from),
+        properties: Vec::new(),
+    };
+    let Ok((properties, _)) = connection.resolve() else { return Vec::new() };
     let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_all().build() else {
         return Vec::new();
     };

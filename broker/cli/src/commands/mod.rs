@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `screen`, `table`, `units` | output |
 //! | `failure` | errors |
+//! | `connection` | the brokers and client settings from options, variables and profiles |
 //! | `session`, `replication`, `holds` | requests to the cluster, and the state of partitions |
 //! | `position`, `payload` | arguments and data formats |
 //! | `search`, `scan`, `tail`, `target` | selecting records, reading them, and writing them to another topic |
@@ -21,6 +22,7 @@ mod cluster;
 mod codecs;
 mod completion;
 mod config;
+mod connection;
 pub(crate) mod consume;
 mod dead_letters;
 mod drain;
@@ -37,6 +39,7 @@ mod perf;
 mod permissions;
 pub(crate) mod position;
 pub(crate) mod produce;
+mod profiles;
 mod rebalance;
 mod replication;
 mod scan;
@@ -63,11 +66,13 @@ use serde_json::Value;
 
 use crate::io::Io;
 pub use failure::usage_error_text;
+pub use profiles::ProfilesCommand;
 pub use scheduled::ScheduledCommand;
 
+use connection::ConnectionArgs;
 use failure::Failure;
 use screen::{OutputArgs, Screen};
-use session::{ConnectionArgs, RetryLimit, Session};
+use session::{RetryLimit, Session};
 
 /// All subcommands of this crate, to be flattened into the program's own subcommands.
 #[derive(Debug, Clone, Subcommand)]
@@ -236,7 +241,9 @@ impl CliCommand {
             Self::Backup(command) => command.run(io, backup::BackupArgs::retry_limit, backup::run),
             Self::Migrate(command) => command.run(io, |_| RetryLimit::Call, migrate::run),
             Self::Users(command) => command.run(io, |_| RetryLimit::Call, users::run),
-            Self::Apply { options } => report(io, &OutputArgs::default(), |_| Err(apply::run(&options))),
+            Self::Apply { options } => {
+                report(io, &OutputArgs::default(), |screen| apply::run(options, screen))
+            }
             Self::Logs(args) => report(io, &args.output, |screen| logs::run(&args, screen)),
             Self::Perf(command) => command.run(io, |_| RetryLimit::Delivery, perf::run),
             Self::Completions { shell } => report(io, &OutputArgs::default(), |screen| {
@@ -250,7 +257,7 @@ impl CliCommand {
             }),
             Self::Options => report(io, &OutputArgs::default(), |screen| {
                 let options = OutputArgs::augment_args(ConnectionArgs::augment_args(Command::new("options")));
-                let servers = "Bootstrap brokers (default: $MILLRACE_BOOTSTRAP_SERVER, or 127.0.0.1:9092)";
+                let servers = "Bootstrap brokers (default: $MILLRACE_BOOTSTRAP_SERVER, those of the profile, or 127.0.0.1:9092)";
                 let options = options.mut_arg("bootstrap_server", |option| option.help(servers));
                 let options = options.mut_args(|option| option.hide_short_help(false).hide_long_help(false));
                 let mut options =

@@ -108,7 +108,7 @@ pub(super) async fn create(
 }
 
 /// Spaces and quotes are valid in a password, so they are kept, with a warning.
-fn read_password(path: &Path, screen: &mut Screen<'_>) -> Result<String, Failure> {
+pub(super) fn read_password(path: &Path, screen: &mut Screen<'_>) -> Result<String, Failure> {
     let text = if path.as_os_str() == "-" {
         text::read_from(screen.io().take_input(), Fallback::Latin1)
     } else {

@@ -76,6 +76,8 @@ pub(crate) struct Screen<'a> {
     use_colors: bool,
     use_error_colors: bool,
     error_is_terminal: bool,
+    /// The name and the brokers of the saved connection that the command uses.
+    profile: Option<String>,
 }
 
 impl<'a> Screen<'a> {
@@ -93,6 +95,7 @@ impl<'a> Screen<'a> {
             use_colors: use_colors(io.is_terminal),
             use_error_colors: use_colors(error_is_terminal),
             error_is_terminal,
+            profile: None,
             io,
         }
     }
@@ -208,16 +211,26 @@ impl<'a> Screen<'a> {
         self.io.error(line("error:", Tone::Bad, &failure.message) + &hint);
     }
 
+    /// Names the saved connection now and in each question, because the command line need not show the cluster.
+    pub(crate) fn announce_profile(&mut self, profile: String) {
+        self.note(format!("Using the {profile}."));
+        self.profile = Some(profile);
+    }
+
     /// Asks for confirmation, unless `yes` is set.
     pub(crate) fn confirm(&mut self, question: &str, yes: bool) -> Result<(), Failure> {
         if yes {
             return Ok(());
         }
+        let question = self
+            .profile
+            .as_ref()
+            .map_or_else(|| question.to_owned(), |profile| format!("{profile}: {question}"));
         if !self.io.is_interactive {
             return Err(Failure::usage(format!("refusing to run without confirmation: {question}"))
                 .hint("not a terminal, so there is no prompt; pass --yes to confirm"));
         }
-        self.io.error(format!("{} [y/N] ", styled(self.use_error_colors, question, Tone::Heading)));
+        self.io.error(format!("{} [y/N] ", styled(self.use_error_colors, &question, Tone::Heading)));
         let mut answer = String::new();
         let read = self.io.take_input().read_line(&mut answer);
         match answer.trim().to_ascii_lowercase().as_str() {

@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use clap::Args;
-use millrace_client::config::{RetryCallback, RetryReport, with_default_ports};
+use millrace_client::config::{RetryCallback, RetryReport};
 use millrace_client::{
     Admin, BrokerNode, Client, ClientConfig, ClientError, ClusterView, IsolationLevel, LogDir, OffsetSpec,
     ProducerConfig, RegisteredBroker, Target, TopicPartition, TopicScope, TopicView, check_one_cluster,
@@ -18,10 +16,11 @@ use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use millrace_protocol::messages::metadata::MetadataRequest;
 use tokio::time::{sleep, timeout};
 
+use super::connection::ConnectionArgs;
 use super::failure::Failure;
 use super::screen::Screen;
 use super::units;
-use crate::properties::{self, Properties, key_value};
+use crate::properties::Properties;
 
 /// `default.api.timeout.ms` of interactive commands; Kafka's default is a minute.
 const API_TIMEOUT: Duration = Duration::from_secs(20);
@@ -38,29 +37,6 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_secs(10);
 const VISIBLE_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval between two warnings about the disk of a broker.
 const DISK_WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
-#[derive(Debug, Clone, Args)]
-pub(crate) struct ConnectionArgs {
-    /// Brokers to connect to; see `millrace options`
-    // Not `env`, because clap would show the option as required in the usage.
-    #[arg(short, long, value_name = "HOST:PORT,...", global = true)]
-    pub(super) bootstrap_server: Option<String>,
-    /// Properties file with Kafka client settings
-    #[arg(long, value_name = "FILE", global = true)]
-    #[arg(hide_short_help = true, hide_long_help = true)]
-    pub(super) command_config: Option<PathBuf>,
-    /// Kafka client setting, such as linger.ms=20; can be repeated
-    #[arg(short = 'X', long = "property", value_name = "KEY=VALUE", global = true)]
-    #[arg(value_parser = key_value, hide_short_help = true, hide_long_help = true)]
-    pub(super) properties: Vec<(String, String)>,
-}
-
-/// The bootstrap brokers, each with a port: those of the command line, of the environment, or the default.
-pub(super) fn bootstrap_servers(option: Option<&str>) -> String {
-    let variable = || std::env::var("MILLRACE_BOOTSTRAP_SERVER").ok().filter(|servers| !servers.is_empty());
-    let servers = option.map(str::to_owned).or_else(variable).unwrap_or_else(|| "127.0.0.1".to_owned());
-    with_default_ports(&servers)
-}
 
 /// How long a command tries to reach a broker that does not respond.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,10 +77,10 @@ impl Session {
         retry_limit: RetryLimit,
         screen: &mut Screen<'_>,
     ) -> Result<Self, Failure> {
-        let mut properties = properties::load(args.command_config.as_deref())?;
-        properties.extend(args.properties.iter().cloned());
-        properties
-            .insert("bootstrap.servers".to_owned(), bootstrap_servers(args.bootstrap_server.as_deref()));
+        let (properties, profile) = args.resolve()?;
+        if let Some(profile) = profile {
+            screen.announce_profile(profile.to_string());
+        }
         let mut config = ClientConfig::from_properties(properties.clone())?;
         if !properties.contains_key("default.api.timeout.ms") {
             config.timeouts.api = API_TIMEOUT;

@@ -206,7 +206,7 @@ fn options_are_accepted_before_and_after_the_subcommand() {
 
 #[test]
 fn apply_needs_the_operator() {
-    let err = millrace("apply -f manifests/ --dry-run", b"").failed(1);
+    let err = millrace("apply -f manifests/ --dry-run -b 127.0.0.1:1", b"").failed(1);
     assert!(err.contains("needs millrace-operator: copy it from the same release to /"), "{err}");
     assert_eq!(err.lines().count(), 1, "{err}");
 }

@@ -10,7 +10,9 @@ use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
-use millrace_cli::{CliCommand, CompleteEnv, Io, ScheduledCommand, Tool, usage_error_text, without_secrets};
+use millrace_cli::{
+    CliCommand, CompleteEnv, Io, ProfilesCommand, ScheduledCommand, Tool, usage_error_text, without_secrets,
+};
 
 const VERSION: &str = if cfg!(quick_build) {
     concat!(env!("CARGO_PKG_VERSION"), " (quick build)")
@@ -52,6 +54,12 @@ enum Command {
         after_help = "Examples:\n  millrace scheduled add jobs 'remind 7' --in 2h\n  millrace scheduled list jobs"
     )]
     Scheduled(Box<ScheduledCommand>),
+    /// Save connections to clusters, and switch between them
+    #[command(alias = "profile")]
+    #[command(
+        after_help = "Examples:\n  millrace profiles create staging -b kafka-1,kafka-2\n  millrace topics list --profile staging\n  millrace profiles use staging"
+    )]
+    Profiles(Box<ProfilesCommand>),
     #[command(flatten)]
     Cli(CliCommand),
 }
@@ -88,6 +96,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Arguments { command: Command::RecoverQuorum(recover) }) => recover.run(),
         Ok(Arguments { command: Command::Certs(certs) }) => certs.run(),
         Ok(Arguments { command: Command::Scheduled(command) }) => command.run(&mut Io::standard()).into(),
+        Ok(Arguments { command: Command::Profiles(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Cli(command) }) => command.run(&mut Io::standard()).into(),
         Err(error) => {
             let error = without_secrets(error, arguments.get(1..).unwrap_or_default());

@@ -647,13 +647,11 @@ fn browser_address(address: SocketAddr) -> String {
     if address.ip().is_unspecified() { format!("localhost:{}", address.port()) } else { address.to_string() }
 }
 
-/// The command that writes records to a broker with this address.
+/// The command that writes records to a broker. Without the address, it would go to the current profile.
 fn first_command(program: &str, address: SocketAddr) -> String {
     let produce = format!("{program} produce greetings");
     match (address.ip().is_unspecified(), address.port()) {
-        (true, 9092) => produce,
         (true, port) => format!("{produce} -b localhost:{port}"),
-        _ if address == SocketAddr::from(([127, 0, 0, 1], 9092)) => produce,
         // Shells expand brackets.
         _ if address.is_ipv6() => format!("{produce} -b '{address}'"),
         _ => format!("{produce} -b {address}"),

@@ -576,10 +576,10 @@ async fn internal_topics_are_writable_from_this_machine_only() {
 }
 
 #[test]
-fn the_first_command_has_the_address_if_it_is_not_the_default() {
+fn the_first_command_has_the_address() {
     let command = |address: &str| first_command("./millrace", address.parse().unwrap());
-    assert_eq!(command("127.0.0.1:9092"), "./millrace produce greetings");
-    assert_eq!(command("0.0.0.0:9092"), "./millrace produce greetings");
+    assert_eq!(command("127.0.0.1:9092"), "./millrace produce greetings -b 127.0.0.1:9092");
+    assert_eq!(command("0.0.0.0:9092"), "./millrace produce greetings -b localhost:9092");
     assert_eq!(command("0.0.0.0:9093"), "./millrace produce greetings -b localhost:9093");
     assert_eq!(command("10.0.0.7:9092"), "./millrace produce greetings -b 10.0.0.7:9092");
 }

@@ -10,13 +10,15 @@ use millrace_client::{IsolationLevel, OffsetSpec, TopicView};
 use super::schemas::{SourceSchemas, Translator};
 use super::writer::{Shape, WriteArgs, Writer, identity};
 use crate::commands::completion;
+use crate::commands::connection::ConnectionArgs;
 use crate::commands::failure::Failure;
 use crate::commands::position::{Position, Selection};
 use crate::commands::produce::record::InputRecord;
+use crate::commands::profiles::store::ProfileName;
 use crate::commands::scan::{Scan, refuse_held};
 use crate::commands::screen::Screen;
 use crate::commands::search::{FilterArgs, Ranges, Selector, lookup, ranges, warn_of_open_transactions};
-use crate::commands::session::{ConnectionArgs, RetryLimit, Session};
+use crate::commands::session::{RetryLimit, Session};
 use crate::properties::key_value;
 
 /// Aborted records are left out.
@@ -89,6 +91,9 @@ pub(super) struct CopyArgs {
     /// Brokers of the target's cluster, which get none of the source's client settings
     #[arg(long, value_name = "HOST:PORT,...")]
     target_bootstrap_server: Option<String>,
+    /// Saved connection to the target's cluster
+    #[arg(long, value_name = "NAME", conflicts_with = "target_bootstrap_server", add = completion::profiles())]
+    target_profile: Option<ProfileName>,
     /// Properties file with the client settings for the target's cluster
     #[arg(long, value_name = "FILE", requires = "target_bootstrap_server")]
     target_command_config: Option<PathBuf>,
@@ -101,12 +106,13 @@ pub(super) struct CopyArgs {
 
 pub(super) async fn run(session: &Session, args: CopyArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let mut other = None;
-    if let Some(servers) = args.target_bootstrap_server {
-        if servers.trim().is_empty() {
+    if args.target_bootstrap_server.is_some() || args.target_profile.is_some() {
+        if args.target_bootstrap_server.as_ref().is_some_and(|servers| servers.trim().is_empty()) {
             return Err(Failure::usage("--target-bootstrap-server is empty"));
         }
         let connection = ConnectionArgs {
-            bootstrap_server: Some(servers),
+            bootstrap_server: args.target_bootstrap_server,
+            profile: args.target_profile,
             command_config: args.target_command_config,
             properties: args.target_property,
         };
