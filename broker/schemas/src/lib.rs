@@ -8,6 +8,7 @@ mod binary;
 mod codec;
 mod comparison;
 mod decoder;
+mod flaws;
 mod json;
 mod json_text;
 mod json_writer;

@@ -4,13 +4,16 @@
 pub(super) const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
 
 /// The name of each file without `.proto`, its messages without fields, and its other definitions.
+///
+/// `RETENTION_SOURCE` keeps an option out of a schema's identity. It marks more options here than in Google's file, because
+/// schemas that were stored from descriptors can lack them, and must still be found.
 const FILES: [(&str, &str, &str); 32] = [
     ("google/protobuf/any", "", "message Any { string type_url = 1; bytes value = 2; }"),
     ("google/protobuf/api", "Api Method Mixin", ""),
     (
         "google/protobuf/descriptor",
-        "FileDescriptorSet FileDescriptorProto DescriptorProto OneofDescriptorProto FeatureSet SourceCodeInfo \
-         EnumDescriptorProto EnumValueDescriptorProto ServiceDescriptorProto MethodDescriptorProto OneofOptions \
+        "FileDescriptorSet FileDescriptorProto DescriptorProto OneofDescriptorProto SourceCodeInfo \
+         EnumDescriptorProto EnumValueDescriptorProto ServiceDescriptorProto MethodDescriptorProto \
          ExtensionRangeOptions GeneratedCodeInfo UninterpretedOption",
         "message FieldDescriptorProto {
            enum Type {
@@ -28,20 +31,58 @@ const FILES: [(&str, &str, &str); 32] = [
            bool deprecated = 23; bool java_string_check_utf8 = 27; bool cc_enable_arenas = 31;
            string objc_class_prefix = 36; string csharp_namespace = 37; string swift_prefix = 39;
            string php_class_prefix = 40; string php_namespace = 41; string php_metadata_namespace = 44;
-           string ruby_package = 45;
+           string ruby_package = 45; FeatureSet features = 50; bool php_generic_services = 42 [retention = RETENTION_SOURCE];
            enum OptimizeMode { UNSET = 0; SPEED = 1; CODE_SIZE = 2; LITE_RUNTIME = 3; }
          }
-         message MessageOptions { bool message_set_wire_format = 1; bool no_standard_descriptor_accessor = 2; bool deprecated = 3; }
+         message MessageOptions {
+           bool message_set_wire_format = 1; bool no_standard_descriptor_accessor = 2; bool deprecated = 3;
+           bool map_entry = 7 [retention = RETENTION_SOURCE]; FeatureSet features = 12;
+           bool deprecated_legacy_json_field_conflicts = 11 [retention = RETENTION_SOURCE];
+         }
          message FieldOptions {
            CType ctype = 1; bool packed = 2; bool deprecated = 3; bool lazy = 5; JSType jstype = 6; bool debug_redact = 16;
+           FeatureSet features = 21; bool weak = 10 [retention = RETENTION_SOURCE];
+           bool unverified_lazy = 15 [retention = RETENTION_SOURCE];
+           OptionRetention retention = 17 [retention = RETENTION_SOURCE];
+           repeated OptionTargetType targets = 19 [retention = RETENTION_SOURCE];
+           repeated EditionDefault edition_defaults = 20 [retention = RETENTION_SOURCE];
+           FeatureSupport feature_support = 22 [retention = RETENTION_SOURCE];
+           message EditionDefault {} message FeatureSupport {}
+           enum OptionRetention { RETENTION_UNKNOWN = 0; RETENTION_RUNTIME = 1; RETENTION_SOURCE = 2; }
+           enum OptionTargetType {
+             TARGET_TYPE_UNKNOWN = 0; TARGET_TYPE_FILE = 1; TARGET_TYPE_EXTENSION_RANGE = 2; TARGET_TYPE_MESSAGE = 3;
+             TARGET_TYPE_FIELD = 4; TARGET_TYPE_ONEOF = 5; TARGET_TYPE_ENUM = 6; TARGET_TYPE_ENUM_ENTRY = 7;
+             TARGET_TYPE_SERVICE = 8; TARGET_TYPE_METHOD = 9;
+           }
            enum CType { STRING = 0; CORD = 1; STRING_PIECE = 2; }
            enum JSType { JS_NORMAL = 0; JS_STRING = 1; JS_NUMBER = 2; }
          }
-         message EnumOptions { bool allow_alias = 2; bool deprecated = 3; }
-         message EnumValueOptions { bool deprecated = 1; bool debug_redact = 3; }
-         message ServiceOptions { bool deprecated = 33; }
+         message FeatureSet {
+           FieldPresence field_presence = 1; EnumType enum_type = 2; RepeatedFieldEncoding repeated_field_encoding = 3;
+           Utf8Validation utf8_validation = 4; MessageEncoding message_encoding = 5; JsonFormat json_format = 6;
+           EnforceNamingStyle enforce_naming_style = 7 [retention = RETENTION_SOURCE];
+           DefaultSymbolVisibility default_symbol_visibility = 8 [retention = RETENTION_SOURCE];
+           enum FieldPresence { EXPLICIT = 1; IMPLICIT = 2; LEGACY_REQUIRED = 3; }
+           enum EnumType { OPEN = 1; CLOSED = 2; }
+           enum RepeatedFieldEncoding { PACKED = 1; EXPANDED = 2; }
+           enum Utf8Validation { VERIFY = 2; NONE = 3; }
+           enum MessageEncoding { LENGTH_PREFIXED = 1; DELIMITED = 2; }
+           enum JsonFormat { ALLOW = 1; LEGACY_BEST_EFFORT = 2; }
+           enum EnforceNamingStyle { STYLE2024 = 1; STYLE_LEGACY = 2; STYLE2026 = 3; }
+           enum DefaultSymbolVisibility { EXPORT_ALL = 1; EXPORT_TOP_LEVEL = 2; LOCAL_ALL = 3; STRICT = 4; }
+         }
+         message OneofOptions { FeatureSet features = 1; }
+         message EnumOptions {
+           bool allow_alias = 2; bool deprecated = 3; FeatureSet features = 7;
+           bool deprecated_legacy_json_field_conflicts = 6 [retention = RETENTION_SOURCE];
+         }
+         message EnumValueOptions {
+           bool deprecated = 1; FeatureSet features = 2; bool debug_redact = 3;
+           FieldOptions.FeatureSupport feature_support = 4 [retention = RETENTION_SOURCE];
+         }
+         message ServiceOptions { bool deprecated = 33; FeatureSet features = 34; }
          message MethodOptions {
-           bool deprecated = 33; IdempotencyLevel idempotency_level = 34;
+           bool deprecated = 33; IdempotencyLevel idempotency_level = 34; FeatureSet features = 35;
            enum IdempotencyLevel { IDEMPOTENCY_UNKNOWN = 0; NO_SIDE_EFFECTS = 1; IDEMPOTENT = 2; }
          }",
     ),
@@ -106,8 +147,9 @@ const FILES: [(&str, &str, &str); 32] = [
 
 pub(super) fn text(name: &str) -> Option<String> {
     let (path, messages, others) = FILES.iter().find(|file| name.strip_suffix(".proto") == Some(file.0))?;
-    let mut text =
-        format!("syntax = \"proto3\"; package {}; {others}", path.rsplit_once('/')?.0.replace('/', "."));
+    // An option that is false differs from one that is not set.
+    let syntax = if name == DESCRIPTOR { "edition = '2023'" } else { "syntax = 'proto3'" };
+    let mut text = format!("{syntax}; package {}; {others}", path.rsplit_once('/')?.0.replace('/', "."));
     text.extend(messages.split_whitespace().map(|name| format!("message {name} {{}}")));
     Some(text)
 }

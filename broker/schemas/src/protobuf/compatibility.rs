@@ -68,7 +68,7 @@ impl<'a> Checker<'a> {
         for field in &reader.fields {
             cx.within(&field.name, |cx| {
                 let source = written.get(&field.number).copied();
-                if field.label == Label::Required && source.is_none_or(|it| it.label != Label::Required) {
+                if field.is_required() && source.is_none_or(|it| !it.is_required()) {
                     return cx.refuse(&format!("{new} requires it, but {old} does not"));
                 }
                 let Some(source) = source else { return Ok(()) };
@@ -90,9 +90,7 @@ impl<'a> Checker<'a> {
                 Some(oneof) if kept_oneofs.contains(oneof) => {
                     cx.refuse(&format!("{new} lacks it, and would take the oneof {oneof} of {old} for unset"))
                 }
-                _ if field.label == Label::Required => {
-                    cx.refuse(&format!("{old} requires it, but {new} lacks it"))
-                }
+                _ if field.is_required() => cx.refuse(&format!("{old} requires it, but {new} lacks it")),
                 _ => Ok(()),
             })?;
         }
@@ -119,6 +117,11 @@ impl<'a> Checker<'a> {
                     "number {number} is {writes} in {old}, which {new} cannot read as {reads}"
                 ));
             }
+            Some(_) if reader.features.is_delimited != writer.features.is_delimited => {
+                return cx.refuse(&format!(
+                    "its features.message_encoding is DELIMITED in only one of {old} and {new}"
+                ));
+            }
             Some((_, written)) => self.pending.push(written),
             None if (&reader.kind, &writer.kind) == (&Kind::Scalar("string"), &Kind::Scalar("bytes")) => {
                 return cx.refuse(&format!(
@@ -133,7 +136,7 @@ impl<'a> Checker<'a> {
                 "it is repeated in only one of {old} and {new}, and lists of numbers can be packed"
             ));
         }
-        if reader.label == Label::Required && matches!(reader.kind, Kind::Enum(_)) {
+        if reader.is_required() && matches!(reader.kind, Kind::Enum(_)) {
             let mut values = |all: &Definitions<'a>, field: &Field| {
                 let values = all.enums.get(field.kind.name()).map(|it| &it.values);
                 cx.budget.spend(values.map_or(0, Vec::len))?;

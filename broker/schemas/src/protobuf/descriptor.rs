@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeSet, HashSet};
 
+use super::features::{Features, Syntax};
 use super::lexer::{escape, plain_number, unescape};
 use super::link::Definitions;
-use super::parser::{NO_EDITIONS, NO_GROUPS, is_path};
+use super::parser::{NO_GROUPS, is_path};
 use super::wire::{Fields, Writer, utf8};
 use super::{
     Constant, DEPTH_MAX, Enum, Field, File, Kind, Label, Message, Method, Options, Range, Reserved, SCALARS,
-    Service, camel_case, options,
+    Service, VISIBILITIES, camel_case, options,
 };
 use crate::limits::{Budget, Checked, short};
 
@@ -22,12 +23,15 @@ const IN_FILE: [u64; 3] = [4, 5, 7];
 const IN_MESSAGE: [u64; 3] = [3, 4, 6];
 
 pub(super) fn encode(file: &File, all: &Definitions<'_>, budget: &mut Budget) -> Checked<Vec<u8>> {
-    let mut encoder = Encoder { is_proto3: file.is_proto3, all, budget };
+    let mut encoder = Encoder { is_proto3: file.syntax == Syntax::Proto3, all, budget };
     let (mut out, scope) = (Writer::default(), &file.top.full_name);
     // Clients replace the name.
     out.bytes(1, "default");
     out.optional(2, &file.top.name);
-    for (index, (name, modifier)) in (0..).zip(&file.imports) {
+    let (for_options, imports): (Vec<_>, Vec<_>) =
+        file.imports.iter().partition(|import| import.1 == "option");
+    for_options.iter().for_each(|import| out.bytes(15, &import.0));
+    for (index, (name, modifier)) in (0..).zip(imports) {
         out.bytes(3, name);
         match *modifier {
             "public" => out.number(10, index),
@@ -53,7 +57,14 @@ pub(super) fn encode(file: &File, all: &Definitions<'_>, budget: &mut Budget) ->
         out.bytes(6, part.0);
     }
     out.optional(8, encoder.options(&file.top.options, "File", scope)?);
-    out.optional(12, if file.is_proto3 { "proto3" } else { "" });
+    match file.syntax {
+        Syntax::Proto2 => {}
+        Syntax::Proto3 => out.bytes(12, "proto3"),
+        Syntax::Edition { number, .. } => {
+            out.bytes(12, "editions");
+            out.number(14, number);
+        }
+    }
     Ok(out.0)
 }
 
@@ -70,6 +81,12 @@ fn write_ranges(out: &mut Writer, number: u64, ranges: &[Range], past_end: i32) 
         range.number(1, *first);
         range.number(2, last.saturating_add(past_end));
         out.bytes(number, range.0);
+    }
+}
+
+fn write_visibility(out: &mut Writer, number: u64, visibility: &str) {
+    if let Some(index @ 1..) = VISIBILITIES.iter().position(|word| *word == visibility) {
+        out.number(number, index as u64);
     }
 }
 
@@ -130,6 +147,7 @@ impl Encoder<'_> {
         out.optional(7, options.0);
         write_ranges(&mut out, 9, &message.reserved.ranges, 1);
         message.reserved.names.iter().for_each(|name| out.bytes(10, name));
+        write_visibility(&mut out, 11, message.visibility);
         Ok(out.0)
     }
 
@@ -182,6 +200,7 @@ impl Encoder<'_> {
         out.optional(3, self.options(&it.options, "Enum", &it.full_name)?);
         write_ranges(&mut out, 4, &it.reserved.ranges, 0);
         it.reserved.names.iter().for_each(|name| out.bytes(5, name));
+        write_visibility(&mut out, 6, it.visibility);
         Ok(out.0)
     }
 }
@@ -189,17 +208,21 @@ impl Encoder<'_> {
 /// Without definitions, the file has only the options that linking needs.
 pub(super) fn decode(bytes: &[u8], all: Option<&Definitions<'_>>, budget: &mut Budget) -> Checked<File> {
     let fields = Fields::read(bytes)?;
-    let is_proto3 = match fields.text(12)? {
-        "" | "proto2" => false,
-        "proto3" => true,
-        _ => return Err(NO_EDITIONS.to_owned()),
+    let syntax = match fields.text(12)? {
+        "" | "proto2" => Syntax::Proto2,
+        "proto3" => Syntax::Proto3,
+        "editions" => Syntax::edition_numbered(fields.number(14).unwrap_or(0))?,
+        other => return Err(format!("the syntax '{}' is not proto2, proto3 or editions", short(other))),
     };
-    let mut decoder = Decoder { is_proto3, all, budget };
-    let mut file = File { is_proto3, ..File::default() };
+    let mut decoder = Decoder { syntax, all, budget };
+    let mut file = File { syntax, ..File::default() };
     let [public, weak] = [10, 11].map(|number| fields.numbers(number).collect::<BTreeSet<_>>());
     for (index, name) in (0..).zip(fields.all(3)) {
         let modifier = [(&public, "public"), (&weak, "weak")].into_iter().find(|it| it.0.contains(&index));
         file.imports.push((utf8(name)?.to_owned(), modifier.map_or("", |it| it.1)));
+    }
+    for name in fields.all(15) {
+        file.imports.push((utf8(name)?.to_owned(), "option"));
     }
     if !fields.text(2)?.is_empty() {
         file.top.name = name(&fields, 2)?;
@@ -244,8 +267,12 @@ fn reserved(fields: &Fields<'_>, number: u64, past_end: i32) -> Checked<Reserved
     Ok(Reserved { ranges: ranges(fields, number, past_end)?, names })
 }
 
+fn visibility(fields: &Fields<'_>, number: u64) -> &'static str {
+    fields.number(number).and_then(|index| VISIBILITIES.get(index as usize).copied()).unwrap_or_default()
+}
+
 struct Decoder<'a> {
-    is_proto3: bool,
+    syntax: Syntax,
     all: Option<&'a Definitions<'a>>,
     budget: &'a mut Budget,
 }
@@ -292,6 +319,7 @@ impl Decoder<'_> {
         let mut message = Message {
             name: name(fields, 1)?,
             fields: fields.all(2).map(|bytes| self.field(&Fields::read(bytes)?)).collect::<Checked<_>>()?,
+            visibility: visibility(fields, 11),
             extension_ranges: ranges(fields, 5, 1)?,
             reserved: reserved(fields, 9, 1)?,
             is_map_entry: Fields::read(fields.all(7).last().unwrap_or_default())?.number(MAP_ENTRY)
@@ -321,7 +349,7 @@ impl Decoder<'_> {
         let label = match fields.number(4) {
             Some(2) => Label::Required,
             Some(3) => Label::Repeated,
-            _ if is_optional || !self.is_proto3 && oneof.is_none() => Label::Optional,
+            _ if is_optional || self.syntax == Syntax::Proto2 && oneof.is_none() => Label::Optional,
             _ => Label::None,
         };
         let (name, mut options) = (name(fields, 1)?, self.options(fields, 8, "Field")?);
@@ -350,11 +378,13 @@ impl Decoder<'_> {
             oneof,
             extendee: String::new(),
             options,
+            features: Features::default(),
         })
     }
 
     fn enumeration(&mut self, fields: &Fields<'_>) -> Checked<Enum> {
         let mut it = Enum { name: name(fields, 1)?, reserved: reserved(fields, 4, 0)?, ..Enum::default() };
+        it.visibility = visibility(fields, 6);
         it.options = match self.all {
             Some(_) => self.options(fields, 3, "Enum")?,
             None => vec![("allow_alias".to_owned(), Constant::Word("true".to_owned()))],

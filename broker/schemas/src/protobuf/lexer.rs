@@ -3,6 +3,7 @@
 use crate::limits::{Checked, short};
 
 /// A position in the text. A token is a name with its dots, a number without a sign, a string with its quotes, or one character.
+#[derive(Clone)]
 pub(super) struct Lexer<'a> {
     text: &'a str,
     /// Empty at the end of the text.
@@ -64,6 +65,13 @@ impl<'a> Lexer<'a> {
         let next;
         (next, self.rest) = self.rest.split_at(length);
         Ok(std::mem::replace(&mut self.token, next))
+    }
+
+    /// The token after the current one.
+    pub(super) fn peek(&self) -> Checked<&'a str> {
+        let mut ahead = self.clone();
+        ahead.advance()?;
+        Ok(ahead.token)
     }
 
     /// Skips `token` if it is the current one.

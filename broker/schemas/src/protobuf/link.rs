@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use super::features::{self, FEATURE_SET, Syntax};
 use super::{
     Constant, Enum, FIELD_NUMBER_MAX, Field, File, Kind, Label, Message, Range, Reserved, Schema, built_in,
     parser,
 };
+use crate::flaws::Flaws;
 use crate::limits::{Budget, Checked, check_length, short};
 use crate::schema::Imports;
 
@@ -71,13 +73,14 @@ fn resolve(mut file: File, mut imports: Vec<File>, budget: &mut Budget) -> Check
         linker.declare_file(file)?;
     }
     for file in imports.iter_mut().chain([&mut file]) {
-        linker.resolve_all(&mut file.top, file.is_proto3)?;
+        linker.resolve_all(&mut file.top, file.syntax == Syntax::Proto3)?;
+        features::resolve(file)?;
         for (name, _) in file.services.iter_mut().flat_map(|it| &mut it.methods).flat_map(|it| &mut it.types)
         {
             *name = linker.resolve(&file.top.full_name, name)?.0;
         }
     }
-    Ok(Schema { file, imports, missing: BTreeSet::new() })
+    Ok(Schema { file, imports, missing: BTreeSet::new(), flaws: Flaws::default() })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -244,6 +247,8 @@ pub(super) struct Definitions<'a> {
     pub(super) value_numbers: HashMap<(&'a str, &'a str), i32>,
     pub(super) value_names: HashMap<(&'a str, i32), &'a str>,
     extensions: HashMap<String, &'a Field>,
+    /// An `import option` has no reference.
+    pub(super) lacks_option_import: bool,
 }
 
 impl<'a> Definitions<'a> {
@@ -272,6 +277,11 @@ impl<'a> Definitions<'a> {
             }
         }
         all
+    }
+
+    /// Serializers register neither the files of `import option`, nor those with features for one language, such as `(pb.go)`.
+    pub(super) fn ignores_unknown_extensions_of(&self, message: &str) -> bool {
+        self.lacks_option_import || message == FEATURE_SET
     }
 
     /// Finds an extension, beginning in the innermost scope.

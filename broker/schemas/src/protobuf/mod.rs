@@ -1,9 +1,11 @@
-//! Protobuf schemas of the syntaxes proto2 and proto3. Text and descriptors become the same [`File`], whose names are then
+//! Protobuf schemas in proto2, proto3 and editions. Text and descriptors become the same [`File`], whose names are then
 //! resolved in its imports.
 
 mod built_in;
 mod compatibility;
 mod descriptor;
+mod features;
+mod interpret;
 mod lexer;
 mod link;
 mod options;
@@ -18,15 +20,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 pub(crate) use self::compatibility::compare;
+use self::features::{FEATURE_SET, Features, Presence, Syntax};
 use self::link::Definitions;
 pub(crate) use self::records::Messages;
 pub(crate) use self::wire::read_varint;
+use crate::flaws::Flaws;
 use crate::limits::{Budget, Checked, TEXT_BYTES_MAX};
 use crate::schema::Imports;
 
 /// How deep messages and the values of options can be nested, as in `protoc`.
 const DEPTH_MAX: usize = 32;
 const FIELD_NUMBER_MAX: i32 = 536_870_911;
+
+/// The words before a message or enum, in the order of `SymbolVisibility`.
+const VISIBILITIES: [&str; 3] = ["", "local", "export"];
 
 /// The scalar types, with their numbers in `FieldDescriptorProto.Type`.
 const SCALARS: [(&str, u64); 15] = [
@@ -49,8 +56,8 @@ const SCALARS: [(&str, u64); 15] = [
 
 #[derive(Clone, Default)]
 struct File {
-    is_proto3: bool,
-    /// Each with its modifier: `public`, `weak` or none.
+    syntax: Syntax,
+    /// Each with its modifier: `public`, `weak`, `option` or none.
     imports: Vec<(String, &'static str)>,
     /// The messages, enums, extensions and options of the file. Its name is the package.
     top: Message,
@@ -62,6 +69,8 @@ struct Message {
     name: String,
     /// Set by linking. Full names begin with a dot.
     full_name: String,
+    /// One of [`VISIBILITIES`].
+    visibility: &'static str,
     fields: Vec<Field>,
     oneofs: Vec<(String, Options)>,
     /// With the entries of maps. Records name their message by its position in this list.
@@ -97,6 +106,19 @@ struct Field {
     extendee: String,
     /// With `default` and `json_name`.
     options: Options,
+    /// Set by linking.
+    features: Features,
+}
+
+impl Field {
+    fn is_required(&self) -> bool {
+        self.features.presence == Presence::Required
+    }
+
+    fn is_packable(&self) -> bool {
+        self.label == Label::Repeated
+            && !matches!(self.kind, Kind::Message(_) | Kind::Scalar("string" | "bytes"))
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -119,7 +141,11 @@ enum Kind {
 struct Enum {
     name: String,
     full_name: String,
+    /// One of [`VISIBILITIES`].
+    visibility: &'static str,
     values: Vec<(String, i32, Options)>,
+    /// Set by linking.
+    is_closed: bool,
     reserved: Reserved,
     options: Options,
 }
@@ -142,12 +168,37 @@ struct Method {
 /// Names and values. The name of an extension is in parentheses.
 type Options = Vec<(String, Constant)>;
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Constant {
     /// A number, `true`, `false` or the name of an enum value.
     Word(String),
     Bytes(Vec<u8>),
     Message(Options),
+    /// The `b = 1` of `(a).b = 1`: a part of a message, to which other assignments can add.
+    Path(Options),
+}
+
+impl Constant {
+    fn fields(&self) -> Option<&Options> {
+        match self {
+            Self::Message(fields) | Self::Path(fields) => Some(fields),
+            Self::Word(_) | Self::Bytes(_) => None,
+        }
+    }
+
+    fn into_fields(self) -> Options {
+        match self {
+            Self::Message(fields) | Self::Path(fields) => fields,
+            Self::Word(_) | Self::Bytes(_) => Options::new(),
+        }
+    }
+}
+
+fn option_word<'a>(options: &'a Options, name: &str) -> Option<&'a str> {
+    match options.iter().find(|option| option.0 == name)? {
+        (_, Constant::Word(word)) => Some(word),
+        _ => None,
+    }
 }
 
 impl Kind {
@@ -180,6 +231,7 @@ pub(crate) struct Schema {
     imports: Vec<File>,
     /// The names of the imports that are neither references nor built in.
     missing: BTreeSet<String>,
+    pub(crate) flaws: Flaws,
 }
 
 impl Schema {
@@ -187,16 +239,20 @@ impl Schema {
     pub(crate) fn parse(text: &str, imports: &Imports<'_>, budget: &mut Budget) -> Checked<(Self, String)> {
         let text = as_text(text, imports, budget)?;
         let mut schema = link::link(parser::parse(&text)?, imports, budget)?;
-        if text.contains('(') {
-            let mut file = schema.file.clone();
-            options::qualify(&mut file, &schema.definitions(), budget)?;
-            schema.file = file;
+        if schema.file.syntax.is_edition() || text.contains('[') || text.contains("option") {
+            (schema.file, schema.flaws) = interpret::interpret(&schema, budget)?;
         }
         Ok((schema, text))
     }
 
     fn definitions(&self) -> Definitions<'_> {
-        Definitions::new(self.imports.iter().chain([&self.file]))
+        let mut all = Definitions::new(self.imports.iter().chain([&self.file]));
+        all.lacks_option_import = self
+            .file
+            .imports
+            .iter()
+            .any(|(name, modifier)| *modifier == "option" && self.missing.contains(name));
+        all
     }
 
     /// The text with full names, and without comments.
@@ -236,7 +292,11 @@ fn as_text(text: &str, imports: &Imports<'_>, budget: &mut Budget) -> Checked<St
     // The file itself can define its options.
     let without_options = descriptor::decode(&bytes, None, budget).map_err(invalid)?;
     let linked = link::link(without_options, imports, budget)?;
-    let file = descriptor::decode(&bytes, Some(&linked.definitions()), budget)?;
+    let all = linked.definitions();
+    if linked.file.syntax.is_edition() && !all.messages.contains_key(FEATURE_SET) {
+        return Err(format!("its reference {} is older than editions", built_in::DESCRIPTOR));
+    }
+    let file = descriptor::decode(&bytes, Some(&all), budget)?;
     let text = printer::print(&file);
     if text.len() > TEXT_BYTES_MAX {
         return Err(format!("its text has {} bytes, and the limit is {}", text.len(), TEXT_BYTES_MAX));

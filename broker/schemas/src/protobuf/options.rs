@@ -1,47 +1,38 @@
 //! Converts options to and from the wire format. They are the fields and extensions of messages such as `FieldOptions`.
 
+use super::features::FEATURE_SET;
 use super::lexer::plain_number;
 use super::link::Definitions;
 use super::wire::{Fields, Raw, Writer, read_varint};
-use super::{Constant, DEPTH_MAX, File, Kind, Options};
+use super::{Constant, DEPTH_MAX, Field, Kind, Options};
+use crate::binary::zigzag;
 use crate::limits::{Budget, Checked};
 
 /// The numbers of extensions begin here.
 const FIRST_CUSTOM_OPTION: i32 = 1000;
 
-/// Gives custom options their full names, which they also have in a descriptor.
-pub(super) fn qualify(file: &mut File, all: &Definitions<'_>, budget: &mut Budget) -> Checked {
-    let mut qualify = |scope: &str, options: &mut Options| {
-        for (name, _) in options {
-            let Some(short) = name.strip_prefix('(').and_then(|name| name.strip_suffix(')')) else {
-                continue;
-            };
-            let field = all.extension(scope, short, budget)?;
-            if let Some((full, _)) = field.and_then(|it| all.by_number.get(&(&it.extendee, it.number))) {
-                budget.spend(full.len())?;
-                name.clone_from(full);
-            }
-        }
-        Checked::Ok(())
+/// The full name and the declaration of a field or extension of `message`.
+pub(super) fn declaration<'a>(
+    name: &str,
+    message: &'a str,
+    scope: &str,
+    all: &'a Definitions<'a>,
+    budget: &mut Budget,
+) -> Checked<Option<&'a (String, &'a Field)>> {
+    budget.read(message)?;
+    let field = match name.strip_prefix('(').and_then(|name| name.strip_suffix(')')) {
+        Some(name) => match all.extension(scope, name, budget)?.filter(|field| field.extendee == message) {
+            None => all.extension(message, name, budget)?.filter(|field| field.extendee == message),
+            found => found,
+        },
+        None => all.by_name.get(&(message, name)).copied(),
     };
-    for service in &mut file.services {
-        let methods = service.methods.iter_mut().map(|it| &mut it.options);
-        methods.chain([&mut service.options]).try_for_each(|it| qualify(&file.top.full_name, it))?;
-    }
-    let mut pending = vec![&mut file.top];
-    while let Some(message) = pending.pop() {
-        let fields = message.fields.iter_mut().chain(&mut message.extensions).map(|it| &mut it.options);
-        let oneofs = message.oneofs.iter_mut().map(|it| &mut it.1);
-        let enums = message.enums.iter_mut();
-        let enums = enums.flat_map(|it| it.values.iter_mut().map(|it| &mut it.2).chain([&mut it.options]));
-        let mut lists = fields.chain(oneofs).chain(enums).chain([&mut message.options]);
-        lists.try_for_each(|it| qualify(&message.full_name, it))?;
-        pending.extend(&mut message.messages);
-    }
-    Ok(())
+    let found = field.and_then(|field| all.by_number.get(&(message, field.number)));
+    budget.spend(found.map_or(0, |found| found.0.len() / 2))?;
+    Ok(found)
 }
 
-/// Encodes `options` as a `message`. Those that no import declares have no number, so they are left out.
+/// Encodes `options` as a `message`. It leaves out those that no import declares, and the invalid ones of a stored schema.
 pub(super) fn encode(
     options: &Options,
     message: &str,
@@ -51,52 +42,49 @@ pub(super) fn encode(
 ) -> Checked<Vec<u8>> {
     let mut writer = Writer::default();
     for (name, value) in options {
-        budget.read(message)?;
-        let field = match name.strip_prefix('(').and_then(|name| name.strip_suffix(')')) {
-            Some(name) => all.extension(scope, name, budget)?.filter(|field| field.extendee == message),
-            None => all.by_name.get(&(message, name.as_str())).copied(),
-        };
-        let Some(field) = field else { continue };
+        let Some((_, field)) = declaration(name, message, scope, all, budget)? else { continue };
         let number = u64::from(field.number.unsigned_abs());
-        let written = match (&field.kind, value) {
+        match (&field.kind, value) {
             (Kind::Message(message), Constant::Message(fields)) => {
-                writer.bytes(number, encode(fields, message, scope, all, budget)?);
-                Some(())
+                let bytes = encode(fields, message, scope, all, budget)?;
+                if field.features.is_delimited {
+                    writer.group(number, &bytes)
+                } else {
+                    writer.bytes(number, bytes)
+                }
             }
-            (Kind::Scalar("string" | "bytes"), Constant::Bytes(bytes)) => {
-                writer.bytes(number, bytes);
-                Some(())
-            }
-            (Kind::Enum(it), Constant::Word(word)) => {
-                let value = all
-                    .value_numbers
-                    .get(&(it.as_str(), word.as_str()))
-                    .copied()
-                    .or_else(|| word.parse().ok());
-                value.map(|value| writer.number(number, value))
-            }
-            (Kind::Scalar(kind), Constant::Word(word)) => write_scalar(&mut writer, number, kind, word),
-            _ => None,
-        };
-        written
-            .ok_or_else(|| format!("the option {name} needs a value of the type {}", field.kind.name()))?;
+            (Kind::Scalar("string" | "bytes"), Constant::Bytes(bytes)) => writer.bytes(number, bytes),
+            (kind, Constant::Word(word)) if let Some(bits) = bits(kind, word, all) => match kind.name() {
+                "double" | "fixed64" | "sfixed64" => writer.fixed(number, &bits.to_le_bytes()),
+                "float" | "fixed32" | "sfixed32" => writer.fixed(number, &bits.to_le_bytes()[..4]),
+                _ => writer.number(number, bits),
+            },
+            _ => {}
+        }
     }
     Ok(writer.0)
 }
 
-fn write_scalar(writer: &mut Writer, number: u64, kind: &str, word: &str) -> Option<()> {
-    let integer = || word.parse::<i128>().ok().filter(|it| it.unsigned_abs() <= u64::MAX.into());
-    match kind {
-        "string" | "bytes" => return None,
-        "bool" => writer.number(number, word.parse::<bool>().ok()?),
-        "double" => writer.fixed(number, &word.parse::<f64>().ok()?.to_le_bytes()),
-        "float" => writer.fixed(number, &word.parse::<f32>().ok()?.to_le_bytes()),
-        "fixed64" | "sfixed64" => writer.fixed(number, &integer()?.to_le_bytes()[..8]),
-        "fixed32" | "sfixed32" => writer.fixed(number, &integer()?.to_le_bytes()[..4]),
-        "sint32" | "sint64" => writer.number(number, integer().map(|it| (it << 1) ^ (it >> 127))?),
-        _ => writer.number(number, integer()?),
-    }
-    Some(())
+/// The number on the wire, unless the word is no value of this type. It is the opposite of [`word`].
+pub(super) fn bits(kind: &Kind, word: &str, all: &Definitions<'_>) -> Option<u64> {
+    let small = || word.parse::<i32>().ok().map(i64::from);
+    Some(match kind {
+        Kind::Enum(name) => {
+            let number = all.value_numbers.get(&(name.as_str(), word)).copied();
+            number.map(i64::from).or_else(small)?.cast_unsigned()
+        }
+        Kind::Scalar("bool") if matches!(word, "true" | "True" | "t" | "1") => 1,
+        Kind::Scalar("bool") if matches!(word, "false" | "False" | "f" | "0") => 0,
+        Kind::Scalar("double") => word.parse::<f64>().ok()?.to_bits(),
+        Kind::Scalar("float") => (word.parse::<f64>().ok()? as f32).to_bits().into(),
+        Kind::Scalar("int32" | "sfixed32") => small()?.cast_unsigned(),
+        Kind::Scalar("int64" | "sfixed64") => word.parse::<i64>().ok()?.cast_unsigned(),
+        Kind::Scalar("sint32") => zigzag(small()?),
+        Kind::Scalar("sint64") => zigzag(word.parse().ok()?),
+        Kind::Scalar("uint32" | "fixed32") => word.parse::<u32>().ok()?.into(),
+        Kind::Scalar("uint64" | "fixed64") => word.parse().ok()?,
+        _ => return None,
+    })
 }
 
 /// Decodes a `message`. Unknown standard options are left out, because each release of `protoc` adds some.
@@ -115,7 +103,10 @@ pub(super) fn decode(
         budget.read(message)?;
         let number = i32::try_from(number).unwrap_or(i32::MAX);
         let Some((name, field)) = all.by_number.get(&(message, number)) else {
-            if number < FIRST_CUSTOM_OPTION {
+            if number < FIRST_CUSTOM_OPTION && message == FEATURE_SET {
+                return Err(format!("the feature with the number {number} is not supported"));
+            }
+            if number < FIRST_CUSTOM_OPTION || all.ignores_unknown_extensions_of(message) {
                 continue;
             }
             return Err(format!("no import declares the extension {number} of {}", &message[1..]));
@@ -155,7 +146,7 @@ pub(super) fn decode(
     Ok(options)
 }
 
-fn word(kind: &Kind, bits: u64, all: &Definitions<'_>) -> Constant {
+pub(super) fn word(kind: &Kind, bits: u64, all: &Definitions<'_>) -> Constant {
     Constant::Word(match kind {
         Kind::Enum(it) => match all.value_names.get(&(it.as_str(), bits as i32)) {
             Some(name) => (*name).to_owned(),

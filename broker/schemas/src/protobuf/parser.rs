@@ -1,17 +1,18 @@
-//! Parses Protobuf text, following the language specifications of proto2 and proto3.
+//! Parses Protobuf text, following the language specifications of proto2, proto3 and editions.
 
+use super::features::{Features, Syntax};
 use super::lexer::{Lexer, integer, plain_number};
 use super::{
     Constant, DEPTH_MAX, Enum, FIELD_NUMBER_MAX, Field, File, Kind, Label, Message, Method, Options, Range,
-    Reserved, SCALARS, Service, entry_name,
+    Reserved, SCALARS, Service, VISIBILITIES, entry_name,
 };
 use crate::limits::{Checked, NAME_BYTES_MAX, TEXT_BYTES_MAX, is_identifier};
 
-pub(super) const NO_EDITIONS: &str = "editions are not supported; use the syntax proto2 or proto3";
-pub(super) const NO_GROUPS: &str = "groups are not supported; use a nested message";
+pub(super) const NO_GROUPS: &str =
+    "groups are not supported; use a nested message, or an edition with features.message_encoding";
 
 pub(super) fn parse(text: &str) -> Checked<File> {
-    let mut parser = Parser { lexer: Lexer::new(text), is_proto3: false, depth: 0, listed_bytes: 0 };
+    let mut parser = Parser { lexer: Lexer::new(text), syntax: Syntax::Proto2, depth: 0, listed_bytes: 0 };
     parser.lexer.advance()?;
     parser.file()
 }
@@ -23,7 +24,7 @@ pub(super) fn is_path(name: &str) -> bool {
 
 struct Parser<'a> {
     lexer: Lexer<'a>,
-    is_proto3: bool,
+    syntax: Syntax,
     depth: usize,
     listed_bytes: usize,
 }
@@ -33,22 +34,27 @@ impl Parser<'_> {
         let mut file = File::default();
         if self.lexer.take("syntax")? {
             self.lexer.expect("=")?;
-            self.is_proto3 = match self.string()?.as_str() {
-                "proto2" => false,
-                "proto3" => true,
+            self.syntax = match self.string()?.as_str() {
+                "proto2" => Syntax::Proto2,
+                "proto3" => Syntax::Proto3,
                 _ => return Err(self.lexer.error("the syntax must be proto2 or proto3")),
             };
             self.lexer.expect(";")?;
+        } else if self.lexer.take("edition")? {
+            self.lexer.expect("=")?;
+            self.syntax = Syntax::edition_named(&self.string()?)?;
+            self.lexer.expect(";")?;
         }
-        file.is_proto3 = self.is_proto3;
+        file.syntax = self.syntax;
         while !self.lexer.token.is_empty() {
-            if self.lexer.token == "edition" {
-                return Err(self.lexer.error(NO_EDITIONS));
-            } else if file.top.name.is_empty() && self.lexer.take("package")? {
+            if file.top.name.is_empty() && self.lexer.take("package")? {
                 file.top.name = self.path()?;
                 self.lexer.expect(";")?;
             } else if self.lexer.take("import")? {
-                let modifier = ["public", "weak"].into_iter().find(|it| *it == self.lexer.token);
+                let modifier = ["public", "weak", "option"].into_iter().find(|it| *it == self.lexer.token);
+                if modifier == Some("option") && !self.syntax.is_edition() {
+                    return Err(self.lexer.error("only editions have 'import option'"));
+                }
                 if modifier.is_some() {
                     self.lexer.advance()?;
                 }
@@ -121,12 +127,23 @@ impl Parser<'_> {
         Ok(())
     }
 
+    /// Parses `export` or `local`, unless that is the type of a field.
+    fn visibility(&mut self) -> Checked<&'static str> {
+        match VISIBILITIES.into_iter().find(|word| *word == self.lexer.token) {
+            Some(word) if self.syntax.is_edition() && matches!(self.lexer.peek()?, "message" | "enum") => {
+                self.lexer.advance().map(|_| word)
+            }
+            _ => Ok(""),
+        }
+    }
+
     /// Parses what both files and messages can contain, if that is next.
     fn definition(&mut self, parent: &mut Message) -> Checked<bool> {
+        let visibility = self.visibility()?;
         if self.lexer.take("message")? {
-            parent.messages.push(self.message()?);
+            parent.messages.push(Message { visibility, ..self.message()? });
         } else if self.lexer.take("enum")? {
-            parent.enums.push(self.enumeration()?);
+            parent.enums.push(Enum { visibility, ..self.enumeration()? });
         } else if self.lexer.take("extend")? {
             let extendee = self.path()?;
             self.block(&mut |parser| {
@@ -184,8 +201,15 @@ impl Parser<'_> {
     /// A map adds its entry to `messages`, and is not allowed without them.
     fn field(&mut self, oneof: Option<usize>, messages: Option<&mut Vec<Message>>) -> Checked<Field> {
         let label = match self.lexer.token {
+            "optional" | "required" if self.syntax.is_edition() => {
+                return Err(self
+                    .lexer
+                    .error("editions have features.field_presence in place of optional and required"));
+            }
             "optional" => Label::Optional,
-            "required" if self.is_proto3 => return Err(self.lexer.error("proto3 has no required fields")),
+            "required" if self.syntax == Syntax::Proto3 => {
+                return Err(self.lexer.error("proto3 has no required fields"));
+            }
             "required" => Label::Required,
             "repeated" => Label::Repeated,
             _ => Label::None,
@@ -198,7 +222,7 @@ impl Parser<'_> {
         }
         let kind = self.kind()?;
         let mut map = None;
-        if kind.name() == "group" && !self.is_proto3 {
+        if kind.name() == "group" && self.syntax == Syntax::Proto2 {
             return Err(self.lexer.error(NO_GROUPS));
         } else if kind.name() == "map" && self.lexer.take("<")? {
             let key = self.kind()?;
@@ -208,18 +232,19 @@ impl Parser<'_> {
             self.lexer.expect(",")?;
             map = Some([("key", 1, key), ("value", 2, self.kind()?)]);
             self.lexer.expect(">")?;
-        } else if label == Label::None && oneof.is_none() && !self.is_proto3 {
+        } else if label == Label::None && oneof.is_none() && self.syntax == Syntax::Proto2 {
             return Err(self.lexer.error("a field in proto2 must be optional, required or repeated"));
         }
         let name = self.name()?;
         self.lexer.expect("=")?;
         let (number, options) = (self.number()?, self.final_options()?);
-        let field = Field { name, number, label, kind, oneof, extendee: String::new(), options };
+        let features = Features::default();
+        let field = Field { name, number, label, kind, oneof, extendee: String::new(), options, features };
         let Some(parts) = map else { return Ok(field) };
         let messages = messages.filter(|_| label == Label::None);
         let messages = messages
             .ok_or_else(|| self.lexer.error("a map cannot have a label, or be in a oneof or extension"))?;
-        let label = if self.is_proto3 { Label::None } else { Label::Optional };
+        let label = if self.syntax == Syntax::Proto2 { Label::Optional } else { Label::None };
         let parts = parts.map(|(name, number, kind)| Field {
             name: name.to_owned(),
             number,
@@ -227,7 +252,9 @@ impl Parser<'_> {
             kind,
             oneof: None,
             extendee: String::new(),
-            options: Options::new(),
+            // `protoc` repeats the features of a map in its entry.
+            options: field.options.iter().filter(|option| option.0 == "features").cloned().collect(),
+            features,
         });
         let name = entry_name(&field.name);
         messages.push(Message {
@@ -262,6 +289,11 @@ impl Parser<'_> {
             reserved.names.push(self.string()?);
             while self.lexer.take(",")? {
                 reserved.names.push(self.string()?);
+            }
+        } else if self.syntax.is_edition() && is_identifier(self.lexer.token) {
+            reserved.names.push(self.name()?);
+            while self.lexer.take(",")? {
+                reserved.names.push(self.name()?);
             }
         } else {
             self.ranges(&mut reserved.ranges, max)?;
@@ -369,8 +401,7 @@ impl Parser<'_> {
         self.depth -= 1;
         let mut values = Options::new();
         self.values(&names.pop().unwrap_or_default(), &mut values)?;
-        options
-            .extend(names.into_iter().rfold(values, |values, name| vec![(name, Constant::Message(values))]));
+        options.extend(names.into_iter().rfold(values, |values, name| vec![(name, Constant::Path(values))]));
         self.depth = depth;
         Ok(())
     }

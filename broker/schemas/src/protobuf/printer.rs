@@ -2,12 +2,18 @@
 
 use std::collections::HashMap;
 
+use super::features::Syntax;
 use super::lexer::escape;
 use super::{Constant, Enum, Field, File, Label, Message, Options, Range, Reserved, entry_name};
+use crate::limits::is_identifier;
 
 pub(super) fn print(file: &File) -> String {
-    let mut out = Printer::default();
-    out.line(&format!("syntax = \"proto{}\";", if file.is_proto3 { 3 } else { 2 }));
+    let mut out = Printer { syntax: file.syntax, ..Printer::default() };
+    match file.syntax {
+        Syntax::Proto2 => out.line("syntax = \"proto2\";"),
+        Syntax::Proto3 => out.line("syntax = \"proto3\";"),
+        Syntax::Edition { name, .. } => out.line(&format!("edition = \"{name}\";")),
+    }
     let mut scope = String::new();
     if !file.top.name.is_empty() {
         out.line(&format!("package {};", file.top.name));
@@ -37,6 +43,7 @@ pub(super) fn print(file: &File) -> String {
 
 #[derive(Default)]
 struct Printer {
+    syntax: Syntax,
     text: String,
     depth: usize,
 }
@@ -75,10 +82,10 @@ impl Printer {
 
     fn reserved(&mut self, reserved: &Reserved) {
         self.ranges("reserved", &reserved.ranges);
-        reserved
-            .names
-            .iter()
-            .for_each(|name| self.line(&format!("reserved \"{}\";", escape(name.as_bytes()))));
+        for name in &reserved.names {
+            let quote = if self.syntax.is_edition() && is_identifier(name) { "" } else { "\"" };
+            self.line(&format!("reserved {quote}{}{quote};", escape(name.as_bytes())));
+        }
     }
 
     fn body(&mut self, message: &Message, scope: &str) {
@@ -90,7 +97,7 @@ impl Printer {
         self.ranges("extensions", &message.extension_ranges);
         let maps = maps(message, scope);
         for nested in &message.messages[..message.messages.len() - maps.len()] {
-            self.open("message", &nested.name);
+            self.open(format!("{} message", nested.visibility).trim_start(), &nested.name);
             self.body(nested, &format!("{scope}.{}", nested.name));
             self.close();
         }
@@ -130,7 +137,7 @@ impl Printer {
     }
 
     fn enumeration(&mut self, it: &Enum) {
-        self.open("enum", &it.name);
+        self.open(format!("{} enum", it.visibility).trim_start(), &it.name);
         self.options(&it.options);
         self.reserved(&it.reserved);
         for (name, number, options) in &it.values {
@@ -177,7 +184,7 @@ fn constant(value: &Constant) -> String {
     match value {
         Constant::Word(word) => word.clone(),
         Constant::Bytes(bytes) => format!("\"{}\"", escape(bytes)),
-        Constant::Message(fields) => {
+        Constant::Message(fields) | Constant::Path(fields) => {
             let field = |(name, value): &(String, Constant)| {
                 format!(" {}: {}", name.replace('(', "[").replace(')', "]"), constant(value))
             };

@@ -1,6 +1,13 @@
 //! Protobuf's wire format, for descriptors.
 
+use crate::binary::take;
 use crate::limits::Checked;
+
+/// The wire types of the tags around a delimited message.
+pub(super) const START_GROUP: u64 = 3;
+pub(super) const END_GROUP: u64 = 4;
+/// As in Protobuf's runtimes. Each level reads its content again.
+const GROUP_DEPTH_MAX: usize = 100;
 
 /// A field's value. Fixed sizes are bytes too.
 #[derive(Clone, Copy)]
@@ -21,6 +28,36 @@ pub(crate) fn read_varint(bytes: &mut &[u8]) -> Checked<u64> {
     Err("a number is too long".to_owned())
 }
 
+/// Reads the rest of a delimited message in the field `number`, and returns it without the tag at its end.
+pub(super) fn read_group<'a>(number: u64, from: &mut &'a [u8]) -> Checked<&'a [u8]> {
+    let (start, mut open) = (*from, vec![number]);
+    while !from.is_empty() {
+        let content = &start[..start.len() - from.len()];
+        let tag = read_varint(from)?;
+        let length = match tag & 7 {
+            0 => read_varint(from).map(|_| 0)?,
+            1 => 8,
+            2 => read_varint(from)?,
+            5 => 4,
+            START_GROUP if open.len() == GROUP_DEPTH_MAX => {
+                return Err(format!("it is nested more than {GROUP_DEPTH_MAX} levels deep"));
+            }
+            START_GROUP => {
+                open.push(tag >> 3);
+                0
+            }
+            END_GROUP if open.pop() == Some(tag >> 3) => 0,
+            END_GROUP => break,
+            other => return Err(format!("it has the wire type {other}")),
+        };
+        take(from, length)?;
+        if open.is_empty() {
+            return Ok(content);
+        }
+    }
+    Err(format!("the delimited message in field {number} has no end"))
+}
+
 /// The fields of one message, with their numbers.
 pub(super) struct Fields<'a>(pub(super) Vec<(u64, Raw<'a>)>);
 
@@ -32,6 +69,10 @@ impl<'a> Fields<'a> {
             let length = match tag & 7 {
                 0 => {
                     fields.push((tag >> 3, Raw::Varint(read_varint(&mut bytes)?)));
+                    continue;
+                }
+                START_GROUP => {
+                    fields.push((tag >> 3, Raw::Bytes(read_group(tag >> 3, &mut bytes)?)));
                     continue;
                 }
                 1 => 8,
@@ -99,6 +140,12 @@ impl Writer {
         self.varint(number << 3 | 2);
         self.varint(bytes.as_ref().len() as u64);
         self.0.extend(bytes.as_ref());
+    }
+
+    pub(super) fn group(&mut self, number: u64, bytes: &[u8]) {
+        self.varint(number << 3 | START_GROUP);
+        self.0.extend(bytes);
+        self.varint(number << 3 | END_GROUP);
     }
 
     /// As [`Writer::bytes`], unless there are none.

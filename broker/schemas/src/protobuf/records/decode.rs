@@ -6,8 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::{
-    FIXED_32, FIXED_64, FieldType, Form, MessageId, MessageType, Messages, SIZED, VARINT, ValueType,
-    camel_case, snake_case,
+    FIXED_32, FIXED_64, FieldType, Form, MessageId, MessageType, Messages, SIZED, START_GROUP, VARINT,
+    ValueType, camel_case, read_group, snake_case,
 };
 use crate::binary::{read_varint, take, take_array, unzigzag, utf8};
 use crate::json_writer::{JsonWriter, Style, deeper, within};
@@ -21,7 +21,7 @@ const VALUES_MAX: usize = 1_000_000;
 struct Raw<'a> {
     wire_type: u64,
     number: u64,
-    /// Only for [`SIZED`].
+    /// Only for [`SIZED`] and [`START_GROUP`].
     bytes: &'a [u8],
 }
 
@@ -50,7 +50,11 @@ impl MessageType {
         for Raw { mut bytes, .. } in parts.iter().copied() {
             while !bytes.is_empty() {
                 let tag = read_varint(&mut bytes)?;
-                let (number, raw) = (tag >> 3, read_raw(tag & 7, &mut bytes)?);
+                let (number, wire_type) = (tag >> 3, tag & 7);
+                let raw = match wire_type {
+                    START_GROUP => Raw { wire_type, number: 0, bytes: read_group(number, &mut bytes)? },
+                    _ => read_raw(wire_type, &mut bytes)?,
+                };
                 count += 1;
                 if count > VALUES_MAX {
                     return Err(format!("a message has more than {VALUES_MAX} values"));
@@ -59,8 +63,8 @@ impl MessageType {
                     None if number == 0 => return Err("a field has the number 0".to_owned()),
                     None => {}
                     Some(field) => {
-                        if raw.wire_type != field.kind.wire_type()
-                            && !(field.is_repeated && raw.wire_type == SIZED)
+                        if raw.wire_type != field.wire_type()
+                            && !(field.is_repeated && !field.is_delimited && raw.wire_type == SIZED)
                         {
                             return Err(within(
                                 &field.json_name,
@@ -204,7 +208,7 @@ impl Messages {
                 out.key(&number.to_string())?;
                 out.array(|out| {
                     raws.iter().try_for_each(|raw| match raw.wire_type {
-                        SIZED => out.string(&STANDARD.encode(raw.bytes)),
+                        SIZED | START_GROUP => out.string(&STANDARD.encode(raw.bytes)),
                         _ => out.plain(raw.number),
                     })
                 })
@@ -238,7 +242,7 @@ impl Messages {
         if !field.is_repeated {
             return self.read_value(field.kind, raws, out, depth);
         }
-        let wire_type = field.kind.wire_type();
+        let wire_type = field.wire_type();
         out.array(|out| {
             for raw in raws {
                 if raw.wire_type == wire_type {
@@ -262,7 +266,7 @@ impl Messages {
             ValueType::Enum(id) if self.enums[id].is_null => out.plain("null"),
             ValueType::Enum(id) => match self.enums[id].names.get(&(number as i32)) {
                 Some(name) => out.string(name),
-                None => out.plain(number as i32),
+                None => self.enums[id].check(number as i32).and_then(|()| out.plain(number as i32)),
             },
             ValueType::Scalar("string") => out.string(utf8(bytes)?),
             ValueType::Scalar("bytes") => out.string(&STANDARD.encode(bytes)),

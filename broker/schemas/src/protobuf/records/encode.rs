@@ -7,7 +7,8 @@ use base64::engine::general_purpose::{STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use serde_json::{Map, Value, json};
 
 use super::{
-    FIXED_32, FIXED_64, FieldType, Form, MessageId, MessageType, Messages, SIZED, ValueType, snake_case,
+    END_GROUP, FIXED_32, FIXED_64, FieldType, Form, MessageId, MessageType, Messages, SIZED, ValueType,
+    snake_case,
 };
 use crate::binary::{write_varint, zigzag};
 use crate::json_writer::{deeper, double_of, expected, float_of, within};
@@ -210,7 +211,12 @@ impl Messages {
 
     fn write_tagged(&self, field: &FieldType, value: &Value, out: &mut Vec<u8>, depth: usize) -> Checked {
         let start = out.len();
-        write_varint(out, field.number << 3 | field.kind.wire_type());
+        write_varint(out, field.number << 3 | field.wire_type());
+        if let (true, ValueType::Message(id)) = (field.is_delimited, field.kind) {
+            self.write_message(id, value, out, depth)?;
+            write_varint(out, field.number << 3 | END_GROUP);
+            return Ok(());
+        }
         let tagged = out.len();
         self.write_value(field.kind, value, out, depth)?;
         if !field.has_presence && out[tagged..].iter().all(|byte| *byte == 0) {
@@ -233,7 +239,11 @@ impl Messages {
                     self.enums[id].numbers.get(name).ok_or_else(|| expected("a value of the enum", value))?;
                 write_varint(out, i64::from(*number).cast_unsigned());
             }
-            (ValueType::Enum(_), _) => write_scalar("int32", value, out)?,
+            (ValueType::Enum(id), _) => {
+                let number = whole("int32", value)?;
+                self.enums[id].check(number as i32)?;
+                write_varint(out, number);
+            }
         }
         Ok(())
     }

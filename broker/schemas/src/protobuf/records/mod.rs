@@ -5,6 +5,8 @@ mod encode;
 
 use std::collections::HashMap;
 
+use super::features::Presence;
+use super::wire::{END_GROUP, START_GROUP, read_group};
 use super::{Constant, Kind, Label, Message, Schema, camel_case};
 use crate::binary::{read_signed, write_signed};
 use crate::limits::{Checked, short};
@@ -62,6 +64,7 @@ struct FieldType {
     kind: ValueType,
     is_repeated: bool,
     is_packed: bool,
+    is_delimited: bool,
     /// Otherwise its default value is not written.
     has_presence: bool,
     oneof: Option<usize>,
@@ -79,6 +82,23 @@ struct EnumType {
     numbers: HashMap<String, i32>,
     /// `google.protobuf.NullValue`.
     is_null: bool,
+    /// Only in editions. The released JSON of proto2 has unknown numbers in their field.
+    is_closed: bool,
+}
+
+impl EnumType {
+    fn check(&self, number: i32) -> Checked {
+        if self.is_closed && !self.names.contains_key(&number) {
+            return Err(format!("its enum has no value {number}, and its features.enum_type is CLOSED"));
+        }
+        Ok(())
+    }
+}
+
+impl FieldType {
+    fn wire_type(&self) -> u64 {
+        if self.is_delimited { START_GROUP } else { self.kind.wire_type() }
+    }
 }
 
 impl ValueType {
@@ -137,17 +157,17 @@ impl Messages {
     pub(crate) fn of(schema: &Schema) -> Checked<Self> {
         let files = || schema.imports.iter().chain([&schema.file]);
         let (mut found, mut enums) = (Vec::new(), Vec::new());
-        let mut pending: Vec<_> = files().map(|file| (&file.top, file.is_proto3)).collect();
-        while let Some((scope, is_proto3)) = pending.pop() {
-            enums.extend(&scope.enums);
-            found.extend(scope.messages.iter().map(|it| (it, is_proto3)));
-            pending.extend(scope.messages.iter().map(|it| (it, is_proto3)));
+        let mut pending: Vec<_> = files().map(|file| (&file.top, file.syntax)).collect();
+        while let Some((scope, syntax)) = pending.pop() {
+            enums.extend(scope.enums.iter().map(|enumeration| (enumeration, syntax)));
+            found.extend(&scope.messages);
+            pending.extend(scope.messages.iter().map(|it| (it, syntax)));
         }
         let names = found
             .iter()
-            .map(|it| &it.0.full_name)
+            .map(|message| &message.full_name)
             .zip(0..)
-            .chain(enums.iter().map(|it| &it.full_name).zip(0..));
+            .chain(enums.iter().map(|(enumeration, _)| &enumeration.full_name).zip(0..));
         let positions: HashMap<&String, usize> = names.collect();
         let position =
             |name: &String| positions.get(name).copied().ok_or_else(|| format!("{name} is not defined"));
@@ -155,7 +175,7 @@ impl Messages {
             scope.messages.iter().map(|it| position(&it.full_name)).collect::<Checked<Vec<_>>>()
         };
         let mut all = Vec::new();
-        for &(message, is_proto3) in &found {
+        for &message in &found {
             let mut sorted: Vec<_> = message.fields.iter().collect();
             sorted.sort_by_key(|field| field.number);
             let (mut fields, mut by_name) = (Vec::new(), HashMap::new());
@@ -170,8 +190,6 @@ impl Messages {
                     Kind::Enum(name) => ValueType::Enum(position(name)?),
                     Kind::Message(name) => ValueType::Message(position(name)?),
                 };
-                let is_packed = option("packed")
-                    .map_or(is_proto3, |it| matches!(it, Constant::Word(word) if word == "true"));
                 by_name.entry(field.name.clone()).or_insert(index);
                 by_name.insert(json_name.clone(), index);
                 fields.push(FieldType {
@@ -179,17 +197,15 @@ impl Messages {
                     number: field.number.unsigned_abs().into(),
                     kind,
                     is_repeated: field.label == Label::Repeated,
-                    is_packed: is_packed && kind.wire_type() != SIZED,
-                    has_presence: field.label != Label::None
-                        || field.oneof.is_some()
-                        || message.is_map_entry
-                        || matches!(kind, ValueType::Message(_)),
+                    is_packed: field.features.is_packed,
+                    is_delimited: field.features.is_delimited,
+                    has_presence: field.features.presence != Presence::Implicit,
                     oneof: field.oneof,
                 });
             }
             all.push(MessageType {
                 name: message.full_name.trim_start_matches('.').to_owned(),
-                required: (0..sorted.len()).filter(|index| sorted[*index].label == Label::Required).collect(),
+                required: (0..sorted.len()).filter(|index| sorted[*index].is_required()).collect(),
                 implicit: fields
                     .iter()
                     .filter(|field| field.is_repeated || !field.has_presence)
@@ -201,7 +217,8 @@ impl Messages {
                 form: form(message),
             });
         }
-        let enums = enums.iter().map(|it| EnumType {
+        let enums = enums.iter().map(|(it, syntax)| EnumType {
+            is_closed: it.is_closed && syntax.is_edition(),
             // The first of several names counts.
             names: it.values.iter().rev().map(|value| (value.1, value.0.clone())).collect(),
             numbers: it.values.iter().map(|value| (value.0.clone(), value.1)).collect(),
