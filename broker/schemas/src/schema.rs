@@ -3,6 +3,7 @@
 use sha2::{Digest as _, Sha256};
 
 use crate::comparison::Comparison;
+use crate::flaws::Flaws;
 use crate::limits::{BRACES_MAX, Budget, Checked, TEXT_BYTES_MAX, braces, weight};
 use crate::{avro, json, protobuf};
 
@@ -93,6 +94,14 @@ impl Schema {
         match &self.types {
             Types::Avro(schema) => schema.invalid_name.as_deref(),
             _ => None,
+        }
+    }
+
+    pub(crate) fn flaws(&self, budget: &mut Budget) -> Flaws {
+        match &self.types {
+            Types::Avro(schema) => schema.flaws(budget),
+            Types::Protobuf(schema) => schema.flaws.clone(),
+            Types::Json(_) => Flaws::default(),
         }
     }
 

@@ -1,26 +1,27 @@
-//! Avro's rules of schema resolution, with the verdicts of Java's `SchemaCompatibility`.
+//! Avro's rules of schema resolution, with the verdicts of Java's `SchemaCompatibility`. That class ignores the scale of a
+//! decimal, although a reader with another scale takes 12.34 for 1.234.
 
 use std::collections::HashMap;
-
-use serde_json::Value;
 
 use super::{Field, Name, Schema, Type, TypeId, split};
 use crate::comparison::Comparison;
 use crate::limits::Checked;
 
 pub(crate) fn compare<'a>(reader: &'a Schema, writer: &'a Schema, cx: &mut Comparison<'a>) -> Checked {
-    Pair { reader: &reader.types, writer: &writer.types }.types(reader.root, writer.root, cx)
+    Pair { reader, writer }.types(reader.root, writer.root, cx)
 }
 
 #[derive(Clone, Copy)]
 struct Pair<'a> {
-    reader: &'a [Type],
-    writer: &'a [Type],
+    reader: &'a Schema,
+    writer: &'a Schema,
 }
 
 impl<'a> Pair<'a> {
     fn types(self, reader_id: TypeId, writer_id: TypeId, cx: &mut Comparison<'a>) -> Checked {
-        let (reader, writer) = (&self.reader[reader_id], &self.writer[writer_id]);
+        let (reader, writer) = (&self.reader.types[reader_id], &self.writer.types[writer_id]);
+        let scales = self.reader.decimals.get(&reader_id).zip(self.writer.decimals.get(&writer_id));
+        let scales = scales.map(|(reader, writer)| (reader.scale, writer.scale));
         cx.deeper(|cx| match (reader, writer) {
             (_, Type::Union(branches)) => branches.iter().try_for_each(|it| self.types(reader_id, *it, cx)),
             (Type::Union(branches), _) => self.any_branch(branches, writer_id, cx),
@@ -30,6 +31,10 @@ impl<'a> Pair<'a> {
                 writer.describe(),
                 cx.reader,
                 reader.describe()
+            )),
+            _ if let Some((reads, writes)) = scales.filter(|(reads, writes)| reads != writes) => cx.refuse(&format!(
+                "its decimal has the scale {writes} in {} and {reads} in {}, which would change its values",
+                cx.writer, cx.reader
             )),
             (Type::Array(reader), Type::Array(writer)) => cx.within("[]", |cx| self.types(*reader, *writer, cx)),
             (Type::Map(reader), Type::Map(writer)) => cx.within("*", |cx| self.types(*reader, *writer, cx)),
@@ -56,11 +61,11 @@ impl<'a> Pair<'a> {
     }
 
     fn any_branch(self, branches: &[TypeId], writer_id: TypeId, cx: &mut Comparison<'a>) -> Checked {
-        let writer = &self.writer[writer_id];
+        let writer = &self.writer.types[writer_id];
         let mut closest = None;
         for &branch in branches {
             cx.budget.read(writer.name().map_or("", |name| &name.full))?;
-            if matches(&self.reader[branch], writer) {
+            if matches(&self.reader.types[branch], writer) {
                 let problems = cx.attempt(|cx| self.types(branch, writer_id, cx))?;
                 if problems.is_empty() {
                     return Ok(());
@@ -90,7 +95,9 @@ impl<'a> Pair<'a> {
                 let reason = match (sources.next(), sources.next(), &field.default) {
                     (Some(source), None, _) => return self.types(field.type_id, *source, cx),
                     (Some(_), Some(_), _) => format!("its aliases match several fields of {}", cx.writer),
-                    (None, _, Some(default)) if self.is_value(field.type_id, default, cx)? => return Ok(()),
+                    (None, _, Some(default)) if self.reader.is_value(field.type_id, default, cx)? => {
+                        return Ok(());
+                    }
                     (None, _, Some(_)) => {
                         format!(
                             "{} lacks it, and its default in {} does not have its type",
@@ -103,48 +110,6 @@ impl<'a> Pair<'a> {
                 };
                 cx.refuse(&reason)
             })
-        })
-    }
-
-    /// Whether a default fits a type of the reader. Many schemas have wrong defaults, which matter only once they are used.
-    fn is_value(self, id: TypeId, value: &Value, cx: &mut Comparison<'a>) -> Checked<bool> {
-        let all = |cx: &mut Comparison<'a>, values: &mut dyn Iterator<Item = (TypeId, Option<&Value>)>| {
-            for (id, value) in values {
-                let Some(value) = value else { return Ok(false) };
-                if !self.is_value(id, value, cx)? {
-                    return Ok(false);
-                }
-            }
-            Ok(true)
-        };
-        cx.deeper(|cx| match (&self.reader[id], value) {
-            (Type::Primitive("null"), Value::Null)
-            | (Type::Primitive("boolean"), Value::Bool(_))
-            | (Type::Primitive("float" | "double"), Value::Number(_))
-            | (Type::Primitive("string" | "bytes") | Type::Fixed(..), Value::String(_)) => Ok(true),
-            (Type::Primitive("float" | "double"), Value::String(text)) => {
-                Ok(matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity"))
-            }
-            (Type::Primitive("int"), _) => Ok(value.as_i64().is_some_and(|it| i32::try_from(it).is_ok())),
-            (Type::Primitive("long"), _) => Ok(value.is_i64()),
-            (Type::Enum { symbols, .. }, Value::String(symbol)) => Ok(symbols.contains(symbol)),
-            (Type::Array(id), Value::Array(items)) => all(cx, &mut items.iter().map(|it| (*id, Some(it)))),
-            (Type::Map(id), Value::Object(entries)) => {
-                all(cx, &mut entries.values().map(|it| (*id, Some(it))))
-            }
-            (Type::Record(_, fields), Value::Object(entries)) => all(
-                cx,
-                &mut fields.iter().map(|it| (it.type_id, entries.get(&it.name).or(it.default.as_ref()))),
-            ),
-            (Type::Union(branches), _) => {
-                for branch in branches {
-                    if self.is_value(*branch, value, cx)? {
-                        return Ok(true);
-                    }
-                }
-                Ok(false)
-            }
-            _ => Ok(false),
         })
     }
 }

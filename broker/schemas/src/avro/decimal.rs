@@ -14,7 +14,7 @@ const BYTES_MAX: usize = 64;
 #[derive(Clone, Copy)]
 pub(super) struct Decimal {
     precision: usize,
-    scale: usize,
+    pub(super) scale: usize,
 }
 
 impl Decimal {

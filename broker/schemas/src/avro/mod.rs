@@ -2,6 +2,7 @@
 
 mod compatibility;
 mod decimal;
+mod defaults;
 mod logical;
 mod records;
 
@@ -52,6 +53,8 @@ pub(crate) struct Schema {
     decimals: HashMap<TypeId, Decimal>,
     logical: HashMap<TypeId, Logical>,
     root: TypeId,
+    /// Earlier types are from references.
+    first_own: TypeId,
     /// A hash of the JSON with full names and plain primitives. Unlike Avro's canonical form, it covers defaults and other
     /// attributes. It is the same whether a named type is defined in the schema or in a reference.
     pub(crate) identity: [u8; 32],
@@ -114,6 +117,7 @@ impl Schema {
                 logical: parser.logical,
                 root,
                 identity,
+                first_own: parser.first_own,
                 invalid_name: parser.invalid_name,
             },
             text,
@@ -175,6 +179,7 @@ impl Parser {
             Value::Object(object) => {
                 let first_new = self.types.len();
                 let id = self.object(object, namespace)?;
+                object.retain(|key, value| key != "scale" || *value != 0 || !self.decimals.contains_key(&id));
                 if let Some(name) = self.types[id].name().filter(|_| id >= first_new) {
                     let definition = std::mem::replace(value, name.full.as_str().into());
                     self.definitions.insert(id, Sha256::digest(definition.to_string()).into());
@@ -285,7 +290,9 @@ impl Parser {
             return Err(format!("the type '{full}' is defined twice"));
         }
         object.insert("name".to_owned(), full.as_str().into());
-        Ok(Name { full, aliases: aliases(object)? })
+        let aliases = aliases(object)?;
+        simplify_attributes(object, namespace);
+        Ok(Name { full, aliases })
     }
 
     fn record(&mut self, object: &mut Map<String, Value>, enclosing: &str) -> Checked<TypeId> {
@@ -312,10 +319,42 @@ impl Parser {
         let type_id = self.parse(field.get_mut("type").ok_or("it needs a \"type\"")?, namespace)?;
         match field.get("order").map(|order| order.as_str().unwrap_or_default().to_lowercase()).as_deref() {
             Some("ascending") => drop(field.remove("order")),
-            None | Some("descending" | "ignore") => {}
+            Some(order @ ("descending" | "ignore")) => drop(field.insert("order".to_owned(), order.into())),
+            None => {}
             Some(_) => return Err("its \"order\" is not ascending, descending or ignore".to_owned()),
         }
-        Ok(Field { name, aliases: aliases(field)?, type_id, default: field.get("default").cloned() })
+        let parsed =
+            Field { name, aliases: aliases(field)?, type_id, default: field.get("default").cloned() };
+        simplify_attributes(field, "");
+        // JavaScript and Go write 1.0 as 1.
+        if let Some(number) =
+            parsed.default.as_ref().and_then(Value::as_f64).filter(|_| self.is_float(type_id))
+        {
+            field.insert("default".to_owned(), number.into());
+        }
+        Ok(parsed)
+    }
+
+    /// Whether each value of this type is a floating-point number or null.
+    fn is_float(&self, id: TypeId) -> bool {
+        match &self.types[id] {
+            Type::Union(branches) => branches.iter().all(|branch| self.is_float(*branch)),
+            other => matches!(other.kind(), "float" | "double" | "null"),
+        }
+    }
+}
+
+/// Avro's libraries print a schema in their own way: they leave out empty attributes, and reorder or qualify aliases.
+fn simplify_attributes(object: &mut Map<String, Value>, namespace: &str) {
+    object.retain(|key, value| key != "doc" || !(value.is_null() || *value == ""));
+    let Some(Value::Array(aliases)) = object.remove("aliases") else { return };
+    let relative = |alias| match split(alias) {
+        (own, name) if own == namespace => name,
+        _ => alias,
+    };
+    let aliases: BTreeSet<_> = aliases.iter().filter_map(Value::as_str).map(relative).collect();
+    if !aliases.is_empty() {
+        object.insert("aliases".to_owned(), aliases.into_iter().collect());
     }
 }
 

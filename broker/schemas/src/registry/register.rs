@@ -168,21 +168,28 @@ impl<'a> Call<'a> {
         all.find(|stored| self.is_same(candidate, stored) && is_plain(stored))
     }
 
-    /// Refuses names that Avro does not allow, unless the schema is stored already, or continues a subject with such names.
+    /// Refuses invalid names, defaults and options, unless the schema is stored already, or continues a subject that has them.
     fn check_names(&mut self, subject: &str, candidate: &Candidate) -> Result<()> {
-        let Some(problem) = candidate.schema()?.invalid_name() else { return Ok(()) };
-        let latest = self.registry.versions_of(subject, false).next_back();
-        let latest = latest.and_then(|it| self.registry.parse(&it.1.stored.content, &mut self.budget).ok());
+        let schema = candidate.schema()?;
         if self.mode(subject) == IMPORT
-            || self.setting("CONFIG", subject, VALIDATE_FIELD).is_some_and(|it| *it == false)
-            || latest.is_some_and(|it| it.invalid_name().is_some())
-            || self.find_known(candidate).is_some()
+            || self.setting("CONFIG", subject, VALIDATE_FIELD).is_some_and(|value| *value == false)
         {
             return Ok(());
         }
-        Err(Error::invalid_schema(format!(
-            "{problem}: use letters, digits and _, and no digit first, or set {VALIDATE_FIELD} to false in /config"
-        )))
+        let flaws = schema.flaws(&mut self.budget);
+        if schema.invalid_name().is_none() && flaws.is_empty() || self.find_known(candidate).is_some() {
+            return Ok(());
+        }
+        let latest = self.registry.versions_of(subject, false).next_back();
+        let latest = latest.and_then(|it| self.registry.parse(&it.1.stored.content, &mut self.budget).ok());
+        let inherited = latest.as_ref().map(|latest| latest.flaws(&mut self.budget)).unwrap_or_default();
+        let name = schema.invalid_name().filter(|_| latest.as_ref().and_then(Schema::invalid_name).is_none());
+        let problem = match (name, flaws.added_since(&inherited)) {
+            (Some(name), _) => format!("{name}: use letters, digits and _, and no digit first"),
+            (None, Some(flaw)) => format!("{flaw}; correct it"),
+            (None, None) => return Ok(()),
+        };
+        Err(Error::invalid_schema(format!("{problem}, or set {VALIDATE_FIELD} to false in /config")))
     }
 
     /// The versions that a new one must be compatible with, newest first.
