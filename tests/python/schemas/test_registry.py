@@ -69,6 +69,10 @@ def test_the_serializers_of_confluent_kafka(addresses):
     assert script("serializers.py", *addresses).splitlines() == ["avro ok", "json_schema ok", "protobuf ok"]
 
 
+def test_serializers_find_the_schemas_of_files(addresses: tuple[str, str], tmp_path: Path) -> None:
+    assert script("from_files.py", *addresses, MILLRACE, tmp_path).splitlines() == ["protobuf ok", "avro ok"]
+
+
 @pytest.mark.parametrize("count", [150, pytest.param(2000, marks=pytest.mark.long)])
 @pytest.mark.parametrize("kind", ["json", "protobuf"])
 def test_data_of_compatible_pairs_reads(addresses, kind, count):

@@ -8,6 +8,8 @@ use crate::{AVRO, JSON, Log, PROTOBUF, proto, record, referring, schema};
 #[track_caller]
 fn check(old: &Value, new: &Value, reason: &str) {
     let mut log = Log::default();
+    // An invalid default would be refused before the comparison.
+    log.call("PUT /config", &json!({"validateNewSchemas": false})).unwrap();
     log.register("a", old).unwrap();
     let reply = log.call("POST /compatibility/subjects/a/versions/latest?verbose=true", new).unwrap();
     let is_expected =
@@ -87,6 +89,32 @@ fn avro() {
         check(&field(old), &field(new), reason);
     }
     check(&field(r#""int""#), &record(r#"{"name": "b", "aliases": ["a"], "type": "int"}"#), "");
+}
+
+#[test]
+fn a_decimal_keeps_its_scale() {
+    for kind in [r#""bytes""#, r#""fixed", "name": "F", "size": 8"#] {
+        let decimal = |precision: u8, scale: u8| {
+            let digits = format!(r#""precision": {precision}, "scale": {scale}"#);
+            record(&format!(
+                r#"{{"name": "a", "type": ["null", {{"type": {kind}, "logicalType": "decimal", {digits}}}]}}"#
+            ))
+        };
+        check(&decimal(6, 2), &decimal(9, 2), "");
+        check(&decimal(6, 2), &decimal(6, 3), "field 'a': its decimal has the scale 2 in version 1 and 3");
+    }
+}
+
+#[test]
+fn a_file_can_move_to_an_edition_that_keeps_its_encoding() {
+    for (feature, reason) in [
+        ("field_presence = EXPLICIT", ""),
+        ("field_presence = LEGACY_REQUIRED", "the new schema requires it"),
+        ("message_encoding = DELIMITED", "DELIMITED in only one"),
+    ] {
+        let new = format!("edition = '2023'; message A {{ A a = 1 [features.{feature}]; }}");
+        check(&proto("message A { A a = 1; }"), &schema(PROTOBUF, &new), reason);
+    }
 }
 
 #[test]

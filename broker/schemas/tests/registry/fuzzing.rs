@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// A format, a schema, and a record of that schema as JSON.
-const SAMPLES: [(&str, &str, &str); 4] = [
+const SAMPLES: [(&str, &str, &str); 5] = [
     (
         "AVRO",
         r#"{"type":"record","name":"R","namespace":"n","aliases":["S"],"fields":[{"name":"a","type":["null","R"],"default":null},
@@ -36,6 +36,13 @@ const SAMPLES: [(&str, &str, &str); 4] = [
         optional bytes b = 3 [default = '\0\n']; optional M m = 4; optional fixed32 f = 5; extensions 100 to max; }
         extend google.protobuf.FieldOptions { optional M o = 5000; }"#,
         r#"{"d":1.5,"r":[1,-2],"b":"","m":{"d":"NaN","f":7}}"#,
+    ),
+    (
+        "PROTOBUF",
+        r#"edition = "2024"; option features.message_encoding = DELIMITED; export message M { repeated M m = 1; reserved x, y;
+        int32 i = 2 [features.field_presence = IMPLICIT, (o).i = 1, (o).m = { e: [A, 2] }]; repeated E e = 3; map<string, M> n = 4; }
+        enum E { option features.enum_type = CLOSED; A = 1; B = 2; } extend google.protobuf.FieldOptions { M o = 5000; }"#,
+        r#"{"m":[{"m":[{}],"i":1}],"e":["A",2],"n":{"k":{}}}"#,
     ),
 ];
 

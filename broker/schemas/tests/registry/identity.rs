@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::{AVRO, JSON, Log, PROTOBUF, proto, record, referring, schema};
 
 #[track_caller]
-fn is_same(first: &Value, second: &Value, query: &str) -> bool {
+pub(crate) fn is_same(first: &Value, second: &Value, query: &str) -> bool {
     let mut log = Log::default();
     log.register("a", first).unwrap();
     log.call(&format!("POST /subjects/b/versions{query}"), second).unwrap()["id"] == 1
@@ -136,7 +136,7 @@ fn an_invalid_schema_is_refused_with_the_reason() {
             proto("import \"b.proto\"; message A { B b = 1; }"),
             "\"b.proto\" is not built in, and no reference has that name",
         ),
-        (schema(PROTOBUF, "edition = \"2023\";"), "editions are not supported"),
+        (schema(PROTOBUF, "edition = \"2099\";"), "the edition 2099 is not supported"),
         (schema(PROTOBUF, "message A { optional group G = 1 {} }"), "groups are not supported"),
         (schema(PROTOBUF, "CgoK"), "not a FileDescriptorProto"),
     ] {

@@ -4,12 +4,14 @@
 mod api;
 mod codecs;
 mod compatibility;
+mod editions;
 mod fuzzing;
 mod identity;
 mod limits;
 mod migration;
 mod mutations;
 mod records;
+mod spellings;
 mod validation;
 
 use millrace_schemas::{Error, Need, Record, Registry, Request};

@@ -106,7 +106,7 @@ fn a_tombstone_repeats_each_spelling_of_its_key() {
 
 #[test]
 fn a_stored_schema_that_cannot_be_parsed_is_served() {
-    let (mut log, text) = (Log::default(), "edition = \"2023\"; message A {}");
+    let (mut log, text) = (Log::default(), "edition = \"2099\"; message A {}");
     let mut stored = value("a", 1, 4, text);
     stored["schemaType"] = json!(PROTOBUF);
     log.foreign(&schema_key("a", 1), stored);
