@@ -25,6 +25,11 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// Identities that match have one of these in common.
+    pub(crate) fn hashes(&self) -> [&[u8]; 3] {
+        [&self.exact, &self.normalized, &self.for_java]
+    }
+
     pub(crate) fn matches(&self, other: &Self, normalize: bool) -> bool {
         if normalize {
             self.normalized == other.normalized || self.for_java == other.for_java

@@ -4,6 +4,7 @@
 mod audit;
 mod delete;
 mod error;
+mod index;
 mod read;
 mod register;
 mod request;
@@ -98,12 +99,12 @@ impl Registry {
             (Some("guids"), Some(guid)) => self.guids.get(guid).and_then(|ids| ids.first().copied()),
             _ => None,
         };
-        let mut uses = id.and_then(|id| self.ids.get(&id)).into_iter().flatten().take(QUICK_SUBJECTS_MAX);
+        let mut uses = id.into_iter().flat_map(|id| self.uses(id)).take(QUICK_SUBJECTS_MAX);
         let may_describe = |subject: &str| {
             let topic = Some(topic_of(subject));
             allows(Need { permission: Permission::Describe, topic, is_required: false })
         };
-        request.is_plain_lookup() && uses.any(|it| may_describe(&it.0))
+        request.is_plain_lookup() && uses.any(|(subject, _)| may_describe(subject))
     }
 }
 

@@ -19,17 +19,16 @@ impl<'a> Call<'a> {
         if versions.iter().any(|(subject, _)| self.may_describe(subject)) {
             return true;
         }
-        let referrers = self.registry.versions().filter(|it| !it.2.stored.content.references.is_empty());
-        let mut pending: Vec<_> = referrers.filter(|it| self.may_describe(it.0)).map(|it| it.2).collect();
-        let mut reached = HashSet::new();
-        while let Some(version) = pending.pop() {
-            for reference in &version.stored.content.references {
-                if reached.insert((reference.subject.as_str(), reference.version)) {
-                    pending.extend(self.registry.version(&reference.subject, reference.version));
+        let (mut pending, mut reached) = (versions.to_vec(), HashSet::new());
+        while let Some((subject, number)) = pending.pop() {
+            for referrer in self.registry.referrers_of(subject, number).filter(|referrer| reached.insert(*referrer)) {
+                if self.may_describe(referrer.0) {
+                    return true;
                 }
+                pending.push(referrer);
             }
         }
-        versions.iter().any(|version| reached.contains(version))
+        false
     }
 
     /// A version of a subject, or its latest.
@@ -81,8 +80,7 @@ impl<'a> Call<'a> {
         ids: impl IntoIterator<Item = i32>,
         name: &str,
     ) -> Result<(&'a Stored, Vec<(&'a str, i32)>)> {
-        let uses = ids.into_iter().filter_map(|id| self.registry.ids.get(&id)).flatten();
-        let uses: Vec<_> = uses.map(|(subject, number)| (&**subject, *number)).collect();
+        let uses: Vec<_> = ids.into_iter().flat_map(|id| self.registry.uses(id)).collect();
         let first = uses.first().and_then(|(subject, number)| self.registry.version(subject, *number));
         let stored = &first.ok_or_else(|| Error::no_schema(Some(name)))?.stored;
         if !self.may_read(&uses) && self.require(Permission::Describe, Some(uses[0].0)).is_err() {

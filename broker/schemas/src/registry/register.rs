@@ -44,6 +44,12 @@ impl Candidate {
     fn schema(&self) -> Result<&Schema> {
         self.parsed.as_ref().map(|parsed| &parsed.0).map_err(Error::clone)
     }
+
+    /// Two spellings of one schema can have been stored with different ids. Each keeps its id.
+    fn is_spelled_as(&self, stored: &Stored) -> bool {
+        let text = &stored.content.text;
+        self.content.text == *text || self.schema().is_ok_and(|schema| schema.text == *text)
+    }
 }
 
 impl<'a> Call<'a> {
@@ -123,7 +129,9 @@ impl<'a> Call<'a> {
         is_wanted: impl Fn(i32, &Version) -> bool,
     ) -> Option<(i32, &'a Version)> {
         let versions = || self.registry.versions_of(subject, true).filter(|it| is_wanted(it.0, it.1));
-        let same = versions().rfind(|it| self.is_same(candidate, &it.1.stored));
+        let mut same = versions().filter(|(_, version)| self.is_same(candidate, &version.stored));
+        let mut spelled = versions().filter(|(_, version)| candidate.is_spelled_as(&version.stored));
+        let same = spelled.rfind(|(_, version)| self.is_same(candidate, &version.stored)).or_else(|| same.next_back());
         same.or_else(|| versions().rfind(|it| self.is_resolved(candidate, &it.1.stored)))
     }
 
@@ -163,9 +171,12 @@ impl<'a> Call<'a> {
     /// The stored schema whose id the candidate gets in any subject.
     fn find_known(&self, candidate: &Candidate) -> Option<&'a Stored> {
         let registry = self.registry;
-        let is_plain = |stored: &Stored| !stored.has("metadata") && !stored.has("ruleSet");
-        let mut all = registry.ids.keys().filter_map(|id| registry.by_id(*id));
-        all.find(|stored| self.is_same(candidate, stored) && is_plain(stored))
+        let identity = candidate.parsed.as_ref().ok().map(|(_, identity)| identity);
+        let ids = registry.similar_ids(&candidate.content, &Value::Null, identity);
+        let similar = ids.into_iter().filter_map(|id| registry.by_id(id));
+        similar
+            .filter(|stored| self.is_same(candidate, stored) && *stored.metadata() == Value::Null && !stored.has("ruleSet"))
+            .min_by_key(|stored| !candidate.is_spelled_as(stored))
     }
 
     /// Refuses invalid names, defaults and options, unless the schema is stored already, or continues a subject that has them.
@@ -242,7 +253,7 @@ impl<'a> Call<'a> {
         self.check_writable(Some(subject))?;
         let content = Content { text: candidate.schema()?.text.clone(), ..candidate.content.clone() };
         let registry = self.registry;
-        if registry.versions().count() >= VERSIONS_MAX
+        if registry.ids.len() >= VERSIONS_MAX
             || registry.text_bytes + content.bytes() > TEXT_BYTES_MAX
         {
             return Err(Error::not_permitted(format!(

@@ -1,16 +1,18 @@
 //! The state of the registry, and its records in `_schemas`. They are Confluent's JSON, which Karapace shares.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use imbl::{OrdMap, OrdSet};
 use md5::Md5;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::index::Index;
 use super::validate::CompiledSchemas;
 use crate::codec::SchemaId;
 use crate::limits::{Budget, Checked, REFERENCED_BYTES_MAX, REFERENCES_MAX, short};
@@ -34,18 +36,21 @@ pub struct Record {
     pub value: Option<Bytes>,
 }
 
-/// All subjects and settings. A clone shares the schemas.
+/// All subjects and settings. Each change is applied to a clone, so a clone must share all collections.
 #[derive(Debug, Clone, Default)]
 pub struct Registry {
     /// No subject is empty.
-    pub(super) subjects: BTreeMap<Arc<str>, BTreeMap<i32, Version>>,
-    /// The subjects and versions with each id, oldest first. No list is empty.
-    pub(super) ids: BTreeMap<i32, Vec<(Arc<str>, i32)>>,
+    pub(super) subjects: OrdMap<Arc<str>, OrdMap<i32, Arc<Version>>>,
+    pub(super) ids: Uses,
+    /// The number of `SCHEMA` records that were replayed.
+    sequence: u64,
+    /// For each version, those that refer to it. No set is empty.
+    referrers: OrdMap<VersionKey, OrdSet<VersionKey>>,
     /// The id, subject and number of each version that is not deleted.
-    pub(super) visible: BTreeSet<(i32, Arc<str>, i32)>,
-    pub(super) guids: HashMap<Arc<str>, BTreeSet<i32>>,
+    pub(super) visible: OrdSet<(i32, Arc<str>, i32)>,
+    pub(super) guids: OrdMap<Arc<str>, BTreeSet<i32>>,
     /// By the type of the key, `CONFIG` or `MODE`, and by subject. The empty subject has the global settings.
-    pub(super) settings: BTreeMap<(&'static str, String), Setting>,
+    pub(super) settings: OrdMap<(&'static str, String), Arc<Setting>>,
     /// Including schemas that were deleted permanently.
     pub(super) highest_id: i32,
     /// The value of the record [`HIGHEST_ID`].
@@ -57,12 +62,34 @@ pub struct Registry {
     /// The sum of [`Content::bytes`].
     pub(super) text_bytes: usize,
     pub(super) compiled: Arc<Mutex<CompiledSchemas>>,
+    pub(super) index: Arc<Mutex<Index>>,
+}
+
+/// A subject and the number of a version.
+type VersionKey = (Arc<str>, i32);
+
+/// All versions, by their id and then by [`Version::sequence`].
+pub(super) type Uses = OrdMap<(i32, u64), Use>;
+
+/// A version that has an id.
+#[derive(Debug, Clone)]
+pub(super) struct Use {
+    version: VersionKey,
+    stored: Arc<Stored>,
+}
+
+impl PartialEq for Use {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.stored, &other.stored)
+    }
 }
 
 #[derive(Debug, Clone)]
 pub(super) struct Version {
     pub(super) stored: Arc<Stored>,
     pub(super) is_deleted: bool,
+    /// Orders the versions with one id by age.
+    sequence: u64,
     keys: Keys,
 }
 
@@ -89,11 +116,17 @@ impl Keys {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(super) struct Reference {
     pub(super) name: String,
     pub(super) subject: String,
     pub(super) version: i32,
+}
+
+impl Reference {
+    fn target(&self) -> VersionKey {
+        (self.subject.as_str().into(), self.version)
+    }
 }
 
 /// What gets an id.
@@ -170,6 +203,11 @@ impl Stored {
         self.others.get(field).is_some_and(|value| !is_blank(value))
     }
 
+    /// Null if it has none.
+    pub(super) fn metadata(&self) -> &Value {
+        self.others.get("metadata").filter(|metadata| !is_blank(metadata)).unwrap_or(&Value::Null)
+    }
+
     fn value(&self, subject: &str, version: i32, is_deleted: bool) -> Bytes {
         let mut value = json!({
             "subject": subject, "version": version, "id": self.id, "guid": &*self.guid, "schema": self.content.text,
@@ -243,15 +281,15 @@ impl Registry {
                 let (name, value) =
                     ((if keytype == "MODE" { "MODE" } else { "CONFIG" }, subject.to_owned()), value()?);
                 let keys =
-                    self.settings.remove(&name).map(|old| old.keys).unwrap_or_default().with(key_bytes);
-                self.settings.extend(value.map(|value| (name, Setting { value, keys })));
+                    self.settings.remove(&name).map(|old| old.keys.clone()).unwrap_or_default().with(key_bytes);
+                self.settings.extend(value.map(|value| (name, Arc::new(Setting { value, keys }))));
             }
             "DELETE_SUBJECT" => {
                 if let Some((value, versions)) = value()?.zip(self.subjects.get_mut(subject)) {
                     let last = number(value.get("version"), "version")?;
                     let subject: Arc<str> = subject.into();
-                    for (number, version) in versions.range_mut(..=last) {
-                        version.is_deleted = true;
+                    for (number, version) in versions.clone().range(..=last) {
+                        versions.insert(*number, Arc::new(Version { is_deleted: true, ..Version::clone(version) }));
                         self.visible.remove(&(version.stored.id, Arc::clone(&subject), *number));
                     }
                 }
@@ -302,22 +340,24 @@ impl Registry {
         value.retain(|name, _| name != "subject" && name != "version");
 
         let stored = Arc::new(Stored::new(id, &guid, content, value));
-        let place = self
-            .version(subject, version)
-            .and(self.ids.get(&id))
-            .and_then(|uses| uses.iter().position(|it| *it.0 == *subject && it.1 == version));
-        let keys = self.remove(subject, version).map(|old| old.keys).unwrap_or_default().with(key);
+        let old = self.remove(subject, version);
+        self.sequence += 1;
+        let sequence = old.as_ref().filter(|old| old.stored.id == id).map_or(self.sequence, |old| old.sequence);
+        let keys = old.map(|old| old.keys.clone()).unwrap_or_default().with(key);
         let subject: Arc<str> = subject.into();
-        let uses = self.ids.entry(id).or_default();
-        uses.insert(place.unwrap_or(uses.len()), (Arc::clone(&subject), version));
+        let own = (Arc::clone(&subject), version);
+        for reference in &stored.content.references {
+            self.referrers.entry(reference.target()).or_default().insert(own.clone());
+        }
+        self.ids.insert((id, sequence), Use { version: own, stored: Arc::clone(&stored) });
         self.guids.entry(Arc::clone(&stored.guid)).or_default().insert(id);
         self.visible.extend((!is_deleted).then(|| (id, Arc::clone(&subject), version)));
         self.text_bytes += stored.content.bytes();
-        self.subjects.entry(subject).or_default().insert(version, Version { stored, is_deleted, keys });
+        self.subjects.entry(subject).or_default().insert(version, Arc::new(Version { stored, is_deleted, sequence, keys }));
         Ok(())
     }
 
-    fn remove(&mut self, subject: &str, number: i32) -> Option<Version> {
+    fn remove(&mut self, subject: &str, number: i32) -> Option<Arc<Version>> {
         let versions = self.subjects.get_mut(subject)?;
         let version = versions.remove(&number)?;
         if versions.is_empty() {
@@ -326,10 +366,16 @@ impl Registry {
         let Stored { id, guid, content, .. } = &*version.stored;
         self.text_bytes -= content.bytes();
         self.visible.remove(&(*id, subject.into(), number));
-        let uses = self.ids.get_mut(id)?;
-        uses.retain(|it| *it.0 != *subject || it.1 != number);
-        if uses.is_empty() {
-            self.ids.remove(id);
+        for target in content.references.iter().map(Reference::target) {
+            if let Some(referrers) = self.referrers.get_mut(&target) {
+                referrers.remove(&(subject.into(), number));
+                if referrers.is_empty() {
+                    self.referrers.remove(&target);
+                }
+            }
+        }
+        self.ids.remove(&(*id, version.sequence));
+        if self.by_id(*id).is_none() {
             let ids = self.guids.get_mut(guid)?;
             ids.remove(id);
             if ids.is_empty() {
@@ -343,12 +389,12 @@ impl Registry {
     pub(super) fn versions(&self) -> impl Iterator<Item = (&str, i32, &Version)> {
         let subjects = self.subjects.iter();
         subjects.flat_map(|(subject, versions)| {
-            versions.iter().map(move |(number, it)| (&**subject, *number, it))
+            versions.iter().map(move |(number, version)| (&**subject, *number, &**version))
         })
     }
 
     pub(super) fn version(&self, subject: &str, number: i32) -> Option<&Version> {
-        self.subjects.get(subject)?.get(&number)
+        self.subjects.get(subject)?.get(&number).map(Arc::as_ref)
     }
 
     /// The versions of a subject, oldest first.
@@ -360,13 +406,23 @@ impl Registry {
         let versions = self.subjects.get(subject).into_iter().flatten();
         versions
             .filter(move |it| with_deleted || !it.1.is_deleted)
-            .map(|(number, version)| (*number, version))
+            .map(|(number, version)| (*number, &**version))
     }
 
     /// The schema with an id. If another registry has given the id to several, it is the first.
     pub(super) fn by_id(&self, id: i32) -> Option<&Stored> {
-        let (subject, number) = self.ids.get(&id)?.first()?;
-        Some(&self.version(subject, *number)?.stored)
+        Some(&self.ids.range((id, 0)..=(id, u64::MAX)).next()?.1.stored)
+    }
+
+    /// The subjects and versions with an id, oldest first.
+    pub(super) fn uses(&self, id: i32) -> impl Iterator<Item = (&str, i32)> {
+        self.ids.range((id, 0)..=(id, u64::MAX)).map(|(_, Use { version, .. })| (&*version.0, version.1))
+    }
+
+    /// The subjects and versions that refer to this version.
+    pub(super) fn referrers_of<'a>(&'a self, subject: &str, number: i32) -> impl Iterator<Item = (&'a str, i32)> + use<'a> {
+        let referrers = self.referrers.get(&(subject.into(), number)).into_iter().flatten();
+        referrers.map(|(subject, number)| (&**subject, *number))
     }
 
     /// The versions that refer to one of these versions of a subject, with its number.
@@ -375,12 +431,9 @@ impl Registry {
         subject: &'a str,
         numbers: &'a BTreeSet<i32>,
     ) -> impl Iterator<Item = ((&'a str, i32, &'a Version), i32)> {
-        self.versions().filter_map(move |referrer| {
-            let mut references = referrer.2.stored.content.references.iter();
-            Some((
-                referrer,
-                references.find(|it| it.subject == subject && numbers.contains(&it.version))?.version,
-            ))
+        numbers.iter().flat_map(move |target| {
+            self.referrers_of(subject, *target)
+                .filter_map(move |(from, number)| Some(((from, number, self.version(from, number)?), *target)))
         })
     }
 
@@ -468,7 +521,7 @@ impl Registry {
 
     /// Stores the highest id before compaction can remove the last record that has it.
     pub(super) fn keeping_highest_id(&self, mut records: Vec<Record>) -> Vec<Record> {
-        let is_at_risk = |record: &Record| record.value.is_none() || !self.ids.contains_key(&self.highest_id);
+        let is_at_risk = |record: &Record| record.value.is_none() || self.by_id(self.highest_id).is_none();
         if self.stored_highest_id < self.highest_id && records.iter().any(is_at_risk) {
             records.insert(0, highest_id_record(self.highest_id, self.restore.as_deref(), self.clock));
         }
