@@ -164,7 +164,8 @@ fn the_check_before_a_migration_names_contexts_and_rules() {
         |batch| assert_eq!(records::produce(&mut broker.connect(), TOPIC, batch).error_code, ErrorCode::NONE);
     // More than one fetch returns.
     (1..=300).for_each(|id| produce(foreign_batch(&format!("s{id}"), id, 0)));
-    assert_eq!(notes(), []);
+    let no_level = "applies FULL_TRANSITIVE, because _schemas has no global compatibility level";
+    assert_eq!(notes(), [(false, format!("Millrace's schema registry {no_level}"))]);
 
     produce(foreign_batch(":.test:orders", 1, 0));
     let key = json!({"keytype": "CONFIG", "subject": "s7", "magic": 0}).to_string();
@@ -175,6 +176,7 @@ fn the_check_before_a_migration_names_contexts_and_rules() {
     let expected = [
         "has no contexts, and does not serve these subjects: :.test:orders",
         "has no rules, and refuses new versions of these subjects: s7 (overrideRuleSet)",
+        no_level,
     ];
     assert_eq!(notes(), expected.map(|problem| (false, format!("Millrace's schema registry {problem}"))));
 }

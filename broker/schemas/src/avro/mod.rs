@@ -5,6 +5,7 @@ mod decimal;
 mod defaults;
 mod logical;
 mod records;
+mod resolve;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -14,6 +15,7 @@ use sha2::{Digest as _, Sha256};
 pub(crate) use self::compatibility::compare;
 use self::decimal::Decimal;
 use self::logical::Logical;
+pub(crate) use self::resolve::resolve;
 use crate::json_text;
 use crate::limits::{Checked, check_length, is_identifier, short};
 use crate::schema::Imports;

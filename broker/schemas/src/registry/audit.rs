@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::Registry;
+use super::names::{ALIAS_FIELD, GLOBAL_CONTEXT, split_context};
 use super::register::IMPORTED_ID_MAX;
-use super::settings::{APPLIED_FIELDS, RULE_FIELDS};
-use super::state::{is_blank, is_in_context};
+use super::settings::{APPLIED_FIELDS, POLICIES, POLICY_FIELD, RULE_FIELDS};
+use super::state::is_blank;
 use crate::limits::{Budget, short};
 
 /// The types of records that hold nothing, or that [`Registry::replay`] applies. A `CONTEXT` record only lists a context.
@@ -21,9 +22,9 @@ pub enum Unsupported {
     Contexts,
     /// Subjects with rules take no new version.
     Rules,
-    /// A new version does not inherit the metadata of the latest one.
+    /// Sensitive properties of the metadata are neither encrypted nor decrypted.
     Metadata,
-    /// Settings such as `alias` have no effect.
+    /// Settings such as `validateFields` have no effect.
     Settings,
     /// Versions that cannot be parsed are only served.
     Schemas,
@@ -44,12 +45,32 @@ pub struct Audit {
 }
 
 impl Audit {
+    /// Whether a record with this key shows that its topic belongs to a registry.
+    pub fn is_registry_key(key: &[u8]) -> bool {
+        #[derive(serde::Deserialize)]
+        struct Key {
+            keytype: String,
+            magic: Option<u8>,
+        }
+        key.starts_with(b"{")
+            && serde_json::from_slice::<Key>(key)
+                .is_ok_and(|key| key.magic.is_some() && KNOWN_TYPES.contains(&key.keytype.as_str()))
+    }
+
+    /// Whether the other registry has its global compatibility level only in its configuration file.
+    pub fn lacks_level(&self) -> bool {
+        self.registry.lacks_level()
+    }
+
     /// Takes the next record.
     pub fn replay(&mut self, offset: i64, key: &[u8], value: Option<&[u8]>) {
         let fields: Value = serde_json::from_slice(key).unwrap_or_default();
         let [keytype, subject] = ["keytype", "subject"].map(|name| fields[name].as_str().unwrap_or_default());
         let is_tombstone = value.is_none_or(<[u8]>::is_empty);
-        if matches!(keytype, "SCHEMA" | "CONFIG" | "MODE") && is_in_context(subject) {
+        if matches!(keytype, "SCHEMA" | "CONFIG" | "MODE")
+            && split_context(subject).is_some()
+            && subject != GLOBAL_CONTEXT
+        {
             let entry = (subject.to_owned(), keytype.to_owned(), fields["version"].as_i64());
             if is_tombstone {
                 self.in_contexts.remove(&entry);
@@ -76,20 +97,28 @@ impl Audit {
         self.in_contexts.iter().for_each(|(subject, ..)| add(Unsupported::Contexts, short(subject)));
         for subject in registry.subjects.keys() {
             let Some((_, latest)) = registry.versions_of(subject, false).next_back() else { continue };
-            for (field, kind) in [("ruleSet", Unsupported::Rules), ("metadata", Unsupported::Metadata)] {
-                if latest.stored.has(field) {
-                    add(kind, short(subject));
-                }
+            if latest.stored.has("ruleSet") {
+                add(Unsupported::Rules, short(subject));
+            }
+            if !is_blank(&latest.stored.metadata()["sensitive"]) {
+                add(Unsupported::Metadata, short(subject));
             }
         }
         for ((_, subject), setting) in
             registry.settings.iter().filter(|((keytype, _), _)| *keytype == "CONFIG")
         {
             let owner = if subject.is_empty() { "all subjects".to_owned() } else { short(subject) };
-            for (field, _) in setting.value.iter().filter(|(_, value)| !is_blank(value) && **value != false) {
+            for (field, value) in
+                setting.value.iter().filter(|(_, value)| !is_blank(value) && **value != false)
+            {
+                let is_applied = match field.as_str() {
+                    ALIAS_FIELD => *value == "" || registry.resolve_alias(subject) != subject,
+                    POLICY_FIELD => POLICIES.iter().any(|policy| value == policy),
+                    other => APPLIED_FIELDS.contains(&other),
+                };
                 if RULE_FIELDS.contains(&field.as_str()) {
                     add(Unsupported::Rules, format!("{owner} ({field})"));
-                } else if !APPLIED_FIELDS.contains(&field.as_str()) {
+                } else if !is_applied {
                     add(Unsupported::Settings, format!("{} of {owner}", short(field)));
                 }
             }

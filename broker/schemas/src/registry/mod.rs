@@ -5,6 +5,8 @@ mod audit;
 mod delete;
 mod error;
 mod index;
+mod metadata;
+mod names;
 mod read;
 mod register;
 mod request;
@@ -83,7 +85,10 @@ impl Registry {
         let query = request.query();
         let mut call =
             Call { registry: self, request, query, allows, budget: Budget::new(), records: Vec::new() };
-        let reply = call.route(&path)?;
+        let reply = call.route(&call.resolve_path(&path)?)?;
+        if !call.records.is_empty() && path.first() == Some(&"subjects") {
+            call.records.splice(..0, self.takeover_record());
+        }
         let wants_text =
             matches!(path[..], ["schemas", "ids", _, "schema"] | ["subjects", _, "versions", _, "schema"]);
         let reply =
@@ -115,14 +120,6 @@ pub fn topic_of(subject: &str) -> &str {
 
 impl Call<'_> {
     fn route(&mut self, path: &[&str]) -> Result<Value> {
-        if self.query.get("subject").is_some_and(state::is_in_context)
-            || path.iter().any(|it| state::is_in_context(it))
-        {
-            return Err(Error::new(
-                error::INVALID_SUBJECT,
-                "Contexts are not supported; use a subject without :.CONTEXT:",
-            ));
-        }
         let subject = path.get(1).copied();
         match (self.request.method.as_str(), path) {
             ("GET", []) => Ok(json!({})),
@@ -137,6 +134,7 @@ impl Call<'_> {
             ("GET", ["subjects"]) => self.list_subjects(),
             ("POST", ["subjects", subject]) => self.look_up(subject),
             ("DELETE", ["subjects", subject]) => self.delete_subject(subject),
+            ("GET", ["subjects", subject, "metadata"]) => self.latest_with_metadata(subject),
             ("GET", ["subjects", subject, "versions"]) => self.list_versions(subject),
             ("POST", ["subjects", subject, "versions"]) => self.register(subject),
             (

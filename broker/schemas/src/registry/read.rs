@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::state::{Stored, Version};
 use super::{Call, Error, Permission, Result, error, request};
+use crate::avro;
 use crate::schema::{AVRO, PROTOBUF};
 
 /// As in Confluent's registry.
@@ -21,7 +22,9 @@ impl<'a> Call<'a> {
         }
         let (mut pending, mut reached) = (versions.to_vec(), HashSet::new());
         while let Some((subject, number)) = pending.pop() {
-            for referrer in self.registry.referrers_of(subject, number).filter(|referrer| reached.insert(*referrer)) {
+            for referrer in
+                self.registry.referrers_of(subject, number).filter(|referrer| reached.insert(*referrer))
+            {
                 if self.may_describe(referrer.0) {
                     return true;
                 }
@@ -39,7 +42,7 @@ impl<'a> Call<'a> {
         with_deleted: bool,
     ) -> Result<(i32, &'a Version)> {
         let mut versions = self.registry.versions_of(subject, with_deleted).rev().peekable();
-        let latest = *versions.peek().ok_or_else(|| Error::no_subject(subject))?;
+        let latest = *versions.peek().ok_or_else(|| self.registry.no_subject(subject))?;
         number.map_or(Ok(latest), |number| {
             versions.find(|it| it.0 == number).ok_or_else(|| Error::no_version(number))
         })
@@ -52,6 +55,16 @@ impl<'a> Call<'a> {
             let descriptor =
                 self.registry.parse(content, &mut self.budget).and_then(|it| it.serialized(&mut self.budget));
             shown["schema"] = descriptor.map_err(Error::invalid_schema)?.into();
+        }
+        if content.format == AVRO
+            && !content.references.is_empty()
+            && self.query.get("format") == Some("resolved")
+        {
+            // Parsing applies the limits.
+            let imports =
+                self.registry.parse(content, &mut self.budget).and_then(|_| self.registry.imports(content));
+            let resolved = imports.and_then(|imports| avro::resolve(&content.text, &imports));
+            shown["schema"] = resolved.map_err(Error::invalid_schema)?.into();
         }
         if content.format != AVRO || self.request.accepts_new_fields {
             shown["schemaType"] = json!(content.format);
@@ -93,6 +106,7 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn schema_by_id(&mut self, id: &str) -> Result<Value> {
+        self.check_context_of(request::id(id)?)?;
         let mut shown = self.show(self.readable([request::id(id)?], id)?.0)?;
         // Karapace's REST proxy needs this to produce with an id.
         if self.query.flag("includeSubjects") {
@@ -110,6 +124,7 @@ impl<'a> Call<'a> {
     }
 
     pub(super) fn uses_of_id(&self, id: &str, with_versions: bool) -> Result<Value> {
+        self.check_context_of(request::id(id)?)?;
         let with_deleted = self.query.flag("deleted");
         let uses = self.readable([request::id(id)?], id)?.1.into_iter().filter(|(subject, number)| {
             self.may_describe(subject)
@@ -159,7 +174,7 @@ impl<'a> Call<'a> {
         });
         let mut page = self.query.page(versions)?;
         page.truncate(LISTED_SCHEMAS_MAX);
-        if page.iter().map(|(_, (_, it))| it.stored.content.bytes()).sum::<usize>() > LISTED_BYTES_MAX {
+        if page.iter().map(|(_, (_, it))| it.stored.bytes()).sum::<usize>() > LISTED_BYTES_MAX {
             let advice = "Ask for fewer with offset and limit.";
             return Err(Error::new(
                 422,

@@ -3,9 +3,13 @@
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::settings::{IMPORT, RULE_FIELDS, VALIDATE_FIELD, check_subject};
+use super::metadata::{self, RequestedMetadata};
+use super::settings::{
+    GROUP_FIELD, IMPORT, LENIENT, POLICY_FIELD, RULE_FIELDS, VALIDATE_FIELD, check_subject,
+};
 use super::state::{Content, Reference, Stored, Version, is_blank};
 use super::{Call, Error, Permission, Result, error, request};
+use crate::json::lenient_problems;
 use crate::limits::{REFERENCES_MAX, check_length, short};
 use crate::schema::{self, AVRO, Identity, PROTOBUF, Schema, Types};
 
@@ -14,6 +18,8 @@ const VERSIONS_MAX: usize = 100_000;
 const TEXT_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// New ids follow the highest one, even after its deletion, so a higher import would leave too few.
 pub(super) const IMPORTED_ID_MAX: i32 = 2_140_000_000;
+const UNKNOWN_LEVEL: &str = "The strictest level applies, because the previous registry has stored no global level. Set the \
+                             level of its configuration (schema.compatibility.level, by default BACKWARD) with PUT /config";
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -35,6 +41,7 @@ struct Candidate {
     content: Content,
     /// An error matters only if no stored schema has exactly this text.
     parsed: Result<(Schema, Identity)>,
+    metadata: RequestedMetadata,
     normalize: bool,
     id: Option<i32>,
     version: Option<i32>,
@@ -55,9 +62,10 @@ impl Candidate {
 impl<'a> Call<'a> {
     fn candidate(&mut self, subject: &str) -> Result<Candidate> {
         let body: Body = self.request.body()?;
-        if !is_blank(&body.metadata) || !is_blank(&body.rule_set) {
-            return Err(Error::invalid_schema("metadata and ruleSet are not supported"));
+        if !is_blank(&body.rule_set) {
+            return Err(Error::invalid_schema("ruleSet is not supported"));
         }
+        let metadata = self.requested_metadata(subject, &body.metadata, self.mode(subject) == IMPORT)?;
         let mut references = body.references.unwrap_or_default();
         if references.len() > REFERENCES_MAX {
             return Err(Error::invalid_schema(format!("it has more than {REFERENCES_MAX} references")));
@@ -74,6 +82,13 @@ impl<'a> Call<'a> {
         }
         let format = body.schema_type.filter(|it| !it.is_empty()).unwrap_or_else(|| AVRO.to_owned());
         let mut content = Content { format, text: body.schema.unwrap_or_default(), references };
+        // A request can change only the metadata.
+        if content.text.is_empty()
+            && !is_blank(&body.metadata)
+            && let Ok((_, latest)) = self.find(subject, None, false)
+        {
+            content.clone_from(&latest.stored.content);
+        }
         let mut parsed = self.registry.parse(&content, &mut self.budget);
         // Java's serializer sends the entries of maps as messages, but does not count them if it asks for normalization. Its
         // deserializer counts those that the stored text has.
@@ -92,7 +107,7 @@ impl<'a> Call<'a> {
         let normalize = self.query.flag("normalize")
             || self.setting("CONFIG", subject, "normalize").is_some_and(|it| *it == true);
         let [id, version] = [body.id, body.version].map(|number| number.filter(|number| *number > 0));
-        Ok(Candidate { content, parsed, normalize, id, version })
+        Ok(Candidate { content, parsed, metadata, normalize, id, version })
     }
 
     fn has_identity(&self, candidate: &Candidate, stored: &Stored) -> bool {
@@ -128,10 +143,16 @@ impl<'a> Call<'a> {
         candidate: &Candidate,
         is_wanted: impl Fn(i32, &Version) -> bool,
     ) -> Option<(i32, &'a Version)> {
-        let versions = || self.registry.versions_of(subject, true).filter(|it| is_wanted(it.0, it.1));
+        let versions = || {
+            self.registry.versions_of(subject, true).filter(|(number, version)| {
+                is_wanted(*number, version) && candidate.metadata.matches(&version.stored)
+            })
+        };
         let mut same = versions().filter(|(_, version)| self.is_same(candidate, &version.stored));
         let mut spelled = versions().filter(|(_, version)| candidate.is_spelled_as(&version.stored));
-        let same = spelled.rfind(|(_, version)| self.is_same(candidate, &version.stored)).or_else(|| same.next_back());
+        let same = spelled
+            .rfind(|(_, version)| self.is_same(candidate, &version.stored))
+            .or_else(|| same.next_back());
         same.or_else(|| versions().rfind(|it| self.is_resolved(candidate, &it.1.stored)))
     }
 
@@ -151,7 +172,7 @@ impl<'a> Call<'a> {
     pub(super) fn check(&mut self, subject: &str, version: Option<&str>) -> Result<Value> {
         self.require(Permission::Describe, Some(subject))?;
         let versions = match version.map(request::version).transpose()? {
-            None => self.compared_versions(subject),
+            None => self.registry.versions_of(subject, false).rev().collect(),
             // The first schema of a subject is compatible.
             Some(None) => self.find(subject, None, false).into_iter().collect(),
             Some(Some(number)) => {
@@ -160,7 +181,7 @@ impl<'a> Call<'a> {
         };
         let candidate = self.candidate(subject)?;
         self.check_names(subject, &candidate)?;
-        let problems = self.problems(subject, candidate.schema()?, &versions)?;
+        let problems = self.problems(subject, &candidate, versions)?;
         let mut reply = json!({"is_compatible": problems.is_empty()});
         if self.query.flag("verbose") {
             reply["messages"] = problems.into();
@@ -172,10 +193,14 @@ impl<'a> Call<'a> {
     fn find_known(&self, candidate: &Candidate) -> Option<&'a Stored> {
         let registry = self.registry;
         let identity = candidate.parsed.as_ref().ok().map(|(_, identity)| identity);
-        let ids = registry.similar_ids(&candidate.content, &Value::Null, identity);
+        let ids = registry.similar_ids(&candidate.content, &candidate.metadata.effective, identity);
         let similar = ids.into_iter().filter_map(|id| registry.by_id(id));
         similar
-            .filter(|stored| self.is_same(candidate, stored) && *stored.metadata() == Value::Null && !stored.has("ruleSet"))
+            .filter(|stored| {
+                self.is_same(candidate, stored)
+                    && *stored.metadata() == candidate.metadata.effective
+                    && !stored.has("ruleSet")
+            })
             .min_by_key(|stored| !candidate.is_spelled_as(stored))
     }
 
@@ -203,16 +228,23 @@ impl<'a> Call<'a> {
         Err(Error::invalid_schema(format!("{problem}, or set {VALIDATE_FIELD} to false in /config")))
     }
 
-    /// The versions that a new one must be compatible with, newest first.
-    fn compared_versions(&self, subject: &str) -> Vec<(i32, &'a Version)> {
-        let count = if self.level(subject).ends_with("_TRANSITIVE") { usize::MAX } else { 1 };
-        self.registry.versions_of(subject, false).rev().take(count).collect()
-    }
-
-    /// The problems with the first of `versions` that has any.
-    fn problems(&mut self, subject: &str, new: &Schema, versions: &[(i32, &Version)]) -> Result<Vec<String>> {
-        let level = self.level(subject);
-        for (number, version) in versions.iter().filter(|_| level != "NONE") {
+    /// The problems with the first of `versions` that has any. They are newest first, and the settings select among them.
+    fn problems(
+        &mut self,
+        subject: &str,
+        candidate: &Candidate,
+        versions: impl IntoIterator<Item = (i32, &'a Version)>,
+    ) -> Result<Vec<String>> {
+        let (new, level) = (candidate.schema()?, self.level(subject));
+        let count = if level.ends_with("_TRANSITIVE") { usize::MAX } else { usize::from(level != "NONE") };
+        let [group, policy] = [GROUP_FIELD, POLICY_FIELD]
+            .map(|field| self.setting("CONFIG", subject, field).and_then(Value::as_str));
+        let compare = if policy == Some(LENIENT) { lenient_problems } else { schema::problems };
+        let versions = versions.into_iter().filter(|(_, version)| {
+            let [old, new] = [version.stored.metadata(), &candidate.metadata.effective];
+            group.is_none_or(|property| old["properties"][property] == new["properties"][property])
+        });
+        for (number, version) in versions.take(count) {
             let name = format!("version {number}");
             let old = match self.registry.parse(&version.stored.content, &mut self.budget) {
                 Ok(old) => old,
@@ -226,16 +258,27 @@ impl<'a> Call<'a> {
             let mut problems = Vec::new();
             for (reader, writer, unless) in [(new, old, "FORWARD"), (old, new, "BACKWARD")] {
                 if !level.starts_with(unless) {
-                    problems.extend(
-                        schema::problems(reader, writer, &mut self.budget).map_err(Error::invalid_schema)?,
-                    );
+                    problems
+                        .extend(compare(reader, writer, &mut self.budget).map_err(Error::invalid_schema)?);
                 }
             }
             if !problems.is_empty() {
+                problems.extend(self.registry.lacks_level_of(subject).then(|| UNKNOWN_LEVEL.to_owned()));
                 return Ok(problems);
             }
         }
         Ok(Vec::new())
+    }
+
+    pub(super) fn check_room(&self, versions: usize, bytes: usize) -> Result<()> {
+        if self.registry.ids.len() + versions > VERSIONS_MAX
+            || self.registry.text_bytes + bytes > TEXT_BYTES_MAX
+        {
+            return Err(Error::not_permitted(format!(
+                "The registry is full: it holds {VERSIONS_MAX} versions or {TEXT_BYTES_MAX} bytes. Delete some permanently."
+            )));
+        }
+        Ok(())
     }
 
     pub(super) fn register(&mut self, subject: &str) -> Result<Value> {
@@ -253,13 +296,7 @@ impl<'a> Call<'a> {
         self.check_writable(Some(subject))?;
         let content = Content { text: candidate.schema()?.text.clone(), ..candidate.content.clone() };
         let registry = self.registry;
-        if registry.ids.len() >= VERSIONS_MAX
-            || registry.text_bytes + content.bytes() > TEXT_BYTES_MAX
-        {
-            return Err(Error::not_permitted(format!(
-                "The registry is full: it holds {VERSIONS_MAX} versions or {TEXT_BYTES_MAX} bytes. Delete some permanently."
-            )));
-        }
+        self.check_room(1, content.bytes() + metadata::bytes(&candidate.metadata.effective))?;
         let last = registry.versions_of(subject, true).next_back().map_or(0, |last| last.0);
         let next = |what: &str, last: i32| {
             last.checked_add(1).ok_or_else(|| {
@@ -276,13 +313,15 @@ impl<'a> Call<'a> {
             self.check_evolution(subject, &candidate, next("version", last)?)?;
             self.find_known(&candidate)
         };
+        let metadata = known.map_or(&candidate.metadata.effective, Stored::metadata);
+        let others = Map::from_iter((!metadata.is_null()).then(|| ("metadata".to_owned(), metadata.clone())));
         let stored = match known {
-            Some(known) => Stored::new(known.id, &known.guid, known.content.clone(), Map::new()),
+            Some(known) => Stored::new(known.id, &known.guid, known.content.clone(), others),
             None => {
                 let id = candidate.id.map_or_else(|| next("id", registry.highest_id), Ok)?;
                 let guid =
-                    Some(content.guid(&Value::Null)).filter(|it| !registry.guids.contains_key(it.as_str()));
-                Stored::new(id, &guid.unwrap_or_else(|| content.unique_guid(id)), content, Map::new())
+                    Some(content.guid(metadata)).filter(|it| !registry.guids.contains_key(it.as_str()));
+                Stored::new(id, &guid.unwrap_or_else(|| content.unique_guid(id)), content, others)
             }
         };
         self.records.push(registry.schema_record(subject, number, &stored, false));
@@ -328,7 +367,7 @@ impl<'a> Call<'a> {
             )));
         }
         let known = self.registry.by_id(id);
-        if known.is_some_and(|known| !self.is_same(candidate, known)) {
+        if known.is_some_and(|known| !self.is_same(candidate, known) || !candidate.metadata.matches(known)) {
             return Err(Error::not_permitted(format!("The id {id} belongs to another schema")));
         }
         if self.registry.version(subject, number).is_some() {
@@ -355,16 +394,16 @@ impl<'a> Call<'a> {
             }
         }
         self.check_names(subject, candidate)?;
-        let versions = self.compared_versions(subject);
+        let mut versions = self.registry.versions_of(subject, false).rev().peekable();
         // Confluent's registry would pass the rules on, and they may be what encrypts a field.
-        if versions.first().is_some_and(|latest| latest.1.stored.has("ruleSet"))
+        if versions.peek().is_some_and(|latest| latest.1.stored.has("ruleSet"))
             || RULE_FIELDS.iter().any(|it| self.setting("CONFIG", subject, it).is_some())
         {
             return Err(Error::not_permitted(format!(
                 "Subject '{subject}' has rules, which a new version would lose"
             )));
         }
-        let problems = self.problems(subject, candidate.schema()?, &versions)?;
+        let problems = self.problems(subject, candidate, versions)?;
         if problems.is_empty() {
             return Ok(());
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
 
+use super::names::without_default_context;
 use super::{Error, Result, error};
 use crate::limits::short;
 
@@ -62,8 +63,7 @@ impl Request {
 
     pub(super) fn segments(&self) -> Result<Vec<String>> {
         let decode = |segment| match percent_decode_str(segment).decode_utf8() {
-            // `:.:` is the default context.
-            Ok(segment) => Ok(segment.strip_prefix(":.:").unwrap_or(&segment).to_owned()),
+            Ok(segment) => Ok(without_default_context(&segment).to_owned()),
             Err(_) => Err(Error::new(400, "The path is not UTF-8")),
         };
         let path = self.path.trim_matches('/');
@@ -88,6 +88,10 @@ pub(super) struct Query(Vec<(String, String)>);
 impl Query {
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
     /// Python's client sends `True`.

@@ -2,19 +2,39 @@
 
 use serde_json::{Map, Value, json};
 
+use super::metadata::{self, DEFAULT_FIELD, Metadata, OVERRIDE_FIELD};
+use super::names::GLOBAL_CONTEXT;
 use super::state::is_blank;
-use super::{Call, Error, Permission, Result, error};
+use super::{Call, Error, Permission, Registry, Result, error};
 use crate::limits::{NAME_BYTES_MAX, short};
 
 const LEVELS: [&str; 7] =
     ["BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE", "NONE"];
 const LEVEL_FIELD: &str = "compatibilityLevel";
+/// A change that this level allows is allowed by every level.
+const STRICTEST_LEVEL: &str = "FULL_TRANSITIVE";
+pub(super) const POLICY_FIELD: &str = "compatibilityPolicy";
+pub(super) const LENIENT: &str = "LENIENT";
+pub(super) const POLICIES: [&str; 2] = ["STRICT", LENIENT];
+/// Names a property of the metadata. Only versions in which it has the same value are compared.
+pub(super) const GROUP_FIELD: &str = "compatibilityGroup";
 /// If it is false, a new Avro schema can have any names.
 pub(super) const VALIDATE_FIELD: &str = "validateNewSchemas";
 pub(super) const RULE_FIELDS: [&str; 2] = ["defaultRuleSet", "overrideRuleSet"];
 /// The fields of a `CONFIG` record that Millrace applies, and those that only describe the record.
-pub(super) const APPLIED_FIELDS: [&str; 6] =
-    [LEVEL_FIELD, "normalize", VALIDATE_FIELD, "subject", "offset", "ts"];
+pub(super) const APPLIED_FIELDS: [&str; 9] = [
+    LEVEL_FIELD,
+    "normalize",
+    VALIDATE_FIELD,
+    GROUP_FIELD,
+    DEFAULT_FIELD,
+    OVERRIDE_FIELD,
+    "subject",
+    "offset",
+    "ts",
+];
+/// A request removes these by setting them to null.
+const CLEARABLE_FIELDS: [&str; 4] = [POLICY_FIELD, GROUP_FIELD, DEFAULT_FIELD, OVERRIDE_FIELD];
 pub(super) const IMPORT: &str = "IMPORT";
 /// As the global mode, this also applies to subjects with a mode of their own.
 const OVERRIDE: &str = "READONLY_OVERRIDE";
@@ -46,6 +66,23 @@ fn one_of(known: &[&'static str], value: Option<&Value>, code: u32, what: &str) 
     })
 }
 
+impl Registry {
+    fn setting(&self, keytype: &'static str, subject: &str, field: &str) -> Option<&Value> {
+        [subject, "", GLOBAL_CONTEXT].into_iter().find_map(|owner| {
+            self.settings.get(&(keytype, owner.to_owned()))?.value.get(field).filter(|value| !is_blank(value))
+        })
+    }
+
+    /// Whether the global level is only in another registry's configuration file.
+    pub(super) fn lacks_level(&self) -> bool {
+        self.lacks_level_of("")
+    }
+
+    pub(super) fn lacks_level_of(&self, subject: &str) -> bool {
+        self.is_inherited() && self.setting("CONFIG", subject, LEVEL_FIELD).is_none()
+    }
+}
+
 impl<'a> Call<'a> {
     fn own(&self, keytype: &'static str, subject: &str) -> Option<&'a Map<String, Value>> {
         self.registry.settings.get(&(keytype, subject.to_owned())).map(|setting| &setting.value)
@@ -53,13 +90,12 @@ impl<'a> Call<'a> {
 
     /// A field of the subject's setting, or else of the global one.
     pub(super) fn setting(&self, keytype: &'static str, subject: &str, field: &str) -> Option<&'a Value> {
-        [subject, ""]
-            .into_iter()
-            .find_map(|it| self.own(keytype, it)?.get(field).filter(|value| !is_blank(value)))
+        self.registry.setting(keytype, subject, field)
     }
 
     pub(super) fn level(&self, subject: &str) -> &'a str {
-        self.setting("CONFIG", subject, LEVEL_FIELD).and_then(Value::as_str).unwrap_or(LEVELS[0])
+        let default = if self.registry.is_inherited() { STRICTEST_LEVEL } else { LEVELS[0] };
+        self.setting("CONFIG", subject, LEVEL_FIELD).and_then(Value::as_str).unwrap_or(default)
     }
 
     pub(super) fn mode(&self, subject: &str) -> &'a str {
@@ -119,8 +155,11 @@ impl<'a> Call<'a> {
 
     fn config(&self, subject: Option<&str>) -> Value {
         let subject = subject.unwrap_or_default();
-        let mut config =
-            self.own("CONFIG", subject).or_else(|| self.own("CONFIG", "")).cloned().unwrap_or_default();
+        let mut config = [subject, "", GLOBAL_CONTEXT]
+            .into_iter()
+            .find_map(|owner| self.own("CONFIG", owner))
+            .cloned()
+            .unwrap_or_default();
         config
             .retain(|name, value| !matches!(name.as_str(), "subject" | "offset" | "ts") && !is_blank(value));
         config.insert(LEVEL_FIELD.to_owned(), json!(self.level(subject)));
@@ -136,9 +175,13 @@ impl<'a> Call<'a> {
         self.require(Permission::AlterConfigs, subject)?;
         self.check_writable(subject)?;
         let mut body: Map<String, Value> = self.request.body()?;
-        body.retain(|_, value| !is_blank(value));
         let mut config = self.own("CONFIG", subject.unwrap_or_default()).cloned().unwrap_or_default();
-        if body.is_empty() {
+        let count = config.len();
+        config.retain(|name, _| {
+            !(CLEARABLE_FIELDS.contains(&name.as_str()) && body.get(name).is_some_and(is_blank))
+        });
+        body.retain(|_, value| !is_blank(value));
+        if body.is_empty() && config.len() == count {
             body.insert("compatibility".to_owned(), Value::Null);
         }
         for (name, value) in &mut body {
@@ -151,8 +194,22 @@ impl<'a> Call<'a> {
                 "normalize" | VALIDATE_FIELD if value.is_boolean() => {
                     drop(config.insert(name.clone(), value.clone()))
                 }
+                POLICY_FIELD => {
+                    *value =
+                        one_of(&POLICIES, Some(value), error::INVALID_LEVEL, "compatibility policy")?.into();
+                    config.insert(name.clone(), value.clone());
+                }
+                GROUP_FIELD if value.as_str().is_some_and(|property| property.len() <= NAME_BYTES_MAX) => {
+                    config.insert(name.clone(), value.clone());
+                }
+                DEFAULT_FIELD | OVERRIDE_FIELD => {
+                    *value = Metadata::of_request(value)?.to_json();
+                    self.check_room(0, metadata::bytes(value))?;
+                    config.insert(name.clone(), value.clone());
+                }
                 _ => {
-                    let reason = "only compatibility, and normalize and validateNewSchemas as true or false, can be set";
+                    let reason = "only compatibility, compatibilityPolicy, compatibilityGroup as a name, defaultMetadata, \
+                                  overrideMetadata, and normalize and validateNewSchemas as true or false, can be set";
                     return Err(Error::new(
                         422,
                         format!("The setting '{}' is not supported: {reason}", short(name)),

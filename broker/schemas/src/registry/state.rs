@@ -13,6 +13,9 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::index::Index;
+use super::metadata;
+use super::names::{GLOBAL_CONTEXT, split_context};
+use super::register::IMPORTED_ID_MAX;
 use super::validate::CompiledSchemas;
 use crate::codec::SchemaId;
 use crate::limits::{Budget, Checked, REFERENCED_BYTES_MAX, REFERENCES_MAX, short};
@@ -20,6 +23,8 @@ use crate::schema::{AVRO, Identity, Schema};
 
 /// The subject of the `NOOP` record with the highest id. Other registries skip that type.
 const HIGHEST_ID: &str = "millrace-highest-id";
+/// The subject of the `NOOP` record which says that another registry has begun the topic.
+const TAKEN_OVER: &str = "millrace-taken-over";
 /// The minimum number of ids that a restore skips. It equals the number of versions in a full registry.
 const SKIPPED_IDS_MIN: i32 = 100_000;
 /// The start of 2026, in seconds since 1970. A restore also skips an id for each second since then, or since the last restore.
@@ -51,6 +56,12 @@ pub struct Registry {
     pub(super) guids: OrdMap<Arc<str>, BTreeSet<i32>>,
     /// By the type of the key, `CONFIG` or `MODE`, and by subject. The empty subject has the global settings.
     pub(super) settings: OrdMap<(&'static str, String), Arc<Setting>>,
+    /// The contexts of Confluent's registry other than the default one, by their names without the dot.
+    pub(super) contexts: OrdMap<String, Arc<Self>>,
+    /// The number of versions with [`Version::is_foreign`].
+    foreign_count: usize,
+    /// Whether the record [`TAKEN_OVER`] exists.
+    is_taken_over: bool,
     /// Including schemas that were deleted permanently.
     pub(super) highest_id: i32,
     /// The value of the record [`HIGHEST_ID`].
@@ -59,7 +70,7 @@ pub struct Registry {
     restore: Option<String>,
     /// The seconds after [`ID_CLOCK_START_S`] for which ids were skipped.
     clock: i32,
-    /// The sum of [`Content::bytes`].
+    /// The sum of [`Stored::bytes`], and the metadata in settings.
     pub(super) text_bytes: usize,
     pub(super) compiled: Arc<Mutex<CompiledSchemas>>,
     pub(super) index: Arc<Mutex<Index>>,
@@ -88,6 +99,8 @@ impl PartialEq for Use {
 pub(super) struct Version {
     pub(super) stored: Arc<Stored>,
     pub(super) is_deleted: bool,
+    /// Whether another registry has written the record. Only Millrace stores a GUID.
+    pub(super) is_foreign: bool,
     /// Orders the versions with one id by age.
     sequence: u64,
     keys: Keys,
@@ -97,6 +110,12 @@ pub(super) struct Version {
 pub(super) struct Setting {
     pub(super) value: Map<String, Value>,
     keys: Keys,
+}
+
+impl Setting {
+    fn metadata_bytes(&self) -> usize {
+        self.value.values().filter(|field| field.is_object()).map(metadata::bytes).sum()
+    }
 }
 
 /// The spellings of one key, with the newest last. Older versions of Karapace ordered its fields differently, and compaction
@@ -188,7 +207,7 @@ pub(super) struct Stored {
     pub(super) id: i32,
     pub(super) guid: Arc<str>,
     pub(super) content: Content,
-    /// The fields that Millrace does not interpret, such as `metadata` and `ruleSet`.
+    /// The remaining fields, such as `metadata` and `ruleSet`.
     pub(super) others: Map<String, Value>,
     /// Computed at the first need, so that loading parses no schema. `None` if it cannot be parsed.
     identity: OnceLock<Option<Identity>>,
@@ -201,6 +220,11 @@ impl Stored {
 
     pub(super) fn has(&self, field: &str) -> bool {
         self.others.get(field).is_some_and(|value| !is_blank(value))
+    }
+
+    /// About its size in memory.
+    pub(super) fn bytes(&self) -> usize {
+        self.content.bytes() + metadata::bytes(self.metadata())
     }
 
     /// Null if it has none.
@@ -233,11 +257,6 @@ pub(super) fn is_blank(value: &Value) -> bool {
     }
 }
 
-/// Each context of Confluent's registry has its own ids, so its subjects must stay apart.
-pub(super) fn is_in_context(subject: &str) -> bool {
-    subject.starts_with(":.") && !subject.starts_with(":.:")
-}
-
 /// The fields are in Confluent's order.
 fn key(keytype: &str, subject: &str, version: Option<i32>) -> Bytes {
     let subject = json!(Some(subject).filter(|subject| !subject.is_empty()));
@@ -251,7 +270,7 @@ fn number(value: Option<&Value>, name: &str) -> Checked<i32> {
 }
 
 impl Registry {
-    /// Applies a committed record. Those of other types and of contexts are skipped.
+    /// Applies a committed record. Those of other types are skipped.
     ///
     /// # Errors
     /// What is wrong with the record, for the log. Go on with the next one.
@@ -259,9 +278,19 @@ impl Registry {
         let key: Value =
             serde_json::from_slice(key_bytes).map_err(|error| format!("its key is not JSON: {error}"))?;
         let subject = key["subject"].as_str().unwrap_or_default();
-        if is_in_context(subject) {
-            return Ok(());
-        }
+        let is_global =
+            subject == GLOBAL_CONTEXT && matches!(key["keytype"].as_str(), Some("CONFIG" | "MODE"));
+        let Some((name, subject)) = split_context(subject).filter(|_| !is_global) else {
+            return self.replay_in(subject, &key, key_bytes, value);
+        };
+        let context = Arc::make_mut(self.contexts.entry(name.to_owned()).or_default());
+        let replayed = context.replay_in(subject, &key, key_bytes, value);
+        // A topic whose producers leave a context still has records with the ids of that context.
+        self.highest_id = self.highest_id.max(context.highest_id.min(IMPORTED_ID_MAX));
+        replayed
+    }
+
+    fn replay_in(&mut self, subject: &str, key: &Value, key_bytes: &[u8], value: Option<&[u8]>) -> Checked {
         let value = || match value
             .filter(|value| !value.is_empty())
             .map(serde_json::from_slice::<Map<String, Value>>)
@@ -280,16 +309,23 @@ impl Registry {
             keytype @ ("CONFIG" | "MODE") => {
                 let (name, value) =
                     ((if keytype == "MODE" { "MODE" } else { "CONFIG" }, subject.to_owned()), value()?);
-                let keys =
-                    self.settings.remove(&name).map(|old| old.keys.clone()).unwrap_or_default().with(key_bytes);
-                self.settings.extend(value.map(|value| (name, Arc::new(Setting { value, keys }))));
+                let old = self.settings.remove(&name);
+                self.text_bytes -= old.as_deref().map_or(0, Setting::metadata_bytes);
+                let keys = old.map(|old| old.keys.clone()).unwrap_or_default().with(key_bytes);
+                if let Some(setting) = value.map(|value| Setting { value, keys }) {
+                    self.text_bytes += setting.metadata_bytes();
+                    self.settings.insert(name, Arc::new(setting));
+                }
             }
             "DELETE_SUBJECT" => {
                 if let Some((value, versions)) = value()?.zip(self.subjects.get_mut(subject)) {
                     let last = number(value.get("version"), "version")?;
                     let subject: Arc<str> = subject.into();
                     for (number, version) in versions.clone().range(..=last) {
-                        versions.insert(*number, Arc::new(Version { is_deleted: true, ..Version::clone(version) }));
+                        versions.insert(
+                            *number,
+                            Arc::new(Version { is_deleted: true, ..Version::clone(version) }),
+                        );
                         self.visible.remove(&(version.stored.id, Arc::clone(&subject), *number));
                     }
                 }
@@ -301,6 +337,7 @@ impl Registry {
                     self.remove(&subject, version);
                 }
             }
+            "NOOP" if subject == TAKEN_OVER => self.is_taken_over = value()?.is_some(),
             "NOOP" if subject == HIGHEST_ID => {
                 let value = value()?.unwrap_or_default();
                 self.stored_highest_id = number(value.get("highestId"), "highestId")?;
@@ -330,6 +367,7 @@ impl Registry {
         let format = take("schemaType").as_str().unwrap_or(AVRO).to_owned();
         let content = Content { format, text, references: references.unwrap_or_default() };
         let (guid, is_deleted) = (take("guid").as_str().map(str::to_lowercase), take("deleted") == true);
+        let is_foreign = guid.is_none();
         let other = |name: &str| value.get(name).unwrap_or(&Value::Null);
         // Confluent's registry stores the hash if it has encrypted a part of the metadata.
         let guid = guid.or_else(|| guid_of(&STANDARD.decode(other("md5").as_str()?).ok()?));
@@ -342,7 +380,8 @@ impl Registry {
         let stored = Arc::new(Stored::new(id, &guid, content, value));
         let old = self.remove(subject, version);
         self.sequence += 1;
-        let sequence = old.as_ref().filter(|old| old.stored.id == id).map_or(self.sequence, |old| old.sequence);
+        let sequence =
+            old.as_ref().filter(|old| old.stored.id == id).map_or(self.sequence, |old| old.sequence);
         let keys = old.map(|old| old.keys.clone()).unwrap_or_default().with(key);
         let subject: Arc<str> = subject.into();
         let own = (Arc::clone(&subject), version);
@@ -352,8 +391,12 @@ impl Registry {
         self.ids.insert((id, sequence), Use { version: own, stored: Arc::clone(&stored) });
         self.guids.entry(Arc::clone(&stored.guid)).or_default().insert(id);
         self.visible.extend((!is_deleted).then(|| (id, Arc::clone(&subject), version)));
-        self.text_bytes += stored.content.bytes();
-        self.subjects.entry(subject).or_default().insert(version, Arc::new(Version { stored, is_deleted, sequence, keys }));
+        self.text_bytes += stored.bytes();
+        self.foreign_count += usize::from(is_foreign);
+        self.subjects
+            .entry(subject)
+            .or_default()
+            .insert(version, Arc::new(Version { stored, is_deleted, is_foreign, sequence, keys }));
         Ok(())
     }
 
@@ -364,7 +407,8 @@ impl Registry {
             self.subjects.remove(subject);
         }
         let Stored { id, guid, content, .. } = &*version.stored;
-        self.text_bytes -= content.bytes();
+        self.text_bytes -= version.stored.bytes();
+        self.foreign_count -= usize::from(version.is_foreign);
         self.visible.remove(&(*id, subject.into(), number));
         for target in content.references.iter().map(Reference::target) {
             if let Some(referrers) = self.referrers.get_mut(&target) {
@@ -420,7 +464,11 @@ impl Registry {
     }
 
     /// The subjects and versions that refer to this version.
-    pub(super) fn referrers_of<'a>(&'a self, subject: &str, number: i32) -> impl Iterator<Item = (&'a str, i32)> + use<'a> {
+    pub(super) fn referrers_of<'a>(
+        &'a self,
+        subject: &str,
+        number: i32,
+    ) -> impl Iterator<Item = (&'a str, i32)> + use<'a> {
         let referrers = self.referrers.get(&(subject.into(), number)).into_iter().flatten();
         referrers.map(|(subject, number)| (&**subject, *number))
     }
@@ -432,19 +480,25 @@ impl Registry {
         numbers: &'a BTreeSet<i32>,
     ) -> impl Iterator<Item = ((&'a str, i32, &'a Version), i32)> {
         numbers.iter().flat_map(move |target| {
-            self.referrers_of(subject, *target)
-                .filter_map(move |(from, number)| Some(((from, number, self.version(from, number)?), *target)))
+            self.referrers_of(subject, *target).filter_map(move |(from, number)| {
+                Some(((from, number, self.version(from, number)?), *target))
+            })
         })
     }
 
     /// Parses a schema with those that it refers to.
     pub(super) fn parse(&self, content: &Content, budget: &mut Budget) -> Checked<Schema> {
+        Schema::parse(&content.format, &content.text, &self.imports(content)?, budget)
+    }
+
+    /// The names and texts of the schemas that one refers to, directly or not.
+    pub(super) fn imports<'a>(&'a self, content: &'a Content) -> Checked<Vec<(&'a str, &'a str)>> {
         let mut imports = Vec::new();
         self.collect_imports(content, &mut HashSet::new(), &mut imports)?;
         if imports.iter().map(|import| import.1.len()).sum::<usize>() > REFERENCED_BYTES_MAX {
             return Err(format!("its references have more than {REFERENCED_BYTES_MAX} bytes together"));
         }
-        Schema::parse(&content.format, &content.text, &imports, budget)
+        Ok(imports)
     }
 
     fn collect_imports<'a>(
@@ -517,6 +571,18 @@ impl Registry {
         let Some(value) = value else { return keys.into_iter().flat_map(Keys::tombstones).collect() };
         let key = keys.and_then(|keys| keys.0.last().cloned()).unwrap_or_else(|| key(keytype, subject, None));
         vec![Record { key, value: Some(value.to_string().into()) }]
+    }
+
+    /// Whether another registry has begun the topic. A topic to which an earlier release has added a schema does not count,
+    /// so that an upgrade keeps its level.
+    pub(super) fn is_inherited(&self) -> bool {
+        self.is_taken_over || self.foreign_count > 0 && self.foreign_count == self.ids.len()
+    }
+
+    /// The record that keeps [`Self::is_inherited`] true after the first change of a version.
+    pub(super) fn takeover_record(&self) -> Option<Record> {
+        (!self.is_taken_over && self.lacks_level())
+            .then(|| Record { key: key("NOOP", TAKEN_OVER, None), value: Some("{}".into()) })
     }
 
     /// Stores the highest id before compaction can remove the last record that has it.

@@ -97,7 +97,13 @@ pub struct SubjectCheck<'a> {
 impl<'a> SubjectCheck<'a> {
     /// Soft-deleted versions of `subject` do not count.
     pub fn new(registry: &'a Registry, subject: String) -> Self {
-        Self { registry, subject: subject.into(), last: None, last_entry: None, budget: Budget::new() }
+        Self {
+            registry,
+            subject: registry.resolve_alias(&subject).into(),
+            last: None,
+            last_entry: None,
+            budget: Budget::new(),
+        }
     }
 
     /// Checks that the bytes, or else the header, name a schema of the subject. This parses no schema.

@@ -4,6 +4,7 @@
 mod api;
 mod codecs;
 mod compatibility;
+mod confluent;
 mod editions;
 mod fuzzing;
 mod identity;

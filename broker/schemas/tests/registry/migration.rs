@@ -106,11 +106,14 @@ fn an_audit_names_all_that_is_not_served_or_applied() {
     log.foreign(&schema_key("secret", 1), with("secret", 4, "ruleSet", rules.clone()));
     log.foreign(
         &schema_key("owned", 1),
-        with("owned", 5, "metadata", json!({"properties": {"owner": "shop"}})),
+        with("owned", 5, "metadata", json!({"properties": {"owner": "shop"}, "sensitive": ["owner"]})),
     );
     log.foreign(&schema_key("xml", 1), with("xml", i32::MAX, "schemaType", json!("XML")));
     log.foreign(&config(Value::Null), json!({"defaultRuleSet": rules, "validateFields": false}));
-    log.foreign(&config(json!("short")), json!({"subject": "short", "alias": "plain"}));
+    log.foreign(
+        &config(json!("short")),
+        json!({"subject": "short", "alias": "plain", "validateFields": true}),
+    );
     log.foreign(r#"{"keytype":"ASSOC","magic":0}"#, json!({}));
     let mut audit = audit(&log);
     audit.replay(20, schema_key("damaged", 1).as_bytes(), Some(b"{}"));
@@ -118,7 +121,7 @@ fn an_audit_names_all_that_is_not_served_or_applied() {
         (Unsupported::Contexts, vec![":.test:a"]),
         (Unsupported::Rules, vec!["secret", "all subjects (defaultRuleSet)"]),
         (Unsupported::Metadata, vec!["owned"]),
-        (Unsupported::Settings, vec!["alias of short"]),
+        (Unsupported::Settings, vec!["validateFields of short"]),
         (Unsupported::Schemas, vec!["version 1 of xml (its schemaType is not AVRO, JSON or PROTOBUF)"]),
         (Unsupported::Records, vec!["offset 13 (its type is ASSOC)", "offset 20 (it has no id)"]),
         (Unsupported::Ids, vec!["2147483647"]),
