@@ -193,7 +193,7 @@ impl Schemas {
         let Range { start, end } = leaders.confirmed_offsets(&self.controller, image, topic, 0).await?;
         // Compaction may have removed tombstones that an older view has not seen.
         let kept_ms =
-            self.topic_setting(image, "delete.retention.ms").and_then(|it| it.as_i64()).unwrap_or(0);
+            self.topic_setting(image, TOPIC, "delete.retention.ms").and_then(|it| it.as_i64()).unwrap_or(0);
         let is_recent =
             view.as_of.is_some_and(|it| it.elapsed() < Duration::from_millis(kept_ms.unsigned_abs() / 2));
         if view.topic_id != Some(topic.id)
@@ -219,11 +219,11 @@ impl Schemas {
         Ok(view)
     }
 
-    pub(crate) fn topic_setting(&self, image: &ClusterImage, name: &str) -> Option<ConfigValue> {
+    pub(crate) fn topic_setting(&self, image: &ClusterImage, topic: &str, name: &str) -> Option<ConfigValue> {
         let config = self.config.load();
         effective(
             topic_def(name)?,
-            &image.configs.topic_layers(TOPIC, &config.node_id.to_string(), &config.properties),
+            &image.configs.topic_layers(topic, &config.node_id.to_string(), &config.properties),
         )
     }
 }

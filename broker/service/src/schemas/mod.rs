@@ -2,6 +2,7 @@
 //! the leader's log has not grown meanwhile; otherwise the request is handled again.
 
 mod decoding;
+mod other_topic;
 mod topic;
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{BatchBuilder, BatchOptions};
 use millrace_runtime::clock::now_ms;
 use millrace_schemas::{Effect, Error, Need, Outcome, Permission, Record, Request};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 pub use self::decoding::{ReadableSchemas, RecordDecoder};
@@ -58,6 +60,12 @@ impl Service {
         request: Request,
     ) -> Result<String, Error> {
         principal.access.check_ready().map_err(|reason| Error::unavailable(&reason))?;
+        if request.method == "GET" && request.path == "/v1/metadata/id" {
+            let cluster_id = self.metadata.load().cluster_id.to_string();
+            let clusters =
+                json!({"kafka-cluster": cluster_id, "schema-registry-cluster": topic::OTHER_REGISTRY});
+            return Ok(json!({"id": "", "scope": {"path": [], "clusters": clusters}}).to_string());
+        }
         let (deadline, effect) = (Instant::now() + REQUEST_TIMEOUT, request.effect());
         if effect == Effect::Lookup
             && let Ok(outcome) = self.handle(&self.schemas.recent_view().await, principal, &request).await
@@ -80,7 +88,10 @@ impl Service {
                         );
                     }
                     let written = match topic {
-                        None => self.create_schemas_topic(deadline).await.and(Err(CONFLICT.into())),
+                        None => {
+                            self.check_no_other_topic(&principal.access, deadline).await?;
+                            self.create_schemas_topic(deadline).await.and(Err(CONFLICT.into()))
+                        }
                         Some(topic) if view.topic_id != Some(topic.id) => Err(CONFLICT.into()),
                         Some(topic) if let Some(skip) = self.skip_lost_ids(&view, &topic) => {
                             self.append_after(&view, &topic, &[skip]).await.and(Err(CONFLICT.into()))

@@ -18,10 +18,11 @@ use super::reason;
 use crate::append::{REGISTRY_MODE, writes_registry};
 use crate::coordinators::partition_for;
 use crate::leader::{CALL_TIMEOUT, Location};
+use crate::principal::Principal;
 use crate::service::Service;
 
 /// The group in which Confluent's registry and Karapace elect their writer.
-const OTHER_REGISTRY: &str = "schema-registry";
+pub(super) const OTHER_REGISTRY: &str = "schema-registry";
 /// The last version of DescribeGroups in which a missing group is no error.
 const DESCRIBE_VERSION: i16 = 5;
 
@@ -72,8 +73,11 @@ impl Service {
             )));
         }
         let Some(topic) = topic else { return Ok(None) };
-        let policy =
-            self.schemas.topic_setting(&image, "cleanup.policy").map(|it| it.to_string()).unwrap_or_default();
+        let policy = self
+            .schemas
+            .topic_setting(&image, TOPIC, "cleanup.policy")
+            .map(|it| it.to_string())
+            .unwrap_or_default();
         if policy != "compact" || topic.partition_count() != 1 {
             return Err(Error::not_permitted(format!(
                 "The topic {TOPIC} has cleanup.policy={policy} and {} partition(s). It needs cleanup.policy=compact and one \
@@ -87,11 +91,15 @@ impl Service {
     /// Checks that `schema.registry.mode` can become `write`.
     ///
     /// # Errors
-    /// Another registry is running, or that cannot be ruled out.
+    /// Another registry is running or has its schemas in another topic, or that cannot be ruled out.
     pub async fn check_registry_takeover(&self) -> Result<(), String> {
         let image = self.metadata.load();
         if writes_registry(&image, &self.config.load()) == Some(true) {
             return Ok(());
+        }
+        if image.topics.by_name(TOPIC).is_none() {
+            let (broker, deadline) = (Principal::broker(), Instant::now() + CALL_TIMEOUT);
+            self.check_no_other_topic(&broker.access, deadline).await.map_err(|error| error.message)?;
         }
         let members = async {
             let Some(topic) = image.topics.by_name(GROUP_METADATA_TOPIC) else { return Ok(0) };

@@ -18,7 +18,7 @@ const REGISTRY_JSON: &str = "application/vnd.schemaregistry.v1+json";
 pub(super) fn routes() -> Router<Api> {
     let paths = Request::ROOTS.map(|root| ["", "/", "/{*rest}"].map(|rest| format!("/{root}{rest}")));
     // Health checks of registries ask for the root.
-    let router = Router::new().route("/", any(answer));
+    let router = Router::new().route("/", any(answer)).route("/v1/metadata/id", any(answer));
     paths.iter().flatten().fold(router, |router, path| router.route(path, any(answer)))
 }
 
