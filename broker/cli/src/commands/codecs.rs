@@ -1,11 +1,11 @@
 //! Decodes and encodes records with the schemas in the brokers' registry.
 
-use std::collections::HashSet;
-use std::sync::OnceLock;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use millrace_client::{Admin, ClientError, ConsumerRecord, RegistryRefusal, subject_in_path};
-use millrace_schemas::{Codec, Decoded, Decoder, Framed, Source, frames};
+use millrace_schemas::{Codec, Decoded, Decoder, Framed, SchemaId, Source, frames};
 use serde_json::Value;
 
 use super::failure::Failure;
@@ -16,6 +16,7 @@ use super::session::Session;
 /// After this time, schemas that were not available are requested again.
 const CACHE_TIME: Duration = Duration::from_secs(60);
 const WARNINGS_MAX: usize = 10;
+const IN_CONTEXT: i32 = 42208;
 const UNAVAILABLE: i32 = 50301;
 
 pub(crate) async fn get(admin: &Admin, target: String) -> Result<Value, String> {
@@ -28,6 +29,35 @@ fn reply_or_reason(response: Result<Result<Value, RegistryRefusal>, ClientError>
         Err(ClientError::Unsupported { .. }) => Err("these brokers have no schema registry".to_owned()),
         Err(error) => Err(error.message_text()),
     }
+}
+
+/// Gets a schema for the records of `topic`, or of any topic if that is empty. Returns the code of the registry's refusal.
+async fn load_schema(
+    admin: &Admin,
+    outage: &OnceLock<String>,
+    decoder: &mut Decoder,
+    id: SchemaId,
+    topic: &str,
+) -> Option<i32> {
+    let code = &OnceLock::<i32>::new();
+    let request = move |target: String| async move {
+        let target =
+            if target.starts_with("/schemas/ids/") { format!("{target}?topic={topic}") } else { target };
+        let response = admin.registry("GET", &target, None).await;
+        let is_outage = match &response {
+            Ok(reply) => {
+                reply.as_ref().is_err_and(|refusal| *code.get_or_init(|| refusal.code) == UNAVAILABLE)
+            }
+            Err(error) => !matches!(error, ClientError::Unsupported { .. }),
+        };
+        reply_or_reason(response).inspect_err(|reason| {
+            if is_outage {
+                outage.get_or_init(|| reason.clone());
+            }
+        })
+    };
+    decoder.load(id, request).await;
+    code.get().copied()
 }
 
 /// Why a command decodes records.
@@ -46,6 +76,9 @@ pub(crate) struct RecordDecoder<'a> {
     admin: &'a Admin,
     /// For keys and for values, because binary keys can fill a decoder.
     decoders: [Decoder; 2],
+    /// The ids that a context of Confluent's registry has too. Their meaning depends on the topic.
+    ambiguous_ids: HashSet<SchemaId>,
+    decoders_by_topic: HashMap<Arc<str>, [Decoder; 2]>,
     /// Why the registry has not answered a request.
     outage: OnceLock<String>,
     created: Instant,
@@ -56,7 +89,17 @@ pub(crate) struct RecordDecoder<'a> {
 impl<'a> RecordDecoder<'a> {
     pub(crate) fn new(session: &'a Session, decoding: Decoding) -> Self {
         let (decoders, outage, warned) = (Self::empty(decoding), OnceLock::new(), HashSet::new());
-        Self { admin: session.admin(), decoders, outage, created: Instant::now(), decoding, warned }
+        let (ambiguous_ids, decoders_by_topic) = Default::default();
+        Self {
+            admin: session.admin(),
+            decoders,
+            ambiguous_ids,
+            decoders_by_topic,
+            outage,
+            created: Instant::now(),
+            decoding,
+            warned,
+        }
     }
 
     fn empty(decoding: Decoding) -> [Decoder; 2] {
@@ -69,27 +112,31 @@ impl<'a> RecordDecoder<'a> {
     pub(crate) async fn load<'r>(&mut self, records: impl IntoIterator<Item = &'r ConsumerRecord>) {
         if self.created.elapsed() > CACHE_TIME {
             (self.decoders, self.created) = (Self::empty(self.decoding), Instant::now());
+            (self.ambiguous_ids, self.decoders_by_topic) = Default::default();
         }
-        let (admin, outage) = (self.admin, &self.outage);
-        let request = move |target: String| async move {
-            let response = admin.registry("GET", &target, None).await;
-            let is_outage = match &response {
-                Ok(reply) => reply.as_ref().is_err_and(|refusal| refusal.code == UNAVAILABLE),
-                Err(error) => !matches!(error, ClientError::Unsupported { .. }),
-            };
-            reply_or_reason(response).inspect_err(|reason| {
-                if is_outage {
-                    outage.get_or_init(|| reason.clone());
-                }
-            })
-        };
         for record in records {
-            for (framed, decoder) in frames_of(record).into_iter().zip(&mut self.decoders) {
-                if let Some(framed) = framed {
-                    decoder.load(framed.id, request).await;
+            for (part, framed) in frames_of(record).into_iter().enumerate() {
+                let Some(id) = framed.map(|framed| framed.id) else { continue };
+                if load_schema(self.admin, &self.outage, &mut self.decoders[part], id, "").await
+                    == Some(IN_CONTEXT)
+                {
+                    self.ambiguous_ids.insert(id);
+                }
+                if self.ambiguous_ids.contains(&id) {
+                    let topic = &record.partition.topic;
+                    let decoders = self
+                        .decoders_by_topic
+                        .entry(Arc::clone(topic))
+                        .or_insert_with(|| Self::empty(self.decoding));
+                    load_schema(self.admin, &self.outage, &mut decoders[part], id, topic).await;
                 }
             }
         }
+    }
+
+    fn decoders_for(&self, record: &ConsumerRecord, id: SchemaId) -> &[Decoder; 2] {
+        let of_topic = self.decoders_by_topic.get(&record.partition.topic);
+        of_topic.filter(|_| self.ambiguous_ids.contains(&id)).unwrap_or(&self.decoders)
     }
 
     /// Fails if [`Self::load`] has missed a schema because the registry did not answer.
@@ -100,7 +147,8 @@ impl<'a> RecordDecoder<'a> {
     /// Needs [`Self::load`] first.
     pub(crate) fn decode(&mut self, record: &ConsumerRecord, screen: &mut Screen<'_>) -> Decoded {
         let parts = frames_of(record);
-        let [key, value] = [0, 1].map(|part| parts[part].map(|framed| self.decoders[part].decode(&framed)));
+        let [key, value] = [0, 1]
+            .map(|part| parts[part].map(|framed| self.decoders_for(record, framed.id)[part].decode(&framed)));
         for (name, part) in [("key", &key), ("value", &value)] {
             if let Some(Err(reason)) = part
                 && (self.decoding != Decoding::Automatic || name == "value")
@@ -119,7 +167,7 @@ impl<'a> RecordDecoder<'a> {
     /// [`Decoder::decode_alternative`] for the key and the value.
     pub(crate) fn alternatives(&self, record: &ConsumerRecord) -> [Option<String>; 2] {
         let parts = frames_of(record);
-        [0, 1].map(|part| self.decoders[part].decode_alternative(&parts[part]?))
+        [0, 1].map(|part| self.decoders_for(record, parts[part]?.id)[part].decode_alternative(&parts[part]?))
     }
 }
 

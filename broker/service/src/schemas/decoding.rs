@@ -27,26 +27,34 @@ pub struct ReadableSchemas {
     access: Access,
     /// Why the newest schemas may be missing.
     failure: Option<String>,
+    /// The topic of the records, or empty.
+    topic: String,
 }
 
 impl Service {
     /// Has the schemas of all records that were read before.
     pub async fn readable_schemas(&self, principal: &Principal) -> ReadableSchemas {
-        let access = principal.access.clone();
+        let (access, topic) = (principal.access.clone(), String::new());
         if self.metadata.load().topics.by_name(TOPIC).is_none() {
-            return ReadableSchemas { registry: Arc::default(), access, failure: None };
+            return ReadableSchemas { registry: Arc::default(), access, topic, failure: None };
         }
         match self.schemas.catch_up(tokio::time::Instant::now() + CATCH_UP_TIMEOUT).await {
-            Ok(view) => ReadableSchemas { registry: view.registry, access, failure: None },
+            Ok(view) => ReadableSchemas { registry: view.registry, access, topic, failure: None },
             Err(failure) => {
                 let registry = self.schemas.recent_view().await.registry;
-                ReadableSchemas { registry, access, failure: Some(reason(&failure).to_owned()) }
+                ReadableSchemas { registry, access, topic, failure: Some(reason(&failure).to_owned()) }
             }
         }
     }
 }
 
 impl ReadableSchemas {
+    /// For the records of this topic. Its subjects decide about an id that a context of Confluent's registry has too.
+    #[must_use]
+    pub fn of_topic(self, topic: &str) -> Self {
+        Self { topic: topic.to_owned(), ..self }
+    }
+
     /// A decoder for the records of one response.
     pub fn decoder(&self) -> RecordDecoder<'_> {
         RecordDecoder { schemas: self, decoder: Decoder::default(), json_bytes: 0, spent: Duration::ZERO }
@@ -64,7 +72,8 @@ impl ReadableSchemas {
 
     fn get(&self, target: &str) -> Result<Value, String> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let (method, path, query) = ("GET".to_owned(), path.to_owned(), query.to_owned());
+        let (method, path, query) =
+            ("GET".to_owned(), path.to_owned(), format!("{query}&topic={}", self.topic));
         let request = Request { method, path, query, ..Request::default() };
         match (self.registry.handle(&request, &|need| allows(&self.access, need)), &self.failure) {
             (Ok(outcome), _) => serde_json::from_str(&outcome.reply).map_err(|error| error.to_string()),

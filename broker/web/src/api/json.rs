@@ -156,13 +156,14 @@ impl Format {
         self,
         service: &Service,
         principal: &Principal,
+        topic: &str,
         bytes: &mut usize,
     ) -> Option<ReadableSchemas> {
         if !matches!(self, Self::Schema | Self::Readable) || *bytes == 0 {
             return None;
         }
         *bytes = usize::MAX;
-        Some(Box::pin(service.readable_schemas(principal)).await)
+        Some(Box::pin(service.readable_schemas(principal)).await.of_topic(topic))
     }
 
     pub(super) fn decoder(self, schemas: &ReadableSchemas) -> RecordDecoder<'_> {

@@ -301,7 +301,7 @@ async fn receive(
     };
     let (lock_ms, delivery_limit) = queue.limits();
     let mut bytes = received.jobs.iter().map(|job| job.record.size_bytes()).sum();
-    let schemas = format.schemas(&api.service, &sender.principal, &mut bytes).await;
+    let schemas = format.schemas(&api.service, &sender.principal, &topic, &mut bytes).await;
     let encode = move || {
         let mut decoder = schemas.as_ref().map(|schemas| format.decoder(schemas));
         let records = received.jobs.iter().map(|job| {

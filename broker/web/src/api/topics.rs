@@ -283,7 +283,7 @@ async fn read(
         api.service.read_records(&sender, (&topic, partition), offset, (bytes_max, &api.reads), wait);
     let RecordsAt { records, next_offset, memory } = api.until_stopped(reading).await??;
     let mut bytes = records.iter().map(|record| record.size_bytes()).sum();
-    let schemas = format.schemas(&api.service, &sender.principal, &mut bytes).await;
+    let schemas = format.schemas(&api.service, &sender.principal, &topic, &mut bytes).await;
     let encode = move || {
         let mut decoder = schemas.as_ref().map(|schemas| format.decoder(schemas));
         let shown: Vec<_> = records

@@ -101,7 +101,7 @@ pub(super) async fn last_records(
         }
     }
     let read = sources.len();
-    let schemas = service.readable_schemas(principal).await;
+    let schemas = service.readable_schemas(principal).await.of_topic(topic);
     let records = service.compute(move || decode(&sources, &mut schemas.decoder_for_people())).await?;
     Ok(json!({
         "partitions_read": read + empty,

@@ -226,7 +226,7 @@ impl Search {
                 reader.read((topic, index), offsets.start, READ_BYTES_MAX).await?.into_batches().await?;
             let (filter, range, room) =
                 (Arc::clone(&self.filter), offsets.clone(), RECORDS_MAX - step.records.len());
-            let schemas = step.schemas.clone();
+            let schemas = step.schemas.clone().of_topic(topic);
             let limits = Limits { records: room, decompressed_bytes_max, deadline };
             let (records, position) =
                 service.compute(move || select(&filter, &schemas, index, &batches, range, &limits)).await?;

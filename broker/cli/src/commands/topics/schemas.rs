@@ -74,8 +74,8 @@ fn path_of(id: SchemaId) -> String {
     format!("/schemas/{}/{id}", if matches!(id, SchemaId::Id(_)) { "ids" } else { "guids" })
 }
 
-async fn find_schema(admin: &Admin, id: SchemaId) -> Result<Option<Source>, String> {
-    let path = path_of(id);
+async fn find_schema(admin: &Admin, id: SchemaId, topic: &str) -> Result<Option<Source>, String> {
+    let path = format!("{}?topic={topic}", path_of(id));
     if find(admin, &path).await?.is_none() {
         return Ok(None);
     }
@@ -126,7 +126,7 @@ impl<'a> SourceSchemas<'a> {
             let failed = |reason| {
                 Failure::new(format!("cannot get the schema {id} of a {name}: {reason}")).hint(IGNORE)
             };
-            if let Some(source) = find_schema(self.admin, id).await.map_err(failed)? {
+            if let Some(source) = find_schema(self.admin, id, self.topic).await.map_err(failed)? {
                 let parts = self.parts_with(id).await.map_err(failed)?;
                 self.found_ids.insert(id);
                 schemas.push(SavedSchema { id: id.to_string(), parts, source });
@@ -269,7 +269,7 @@ impl<'a> Translator<'a> {
         let Some((source, _)) = self.sources.get(&id.to_string()) else {
             if unknown_ids.len() < UNKNOWN_IDS_MAX
                 && unknown_ids.insert(id)
-                && !matches!(find_schema(self.admin, id).await, Ok(None))
+                && !matches!(find_schema(self.admin, id, self.topic).await, Ok(None))
             {
                 (self.warn)(&format!(
                     "some {name}s name the schema {id}, which the source does not have; in the target, that id may mean another schema"
@@ -278,7 +278,7 @@ impl<'a> Translator<'a> {
             return Ok(());
         };
         // The id can belong to a schema that the user may not read.
-        let translation = if matches!(find_schema(self.admin, id).await, Ok(Some(found)) if found.is_same(source))
+        let translation = if matches!(find_schema(self.admin, id, self.topic).await, Ok(Some(found)) if found.is_same(source))
         {
             Translation::Keep
         } else if let Some(version) = self.find_version(name, source).await? {
