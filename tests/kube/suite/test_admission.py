@@ -1,7 +1,9 @@
 """The API server's schema rules and `millrace-operator check` reject the same resources."""
 
 import json
+import re
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -130,21 +132,37 @@ def check(manifest, *options):
     return subprocess.run([CHECK, "check", "-f", "-", *options], input=manifest, capture_output=True, text=True).returncode == 0
 
 
+def in_own_namespaces(manifests: list[str]) -> str:
+    resources = enumerate(map(json.loads, manifests))
+    return "\n---\n".join(json.dumps(one | {"metadata": one["metadata"] | {"namespace": f"case-{number}"}}) for number, one in resources)
+
+
+def accepted_by_check(manifests: list[str], *options: str | Path) -> list[str]:
+    """One run of `millrace-operator check` gets all manifests, because each run compiles the rules. Namespaces keep them apart."""
+    done = subprocess.run([CHECK, "check", "-f", "-", *options], input=in_own_namespaces(manifests), capture_output=True, text=True)
+    # After a success, such lines are only notes.
+    rejected = set(map(int, re.findall(r"(?m)^.*?: \w+ case-(\d+)/", done.stderr))) if done.returncode else set()
+    assert done.returncode == bool(rejected), done.stderr
+    return [manifest for number, manifest in enumerate(manifests) if number not in rejected]
+
+
 def test_new_resources_are_validated_equally(definitions):
     accepted, output = accepted_by_api_server(definitions, VALID + INVALID_FOR_CHECK, "create")
     assert accepted == len(VALID + INVALID_FOR_CHECK), output
     accepted, output = accepted_by_api_server(definitions, INVALID, "create")
     assert accepted == 0, output
-    assert [manifest for manifest in VALID if not check(manifest)] == []
-    assert [manifest for manifest in INVALID + INVALID_FOR_CHECK if check(manifest)] == []
+    assert accepted_by_check(VALID) == VALID
+    assert accepted_by_check(INVALID) == []
+    # It looks at the names and values of configs only if no manifest has another error.
+    assert [manifest for manifest in INVALID_FOR_CHECK if check(manifest)] == []
 
 
 def test_changes_are_validated_equally(definitions, tmp_path):
     before_file = tmp_path / "before.yaml"
+    before_file.write_text(in_own_namespaces([before for before, invalid in CHANGES for _ in invalid]))
+    assert accepted_by_check([manifest for _, invalid in CHANGES for manifest in invalid], "--against", before_file) == []
     for before, invalid in CHANGES:
         definitions.apply(before)
         accepted, output = accepted_by_api_server(definitions, invalid)
         assert accepted == 0, output
-        before_file.write_text(before)
-        assert [manifest for manifest in invalid if check(manifest, "--against", before_file)] == []
         definitions.kubectl(f"delete {json.loads(before)['kind']} one --timeout=20s")
