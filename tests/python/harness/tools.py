@@ -50,6 +50,16 @@ class JavaTools(OurTools):
     """Apache Kafka's tools."""
 
     name = "java"
+    jvm_options: tuple[str, ...] = ()
 
     def argv(self, tool):
-        return java.tool_of_4_1(tool)
+        program, *arguments = java.tool_of_4_1(tool)
+        return [program, *self.jvm_options, *arguments]
+
+    def archive_classes(self) -> None:
+        """Halves the time of each later start. A JVM that cannot write the archive starts without it."""
+        archive = self.directory / "classes.jsa"
+        self.jvm_options = (f"-XX:ArchiveClassesAtExit={archive}",)
+        self.run("kafka-consumer-groups", "--list")
+        # The JVM logs to standard output.
+        self.jvm_options = (f"-XX:SharedArchiveFile={archive}", "-Xlog:disable")

@@ -86,6 +86,7 @@ def test_tools_print_the_same_as_kafkas(tools_broker, tmp_path, output):
     bootstrap = tools_broker.bootstrap
     ours = Session(OurTools(tmp_path / "bin", bootstrap), "tools-ours", "group-ours", tmp_path / "ours")
     java = Session(JavaTools(tmp_path / "bin", bootstrap), "tools-java", "group-java", tmp_path / "java")
+    java.tools.archive_classes()
     transcript, different = [], []
     for name, tool, arguments, stdin in STEPS:
         expected, got = java.type(tool, arguments, stdin), ours.type(tool, arguments, stdin)
