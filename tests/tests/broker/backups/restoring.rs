@@ -259,6 +259,11 @@ fn a_restore_skips_a_gap_only_on_request_and_exposes_no_aborted_record() {
     }
     node.warns("backup restore orders --as copy --skip-damaged", &offsets);
     assert!(node.committed("copy", "%o,%k") == expected);
+    // No recent point is complete, so a restore could not pass over one that is taken during the upload of the copy.
+    until("a point has the whole copy", || {
+        let (_, topics, warnings) = node.run("backup list --topics");
+        (topics.contains("\ncopy ") && !warnings.contains("copy-0 may lack records")).then_some(())
+    });
     drop((bank, node));
 
     Node::spawn(&store, &RESTORE).refuses_to_restore(&offsets);
@@ -279,8 +284,12 @@ fn the_other_points_are_usable_without_one_point_and_the_cluster_object() {
     first.next_point();
     drop(first);
     let mut node = Node::start(&store, &RESTORE[..1]);
-    let times = [(); 4].map(|()| {
+    let times = [0, 1, 2, 3].map(|index| {
         node.produce(0, 10);
+        if index == 1 {
+            // A point with a slow upload is partial, so the neighbours of the lost one have nothing to upload.
+            return [(); 3].map(|()| node.next_point())[1];
+        }
         node.next_point()
     });
     let directory = node.backup_directory();
@@ -319,18 +328,20 @@ fn a_backup_whose_cluster_ran_again_after_a_restore_names_the_restored_one() {
 #[test]
 fn a_copy_of_a_live_backup_verifies_and_restores() {
     let (store, off_site) = (ObjectStore::directory(), ObjectStore::directory());
-    let node = Node::start(&store, &[]);
+    // A copy refuses a point whose upload has taken longer than the interval.
+    let node = Node::start(&store, &[NO_MORE_POINTS]);
+    let take_point = || node.json("backup now")["point"].as_u64().unwrap();
     let (copy, verify) =
         (format!("backup copy --to {}", off_site.url), format!("backup verify {}", location(&off_site)));
     node.produce(0, 10_000);
-    node.next_point();
+    take_point();
     assert!(node.json(&copy)["new_bytes"].as_u64() > Some(10_000_000));
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..4 {
                 node.produce(0, 10);
-                node.next_point();
+                take_point();
             }
             is_done.store(true, Ordering::Relaxed);
         });
