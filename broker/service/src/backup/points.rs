@@ -75,7 +75,10 @@ impl BackupWriter {
         }
         let (mut due, mut is_first) = (Instant::now() + self.interval.min(SETTLE_MAX), true);
         loop {
-            self.point_began_ms.store(self.service.partitions.clock().now_ms(), Ordering::Relaxed);
+            // The first point also serves the requests that arrive while the brokers settle.
+            let now_ms = self.service.partitions.clock().now_ms();
+            let wait_ms = due.saturating_duration_since(Instant::now()).as_millis() as i64;
+            self.point_began_ms.store(now_ms + wait_ms, Ordering::Relaxed);
             let result = match self.claim(is_first).await {
                 Ok(owner) => {
                     is_first = false;

@@ -333,8 +333,9 @@ fn a_copy_of_a_live_backup_verifies_and_restores() {
     let take_point = || node.json("backup now")["point"].as_u64().unwrap();
     let (copy, verify) =
         (format!("backup copy --to {}", off_site.url), format!("backup verify {}", location(&off_site)));
+    let first = take_point();
     node.produce(0, 10_000);
-    take_point();
+    assert_eq!(take_point(), first + 1, "one request has caused two points");
     assert!(node.json(&copy)["new_bytes"].as_u64() > Some(10_000_000));
     let is_done = AtomicBool::new(false);
     std::thread::scope(|scope| {
