@@ -1,6 +1,7 @@
 //! A running cluster keeps its backup restorable, and says when it cannot: copies of its disks, deleted topics, lost objects.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -88,11 +89,11 @@ fn data_object(store: &ObjectStore) -> PathBuf {
     first_in(&first_in(&backup_directory(store).join("topics")).join("0"))
 }
 
-fn flip_bit(object: &Path) -> Vec<u8> {
+/// Returns the bytes before the change. The size never changes, because a broker notices that without reading the object.
+pub(super) fn flip_bit(object: &Path) -> Vec<u8> {
     let intact = fs::read(object).unwrap();
-    let mut damaged = intact.clone();
-    damaged[intact.len() / 2] ^= 1;
-    fs::write(object, damaged).unwrap();
+    let (file, middle) = (fs::File::options().write(true).open(object).unwrap(), intact.len() / 2);
+    file.write_all_at(&[intact[middle] ^ 1], middle as u64).unwrap();
     intact
 }
 
@@ -163,6 +164,9 @@ fn objects_that_the_broker_still_has_are_uploaded_again() {
     let is_back = || until("the object is back", || fs::read(&object).ok().filter(|bytes| *bytes == intact));
     fs::remove_file(&object).unwrap();
     is_back();
+    until("the broker has read it back", || {
+        broker.process.output().contains("is_uploaded_again=true").then_some(())
+    });
     health_with(&broker, ", verified ");
 
     // The next pass is not due yet, but the command tells the cluster what it has found.

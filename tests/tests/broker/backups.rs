@@ -14,6 +14,7 @@ use millrace_tests::{Millrace, ObjectStore, Process, http_get, local_address, pa
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::backup_writing::flip_bit;
 use crate::terminal::{BAR, on_a_terminal};
 
 const RESTORE: [&str; 2] = ["object.storage.restore.from=latest", "object.storage.backup.enable=false"];
@@ -236,11 +237,7 @@ fn a_damaged_missing_or_newer_object_is_named() {
     node.next_point();
     let files = files(Path::new(store.url.strip_prefix("file://").unwrap()));
     let largest = files.iter().max_by_key(|file| fs::metadata(file).map_or(0, |it| it.len())).unwrap();
-    let (verify, intact) = (format!("backup verify {}", location(&store)), fs::read(largest).unwrap());
-
-    let mut damaged = intact.clone();
-    damaged[intact.len() / 2] ^= 1;
-    fs::write(largest, damaged).unwrap();
+    let (verify, intact) = (format!("backup verify {}", location(&store)), flip_bit(largest));
     let cause = format!("{}: the object is damaged", largest.display());
     node.fails(&verify, &format!("orders-0: file://{cause}"));
     node.fails(&verify, "a running cluster uploads them again");
