@@ -167,6 +167,12 @@ impl Delivery {
         self.unfinished.iter().filter(|record| matches!(record.state, State::Delayed { .. })).count()
     }
 
+    /// The number of records that wait for a further attempt, with or without a pause.
+    pub fn retrying(&self) -> usize {
+        let attempted = self.unfinished.iter().filter(|record| record.delivery_count > 0);
+        attempted.filter(|record| matches!(record.state, State::Available | State::Delayed { .. })).count()
+    }
+
     /// How many of `wanted` unseen records the limits admit.
     fn unseen_capacity(&self, wanted: usize, settings: &DeliverySettings) -> usize {
         if self.unfinished.len().saturating_add(wanted) <= settings.locks_max {

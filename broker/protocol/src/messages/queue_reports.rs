@@ -16,6 +16,9 @@ pub struct DescribeShareGroupOffsetsRequest {
     /// The group whose busy workers the response lists.
     #[field(tag = 10001)]
     pub workers_of: String,
+    /// Asks for the active and the dropped jobs.
+    #[field(tag = 10002)]
+    pub include_jobs: bool,
 }
 
 impl DescribeShareGroupOffsetsRequest {
@@ -43,6 +46,13 @@ pub struct DescribeShareGroupOffsetsResponse {
     /// The IP addresses of HTTP workers, and the member ids of share consumers.
     #[field(tag = 10001)]
     pub busy_workers: Vec<String>,
+    /// Whether the broker has understood `include_jobs`.
+    #[field(tag = 10002)]
+    pub has_jobs: bool,
+    #[field(tag = 10003)]
+    pub active_jobs: Vec<ActiveJobs>,
+    #[field(tag = 10004)]
+    pub dropped_jobs: Vec<DroppedJobs>,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -53,4 +63,26 @@ pub struct QueueProblem {
     pub topic: String,
     /// For a user: what has happened, and what to do.
     pub message: String,
+}
+
+/// A partition of a queue that its leader has loaded.
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct ActiveJobs {
+    pub group_id: String,
+    pub topic_id: Uuid,
+    pub partition: i32,
+    /// The jobs that workers hold.
+    pub running: i64,
+    /// The jobs that wait for a further attempt.
+    pub retrying: i64,
+}
+
+/// The failed jobs that a broker has recently dropped, because their queue has no dead-letter topic.
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct DroppedJobs {
+    pub group_id: String,
+    pub topic_id: Uuid,
+    pub count: i64,
 }

@@ -10,7 +10,7 @@ use crate::service::Service;
 /// The delivery state of a record whose dead letter is not stored yet.
 const ARCHIVING: i8 = 3;
 /// A read with this leader epoch does not fence the partition's leader.
-const NO_LEADER_EPOCH: i32 = -1;
+pub(super) const NO_LEADER_EPOCH: i32 = -1;
 
 /// The records of one partition that wait for their dead letters.
 #[derive(Debug)]

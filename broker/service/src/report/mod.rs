@@ -2,6 +2,7 @@
 //! earlier versions answer too. Each has a connection of its own, because a timeout closes it, and replication must not depend on
 //! that. A report serves all users, so it has this broker's permissions, and the caller must hide what a user may not see.
 
+mod active_jobs;
 mod dead_letters;
 mod node;
 mod transactions;
@@ -21,6 +22,7 @@ use millrace_protocol::messages::list_groups::ListGroupsRequest;
 use millrace_protocol::{ErrorCode, Uuid};
 use tokio::time::{Instant, timeout_at};
 
+pub use self::active_jobs::JobsReport;
 pub use self::dead_letters::PendingDeadLetters;
 pub use self::node::{QuorumReport, Usage};
 pub use self::transactions::OpenTransaction;

@@ -2,6 +2,7 @@
 //! whose fetches acquire records from queues. A queue runs the state machine of one group in one partition.
 
 mod dead_letters;
+mod dropped;
 mod fetch;
 mod jobs;
 mod problems;
@@ -17,18 +18,20 @@ use std::sync::{Arc, Weak};
 use millrace_coordinator::share::delivery::{AcknowledgeError, Acknowledgements, MemberNumber};
 use millrace_metadata::config::ShareGroupConfig;
 use millrace_partitions::{Failure, Partitions};
+use millrace_protocol::messages::queue_reports::ActiveJobs;
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::Tasks;
 use parking_lot::Mutex;
 
 pub use self::dead_letters::DeadLetters;
+use self::dropped::Dropped;
 pub(crate) use self::fetch::{Fetch, Fetched};
 use self::jobs::Leases;
 pub use self::jobs::{JOBS_MAX, REASON_BYTES_MAX};
 pub(crate) use self::jobs::{UNCONFIRMED, WATCH_MAX};
 use self::problems::Losses;
 pub use self::problems::{LostJobs, QueueLimit, ReachedLimit};
-pub(crate) use self::queue::Commit;
+pub(crate) use self::queue::{Commit, settings as delivery_settings};
 use self::queue::{Queue, Subscription};
 use self::sessions::Sessions;
 pub(crate) use self::sessions::ShareSession;
@@ -63,6 +66,7 @@ pub struct Queues {
     acknowledged: [AtomicU64; 5],
     expired_locks: AtomicU64,
     losses: Mutex<Losses>,
+    pub(crate) dropped: Dropped,
     pub(crate) http_workers: HttpWorkers,
     tasks: Tasks,
 }
@@ -120,6 +124,7 @@ impl Queues {
             acknowledged: Default::default(),
             expired_locks: AtomicU64::new(0),
             losses: Mutex::default(),
+            dropped: Dropped::default(),
             http_workers: HttpWorkers::default(),
             tasks: Tasks::default(),
         })
@@ -185,6 +190,10 @@ impl Queues {
 
     fn all(&self) -> Vec<Arc<Queue>> {
         self.queues.lock().values().flat_map(BTreeMap::values).cloned().collect()
+    }
+
+    pub(crate) fn active_jobs(&self) -> Vec<ActiveJobs> {
+        self.all().iter().filter_map(|queue| queue.active_jobs()).collect()
     }
 
     /// The current values for the metrics and the page.

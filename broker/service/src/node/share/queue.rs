@@ -17,7 +17,8 @@ use millrace_coordinator::share::delivery::{
 use millrace_log::FileRange;
 use millrace_metadata::config::ShareGroupConfig;
 use millrace_partitions::{Failure, FetchIsolation, HeadersRequest, Partition, Partitions};
-use millrace_protocol::ErrorCode;
+use millrace_protocol::messages::queue_reports::ActiveJobs;
+use millrace_protocol::{ErrorCode, message};
 use millrace_runtime::clock::steady_ms;
 use millrace_runtime::rate_limit::RateLimited;
 use parking_lot::Mutex;
@@ -304,6 +305,18 @@ impl Queue {
         })
     }
 
+    pub(super) fn active_jobs(&self) -> Option<ActiveJobs> {
+        let state = self.state.lock();
+        let delivery = state.delivery.as_ref()?;
+        Some(message!(ActiveJobs {
+            group_id: self.group.to_string(),
+            topic_id: self.partition.topic_id(),
+            partition: self.partition.index(),
+            running: delivery.acquired() as i64,
+            retrying: delivery.retrying() as i64,
+        }))
+    }
+
     pub(super) fn statistics(&self) -> Option<QueueStatistics> {
         let state = self.state.lock();
         let delivery = state.delivery.as_ref()?;
@@ -386,7 +399,7 @@ fn isolation(config: &ShareGroupConfig) -> FetchIsolation {
     if config.reads_committed { FetchIsolation::LastStable } else { FetchIsolation::HighWatermark }
 }
 
-fn settings(config: &ShareGroupConfig) -> DeliverySettings {
+pub(crate) fn settings(config: &ShareGroupConfig) -> DeliverySettings {
     DeliverySettings {
         lock_duration_ms: config.record_lock_duration_ms.into(),
         delivery_count_limit: config.delivery_count_limit,

@@ -105,7 +105,7 @@ impl Queue {
                     .then_some(state.checks_requested);
                 let changes = state.delivery.as_mut().and_then(|delivery| {
                     let changes = delivery.take_changes()?;
-                    self.log_dropped(delivery);
+                    self.report_dropped(queues, delivery);
                     let reservations =
                         delivery.reservations(&changes, steady_ms(), queues.partitions.clock().now_ms());
                     Some((changes, reservations))
@@ -297,10 +297,10 @@ impl Queue {
         Ok(Stored { state_epoch, progress: (start_offset, delivery_complete_count) })
     }
 
-    fn log_dropped(&self, delivery: &mut Delivery) {
-        if let Some((offset, count)) = delivery.take_dropped()
-            && let Some(suppressed) = DROPPED.admit()
-        {
+    fn report_dropped(&self, queues: &Queues, delivery: &mut Delivery) {
+        let Some((offset, count)) = delivery.take_dropped() else { return };
+        queues.dropped.add(&self.group, self.partition.topic_id(), count);
+        if let Some(suppressed) = DROPPED.admit() {
             let (group, topic, partition) = (&*self.group, self.partition.topic(), self.partition.index());
             warn!(
                 group,
