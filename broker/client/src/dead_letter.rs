@@ -28,6 +28,12 @@ pub struct DeadLetter {
 }
 
 impl DeadLetter {
+    /// The cause in one line. A Python traceback has the exception in its last line, and other texts in their first.
+    pub fn cause_line(&self) -> Option<&str> {
+        let text = self.reason.as_deref().or(self.message.as_deref()).unwrap_or_default().trim();
+        if text.starts_with("Traceback") { text.lines().last() } else { text.lines().next() }
+    }
+
     /// `None` if the headers are not those of a dead letter. Of repeated headers the last counts, as in Kafka's clients.
     pub fn parse<'a>(headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Option<Self> {
         let text =

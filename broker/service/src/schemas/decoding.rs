@@ -70,7 +70,11 @@ impl ReadableSchemas {
         self.failure.as_deref()
     }
 
-    fn get(&self, target: &str) -> Result<Value, String> {
+    /// Answers a GET request of the REST API, given its path and query. It belongs on a thread for CPU work.
+    ///
+    /// # Errors
+    /// The registry's message.
+    pub fn get(&self, target: &str) -> Result<Value, String> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         let (method, path, query) =
             ("GET".to_owned(), path.to_owned(), format!("{query}&topic={}", self.topic));

@@ -15,6 +15,7 @@ use millrace_service::lag::Lookup;
 use serde_json::{Value, json};
 
 use super::may_describe_topic;
+use super::queues::Jobs;
 use super::sample::Rates;
 use super::view::{Group, View};
 
@@ -48,6 +49,8 @@ pub(super) struct GroupRow {
     /// Records of a share group whose dead letters are not stored yet.
     dead_letters: i64,
     has_stuck_dead_letters: bool,
+    /// The jobs of a queue, if the user may describe all of its topics.
+    pub(super) jobs: Option<Arc<Jobs>>,
     /// The topics with records at risk or with a recent loss.
     losses: Vec<GroupTopic>,
     /// Known only if this broker is the coordinator.
@@ -158,6 +161,7 @@ impl GroupRow {
             is_blocked: false,
             dead_letters: group.dead_letters.iter().map(|waiting| waiting.records).sum(),
             has_stuck_dead_letters: group.dead_letters.iter().any(|waiting| waiting.is_stuck),
+            jobs: view.jobs.get(&group.name).cloned(),
             state: group.state.clone(),
             members: group.members,
             topics: Vec::new(),
@@ -220,10 +224,24 @@ impl GroupRow {
             is_blocked: false,
             dead_letters: 0,
             has_stuck_dead_letters: false,
+            jobs: None,
             last_commit_ms: None,
             rates: None,
             ..self.clone()
         }))
+    }
+
+    /// The lag, if it is known in all partitions.
+    pub(super) fn complete_lag(&self) -> Option<i64> {
+        self.lag.filter(|_| self.unknown_partitions == 0)
+    }
+
+    pub(super) fn failed_jobs(&self) -> i64 {
+        self.jobs.as_ref().map_or(0, |jobs| jobs.failed())
+    }
+
+    pub(super) fn has_unknown_failures(&self) -> bool {
+        self.kind == GroupKind::Share && self.jobs.as_ref().is_none_or(|jobs| jobs.failed_unknown().is_some())
     }
 
     pub(super) fn cause(&self, now_ms: i64) -> Cause {
@@ -265,6 +283,7 @@ impl GroupRow {
             "unknown_partitions": self.unknown_partitions,
             "seconds": self.seconds,
             "dead_letters": self.dead_letters,
+            "jobs": self.jobs.as_ref().map(|jobs| jobs.to_json(self.complete_lag())),
             "lost_records": self.losses.iter().filter(|topic| topic.has_recent_loss(now_ms)).map(|topic| topic.lost_records).sum::<i64>(),
             "partitions_at_risk": self.losses.iter().map(|topic| topic.at_risk.len()).sum::<usize>(),
             "partitions_beyond_end": self.losses.iter().map(|topic| topic.beyond_end.len()).sum::<usize>(),
@@ -292,6 +311,7 @@ mod tests {
             is_blocked: false,
             dead_letters: 0,
             has_stuck_dead_letters: false,
+            jobs: None,
             losses: Vec::new(),
             state: "Stable".to_owned(),
             members: 3,

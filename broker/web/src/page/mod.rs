@@ -1,4 +1,4 @@
-//! The status page: three static files, and the JSON that they show. It is read-only, and shows the whole cluster:
+//! The status page: static files, and the JSON that they show. It is read-only, and shows the whole cluster:
 //! while a browser is open, this broker asks the others, once for all browsers. Each response has only what its user may see.
 
 mod brokers;
@@ -7,8 +7,10 @@ mod dead_letters;
 mod details;
 mod groups;
 mod problems;
+mod queues;
 mod records;
 mod sample;
+mod schemas;
 mod search;
 mod status;
 mod transactions;
@@ -31,8 +33,9 @@ use millrace_client::search::is_pattern;
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::ErrorCode;
 use millrace_runtime::blocking;
+use millrace_runtime::clock::now_ms;
 use millrace_service::authorization::Access;
-use millrace_service::lag::{RecordTimes, queues};
+use millrace_service::lag::{self, RecordTimes};
 use millrace_service::{Principal, Service};
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -40,6 +43,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use self::commands::{creating_topic, program};
+use self::queues::DeadLetterIndex;
 use self::sample::{History, Sample};
 use self::search::{Search, SearchQuery};
 use self::status::{Status, TopicOrder};
@@ -71,12 +75,15 @@ pub(crate) struct Page {
     records: tokio::sync::Mutex<Option<CachedRecords>>,
     /// Locked during a step of a search, and during the pause after it.
     search: Arc<tokio::sync::Mutex<()>>,
+    /// Locked while schemas are read.
+    schemas: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
 struct Cache {
     record_times: RecordTimes,
     rates: ClusterRates,
+    dead_letters: DeadLetterIndex,
     status: Option<CachedStatus>,
 }
 
@@ -96,10 +103,11 @@ pub(super) fn router() -> Router<HttpState> {
     let file = |content_type: &'static str, text: &'static str| {
         get(async move || ([(CONTENT_TYPE, content_type)], text))
     };
+    let script = |text: &'static str| file("text/javascript; charset=utf-8", text);
     Router::new()
         .route("/", file("text/html; charset=utf-8", include_str!("index.html")))
         .route("/page.css", file("text/css; charset=utf-8", include_str!("page.css")))
-        .route("/page.js", file("text/javascript; charset=utf-8", include_str!("page.js")))
+        .route("/page.js", script(include_str!("page.js")))
         .route("/api/status", get(get_status))
         .layer(map_response(secure))
 }
@@ -111,6 +119,7 @@ pub(super) fn data_router() -> Router<HttpState> {
         .route("/api/group", get(get_group))
         .route("/api/records", get(get_records))
         .route("/api/search", get(get_search))
+        .route("/api/schemas", get(schemas::get_schemas))
         .layer(map_response(secure))
 }
 
@@ -200,35 +209,52 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
     // In a task of its own, so that the work is not lost if this browser leaves while others wait.
     let refresh = tokio::spawn(async move {
         let previous = cache.status.take().map(|cached| cached.status);
-        let image = service.image();
-        let (mut reports, queues, fetching, queue_problems, troubled_schedules) = tokio::join!(
+        let (image, broker) = (service.image(), Principal::broker());
+        let (mut reports, queues, fetching, queue_problems, schedules) = tokio::join!(
             service.reports(&image),
-            queues::read(&service),
+            lag::queues::read(&service),
             service.fetching(),
             service.all_queue_problems(&image),
-            service.troubled_schedules()
+            service.scheduled_topics(&broker)
         );
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
         let group_topics = service.group_topics(&image, &mut reports).await;
         let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
         view.add_group_topics(group_topics);
-        view.troubled_queues = queue_problems.into_iter().map(|problem| problem.topic).collect();
-        view.troubled_schedules = troubled_schedules;
+        view.troubled_queues = queue_problems.iter().map(|problem| problem.topic.clone()).collect();
+        let schedules = schedules.ok();
+        view.troubled_schedules = schedules
+            .iter()
+            .flatten()
+            .filter(|topic| topic.problem.is_some() && !topic.is_deleted)
+            .map(|topic| topic.name.clone())
+            .collect();
         view.fetching = fetching.unwrap_or_default();
         let previous_view = previous.as_ref().map(|status| &status.view);
         view.search_remote(&service, previous_view).await;
         dead_letters::find(&service, &mut view, previous_view).await;
-        view.transactions = transactions::find(&service, &view, previous_view).await;
+        let (transactions, jobs) = tokio::join!(
+            transactions::find(&service, &view, previous_view),
+            queues::read(&service, &view, &mut cache.dead_letters, schedules.as_deref(), &queue_problems)
+        );
+        (view.transactions, view.jobs) = (transactions, jobs);
         let history = page.history.lock().clone();
         blocking::run(move || {
             let started = Instant::now();
-            let Cache { record_times, rates, status: cached } = &mut *cache;
+            let Cache { record_times, rates, status: cached, .. } = &mut *cache;
             let local = (Sample::take(&service), history);
-            let previous = previous.as_ref().map(|status| &status.view);
+            let previous_view = previous.as_ref().map(|status| &status.view);
             let needs_views = view.is_cluster() || view.groups.values().any(view::Group::is_queue);
-            let measured = if needs_views { rates.update(&view, previous, &local.0) } else { None };
+            let measured = if needs_views { rates.update(&view, previous_view, &local.0) } else { None };
             let mut lookup = record_times.start_scrape(&view.image);
-            let status = Arc::new(Status::read(&service, view, &local, measured.as_ref(), &mut lookup));
+            let status = Arc::new(Status::read(
+                &service,
+                view,
+                &local,
+                measured.as_ref(),
+                previous.as_deref(),
+                &mut lookup,
+            ));
             let searches = lookup.finish();
             record_times.finish_scrape(searches);
             let age_max = STATUS_AGE_MAX
@@ -275,8 +301,10 @@ async fn get_topic(
 }
 
 async fn get_group(
+    ConnectInfo(client): ConnectInfo<Client>,
     State(state): State<HttpState>,
     Extension(access): Extension<Access>,
+    headers: HeaderMap,
     Query(query): Query<NameQuery>,
 ) -> Response {
     if let Err(refusal) = login::check(&access, Operation::DESCRIBE, Resource::group(&query.name)) {
@@ -285,6 +313,10 @@ async fn get_group(
     let Some(service) = state.service.get().cloned() else { return starting() };
     let status = read_status(&state, Arc::clone(&service)).await;
     let summary = status.group(&query.name, &access);
+    let jobs = summary.as_ref().and_then(|summary| summary.jobs.as_ref());
+    let failures =
+        jobs.and_then(|jobs| jobs.failures.to_json(&access, shows_records(&service, client, &headers)));
+    let chart = jobs.map(|_| status.charts.to_json(&query.name));
     let principal = Principal::without_quotas(access);
     let group = async {
         let group = details::find_group(&service, &principal, &status.view, &query.name).await?;
@@ -297,7 +329,10 @@ async fn get_group(
     };
     match group.await {
         Ok(mut group) => {
-            group["summary"] = summary.into();
+            group["summary"] = summary.map(|summary| summary.to_json(now_ms())).into();
+            group["failures"] = failures.into();
+            group["chart"] = chart.into();
+            group["now_ms"] = now_ms().into();
             Json(group).into_response()
         }
         Err(code @ ErrorCode::GROUP_ID_NOT_FOUND) => (StatusCode::NOT_FOUND, code.message()).into_response(),
@@ -328,7 +363,7 @@ async fn get_records(
         return refusal.into_response();
     }
     let Some(service) = state.service.get().cloned() else { return starting() };
-    if !service.settings().http_records && !is_local(client, &headers) {
+    if !shows_records(&service, client, &headers) {
         return only_local();
     }
     let asked_at = Instant::now();
@@ -359,7 +394,7 @@ async fn get_search(
     Query(query): Query<SearchQuery>,
 ) -> Response {
     let Some(service) = state.service.get().cloned() else { return starting() };
-    if !service.settings().http_records && !is_local(client, &headers) {
+    if !shows_records(&service, client, &headers) {
         return only_local();
     }
     let turn = Arc::clone(&state.page.search).lock_owned().await;
@@ -386,6 +421,10 @@ async fn get_search(
         drop(turn);
     });
     response.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())
+}
+
+fn shows_records(service: &Service, client: Client, headers: &HeaderMap) -> bool {
+    service.settings().http_records || is_local(client, headers)
 }
 
 fn only_local() -> Response {

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use super::groups::{self, Cause, GroupRow};
 use super::problems::Problem;
+use super::queues::Charts;
 use super::sample::{self, History, RATE_WINDOW_MIN, Rates, Sample};
 use super::view::View;
 use super::{ROWS_MAX, StatusQuery, brokers, commands, may_describe_topic, problems, transactions};
@@ -28,6 +29,7 @@ pub(super) struct Status {
     problems: Vec<Problem>,
     topics: Vec<TopicRow>,
     groups: Vec<GroupRow>,
+    pub(super) charts: Charts,
 }
 
 #[derive(Debug, Default)]
@@ -87,6 +89,7 @@ impl Status {
         view: View,
         local: &(Sample, History),
         measured: Option<&(Sample, History)>,
+        previous: Option<&Self>,
         lookup: &mut Lookup<'_>,
     ) -> Self {
         let cluster = measured.filter(|_| view.is_cluster());
@@ -134,7 +137,8 @@ impl Status {
             }),
         });
         let problems = problems::list(service, &view, &topics);
-        Self { view, broker, problems, topics, groups }
+        let charts = Charts::after(previous.map(|status| &status.charts), &view, &groups, now_ms());
+        Self { view, broker, problems, topics, groups, charts }
     }
 
     /// The topics and groups that match the query, and that the user may describe.
@@ -161,6 +165,13 @@ impl Status {
         status["topics"] = json!({
             "found": topics.len(),
             "rows": topics.iter().take(query.topics.min(ROWS_MAX)).map(|topic| topic.to_json()).collect::<Vec<_>>(),
+        });
+        let failing = visible.iter().filter(|group| group.failed_jobs() > 0);
+        status["failed_jobs"] = json!({
+            "jobs": failing.clone().map(|group| group.failed_jobs()).sum::<i64>(),
+            "queues": failing.clone().count(),
+            "worst_queue": failing.max_by_key(|group| group.failed_jobs()).map(|group| &*group.name),
+            "unknown_queues": visible.iter().filter(|group| group.has_unknown_failures()).count(),
         });
         status["groups"] = json!({
             "total": visible.len(),
@@ -195,8 +206,8 @@ impl Status {
     }
 
     /// A group, if its coordinator has reported it.
-    pub(super) fn group(&self, name: &str, access: &Access) -> Option<Value> {
-        Some(self.groups.iter().find(|group| &*group.name == name)?.visible(access)?.to_json(now_ms()))
+    pub(super) fn group(&self, name: &str, access: &Access) -> Option<GroupRow> {
+        Some(self.groups.iter().find(|group| &*group.name == name)?.visible(access)?.into_owned())
     }
 
     /// The groups that have committed offsets of a topic.

@@ -18,6 +18,7 @@ pub(super) use millrace_service::report::Log;
 use millrace_service::report::{Logs, Report};
 
 use super::dead_letters::Waiting;
+use super::queues::Jobs;
 use super::transactions::Transaction;
 
 /// How many fetches from other brokers one view may use to find the first unread records of groups.
@@ -97,6 +98,8 @@ pub(super) struct View {
     pub(super) troubled_queues: Vec<String>,
     /// The topics whose scheduled jobs are late or refused.
     pub(super) troubled_schedules: Vec<String>,
+    /// The jobs of each queue.
+    pub(super) jobs: HashMap<Arc<str>, Arc<Jobs>>,
     remote: RemoteSearches,
 }
 
@@ -160,6 +163,7 @@ impl View {
             fetching,
             troubled_queues: Vec::new(),
             troubled_schedules: Vec::new(),
+            jobs: HashMap::new(),
             remote,
         }
     }

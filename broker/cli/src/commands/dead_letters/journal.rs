@@ -48,6 +48,7 @@ impl Attempt {
     }
 }
 
+/// The status page reads these entries too.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Entry {

@@ -269,10 +269,9 @@ async fn list(session: &Session, args: &ListArgs, screen: &mut Screen<'_>) -> Re
     Ok(())
 }
 
-/// The cause in one line. A Python traceback has the exception in its last line, and other texts in their first.
+/// The cause and the details in one line.
 fn cause(letter: &DeadLetter) -> String {
-    let text = letter.reason.as_deref().or(letter.message.as_deref()).unwrap_or_default().trim();
-    let line = if text.starts_with("Traceback") { text.lines().last() } else { text.lines().next() };
+    let line = letter.cause_line();
     let details = letter.details.iter().map(|(name, value)| format!("{name}={value}"));
     Vec::from_iter(line.map(str::to_owned).into_iter().chain(details)).join(" ")
 }

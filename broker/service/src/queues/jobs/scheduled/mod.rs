@@ -140,7 +140,7 @@ impl Service {
     ///
     /// # Errors
     /// A coordinator is not available. It is not asked again.
-    async fn scheduled_topics(&self, principal: &Principal) -> Result<Vec<ScheduledTopic>, Failure> {
+    pub async fn scheduled_topics(&self, principal: &Principal) -> Result<Vec<ScheduledTopic>, Failure> {
         let image = self.metadata.load();
         let Some(stored) = image.topics.by_name(SCHEDULED_JOBS_TOPIC) else { return Ok(Vec::new()) };
         let count = stored.partition_count().min(SCHEDULED_JOBS_PARTITIONS.into());
@@ -161,12 +161,6 @@ impl Service {
         topics.retain(|topic| principal.access.allows(Operation::DESCRIBE, Resource::topic(&topic.name)));
         topics.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(topics)
-    }
-
-    /// The existing topics whose scheduled jobs have a problem, for the status page, which reports silent brokers itself.
-    pub async fn troubled_schedules(&self) -> Vec<String> {
-        let topics = self.scheduled_topics(&Principal::broker()).await.unwrap_or_default().into_iter();
-        topics.filter(|topic| topic.problem.is_some() && !topic.is_deleted).map(|topic| topic.name).collect()
     }
 
     /// `None` if the cluster has never had a scheduled job.

@@ -1,0 +1,128 @@
+//! Folds the dead letters of a queue by their causes.
+
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
+
+use millrace_client::dead_letter::DeadLetter;
+use millrace_protocol::records::RecordRef;
+use serde::Serialize;
+
+const CAUSES_MAX: usize = 50;
+const EXAMPLES_MAX: usize = 5;
+const TEXT_BYTES_MAX: usize = 200;
+
+/// The partition and offset of a dead letter.
+pub(super) type LetterId = (i32, i64);
+
+/// What the page remembers of a dead letter. It has hashes instead of names, so that its size is bounded.
+pub(super) struct Letter {
+    pub(super) id: LetterId,
+    pub(super) group: u64,
+    job: u64,
+    cause: u64,
+    text: String,
+    timestamp_ms: i64,
+}
+
+/// The failed jobs of one queue.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Causes {
+    pub(super) jobs: i64,
+    /// The number of causes.
+    found: usize,
+    /// The most frequent causes.
+    rows: Vec<Cause>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Cause {
+    key: String,
+    /// The text of the newest job.
+    text: String,
+    /// Whether other jobs have another text.
+    varies: bool,
+    jobs: i64,
+    first_ms: i64,
+    last_ms: i64,
+    /// The newest dead letters.
+    examples: Vec<LetterId>,
+}
+
+pub(super) fn hash(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+impl Letter {
+    /// `None` if the record is not a dead letter.
+    pub(super) fn parse(index: i32, record: &RecordRef<'_>) -> Option<Self> {
+        let letter = DeadLetter::parse(record.headers())?;
+        let line = letter.cause_line().unwrap_or_default();
+        let mut text = line[..line.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+        if text.len() < line.len() {
+            text.push('…');
+        }
+        Some(Self {
+            id: (index, record.offset),
+            group: hash(letter.group.as_str()),
+            job: hash((&letter.topic, letter.partition, letter.offset, record.key, record.value)),
+            cause: fingerprint(line, letter.reason.as_deref().unwrap_or_default()),
+            text,
+            timestamp_ms: record.timestamp_ms,
+        })
+    }
+}
+
+/// Exceptions of Python have the same cause if they have the same class and frames. Other texts may differ in numbers, ids and
+/// mail addresses.
+fn fingerprint(line: &str, reason: &str) -> u64 {
+    let head = line.split(':').next().unwrap_or_default();
+    let frames = reason.lines().filter(|frame| frame.starts_with("  File \""));
+    // Line numbers change with each release of the application.
+    let frames: Vec<_> = frames.flat_map(constant_words).collect();
+    if !frames.is_empty() {
+        return hash((head, frames));
+    }
+    // The name of a class can have digits.
+    let is_class = |name: &&str| {
+        name.starts_with(char::is_uppercase) && name.chars().all(|letter| letter.is_ascii_alphanumeric())
+    };
+    hash((head.rsplit('.').next().filter(is_class), constant_words(line)))
+}
+
+fn constant_words(text: &str) -> Vec<&[u8]> {
+    // Other scripts than Latin may have no spaces around a number.
+    let is_in_word = |byte: &u8| byte.is_ascii_alphanumeric() || b"@._-+".contains(byte);
+    let words = text.as_bytes().chunk_by(|byte, next| is_in_word(byte) == is_in_word(next));
+    words.filter(|word| !word.iter().any(|byte| byte.is_ascii_digit() || *byte == b'@')).collect()
+}
+
+impl Causes {
+    pub(super) fn fold(mut letters: Vec<&Letter>) -> Self {
+        letters.sort_by_key(|letter| Reverse((letter.timestamp_ms, letter.id)));
+        // A new leader can write a dead letter again.
+        let mut jobs = HashSet::new();
+        letters.retain(|letter| jobs.insert(letter.job));
+        let mut causes: HashMap<u64, Cause> = HashMap::new();
+        for letter in &letters {
+            let cause = causes.entry(letter.cause).or_insert_with(|| Cause {
+                key: format!("{:x}", letter.cause),
+                text: letter.text.clone(),
+                last_ms: letter.timestamp_ms,
+                ..Cause::default()
+            });
+            cause.jobs += 1;
+            cause.varies |= cause.text != letter.text;
+            cause.first_ms = letter.timestamp_ms;
+            if cause.examples.len() < EXAMPLES_MAX {
+                cause.examples.push(letter.id);
+            }
+        }
+        let found = causes.len();
+        let mut rows: Vec<_> = causes.into_values().collect();
+        rows.sort_by_key(|cause| Reverse((cause.jobs, cause.last_ms, cause.examples.first().copied())));
+        rows.truncate(CAUSES_MAX);
+        rows.shrink_to_fit();
+        Self { jobs: letters.len() as i64, found, rows }
+    }
+}
