@@ -117,6 +117,7 @@ pub async fn serve(listener: LimitedListener, state: HttpState) {
         .merge(page::router())
         .route_layer(from_fn_with_state(Arc::clone(&state.hosts), sites::check))
         .route_layer(map_request(proxies::mark))
+        .merge(page::script_router())
         // Load balancers send all kinds of host names with their probes.
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))

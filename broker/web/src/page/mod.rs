@@ -103,12 +103,28 @@ pub(super) fn router() -> Router<HttpState> {
     let file = |content_type: &'static str, text: &'static str| {
         get(async move || ([(CONTENT_TYPE, content_type)], text))
     };
-    let script = |text: &'static str| file("text/javascript; charset=utf-8", text);
     Router::new()
         .route("/", file("text/html; charset=utf-8", include_str!("index.html")))
         .route("/page.css", file("text/css; charset=utf-8", include_str!("page.css")))
-        .route("/page.js", script(include_str!("page.js")))
         .route("/api/status", get(get_status))
+        .layer(map_response(secure))
+}
+
+/// The scripts have no data, and must load from any origin: browsers send `Origin` for modules, and it differs from `Host` behind
+/// some proxies.
+pub(super) fn script_router() -> Router<HttpState> {
+    let script =
+        |text: &'static str| get(async move || ([(CONTENT_TYPE, "text/javascript; charset=utf-8")], text));
+    Router::new()
+        .route("/page.js", script(include_str!("page.js")))
+        .route("/chart.js", script(include_str!("chart.js")))
+        .route("/diff.js", script(include_str!("diff.js")))
+        .route("/elements.js", script(include_str!("elements.js")))
+        .route("/format.js", script(include_str!("format.js")))
+        .route("/json.js", script(include_str!("json.js")))
+        .route("/queue.js", script(include_str!("queue.js")))
+        .route("/records.js", script(include_str!("records.js")))
+        .route("/schemas.js", script(include_str!("schemas.js")))
         .layer(map_response(secure))
 }
 
@@ -429,7 +445,8 @@ fn shows_records(service: &Service, client: Client, headers: &HeaderMap) -> bool
 
 fn only_local() -> Response {
     let reason = "Records are shown only to browsers on the broker's machine. Open the page at localhost, use \
-                  kubectl port-forward, or set http.records.enable=true.";
+                  kubectl port-forward, or set http.records.enable=true. A container cannot tell that the browser is \
+                  local; give it KAFKA_HTTP_RECORDS_ENABLE=true.";
     (StatusCode::FORBIDDEN, reason).into_response()
 }
 

@@ -1,13 +1,16 @@
 // The status page. It asks the broker for JSON every two seconds, builds the elements that show it, and changes only what
 // differs, so that focus, selection and scroll positions survive. Names and records are always set as text, never as HTML.
-"use strict";
+
+import { answer, h, heading, link, table, viewLink } from "./elements.js";
+import { atLeast, bytes, count, duration, percent, perSecond, plural, twoDigits } from "./format.js";
+import { failedAnswer, jobCells, JOB_COLUMNS, queueState, queueView } from "./queue.js";
+import { recordElement } from "./records.js";
+import { subjectList, subjectView } from "./schemas.js";
 
 const UPDATE_INTERVAL_MS = 2000;
 /** Rows that are shown at first, and after "Show more". */
 const ROWS = { groups: 15, topics: 50, partitions: 10 };
 const ROWS_MAX = 1000;
-/** JSON with more characters is indented. */
-const LINE_MAX = 80;
 /** A search pauses when it has found this number of records. */
 const MATCHES_MAX = 100;
 
@@ -25,19 +28,6 @@ const view = { order: "rate", ...ROWS, partition: "", before: "" };
 
 // Elements
 
-const SVG = "http://www.w3.org/2000/svg";
-
-/** Creates an element. `null`, `undefined` and `false` are left out of attributes and children. */
-function h(tag, attributes, ...children) {
-  const element = ["svg", "polyline"].includes(tag) ? document.createElementNS(SVG, tag) : document.createElement(tag);
-  const isSet = (value) => value !== null && value !== undefined && value !== false;
-  for (const [name, value] of Object.entries(attributes ?? {})) {
-    if (isSet(value)) element.setAttribute(name, value === true ? "" : value);
-  }
-  element.append(...children.flat(Infinity).filter(isSet));
-  return element;
-}
-
 /** The children with the attribute `data-key`, by its value. */
 function keyed(parent) {
   const children = new Map();
@@ -50,6 +40,7 @@ function keyed(parent) {
 
 /** Changes `old` until it equals `next`. Children with a key keep their elements when their order changes. */
 function morph(old, next) {
+  if (old.nodeName === "DETAILS") next.open = old.open;
   if (old.isEqualNode(next)) return;
   if (old.nodeType === Node.TEXT_NODE) {
     old.data = next.data;
@@ -69,7 +60,7 @@ function morph(old, next) {
   let at = old.firstChild;
   for (const child of children) {
     const key = child.nodeType === Node.ELEMENT_NODE ? child.getAttribute("data-key") : null;
-    const match = key === null ? at : before.get(key);
+    const match = key !== null ? before.get(key) : at?.dataset?.key === undefined ? at : null;
     if (match?.nodeName !== child.nodeName) {
       old.insertBefore(child, at);
       continue;
@@ -91,58 +82,6 @@ function show(...children) {
   if (focused !== document.activeElement && focused.isConnected) focused.focus({ preventScroll: true });
 }
 
-/** A table. `columns` are [heading, class]; each row is [key, cells], and its first cell is the heading of the row. */
-function table(caption, columns, rows, style) {
-  const cell = (child, at) => h(at === 0 ? "th" : "td", { scope: at === 0 && "row", class: columns[at][1] }, child);
-  return h(
-    "table",
-    { "aria-label": caption, class: style },
-    h("thead", null, h("tr", null, columns.map(([name, style]) => h("th", { scope: "col", class: style }, name)))),
-    h("tbody", null, rows.map(([key, cells]) => h("tr", { "data-key": key }, cells.map(cell)))),
-  );
-}
-
-const link = (kind, name) => h("a", { href: `#${kind}=${encodeURIComponent(name)}` }, name);
-
-const searchLink = (text, fields) => h("a", { href: `#${new URLSearchParams(fields)}` }, text);
-
-// Numbers and times
-
-const whole = new Intl.NumberFormat("en");
-const twoDigits = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
-const count = (number) => (number === null || number === undefined ? "–" : whole.format(Math.round(number)));
-const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
-
-function bytes(size) {
-  if (size === null || size === undefined) return "–";
-  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
-  let unit = 0;
-  for (; size >= 1000 && unit < units.length - 1; unit += 1) size /= 1024;
-  return `${size.toFixed(unit > 0 && size < 100 ? 1 : 0)}\u00a0${units[unit]}`;
-}
-
-/** The two largest units, as in the output of `millrace`: `12 s`, `5m 20s`, `3h 7m`, `2d 4h`. */
-function duration(seconds) {
-  if (seconds === null || seconds === undefined) return "–";
-  const total = Math.max(0, Math.floor(seconds));
-  if (total < 60) return `${total}\u00a0s`;
-  if (total < 3600) return `${Math.floor(total / 60)}m\u00a0${total % 60}s`;
-  if (total < 86_400) return `${Math.floor(total / 3600)}h\u00a0${Math.floor(total / 60) % 60}m`;
-  return `${Math.floor(total / 86_400)}d\u00a0${Math.floor(total / 3600) % 24}h`;
-}
-
-/** A timestamp in the local time zone: `2026-01-31 12:00:00.000`. The protocol's "no timestamp" is -1. */
-function time(ms) {
-  if (ms < 0) return null;
-  const local = new Date(ms - new Date(ms).getTimezoneOffset() * 60_000);
-  // A date ends in the year 275760. Nanoseconds, which some producers send, are beyond that.
-  if (Number.isNaN(local.getTime())) return `timestamp ${ms}`;
-  return local.toISOString().slice(0, -1).replace("T", " ");
-}
-
-const percent = (part) => `${(part * 100).toFixed(part >= 0.001 && part < 0.1 ? 1 : 0)} %`;
-const perSecond = (number) => `${count(number)}/s`;
-
 // Parts of the page
 
 const missesRecords = (group) => group.lost_records > 0 || group.partitions_at_risk > 0 || group.partitions_beyond_end > 0;
@@ -157,7 +96,7 @@ function cause(group, now) {
   const risk = group.partitions_at_risk > 0 && `Retention will soon delete unread records in ${plural(group.partitions_at_risk, "partition")}`;
   const skips = group.partitions_beyond_end > 0 && `Can skip new records: has committed beyond the end of ${plural(group.partitions_beyond_end, "partition")}`;
   const progress = {
-    "caught-up": !skips && "Caught up",
+    "caught-up": !skips && (!isQueue || queueState(group).level === "good" ? "Caught up" : group.jobs?.unstarted_partitions === 0 ? "No job is waiting" : "No job is known to wait"),
     "no-offsets": isQueue ? "No member has fetched yet" : "No committed offsets yet",
     "keeping-up": "Keeps up",
     "not-measured": "Behind; its speed is not known yet",
@@ -172,10 +111,6 @@ function cause(group, now) {
     unused: `Not in use${commit ? `, ${commit}` : ""}`,
   }[group.cause];
   return [progress, skips, lost, risk].filter(Boolean).join(". ");
-}
-
-function answer(level, text, detail) {
-  return h("li", null, h("span", { class: `dot ${level}` }), h("div", null, h("strong", null, text), " ", h("span", { class: "muted" }, detail)));
 }
 
 const problem = ({ level, what, help, command }) =>
@@ -214,13 +149,10 @@ function answers(status) {
     error: [`${subject} is not healthy.`, `${brokers}Some requests of clients fail.`],
   }[worst];
   return [
-    h("ul", { class: "answers", role: "status" }, answer(worst, ...health), answer(...groupsAnswer(status.groups))),
+    h("ul", { class: "answers", role: "status" }, answer(worst, ...health), answer(...groupsAnswer(status.groups)), failedAnswer(status.failed_jobs)),
     status.problems.map(problem),
   ];
 }
-
-/** A rate that may lack some partitions or brokers. */
-const atLeast = (isComplete, value, text) => (isComplete ? text : value > 0 ? `≥\u00a0${text}` : "not known");
 
 function sparkline(values, label) {
   if (values.length < 3) return null;
@@ -289,8 +221,10 @@ function groupTables(list, now) {
 }
 
 function groupTable(title, kind, groups, now) {
-  const columns = [[kind], ["Behind", "number"], ["Records", "number wide"], ["Why", "why"], ["Members", "number wide"], ["Topics", "wide"]];
+  const isQueue = kind === "Queue";
+  const columns = [[kind], ["Behind", "number"], ...(isQueue ? JOB_COLUMNS : [["Records", "number wide"]]), ["Why", "why"], ["Members", "number wide"], ["Topics", "wide"]];
   const rows = groups.map((group) => {
+    const state = isQueue && queueState(group);
     const more = group.topic_count - group.topics.length;
     const topics = group.topics.flatMap((topic, at) => [at > 0 && ", ", link("topic", topic)]);
     return [
@@ -298,8 +232,8 @@ function groupTable(title, kind, groups, now) {
       [
         link("group", group.name),
         h("span", { class: group.problem && "warning" }, group.lag ? duration(group.seconds) : "–"),
-        atLeast(group.unknown_partitions === 0, group.lag, count(group.lag)),
-        h("span", { class: missesRecords(group) && "warning" }, cause(group, now)),
+        ...(isQueue ? jobCells(group) : [atLeast(group.unknown_partitions === 0, group.lag, count(group.lag))]),
+        [state.text && h("span", { class: state.level }, `${state.text} `), h("span", { class: missesRecords(group) && "warning" }, cause(group, now))],
         count(group.members),
         [topics, more > 0 && ` and ${more} more`],
       ],
@@ -345,7 +279,7 @@ function overview(status) {
     filter.value === "" && (status.restricted ? health(status, "Details of the brokers need the permission Describe on the cluster.") : [answers(status), numbers(status, process), brokers(status)]),
     groupTables(groups, status.now_ms),
     more(groups, "groups"),
-    h("div", { class: "title" }, h("h2", null, "Topics"), h("span", { class: "muted" }, found(topics), " · ", searchLink("Search records", { search: filter.value ? `*${filter.value}*` : "*" })), h("span", { class: "order muted" }, "Order: ", order)),
+    h("div", { class: "title" }, h("h2", null, "Topics"), h("span", { class: "muted" }, found(topics), " · ", viewLink("Search records", { search: filter.value ? `*${filter.value}*` : "*" })), h("span", { class: "order muted" }, "Order: ", order)),
     filter.value !== "" || topics.rows.some((topic) => !topic.internal)
       ? topicTable(topics.rows, status)
       : h("div", { class: "empty" }, authorization ? "There are no topics that you may describe." : "There are no topics yet.", status.first_command && [" To write the first records, type in a terminal on this broker's machine or in its pod:", h("pre", null, status.first_command)]),
@@ -356,8 +290,6 @@ function overview(status) {
   const worst = status.problems?.[0]?.level;
   document.title = worst ? `${status.problems[0].what} – Millrace` : "Millrace";
 }
-
-const heading = (kind, name) => [h("p", { class: "path" }, h("a", { href: "#" }, "Overview"), " / ", kind), h("h1", null, name)];
 
 /** The oldest open transaction of each partition. */
 function transactionTable(transactions) {
@@ -404,57 +336,21 @@ async function showTopic(name) {
   document.title = `${name} – Millrace`;
 }
 
-/** Indents JSON that does not fit in a line. Numbers keep all their digits if the browser supports it. */
-function pretty(text) {
-  if (text.length <= LINE_MAX) return text;
-  try {
-    const exact = (_key, value, context) => (typeof value === "number" && JSON.rawJSON && context ? JSON.rawJSON(context.source) : value);
-    const value = JSON.parse(text, exact);
-    return value !== null && typeof value === "object" ? JSON.stringify(value, null, 2) : text;
-  } catch {
-    return text;
-  }
-}
-
-/** A key or value. Binary data is hexadecimal, and null differs from empty text. */
-function content(text, hex, format = (text) => text) {
-  if (hex) return `0x${hex}`;
-  return text ? format(text) : h("span", { class: "muted" }, text === null ? "null" : "empty");
-}
-
-/** Where a dead letter comes from, and why. */
-function deadLetter({ group, topic, partition, offset, delivery_count: deliveries, message, reason, details }) {
-  const job = searchLink(`${topic}-${partition}@${offset}`, { search: topic, partition, from: offset, to: offset + 1 });
-  const lines = [message, reason, ...details.map(([name, text]) => `${name}: ${text}`)].filter(Boolean);
-  const times = deliveries === null ? "" : deliveries === 1 ? ", delivered once" : `, delivered ${deliveries} times`;
-  return [h("div", { class: "muted" }, "Job ", job, " of the queue ", link("group", group), times), lines.length > 0 && h("pre", { class: "cause" }, lines.join("\n"))];
-}
-
-function recordElement(record) {
-  const [limit, limitText] = record.value_hex ? [1024, "1 KiB"] : [8192, "8 KiB"];
-  const cut = record.value_bytes > limit && `first ${limitText} of ${bytes(record.value_bytes)}`;
-  const details = [`partition ${record.partition}`, `offset ${record.offset}`, time(record.timestamp_ms), record.decoded && "decoded with its schema", record.not_decoded && `not decoded: ${record.not_decoded}`, cut, record.producer_id !== null && `${record.marker ? `${record.marker} marker` : "transaction"} of producer ${record.producer_id}`];
-  const header = ([name, text], at) => !(record.dead_letter && name.startsWith("__dlq.errors.")) && [" · ", h("code", null, `${name}: `, content(text, record.headers_hex[at]))];
-  return h(
-    "div",
-    { class: "record", "data-key": `${record.topic ?? ""}-${record.partition}-${record.offset}` },
-    record.topic && [link("topic", record.topic), " · "],
-    h("span", { class: "muted" }, details.filter(Boolean).join(" · ")),
-    record.aborted && [" · ", h("span", { class: "error" }, "aborted: read_committed skips it")],
-    record.unstable && [" · ", h("span", { class: "warning" }, "read_committed waits for an open transaction")],
-    record.key !== null && [" · key ", h("code", null, content(record.key, record.key_hex))],
-    record.headers.map(header),
-    record.dead_letter && deadLetter(record.dead_letter),
-    !record.marker && h("pre", null, content(record.value, record.value_hex, pretty)),
-  );
-}
+/** The last response with records. It stays on the page while the user reads an unfolded record. */
+let shownRecords;
 
 async function recordList(topic) {
-  const title = h("div", { class: "title" }, h("h2", null, "Last records"), topic.may_read && searchLink("Search", { search: topic.name }));
+  const title = h("div", { class: "title" }, h("h2", null, "Last records"), h("span", { class: "muted" }, topic.may_read && [viewLink("Search", { search: topic.name }), " · "], viewLink("Schemas", { schemas: topic.name })));
   if (!topic.may_read) return [title, h("p", { class: "muted" }, "Records need the permission Read on the topic.")];
+  const query = { topic: topic.name, partition: view.partition, before: view.before };
+  const key = JSON.stringify(query);
+  const isPaused = () => main.querySelector("#records details[open]")?.closest("#records").dataset.key === key;
   let result;
   try {
-    result = await get("api/records", { topic: topic.name, partition: view.partition, before: view.before });
+    result = isPaused() ? shownRecords : await get("api/records", query);
+    // The user may have unfolded a record during the request.
+    if (isPaused()) result = shownRecords;
+    shownRecords = result;
   } catch (error) {
     if (!error.status) throw error;
     return [title, h("p", { class: "muted" }, error.message)];
@@ -468,54 +364,33 @@ async function recordList(topic) {
     view.before && h("button", { type: "button", "data-before": "" }, "Newest"),
     view.partition && oldest?.offset > start && h("button", { type: "button", "data-before": oldest.offset }, "Older"),
   ];
+  if (isPaused()) title.lastChild.append(" · paused while a record is open");
   title.append(...controls.filter(Boolean));
-  const records = result.records.map(recordElement);
+  const records = result.records.map((record) => recordElement(record));
   const { partitions_unavailable: unavailable, partitions_skipped: skipped } = result;
   return [
     title,
     unavailable > 0 && h("p", { class: "warning" }, `The records of ${plural(unavailable, "partition")} are not known: no leader has returned them.`),
     skipped > 0 && h("p", { class: "muted" }, `Not read: ${plural(skipped, "more partition")}. Choose one to see its records.`),
-    h("div", { id: "records" }, records.length > 0 ? records : unavailable + skipped === 0 && h("p", { class: "muted" }, "There are no records.")),
+    h("div", { id: "records", "data-key": key }, records.length > 0 ? records : unavailable + skipped === 0 && h("p", { class: "muted" }, "There are no records.")),
   ];
 }
 
-/** The answer about a group, its members, and its partitions. `members` and `partitions` are tables. */
-function showMembers(kind, group, details, members, partitions, rest) {
-  const { summary } = group;
+/** The level of the answer about a group's lag. */
+const lagLevel = (summary) => (summary.problem || missesRecords(summary) ? "warning" : summary.unknown ? "" : "good");
+
+/** The state of a group, its members, and its partitions. `members` and `partitions` are tables. */
+function showMembers(kind, group, state, members, partitions) {
   show(
     heading(kind, group.name),
-    summary && h("ul", { class: "answers" }, answer(summary.problem || missesRecords(summary) ? "warning" : summary.unknown ? "" : "good", `${cause(summary, Date.now())}.`, details)),
+    state,
     h("div", { class: "title" }, h("h2", null, "Members"), h("span", { class: "muted" }, count(group.member_count))),
     group.members_hidden && h("p", { class: "muted" }, "Members need the permission Describe on all topics of the group."),
     group.members.length > 0 && members,
     h("div", { class: "title" }, h("h2", null, "Partitions"), h("span", { class: "muted" }, count(group.partition_count))),
     partitions,
-    rest,
   );
   document.title = `${group.name} – Millrace`;
-}
-
-/** The dead letters of a queue among the last records of their topic, which other queues may share. */
-async function deadLetterList({ name, dead_letter_topic: topic }) {
-  if (!topic) return null;
-  const title = h("div", { class: "title" }, h("h2", null, "Last dead letters"), searchLink("Search all", { search: topic, header: `__dlq.errors.group=${name}` }));
-  let result;
-  try {
-    result = await get("api/records", { topic });
-  } catch (error) {
-    if (!error.status) throw error;
-    return [title, h("p", { class: "muted" }, error.message)];
-  }
-  const letters = result.records.filter((record) => record.dead_letter?.group === name);
-  const missing = result.partitions_unavailable + result.partitions_skipped;
-  const word = /^\w[\w.-]*$/.test(name) ? name : "QUEUE";
-  const help = ["These include jobs that were sent back since. ", h("code", null, `millrace dead-letters list ${word}`), " shows the others, and ", h("code", null, `millrace dead-letters retry ${word} --all`), " sends them back."];
-  return [
-    title,
-    missing > 0 && h("p", { class: "warning" }, `Not read: ${plural(missing, "partition")}.`),
-    h("p", { class: "muted" }, letters.length > 0 ? help : "This queue has none among the last records of that topic."),
-    h("div", { id: "records" }, letters.map(recordElement)),
-  ];
 }
 
 async function showQueue(group) {
@@ -534,7 +409,11 @@ async function showQueue(group) {
   ]);
   const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Members", "number"], ["Dead letters waiting", "number wide"], ["Start", "number wide"], ["End", "number wide"]];
   const details = [`Share group, state ${group.state}`, group.dead_letter_topic && [", dead letters go to ", link("topic", group.dead_letter_topic)]];
-  showMembers("Queue", group, details, table("Members", [["Client"], ["Host"], ["Partitions", "number"]], members), table("Partitions", columns, partitions), await deadLetterList(group));
+  const { hash } = location;
+  const progress = group.summary && { level: lagLevel(group.summary), text: `${cause(group.summary, Date.now())}.` };
+  const state = await queueView(get, group, progress, details);
+  if (hash !== location.hash) return;
+  showMembers("Queue", group, state, table("Members", [["Client"], ["Host"], ["Partitions", "number"]], members), table("Partitions", columns, partitions));
 }
 
 async function showGroup(name) {
@@ -564,7 +443,17 @@ function showConsumerGroup(group) {
   ]);
   const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Read by"], ["Committed", "number wide"], ["End", "number wide"], ["Last commit", "number wide"]];
   const details = `State ${group.state}, ${group.type} protocol${group.protocol && `, assignor ${group.protocol}`}`;
-  showMembers("Consumer group", group, details, table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members), table("Partitions", columns, partitions));
+  const state = group.summary && h("ul", { class: "answers" }, answer(lagLevel(group.summary), `${cause(group.summary, now)}.`, details));
+  showMembers("Consumer group", group, state, table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members), table("Partitions", columns, partitions));
+}
+
+async function showSchemas(address) {
+  const asked = location.hash;
+  const subject = address.get("subject");
+  const children = await (subject === null ? subjectList(get, address) : subjectView(get, address));
+  if (asked !== location.hash) return;
+  show(children);
+  document.title = `${subject ?? "Schemas"} – Millrace`;
 }
 
 // Search
@@ -643,7 +532,7 @@ function showSearch() {
     denied.length > 0 && h("p", { class: "warning" }, `Not searched, because they need the permission Read: ${denied.join(", ")}.`),
     problems.slice(0, ROWS.partitions).map(({ topic, partition, reason }) => h("p", { class: "warning" }, `${topic}-${partition} was not searched to its end: ${reason}`)),
     problems.length > ROWS.partitions && h("p", { class: "warning" }, `Neither were ${plural(problems.length - ROWS.partitions, "more partition")}.`),
-    h("div", { id: "records", "data-key": "records" }, records.map(recordElement)),
+    h("div", { id: "records", "data-key": "records" }, records.map((record) => recordElement(record))),
   );
   document.title = "Search – Millrace";
 }
@@ -672,7 +561,7 @@ function health(status, reason) {
     [status.under_replicated_partitions, `Under-replicated partitions: ${status.under_replicated_partitions}.`],
   ].filter(([exists]) => exists).map(([, text]) => answer("warning", text, "Run millrace cluster health for details."));
   const summary = problems.length ? answer("warning", "Only health is shown.", reason) : answer("good", "The cluster is healthy.", reason);
-  return h("ul", { class: "answers", role: "status" }, ...problems, summary);
+  return h("ul", { class: "answers", role: "status" }, ...problems, summary, status.failed_jobs && failedAnswer(status.failed_jobs));
 }
 
 function showLogin(status) {
@@ -708,6 +597,8 @@ async function update() {
   clearTimeout(timer);
   if (document.hidden) return;
   const address = new URLSearchParams(location.hash.slice(1));
+  filter.placeholder = filter.ariaLabel = address.has("schemas") ? "Filter subjects" : "Filter topics and groups";
+  if (address.has("schemas")) filter.value = address.get("schemas");
   const failure = document.getElementById("failure");
   try {
     if (address.has("search")) {
@@ -720,6 +611,7 @@ async function update() {
       }
     } else if (address.has("topic")) await showTopic(address.get("topic"));
     else if (address.has("group")) await showGroup(address.get("group"));
+    else if (address.has("schemas") || address.has("subject")) await showSchemas(address);
     else {
       const status = await get("api/status", { find: filter.value, order: view.order, topics: view.topics, groups: view.groups });
       if (status.starting) show(h("ul", { class: "answers", role: "status" }, answer("warning", "The broker is starting.", "It checks its logs.")));
@@ -745,7 +637,8 @@ async function update() {
 }
 
 document.addEventListener("visibilitychange", update);
-addEventListener("hashchange", () => {
+addEventListener("hashchange", ({ oldURL }) => {
+  if (oldURL.includes("#schemas")) filter.value = "";
   Object.assign(view, { ...ROWS, partition: "", before: "" });
   search = undefined;
   scrollTo(0, 0);
@@ -768,10 +661,14 @@ searchForm.addEventListener("submit", (event) => {
 });
 logout.addEventListener("click", () => logOut(""));
 filter.addEventListener("input", () => {
-  if (location.hash.length > 1) location.hash = "";
+  const isSchemas = location.hash.startsWith("#schemas");
+  if (isSchemas) history.replaceState(null, "", `#schemas=${encodeURIComponent(filter.value)}`);
+  if (!isSchemas && location.hash.length > 1) location.hash = "";
   else update();
 });
+main.addEventListener("toggle", update, { capture: true });
 main.addEventListener("change", ({ target }) => {
+  if (target.matches("select.addresses")) location.hash = target.value;
   if (target.id === "partition") Object.assign(view, { partition: target.value, before: "" });
   update();
 });
@@ -796,6 +693,7 @@ document.addEventListener("keydown", (event) => {
   } else if (event.key === "Escape" && event.target === filter) {
     filter.value = "";
     filter.blur();
+    if (location.hash.startsWith("#schemas")) location.hash = "schemas";
     update();
   }
 });
