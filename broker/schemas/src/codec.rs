@@ -211,7 +211,7 @@ impl Codec {
             Model::Avro(schema) => schema.encode(&value, json, style, &mut out)?.into_iter().for_each(warn),
             Model::Json(schema, validator) => {
                 let validator = validator.get_or_init(|| json::Validator::new(schema, &mut Budget::new()));
-                validator.as_ref().map_err(String::clone)?.check(&value, &mut Budget::new())?;
+                validator.as_ref().map_err(String::clone)?.check(&value, &mut Budget::for_record(json))?;
                 out.extend(json.trim_ascii());
             }
         }

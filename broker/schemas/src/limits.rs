@@ -10,34 +10,39 @@ pub(crate) const NAME_BYTES_MAX: usize = 512;
 /// The objects or messages of a schema with its references. Each needs up to a hundred times its text in memory.
 pub(crate) const BRACES_MAX: usize = 100_000;
 const STEPS_MAX: usize = 4_000_000;
+/// The steps for a JSON record grow with its size.
+const STEPS_PER_BYTE: usize = 20;
 /// How much of a client's text a message repeats.
 const QUOTED_CHARS_MAX: usize = 120;
 
 /// A result whose error says why a schema is refused.
 pub(crate) type Checked<T = ()> = Result<T, String>;
 
-/// The steps that a request has left for parsing and comparing.
+/// The steps that a request has for parsing and comparing, or a record for its validation.
 #[derive(Debug)]
-pub(crate) struct Budget(usize);
+pub(crate) struct Budget {
+    spent: usize,
+    limit: usize,
+}
 
 impl Budget {
     pub(crate) fn new() -> Self {
-        Self(STEPS_MAX)
+        Self { spent: 0, limit: STEPS_MAX }
     }
 
-    /// The steps that were spent, unless some were added.
+    /// Each record has its own, so that its verdict does not depend on the others in its batch.
+    pub(crate) fn for_record(json: &[u8]) -> Self {
+        Self { spent: 0, limit: STEPS_MAX + STEPS_PER_BYTE * json.len() }
+    }
+
     pub(crate) fn spent(&self) -> usize {
-        STEPS_MAX.saturating_sub(self.0)
-    }
-
-    pub(crate) fn add(&mut self, steps: usize) {
-        self.0 = self.0.saturating_add(steps);
+        self.spent
     }
 
     pub(crate) fn spend(&mut self, steps: usize) -> Checked {
-        self.0 = self.0.saturating_sub(steps);
-        if self.0 == 0 {
-            return Err(format!("it is too complex: the check takes more than {STEPS_MAX} steps"));
+        self.spent = self.spent.saturating_add(steps).min(self.limit);
+        if self.spent == self.limit {
+            return Err(format!("it is too complex: the check takes more than {} steps", self.limit));
         }
         Ok(())
     }

@@ -12,8 +12,6 @@ use crate::json::Validator;
 use crate::limits::{Budget, Checked};
 use crate::schema::{JSON, Types};
 
-/// The steps for the JSON of one batch grow with its size.
-const STEPS_PER_BYTE: usize = 20;
 /// Parsed JSON needs many times its bytes in memory.
 const JSON_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The steps that parsing has taken for all of [`CompiledSchemas`]. A step leaves up to about 70 bytes in memory.
@@ -91,19 +89,12 @@ pub struct SubjectCheck<'a> {
     /// Most records have the schema of the one before.
     last: Option<(SchemaId, &'a Arc<Stored>)>,
     last_entry: Option<Arc<Entry>>,
-    budget: Budget,
 }
 
 impl<'a> SubjectCheck<'a> {
     /// Soft-deleted versions of `subject` do not count.
     pub fn new(registry: &'a Registry, subject: String) -> Self {
-        Self {
-            registry,
-            subject: registry.resolve_alias(&subject).into(),
-            last: None,
-            last_entry: None,
-            budget: Budget::new(),
-        }
+        Self { registry, subject: registry.resolve_alias(&subject).into(), last: None, last_entry: None }
     }
 
     /// Checks that the bytes, or else the header, name a schema of the subject. This parses no schema.
@@ -122,7 +113,7 @@ impl<'a> SubjectCheck<'a> {
     pub fn record(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<(), String> {
         let (framed, stored) = self.find(bytes, header)?;
         let checked = match self.entry(stored).compiled()? {
-            Compiled::Json(validator) => self.check_json(validator, framed.payload),
+            Compiled::Json(validator) => Self::check_json(validator, framed.payload),
             Compiled::Binary(codec) => codec.decode_framed(&framed).map(drop),
         };
         checked.map_err(|reason| format!("it does not match the schema {}: {reason}", framed.id))
@@ -140,7 +131,7 @@ impl<'a> SubjectCheck<'a> {
         let Compiled::Json(validator) = entry.compiled()? else {
             return Err(format!("the latest version of {} does not have the type {JSON}", self.subject));
         };
-        let checked = self.check_json(validator, bytes);
+        let checked = Self::check_json(validator, bytes);
         checked.map_err(|reason| format!("it does not match version {number} of {}: {reason}", self.subject))
     }
 
@@ -193,14 +184,13 @@ impl<'a> SubjectCheck<'a> {
         Arc::clone(self.last_entry.insert(entry))
     }
 
-    fn check_json(&mut self, validator: &Validator, bytes: &[u8]) -> Checked {
+    fn check_json(validator: &Validator, bytes: &[u8]) -> Checked {
         if bytes.len() > JSON_BYTES_MAX {
             return Err(format!("it has more than {JSON_BYTES_MAX} bytes"));
         }
         let value: Value =
             serde_json::from_slice(bytes).map_err(|error| format!("it is not JSON: {error}"))?;
-        self.budget.add(STEPS_PER_BYTE * bytes.len());
-        validator.check(&value, &mut self.budget)
+        validator.check(&value, &mut Budget::for_record(bytes))
     }
 }
 
