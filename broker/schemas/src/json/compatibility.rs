@@ -29,8 +29,7 @@ const UNCHANGED: [(&[&str], Kinds); 8] = [
     (&["dependentSchemas"], OBJECT),
 ];
 /// The meaning of these depends on the schemas around them.
-pub(super) const CONTEXTUAL: [&str; 4] =
-    ["unevaluatedItems", "unevaluatedProperties", "$dynamicRef", "$recursiveRef"];
+const CONTEXTUAL: [&str; 4] = ["unevaluatedItems", "unevaluatedProperties", "$dynamicRef", "$recursiveRef"];
 
 pub(crate) fn compare<'a>(reader: &'a Schema, writer: &'a Schema, cx: &mut Comparison<'a>) -> Checked {
     compare_with(Policy::Strict, reader, writer, cx)

@@ -2,7 +2,10 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::io;
 
+use serde::Serialize as _;
+use serde_json::ser::{CompactFormatter, Formatter, Serializer};
 use serde_json::{Number, Value};
 
 use super::elements;
@@ -77,14 +80,62 @@ pub(super) fn kinds(schema: &Value, budget: &mut Budget) -> Checked<Kinds> {
     Ok(kinds)
 }
 
-/// A value as JSON, in which 1.0 is 1.
+/// Writes 1.0 as 1.
+struct WholeNumbers;
+
+impl Formatter for WholeNumbers {
+    fn write_f64<W: ?Sized + io::Write>(&mut self, writer: &mut W, number: f64) -> io::Result<()> {
+        match whole(number) {
+            Some(whole) => self.write_i128(writer, whole),
+            None => CompactFormatter.write_f64(writer, number),
+        }
+    }
+}
+
+/// `None` also beyond the integers that the parser keeps exact.
+fn whole(number: f64) -> Option<i128> {
+    (number.fract() == 0.0 && number.abs() < 1e20).then_some(number as i128)
+}
+
+fn integer(number: &Number) -> Option<i128> {
+    number.as_i128().or_else(|| whole(number.as_f64()?))
+}
+
+/// A value as JSON, which is the same for equal values.
 pub(super) fn text(value: &Value, budget: &mut Budget) -> Checked<String> {
-    let text = match value.as_f64() {
-        Some(number) if value.is_f64() && number.fract() == 0.0 => format!("{number:.0}"),
-        _ => value.to_string(),
-    };
+    let mut text = Vec::new();
+    value
+        .serialize(&mut Serializer::with_formatter(&mut text, WholeNumbers))
+        .map_err(|error| error.to_string())?;
     budget.spend(2 + text.len() / 8)?;
-    Ok(text)
+    String::from_utf8(text).map_err(|error| error.to_string())
+}
+
+/// The digits of a number without its sign, and the power of ten by which they are multiplied.
+fn decimal(number: &Number) -> Option<(u128, i32)> {
+    let text = match number.as_i128() {
+        Some(integer) => format!("{:e}", integer.unsigned_abs()),
+        None => format!("{:e}", number.as_f64()?.abs()),
+    };
+    let (digits, exponent) = text.split_once('e')?;
+    let digits = digits.replace('.', "");
+    Some((digits.parse().ok()?, exponent.parse::<i32>().ok()? + 1 - digits.len() as i32))
+}
+
+pub(super) fn is_multiple(number: &Number, divisor: &Number) -> bool {
+    if let Some((number, divisor)) = number.as_i128().zip(divisor.as_i128()) {
+        return number.checked_rem(divisor) == Some(0);
+    }
+    // 19.99 / 0.01 is not whole in binary. For a large quotient, the allowance for that would accept every number.
+    let quotient = number.as_f64().unwrap_or_default() / divisor.as_f64().unwrap_or(1.0);
+    if quotient.abs() < 1e12 {
+        return (quotient - quotient.round()).abs() <= quotient.abs() * 4.0 * f64::EPSILON;
+    }
+    let Some(((digits, exponent), (divisor @ 1.., scale))) = decimal(number).zip(decimal(divisor)) else {
+        return false;
+    };
+    // The divisor has at most 64 factors 2 or 5, so further zeros change nothing.
+    exponent >= scale && (scale..exponent).take(64).fold(digits % divisor, |rest, _| rest * 10 % divisor) == 0
 }
 
 /// The values of these kinds that all `schemas` list. `None` if they allow unlisted values.
@@ -133,7 +184,7 @@ pub(super) fn bounds<'a>(
 }
 
 pub(super) fn order(left: &Number, right: &Number) -> Option<Ordering> {
-    match left.as_i128().zip(right.as_i128()) {
+    match integer(left).zip(integer(right)) {
         Some((left, right)) => Some(left.cmp(&right)),
         None => left.as_f64().partial_cmp(&right.as_f64()),
     }
