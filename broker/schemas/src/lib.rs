@@ -21,8 +21,8 @@ mod times;
 pub use self::codec::{Codec, Framed, KEY_HEADER, SchemaId, VALUE_HEADER};
 pub use self::decoder::{Decoded, Decoder, Source, frames};
 pub use self::registry::{
-    Audit, Effect, Error, Need, Outcome, Permission, Record, Registry, Request, SubjectCheck, Unsupported,
-    topic_of,
+    Audit, ContentCheck, Effect, Error, Need, Outcome, Permission, Record, Registry, Request, SubjectCheck,
+    Unsupported, topic_of,
 };
 
 /// The topic that stores the registry.

@@ -48,6 +48,7 @@ impl Call<'_> {
             };
             return Err(Error::new(code, format!("Subject '{subject}' Version {number} {reason}")));
         }
+        self.check_usable_without(subject, number)?;
         let numbers = BTreeSet::from([number]);
         self.check_unreferenced(subject, &numbers, is_permanent)?;
         if is_permanent {

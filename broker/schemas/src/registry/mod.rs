@@ -12,6 +12,7 @@ mod register;
 mod request;
 mod settings;
 mod state;
+mod usable;
 mod validate;
 
 use serde_json::{Value, json};
@@ -21,6 +22,7 @@ pub use self::error::Error;
 use self::request::Query;
 pub use self::request::{Effect, Request};
 pub use self::state::{Record, Registry};
+pub use self::usable::ContentCheck;
 pub use self::validate::SubjectCheck;
 use crate::limits::Budget;
 use crate::schema::{AVRO, JSON, PROTOBUF};
@@ -69,6 +71,7 @@ struct Call<'a> {
     request: &'a Request,
     query: Query,
     allows: &'a dyn Fn(Need<'_>) -> bool,
+    content_check: &'a dyn Fn(&str) -> Option<ContentCheck>,
     budget: Budget,
     records: Vec<Record>,
 }
@@ -80,11 +83,31 @@ impl Registry {
     /// # Errors
     /// With Confluent's error codes.
     pub fn handle(&self, request: &Request, allows: &dyn Fn(Need<'_>) -> bool) -> Result<Outcome> {
+        self.handle_with(request, allows, &|_| None)
+    }
+
+    /// As [`Registry::handle`]. `content_check` says how a topic checks its values. A schema that cannot do so is refused.
+    ///
+    /// # Errors
+    /// With Confluent's error codes.
+    pub fn handle_with(
+        &self,
+        request: &Request,
+        allows: &dyn Fn(Need<'_>) -> bool,
+        content_check: &dyn Fn(&str) -> Option<ContentCheck>,
+    ) -> Result<Outcome> {
         let segments = request.segments()?;
         let path: Vec<_> = segments.iter().map(String::as_str).collect();
         let query = request.query();
-        let mut call =
-            Call { registry: self, request, query, allows, budget: Budget::new(), records: Vec::new() };
+        let mut call = Call {
+            registry: self,
+            request,
+            query,
+            allows,
+            content_check,
+            budget: Budget::new(),
+            records: Vec::new(),
+        };
         let reply = call.route(&call.resolve_path(&path)?)?;
         if !call.records.is_empty() && path.first() == Some(&"subjects") {
             call.records.splice(..0, self.takeover_record());

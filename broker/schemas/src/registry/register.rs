@@ -181,6 +181,7 @@ impl<'a> Call<'a> {
         };
         let candidate = self.candidate(subject)?;
         self.check_names(subject, &candidate)?;
+        self.check_usable(subject, &candidate.content)?;
         let problems = self.problems(subject, &candidate, versions)?;
         let mut reply = json!({"is_compatible": problems.is_empty()});
         if self.query.flag("verbose") {
@@ -295,6 +296,7 @@ impl<'a> Call<'a> {
         check_subject(subject)?;
         self.check_writable(Some(subject))?;
         let content = Content { text: candidate.schema()?.text.clone(), ..candidate.content.clone() };
+        self.check_usable(subject, &content)?;
         let registry = self.registry;
         self.check_room(1, content.bytes() + metadata::bytes(&candidate.metadata.effective))?;
         let last = registry.versions_of(subject, true).next_back().map_or(0, |last| last.0);

@@ -231,3 +231,27 @@ fn a_change_in_a_reference_is_compared() {
         assert!(error.code == 409 && error.message.contains(path), "{error}");
     }
 }
+
+#[test]
+fn the_lenient_policy_assumes_only_that_a_writer_names_its_properties() {
+    let with = |kind: &str| json!({"properties": {"a": {"type": kind}}});
+    let closed = json!({"properties": {"a": {"type": "string"}}, "additionalProperties": false});
+    for (old, new, is_compatible) in [
+        (json!({"items": {"anyOf": [{}]}}), json!({"items": {"anyOf": [with("string")]}}), true),
+        (with("string"), closed, true),
+        (with("string"), json!({"additionalProperties": false}), false),
+        (with("string"), json!({"required": ["b"]}), false),
+        (json!({"required": ["a"]}), with("string"), false),
+        (json!({}), json!({"additionalProperties": {"type": "string"}}), false),
+        (json!({"additionalProperties": {"type": "integer"}}), with("string"), false),
+        (json!({"patternProperties": {"a": {"type": "integer"}}}), with("string"), false),
+        (json!({"$ref": "#/$defs/b", "$defs": {"b": {}}, "allOf": [with("integer")]}), with("string"), false),
+        (json!({"not": with("string")}), json!({"not": {}}), false),
+    ] {
+        let mut log = Log::default();
+        log.call("PUT /config", &json!({"compatibilityPolicy": "LENIENT"})).unwrap();
+        log.register("a", &schema(JSON, &old.to_string())).unwrap();
+        let code = log.register("a", &schema(JSON, &new.to_string())).err().map(|error| error.code);
+        assert_eq!(code, (!is_compatible).then_some(409), "{old}\n{new}");
+    }
+}

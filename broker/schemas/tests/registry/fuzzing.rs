@@ -3,12 +3,12 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use millrace_schemas::{Codec, Error, Registry, Request};
+use millrace_schemas::{Codec, ContentCheck, Error, Registry, Request};
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 /// A format, a schema, and a record of that schema as JSON.
-const SAMPLES: [(&str, &str, &str); 5] = [
+const SAMPLES: [(&str, &str, &str); 6] = [
     (
         "AVRO",
         r#"{"type":"record","name":"R","namespace":"n","aliases":["S"],"fields":[{"name":"a","type":["null","R"],"default":null},
@@ -22,6 +22,12 @@ const SAMPLES: [(&str, &str, &str); 5] = [
         "a":{"$ref":"#/$defs/d%20e"},"b":{"oneOf":[{"const":1},{"$ref":"../a/b"}]},"c":{"items":[{"enum":["é",2.5]}],"maxItems":3}},
         "patternProperties":{"^x":{"minimum":0,"multipleOf":2}},"$defs":{"d e":{"$anchor":"d","anyOf":[{"not":{"items":{"$ref":"#d"}}},true]}}}"##,
         r#"{"a":1,"c":["é",2],"x1":4}"#,
+    ),
+    (
+        "JSON",
+        r##"{"$schema":"https://json-schema.org/draft/2020-12/schema","$dynamicAnchor":"n","unevaluatedProperties":{"$dynamicRef":"#n"},
+        "if":{"contains":{"type":"number","multipleOf":1e-20}},"unevaluatedItems":{"pattern":"^(?!\\s*$)(?i:é|[\\w-.\\uD83D\\uDE00]){1,9}(?<=\\p{Nd})\\b"}}"##,
+        r#"{"a":[1.5,"é.1"]}"#,
     ),
     (
         "PROTOBUF",
@@ -158,9 +164,10 @@ pub(crate) fn exercise(bytes: &[u8]) -> Reached {
     let Ok(id) = id else { return reached };
     reached.is_valid = true;
     let stored = call(&mut registry, &format!("GET /schemas/ids/{id}"), &Value::Null).unwrap();
-    for (subject, body) in [("stored", &stored), ("again", &new)] {
+    for (subject, body) in [("stored-value", &stored), ("again", &new)] {
         assert_eq!(register(&mut registry, subject, body), Ok(id.clone()));
     }
+    drop(registry.check_topic("stored", ContentCheck::Record));
     drop(call(&mut registry, &format!("GET /schemas/ids/{id} format=serialized"), &Value::Null));
 
     let old = call(&mut registry, "GET /subjects/old/versions/1", &Value::Null).unwrap_or_default();

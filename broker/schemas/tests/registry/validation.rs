@@ -1,14 +1,18 @@
 //! Checks of records against a subject.
 
-use millrace_schemas::SubjectCheck;
+use millrace_schemas::{ContentCheck, SubjectCheck};
 use serde_json::{Value, json};
 
 use crate::{JSON, Log, numbered, record, schema};
 
-fn check_json(text: Value, value: &str) -> Result<(), String> {
+fn log_with(text: &Value) -> Log {
     let mut log = Log::default();
-    log.register("a", &schema(JSON, &text.to_string())).unwrap();
-    SubjectCheck::new(&log.registry, "a".to_owned()).json(value.as_bytes())
+    log.register("a-value", &schema(JSON, &text.to_string())).unwrap();
+    log
+}
+
+fn check_json(text: Value, value: &str) -> Result<(), String> {
+    SubjectCheck::new(&log_with(&text).registry, "a-value".to_owned()).json(value.as_bytes())
 }
 
 #[track_caller]
@@ -66,12 +70,88 @@ fn what_cannot_be_checked_is_refused() {
         all.insert("60".to_owned(), json!(true));
         for (text, reason) in [
             (json!({"not": {"$ref": "#/$defs/0"}, "$defs": all}), "too complex"),
-            (json!({"anyOf": [{"$ref": "#"}]}), "more than 256 schemas"),
-            (json!({"pattern": "(?=a)"}), "look-around"),
-            (json!({"pattern": "((a{100}){100}){100}"}), "size limit"),
-            (json!({"unevaluatedProperties": false}), "unevaluatedProperties is not supported"),
+            (json!({"anyOf": [{"$ref": "#"}]}), "within each other"),
+            (json!({"if": true, "then": {"$dynamicRef": "#"}}), "within each other"),
+            (json!({"$dynamicRef": "other.json"}), "never fetched"),
+            (json!({"pattern": r"(a)\1"}), "backreference"),
+            (json!({"pattern": "((a{100}){100}){100}"}), "too complex"),
+            (json!({"pattern": "(?=".repeat(17) + &")".repeat(17)}), "16 look-arounds"),
+            (json!({"pattern": "(".repeat(5000) + &")".repeat(5000)}), "nested"),
         ] {
-            assert_refused(check_json(text, "1"), reason);
+            let log = log_with(&text);
+            assert_refused(log.registry.check_topic("a", ContentCheck::Json), reason);
+            assert_refused(SubjectCheck::new(&log.registry, "a-value".to_owned()).json(b"1"), reason);
+        }
+    });
+}
+
+#[test]
+fn a_topic_keeps_working_with_a_schema_that_a_new_topic_cannot_have() {
+    for (text, reason) in [
+        (json!({"properties": {"a": {"$ref": "#/properties/a"}}}), "form a loop"),
+        (json!({"$schema": "https://example.com/own"}), "none of the drafts"),
+    ] {
+        assert_refused(log_with(&text).registry.check_topic("a", ContentCheck::Record), reason);
+        assert_eq!(check_json(text, "{}"), Ok(()));
+    }
+}
+
+#[test]
+fn a_verdict_does_not_depend_on_earlier_records() {
+    // Each branch reads the whole name, so a record takes far more steps than its bytes add.
+    let log = log_with(
+        &json!({"allOf": vec![json!({"required": ["a"], "dependencies": {"b".repeat(16_000): []}}); 50]}),
+    );
+    let mut check = SubjectCheck::new(&log.registry, "a-value".to_owned());
+    for _ in 0..200 {
+        assert_eq!(check.json(br#"{"a": 1}"#), Ok(()));
+    }
+}
+
+#[test]
+fn patterns_have_the_syntax_of_ecma_262_and_common_extensions() {
+    for (pattern, matching, other) in [
+        // pydantic's Decimal.
+        (r"^(?!^[-+.]*$)[+-]?0*\d*\.?\d*$", "-12.50", "-."),
+        ("^.{1,1000}$", &"支".repeat(1000), &"支".repeat(1001)),
+        (r"^\p{L}{1,255}$", "Müller", "M1"),
+        (r"(?<=ab+)c(?<!bbc)", "abc", "abbc"),
+        ("^(a+)+$", "aa", &("a".repeat(100) + "b")),
+        (r"^[\w-.]+$", "a-.", "a/"),
+        (r"^[+--[&&~~]+$", ",[&~", "a"),
+        (r"^\${{.*}}\<\/$", "${{a}}</", "${a}</"),
+        (r"^[^][]?\cJ[\b]\0$", "\n\n\u{8}\0", ""),
+        (r"^[\uD83D\uDE00-\uD83D\uDE4F]\s$", "😁\u{feff}", "😁\u{85}"),
+        (r"(?i)\A(?P<name>[[:alpha:]])[^]][a-z&&[^b]]é\Z", "axCÉ", "axbé"),
+    ] {
+        let check = |text: &str| check_json(json!({"pattern": pattern}), &json!(text).to_string());
+        assert_eq!(check(matching), Ok(()), "{pattern}");
+        assert_refused(check(other), "does not match '");
+    }
+}
+
+#[test]
+fn keywords_see_the_schemas_around_them() {
+    let tree =
+        json!({"$id": "tree", "$dynamicAnchor": "node", "properties": {"next": {"$dynamicRef": "#node"}}});
+    let closed = json!({"$id": "https://example.com/closed", "$dynamicAnchor": "node", "allOf": [{"$ref": "tree"}],
+        "anyOf": [true, {"properties": {"n": {"const": [1]}}}], "unevaluatedProperties": false, "$defs": {"tree": tree}});
+    assert_eq!(check_json(closed.clone(), r#"{"next": {"n": [1.0]}}"#), Ok(()));
+    assert_refused(check_json(closed, r#"{"next": {"n": [2]}}"#), "field 'next.n' is not allowed");
+}
+
+#[test]
+fn deep_records_fit_the_steps_and_the_stack() {
+    crate::limits::on_a_small_stack(|| {
+        let nested = |levels: usize| {
+            r#"{"op": "or", "arg": "#.repeat(levels) + r#"{"op": "or"}"# + &"}".repeat(levels)
+        };
+        let branches =
+            ["and", "not", "or"].map(|op| json!({"properties": {"arg": {"$ref": "#"}, "op": {"const": op}}}));
+        assert_eq!(check_json(json!({"oneOf": branches}), &nested(80)), Ok(()));
+        let pattern = "(?=".repeat(16) + &"(".repeat(220) + &")".repeat(236);
+        for keyword in ["additionalProperties", "unevaluatedProperties"] {
+            assert_eq!(check_json(json!({keyword: {"$ref": "#"}, "pattern": pattern}), &nested(126)), Ok(()));
         }
     });
 }

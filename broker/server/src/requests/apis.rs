@@ -118,7 +118,7 @@ apis! {
     RemoveRaftVoter:              All,        Allowed,  Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { voters::remove_raft_voter(&s.quorum, &s.controller, &c, r).await });
     UpdateRaftVoter:              Controller, Never,    Debt,    Node,                      |s, c, r| H::pending(async move { voters::update_raft_voter(&s.quorum, &s.controller, &c, r).await });
 
-    CreateTopics:                 All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::create_topics(&s.controller, &s.restorer(), &c, r).await });
+    CreateTopics:                 All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::create_topics(&s, &s.controller, &s.restorer(), &c, r).await });
     DeleteTopics:                 All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::delete_topics(&s.controller, &s.metadata, &s.config, s.backup_writer.as_deref(), &c, r).await });
     CreatePartitions:             All,        Required, Debt,    PerResource,               |s, c, r| H::pending(async move { topics::create_partitions(&s.controller, &c, r).await });
     ElectLeaders:                 All,        Required, Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { topics::elect_leaders(&s.controller, &c, &r).await });

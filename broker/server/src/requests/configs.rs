@@ -188,6 +188,33 @@ macro_rules! take_takeovers {
     }};
 }
 
+/// As `take_denied`, for topics that would begin to validate with a schema that cannot check records.
+macro_rules! take_unusable_validation {
+    ($service:expr, $context:expr, $request:expr, $api:ident, $is_stored:expr) => {{
+        let (topic, mut settings) = (ResourceType::Topic.wire_id(), Vec::new());
+        for resource in &$request.resources {
+            if resource.resource_type == topic && $context.is_at_first_broker() {
+                for entry in resource.configs.iter().filter($is_stored) {
+                    let value = entry.value.as_deref().unwrap_or_default();
+                    settings.push((resource.resource_name.as_str(), entry.name.as_str(), value));
+                }
+            }
+        }
+        let refused = $service.refuse_validation(&$context.access, &settings).await;
+        $request.resources.retain(|resource| {
+            resource.resource_type != topic || !refused.contains_key(&resource.resource_name)
+        });
+        Vec::from_iter(refused.into_iter().map(|(resource_name, failure)| {
+            $api::AlterConfigsResourceResponse {
+                error_code: failure.code,
+                error_message: failure.message,
+                resource_type: topic,
+                resource_name,
+            }
+        }))
+    }};
+}
+
 fn describe_resource(
     image: &ClusterImage,
     config: &ServerConfig,
@@ -360,6 +387,7 @@ pub(super) async fn alter_configs(
 ) -> alter::AlterConfigsResponse {
     let mut denied = take_denied!(context, request, alter, |_| true);
     denied.extend(take_takeovers!(service, request, alter));
+    denied.extend(take_unusable_validation!(service, context, request, alter, |_| true));
     if request.resources.is_empty() && !denied.is_empty() {
         return alter::AlterConfigsResponse { throttle_time_ms: 0, responses: denied };
     }
@@ -418,6 +446,9 @@ pub(super) async fn incremental_alter_configs(
 ) -> incremental::IncrementalAlterConfigsResponse {
     let mut denied = take_denied!(context, request, incremental, |it| it.config_operation != DELETE);
     denied.extend(take_takeovers!(service, request, incremental));
+    denied.extend(take_unusable_validation!(service, context, request, incremental, |entry| entry
+        .config_operation
+        != DELETE));
     denied.extend(take_unknown_dirs(&config.load(), &mut request));
     if request.resources.is_empty() && !denied.is_empty() {
         return incremental::IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses: denied };

@@ -83,6 +83,11 @@ impl RequestContext {
         self.access.is_node()
     }
 
+    /// Whether a client has sent the request to this node as a broker. Only brokers read the schema registry.
+    pub(super) fn is_at_first_broker(&self) -> bool {
+        self.is_for_broker && !self.session.state.is_forwarded()
+    }
+
     /// For requests to the controller on behalf of this client.
     pub(super) fn origin(&self) -> Origin<'_> {
         Origin::Client(self.client(), self.client_id.as_deref())

@@ -32,7 +32,7 @@ use millrace_service::backup::{BackupWriter, Restorer, is_restore};
 use millrace_service::config::LiveConfig;
 use millrace_service::controller::{ControllerChannel, Origin};
 use millrace_service::metadata::MetadataView;
-use millrace_service::{REGISTRY_MODE, writes_registry};
+use millrace_service::{REGISTRY_MODE, Service, writes_registry};
 use tracing::{error, info};
 
 use super::context::RequestContext;
@@ -47,6 +47,7 @@ const FIRST_WITHOUT_RESULTS: i16 = 2;
 const SAFE_DOWNGRADE: i8 = 2;
 
 pub(super) async fn create_topics(
+    service: &Service,
     controller: &ControllerChannel,
     restorer: &Restorer,
     context: &RequestContext,
@@ -55,14 +56,15 @@ pub(super) async fn create_topics(
     let access = &context.access;
     let is_denied = |name: &str| access.check_cluster_or_topic(Operation::CREATE, name).is_err();
     let denied: Vec<_> = request.topics.extract_if(.., |topic| is_denied(&topic.name)).collect();
-    let restored = restore_topics(restorer, access, &mut request).await;
+    let mut answered = restore_topics(restorer, access, &mut request).await;
+    answered.extend(take_unusable_validation(service, context, &mut request).await);
     let mut response = CreateTopicsResponse::default();
-    if denied.is_empty() && restored.is_empty() || !request.topics.is_empty() {
+    if denied.is_empty() && answered.is_empty() || !request.topics.is_empty() {
         response = mutations::forward(controller, context, &request)
             .await
             .unwrap_or_else(|error| not_created(&request, &error));
     }
-    response.topics.extend(restored);
+    response.topics.extend(answered);
     for topic in &mut response.topics {
         if topic.error_code.is_ok()
             && !access.allows(Operation::DESCRIBE_CONFIGS, Resource::topic(&topic.name))
@@ -116,6 +118,35 @@ async fn restore_topics(
         });
     }
     results
+}
+
+/// Takes the new topics out of a request that would validate with a schema that cannot check records.
+async fn take_unusable_validation(
+    service: &Service,
+    context: &RequestContext,
+    request: &mut CreateTopicsRequest,
+) -> Vec<CreatableTopicResult> {
+    let (image, mut settings) = (service.metadata.load(), Vec::new());
+    for topic in &request.topics {
+        if context.is_at_first_broker() && !is_restore(topic) && image.topics.by_name(&topic.name).is_none() {
+            for entry in &topic.configs {
+                settings.push((
+                    topic.name.as_str(),
+                    entry.name.as_str(),
+                    entry.value.as_deref().unwrap_or_default(),
+                ));
+            }
+        }
+    }
+    let refused = service.refuse_validation(&context.access, &settings).await;
+    request.topics.retain(|topic| !refused.contains_key(&topic.name));
+    let results = refused.into_iter().map(|(name, failure)| CreatableTopicResult {
+        name,
+        error_code: failure.code,
+        error_message: failure.message,
+        ..CreatableTopicResult::default()
+    });
+    results.collect()
 }
 
 /// Clients expect one result for each name.

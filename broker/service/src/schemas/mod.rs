@@ -4,6 +4,7 @@
 mod decoding;
 mod other_topic;
 mod topic;
+mod validation;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -143,7 +144,12 @@ impl Service {
         }
         let (registry, access, request) =
             (Arc::clone(&view.registry), principal.access.clone(), request.clone());
-        self.schemas.threads.run(move || registry.handle(&request, &|need| allows(&access, need))).await
+        let image = self.metadata.load();
+        let check = move |topic: &str| validation::content_check(image.configs.validation(topic));
+        self.schemas
+            .threads
+            .run(move || registry.handle_with(&request, &|need| allows(&access, need), &check))
+            .await
     }
 
     /// The record that a restored `_schemas` needs before its first change.
