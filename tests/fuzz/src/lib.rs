@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+#[cfg(feature = "millrace-protocol")]
 use millrace_protocol::records::{BATCH_HEADER_BYTES, LOG_OVERHEAD_BYTES, MAGIC_OFFSET, MAGIC_V2, crc32c};
 
 /// A time after that of all sample records.
@@ -23,6 +24,7 @@ pub fn write_seeds(seeds: impl IntoIterator<Item = Vec<u8>>) {
 }
 
 /// Corrects the checksums of batches, as any client can. Without it, mutations would not get past the checksum.
+#[cfg(feature = "millrace-protocol")]
 pub fn correct_checksums(mut bytes: &mut [u8]) {
     const CRC: std::ops::Range<usize> = MAGIC_OFFSET + 1..MAGIC_OFFSET + 5;
     while bytes.len() >= BATCH_HEADER_BYTES && bytes[MAGIC_OFFSET] == MAGIC_V2 as u8 {
