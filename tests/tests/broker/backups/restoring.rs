@@ -194,7 +194,10 @@ fn size_retention_waits_for_the_cleaning_of_a_restored_topic() {
     node.broker.process.kill();
     node.broker.respawn_with(&[QUICK_RETENTION, "log.cleaner.enable=true", "log.cleaner.backoff.ms=500"]);
     node.broker.wait_ready();
-    until("all segments are compacted", || (node.committed("table", "%k").len() <= 501).then_some(()));
+    // The size of the active segment depends on the uploads. If it fits within the limit, it is neither rolled nor compacted.
+    until("the log is within retention.bytes", || {
+        (node.committed("table", "%k%v").concat().len() <= 100_000).then_some(())
+    });
     assert_live(&node);
 }
 
