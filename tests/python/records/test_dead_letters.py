@@ -39,8 +39,12 @@ def test_each_job_returns_once_although_commands_are_killed_and_run_at_once(clus
         assert contents(after[len(before) :]) == contents(before)
     assert cluster.lines("dead-letters list mails") == []
     assert [it["retried"] for it in cluster.lines("dead-letters list mails --all")] == [True] * count
-    delivered = cluster.out("consume mails --queue mails --until-end --format '%k\\n'").split()
-    assert sorted(delivered) == sorted(f"k{number}" for number in range(count))
+    # A pipe gets one job at a time.
+    delivered = cluster.directory / "delivered"
+    with delivered.open("w") as file:
+        argv = cluster.argv("consume mails --queue mails --until-end --format '%k\\n'")
+        subprocess.run(argv, stdout=file, env=cluster.environment, timeout=150, check=True)
+    assert sorted(delivered.read_text().split()) == sorted(f"k{number}" for number in range(count))
 
 
 def test_other_groups_do_not_get_a_job_twice(cluster):
