@@ -485,7 +485,11 @@ impl Partitions {
         }
         let specs = new.iter().map(|replica| {
             let Leadership { is_replicated, leader_epoch, .. } = replica.leadership;
-            let (partition, config) = (replica.partition(), Arc::clone(&replica.config));
+            let (partition, mut config) = (replica.partition(), Arc::clone(&replica.config));
+            if leader_epoch >= SKIPPED_EPOCHS {
+                // Retention can visit an open log before `apply_to` has marked it as restored and set its limit.
+                Arc::make_mut(&mut config).retention.bytes = -1;
+            }
             let spec = LogSpec { partition, topic_id: replica.topic_id, config, dir: replica.dir };
             let is_dispensable = replica.is_dispensable;
             (spec, Replication { leader_epoch: is_replicated.then_some(leader_epoch), is_dispensable })
