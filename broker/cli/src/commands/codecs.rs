@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use millrace_client::{Admin, ClientError, ConsumerRecord, RegistryRefusal, subject_in_path};
+use millrace_protocol::ErrorCode;
 use millrace_schemas::{Codec, Decoded, Decoder, Framed, SchemaId, Source, frames};
 use serde_json::Value;
 
@@ -21,6 +22,10 @@ const UNAVAILABLE: i32 = 50301;
 
 pub(crate) async fn get(admin: &Admin, target: String) -> Result<Value, String> {
     reply_or_reason(admin.registry("GET", &target, None).await)
+}
+
+pub(crate) fn is_forbidden(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED)
 }
 
 fn reply_or_reason(response: Result<Result<Value, RegistryRefusal>, ClientError>) -> Result<Value, String> {
@@ -48,7 +53,7 @@ async fn load_schema(
             Ok(reply) => {
                 reply.as_ref().is_err_and(|refusal| *code.get_or_init(|| refusal.code) == UNAVAILABLE)
             }
-            Err(error) => !matches!(error, ClientError::Unsupported { .. }),
+            Err(error) => !matches!(error, ClientError::Unsupported { .. }) && !is_forbidden(error),
         };
         reply_or_reason(response).inspect_err(|reason| {
             if is_outage {

@@ -10,7 +10,7 @@ use millrace_schemas::{Codec, KEY_HEADER, SchemaId, Source, VALUE_HEADER, frames
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::commands::codecs::{frames_of, get};
+use crate::commands::codecs::{frames_of, get, is_forbidden};
 use crate::commands::failure::Failure;
 use crate::commands::payload::header_bytes;
 use crate::commands::produce::record::InputRecord;
@@ -26,7 +26,6 @@ const SCHEMAS_MAX: usize = 100_000;
 const SCHEMA_BYTES_MAX: usize = 256 << 20;
 /// A number or a UUID can begin like a schema's id, and is at most this long.
 const NUMBER_BYTES_MAX: usize = 16;
-const FORBIDDEN: i32 = 40301;
 const IGNORE: &str = "to keep the bytes of the records whatever they mean, pass --ignore-schemas";
 
 const DECLARE: &str = "name the parts that have schemas with --schemas-in key, value or key,value; if neither has, pass --ignore-schemas";
@@ -118,7 +117,11 @@ impl<'a> SourceSchemas<'a> {
             if part == KEY
                 && self.declared.is_empty()
                 && record.key.as_ref().is_some_and(|key| key.len() == size_of::<i64>())
-                && matches!(self.admin.registry("GET", &path_of(id), None).await, Ok(Err(refusal)) if refusal.code == FORBIDDEN)
+                && self
+                    .admin
+                    .registry("GET", &path_of(id), None)
+                    .await
+                    .is_err_and(|error| is_forbidden(&error))
             {
                 self.unknown_ids[part].insert(id);
                 continue;
