@@ -168,12 +168,9 @@ impl Decoder {
         let source = known.source.as_ref().map_err(|reason| unavailable(reason))?;
         let codec = known.codec.get_or_init(|| source.codec()).as_ref();
         let codec = codec.map_err(|reason| format!("the schema {id} is invalid: {reason}"))?;
-        let json = match codec.decode_with(framed, self.style) {
-            // The message in an `Any` may be of another version than the schema's.
-            Err(_) if self.style == Style::Readable => codec.decode_with(framed, Style::Alternative),
-            json => json,
-        };
-        json.map_err(|reason| format!("it does not fit the schema {id}: {reason}"))
+        codec
+            .decode_with(framed, self.style)
+            .map_err(|reason| format!("it does not fit the schema {id}: {reason}"))
     }
 
     /// The other JSON that filters match, which has Avro's times as numbers, and `Any` and `FieldMask` as ordinary messages.

@@ -11,6 +11,8 @@ const DEPTH_MAX: usize = 100;
 /// The JSON of a record can have this size, plus [`GROWTH_MAX`] bytes for each byte of the record, up to [`BYTES_MAX`].
 const BYTES_MIN: usize = 64 * 1024;
 const GROWTH_MAX: usize = 256;
+/// The readable format also has the default values that Protobuf does not store.
+const READABLE_GROWTH_MAX: usize = 4096;
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 const PLACE: &str = "field '";
 
@@ -37,7 +39,8 @@ pub(crate) struct JsonWriter {
 
 impl JsonWriter {
     pub(crate) fn for_record(bytes: &[u8], style: Style) -> Self {
-        let bytes_max = bytes.len().saturating_mul(GROWTH_MAX).saturating_add(BYTES_MIN).min(BYTES_MAX);
+        let growth = if style == Style::Readable { READABLE_GROWTH_MAX } else { GROWTH_MAX };
+        let bytes_max = bytes.len().saturating_mul(growth).saturating_add(BYTES_MIN).min(BYTES_MAX);
         Self { text: String::new(), bytes_max, depth: 0, style }
     }
 
@@ -83,6 +86,20 @@ impl JsonWriter {
 
     pub(crate) fn object(&mut self, fields: impl FnOnce(&mut Self) -> Checked) -> Checked {
         self.nested(('{', '}'), fields)
+    }
+
+    /// As [`Self::object`], but after an error it has written nothing and returns false. The dropped text counts for the limit.
+    pub(crate) fn try_object(&mut self, fields: impl FnOnce(&mut Self) -> Checked) -> Checked<bool> {
+        let (length, depth) = (self.text.len(), self.depth);
+        match self.object(fields) {
+            Err(_) if self.text.len() <= self.bytes_max => {
+                self.bytes_max -= self.text.len() - length;
+                self.text.truncate(length);
+                self.depth = depth;
+                Ok(false)
+            }
+            written => written.map(|()| true),
+        }
     }
 
     fn nested(&mut self, (open, close): (char, char), content: impl FnOnce(&mut Self) -> Checked) -> Checked {

@@ -59,8 +59,8 @@ impl Logical {
         Some((text, bytes))
     }
 
-    /// It never rounds.
-    pub(super) fn write(self, text: &str, out: &mut Vec<u8>) -> Checked {
+    /// It never rounds. A string that is no UUID gives only a warning, because other producers store such strings.
+    pub(super) fn write(self, text: &str, out: &mut Vec<u8>) -> Checked<Option<String>> {
         let wrong = |what: &str| expected(what, &text.into());
         let uuid =
             || uuid_of(text).ok_or_else(|| wrong("a UUID such as \"123e4567-e89b-12d3-a456-426614174000\""));
@@ -78,9 +78,9 @@ impl Logical {
                 write_signed(out, units.map_err(|_| wrong("a time between the years 1678 and 2261"))?);
             }
             Self::UuidString => {
-                uuid()?;
                 write_signed(out, text.len() as i64);
                 out.extend(text.as_bytes());
+                return Ok(uuid().err());
             }
             Self::UuidFixed => out.extend(uuid()?.to_be_bytes()),
             Self::Duration => {
@@ -90,7 +90,7 @@ impl Logical {
                 out.extend(parts.into_iter().flat_map(u32::to_le_bytes));
             }
         }
-        Ok(())
+        Ok(None)
     }
 }
 

@@ -90,7 +90,16 @@ impl Schema {
                 .and_then(|json| numbers.collect(value, json))
                 .map_err(|error| error.to_string())?;
         }
-        let mut encoder = Encoder { schema: self, style, out, budget: Budget::new(), numbers, warning: None };
+        let mut encoder = Encoder {
+            schema: self,
+            style,
+            out,
+            budget: Budget::new(),
+            numbers,
+            warning: None,
+            rounding: 0,
+            is_default: false,
+        };
         encoder.write(self.root, value, 0)?;
         Ok(encoder.warning)
     }
@@ -176,13 +185,18 @@ struct Encoder<'a> {
     budget: Budget,
     numbers: WrittenNumbers<'a>,
     warning: Option<String>,
+    /// The worst [`Self::rank`] of the numbers in the current branch of a union.
+    rounding: u8,
+    /// A schema has its defaults in Avro's own JSON, and they take the first branch that fits.
+    is_default: bool,
 }
 
 impl Encoder<'_> {
     fn write(&mut self, id: TypeId, value: &Value, depth: usize) -> Checked {
         self.budget.read(value.as_str().unwrap_or_default())?;
         let schema = self.schema;
-        let (decimal, is_readable) = (schema.decimals.get(&id), self.style == Style::Readable);
+        let (decimal, is_readable) =
+            (schema.decimals.get(&id), self.style == Style::Readable && !self.is_default);
         if let (Some(decimal), Value::String(text), None) = (decimal, value, &self.warning)
             && !is_readable
             && text.parse::<f64>().is_ok_and(f64::is_finite)
@@ -194,7 +208,8 @@ impl Encoder<'_> {
         }
         match (&schema.types[id], value) {
             (_, Value::String(text)) if is_readable && let Some(logical) = schema.logical.get(&id) => {
-                logical.write(text, self.out)?;
+                let warning = logical.write(text, self.out)?;
+                self.warning = self.warning.take().or(warning);
             }
             (_, Value::String(_)) if let Some(Logical::Time { .. }) = schema.logical.get(&id) => {
                 return Err(
@@ -217,7 +232,12 @@ impl Encoder<'_> {
                     _ => write_sized(self.out, &bytes),
                 }
             }
-            (Type::Primitive(name), _) => self.primitive(name, value)?,
+            (Type::Primitive(name), _) => {
+                self.primitive(name, value)?;
+                if value.is_number() && !self.is_default {
+                    self.rounding = self.rounding.max(self.rank(id, value));
+                }
+            }
             (Type::Union(branches), _) => self.union(branches, value, depth)?,
             (Type::Record(_, fields), Value::Object(object)) => {
                 self.record(fields, object, deeper(depth)?)?
@@ -295,10 +315,9 @@ impl Encoder<'_> {
             let written = match (object.get(&field.name), &field.default) {
                 (Some(value), _) => self.write(field.type_id, value, depth),
                 (None, Some(default)) => {
-                    // A schema has its defaults in Avro's own JSON.
-                    let style = std::mem::take(&mut self.style);
+                    let was_default = std::mem::replace(&mut self.is_default, true);
                     let written = self.write(field.type_id, default, depth);
-                    self.style = style;
+                    self.is_default = was_default;
                     written
                 }
                 (None, None) => Err("it is missing, and has no default".to_owned()),
@@ -332,7 +351,7 @@ impl Encoder<'_> {
         });
         let fitting = all().filter(|(_, id)| schema.types[*id].is_null() == value.is_null());
         let mut attempts: Vec<_> = fitting.map(|(index, id)| (index, id, value)).collect();
-        if value.is_number() {
+        if value.is_number() && !self.is_default {
             attempts.sort_by_cached_key(|(_, id, _)| self.rank(*id, value));
         }
         let is_plain = schema.is_plain(branches);
@@ -340,14 +359,28 @@ impl Encoder<'_> {
             // What decoding writes comes first.
             attempts.insert(if is_plain { attempts.len() } else { 0 }, named);
         }
-        let (mut first_error, had_warning) = (None, self.warning.is_some());
+        let (mut first_error, had_warning, outer_rounding) = (None, self.warning.is_some(), self.rounding);
+        let mut least_rounded: Option<(u8, Vec<u8>, Option<String>)> = None;
         for (index, id, value) in attempts {
+            self.rounding = 0;
             write_signed(self.out, index as i64);
-            let Err(error) = self.write(id, value, depth) else { return Ok(()) };
-            self.budget.read(&error)?;
-            self.out.truncate(start);
-            self.warning.take_if(|_| !had_warning);
-            first_error.get_or_insert(error);
+            let written = self.write(id, value, depth);
+            if written.is_ok() && (self.rounding == 0 || is_plain || named.is_some()) {
+                self.rounding = self.rounding.max(outer_rounding);
+                return Ok(());
+            }
+            let attempt = (self.rounding, self.out.split_off(start), self.warning.take_if(|_| !had_warning));
+            if let Err(error) = written {
+                self.budget.read(&error)?;
+                first_error.get_or_insert(error);
+            } else if least_rounded.as_ref().is_none_or(|(rounding, ..)| self.rounding < *rounding) {
+                least_rounded = Some(attempt);
+            }
+        }
+        if let Some((rounding, bytes, warning)) = least_rounded {
+            self.out.extend(bytes);
+            (self.rounding, self.warning) = (rounding.max(outer_rounding), self.warning.take().or(warning));
+            return Ok(());
         }
         Err(first_error.filter(|_| is_plain || named.is_some()).unwrap_or_else(|| {
             let names: Vec<_> = branches.iter().take(10).map(|id| schema.types[*id].branch_name()).collect();

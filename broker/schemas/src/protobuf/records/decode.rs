@@ -155,7 +155,8 @@ impl Messages {
             }
             Form::Any if is_readable && let Some((url, id)) = self.type_of_any(&values) => {
                 let content = of(&values, 2).last().copied();
-                return out.object(|out| {
+                // The content may be of another version than the schema's message.
+                let fits = out.try_object(|out| {
                     out.key("@type")?;
                     out.string(url)?;
                     let inner = &self.all[id];
@@ -164,7 +165,11 @@ impl Messages {
                     }
                     out.key("value")?;
                     self.read_message(id, content.as_slice(), out, depth)
-                });
+                })?;
+                if fits {
+                    return Ok(());
+                }
+                None
             }
             Form::Timestamp | Form::Duration => match time(message.form, &values) {
                 Some(text) => return out.string(&text),
