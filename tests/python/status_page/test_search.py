@@ -100,12 +100,15 @@ def test_a_search_stops_and_continues_without_losing_a_record(page):
 def test_a_queue_shows_its_dead_letters_with_a_link_to_the_job(page, cluster):
     cluster.write_dead_letters("mails", 2)
     page.goto("/#group=mails")
+    page.get_by_text("2 jobs, 1 cause").wait_for()
+    page.get_by_text("Offset rejected by client.").click()
+    page.get_by_role("link", name="mails-1@0").wait_for()
+    assert page.locator(".cause").count() == 2
     page.get_by_role("link", name="mails-1@0").click()
     page.get_by_text("Searched all 1 offset.").wait_for()
     assert found_keys(page) == ["k1"]
     page.go_back()
     page.get_by_text("millrace dead-letters retry mails --all").wait_for()
-    assert page.locator(".cause").count() == 2
 
 
 def test_a_search_needs_a_login_and_obeys_acls(page, new_broker):

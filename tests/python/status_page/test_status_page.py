@@ -98,6 +98,7 @@ def test_new_records_appear_on_the_page_of_their_topic(page, fixture):
     page.get_by_text('{"order": 19, "paid": true}').wait_for()
     note = "<b>long records are indented</b>" * 3
     fixture.produce({"id": 12345678901234567890, "note": note})
+    page.locator("summary").get_by_text("12345678901234567890").click()
     page.get_by_text(f'{{\n  "id": 12345678901234567890,\n  "note": "{note}"\n}}').wait_for()
 
 
@@ -198,4 +199,5 @@ def test_it_shows_a_queue_with_its_members_and_waiting_dead_letters(page, fixtur
     assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
 
     fixture.run("topics", "create", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")
-    page.get_by_text("Caught up.").wait_for()
+    page.get_by_text("1 job has failed. No job is waiting.").wait_for()
+    assert page.locator(".good").count() == 0
