@@ -125,7 +125,7 @@ def test_every_broker_counts_the_jobs_of_a_queue_and_folds_its_failures(cluster:
     other.reject(["of another queue"])
     # Their dead letters need more than one read.
     mails.reject([traceback(f"LookupError: no user {name}", "send") for name in ["Müller", "<img src=x>"] * 50])
-    mails.reject([f"订单{number}支付失败" for number in range(80)])
+    mails.reject([f"订单{number}支付失败: HTTP {503 if number < 70 else 401}" for number in range(80)])
     mails.reject([traceback("LookupError: no user Müller", "render")])
     receipts = mails.receive(12)
     mails.acknowledge(release=[{"receipt": receipt, "delayMs": 3_600_000} for receipt in receipts[:5]], accept=receipts[5:8])
@@ -137,7 +137,7 @@ def test_every_broker_counts_the_jobs_of_a_queue_and_folds_its_failures(cluster:
     assert "Caught up" not in page.inner_text("main")
     page.get_by_role("link", name="mails").first.click()
     wait_for_texts(page, ".jobs dd:first-of-type", ["7", "2", "4", "5", "181"])
-    wait_for_texts(page, ".badge", ["100", "80", "1"])
+    wait_for_texts(page, ".badge", ["100", "70", "10", "1"])
     assert page.evaluate("document.documentElement.scrollHeight") < 2000
     page.locator(".failure > summary").first.click()
     page.locator(".cause:visible").get_by_text("in send").wait_for()
@@ -162,7 +162,7 @@ def test_every_broker_counts_the_jobs_of_a_queue_and_folds_its_failures(cluster:
 
 
 @pytest.mark.long
-def test_a_queue_without_dead_letters_or_workers_shows_its_dropped_and_retrying_jobs(cluster: Commands) -> None:
+def test_a_queue_without_dead_letters_or_workers_shows_its_dropped_and_retrying_jobs(cluster: Commands, page: Page) -> None:
     queue = Queue(cluster, "pictures", 9)
     receipts = queue.receive(9)
     queue.acknowledge(reject=receipts[:7], accept=receipts[7:])
@@ -171,6 +171,10 @@ def test_a_queue_without_dead_letters_or_workers_shows_its_dropped_and_retrying_
     idle = Queue(cluster, "idle", 1)
     cluster.run("consume idle --queue idle --release --count 1")
     idle.wait_for(waiting=0, running=0, retrying=1, unknown_partitions=0)
+    idle.acknowledge(accept=idle.receive(1))
+    page.goto(f"http://localhost:{cluster.broker.http_port}/#group=idle")
+    page.get_by_text("Keeps no failed jobs. No job is waiting.").wait_for()
+    assert page.locator(".good").count() == 0, "a restart would hide its dropped jobs"
 
 
 def test_a_user_sees_the_schemas_and_causes_that_its_acls_allow(page: Page, new_broker: Callable[[str], Broker]) -> None:
@@ -199,6 +203,7 @@ def test_a_user_sees_the_schemas_and_causes_that_its_acls_allow(page: Page, new_
     assert str(2**63 - 1) in page.inner_text("ins")
     page.get_by_label("Compare with").select_option(label="version 1")
     page.get_by_text("2 lines added, 0 removed").wait_for()
+    assert page.locator("option:checked").all_inner_texts() == ["3 (latest)", "version 1"]
     assert "支付 <img src=x>" in page.locator("ins").first.inner_text()
     check_layout(page)
 

@@ -1,7 +1,7 @@
 // The charts of a queue. A line has a gap where nothing was measured.
 
 import { h } from "./elements.js";
-import { count, duration, twoDigits } from "./format.js";
+import { count, duration, rate } from "./format.js";
 
 /** Points that are further apart are not connected. */
 const GAP_MS = 30_000;
@@ -11,9 +11,6 @@ const SPAN_MIN_MS = 60_000;
  * @typedef {"added" | "finished" | "backlog"} Series
  * @typedef {{time_ms: number} & Record<Series, number | null>} Point
  */
-
-/** @param {number | null | undefined} value */
-const label = (value) => (typeof value !== "number" ? "–" : value < 10 ? twoDigits.format(value) : count(value));
 
 /**
  * The runs of points that have a value.
@@ -55,7 +52,7 @@ export function chart(caption, points, lines) {
   return h(
     "figure",
     { class: "chart" },
-    h("figcaption", null, h("strong", null, caption), lines.map(([series, name]) => h("span", { class: series }, `${name} ${label(last[series])}`))),
+    h("figcaption", null, h("strong", null, caption), lines.map(([series, name]) => h("span", { class: series }, `${name} ${rate(last[series])}`))),
     h("div", { class: "values" }, shapes.length > 0 && [h("span", null, count(top)), h("span", null, "0")]),
     shapes.length > 0
       ? h("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": `${caption} in the last ${span}` }, grid, shapes)

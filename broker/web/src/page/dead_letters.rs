@@ -53,7 +53,8 @@ pub(super) async fn find(service: &Service, view: &mut View, previous: Option<&V
         let Some(group) = view.groups.get_mut(name.as_str()) else { continue };
         let before =
             previous.and_then(|view| view.groups.get(name.as_str())).map_or(&[][..], |it| &it.dead_letters);
-        for PendingDeadLetters { topic_id, index, first_offset, records, .. } in pending {
+        group.lacks_dead_letters = pending.is_none();
+        for PendingDeadLetters { topic_id, index, first_offset, records, .. } in pending.unwrap_or_default() {
             let Some(topic) = view.image.topics.by_id(topic_id).map(|topic| &topic.name) else { continue };
             let is_stuck =
                 failing.iter().any(|it| it.group == name && *it.topic == **topic && it.partition == index)
@@ -71,12 +72,12 @@ pub(super) async fn find(service: &Service, view: &mut View, previous: Option<&V
     }
 }
 
-/// The group and its waiting records. After the deadline, it returns no records.
+/// The group and its waiting records, which are `None` after the deadline.
 async fn read(
     service: &Service,
     (group, topics): (String, Vec<(Uuid, Vec<i32>)>),
     deadline: Instant,
-) -> (String, Vec<PendingDeadLetters>) {
+) -> (String, Option<Vec<PendingDeadLetters>>) {
     let pending = timeout_at(deadline, service.pending_dead_letters(&group, topics)).await;
-    (group, pending.unwrap_or_default())
+    (group, pending.ok())
 }

@@ -46,8 +46,11 @@ export function time(ms) {
 /** @param {number} part */
 export const percent = (part) => `${(part * 100).toFixed(part >= 0.001 && part < 0.1 ? 1 : 0)} %`;
 
+/** @param {number | null} number */
+export const rate = (number) => (number !== null && number < 10 ? twoDigits.format(number) : count(number));
+
 /** @param {number} number */
-export const perSecond = (number) => `${count(number)}/s`;
+export const perSecond = (number) => `${rate(number)}/s`;
 
 /**
  * A number that may lack some partitions or brokers.

@@ -332,6 +332,7 @@ async fn get_group(
     let jobs = summary.as_ref().and_then(|summary| summary.jobs.as_ref());
     let failures =
         jobs.and_then(|jobs| jobs.failures.to_json(&access, shows_records(&service, client, &headers)));
+    let server = jobs.and_then(|_| commands::bootstrap_server(&status.view.image, &service.settings()));
     let chart = jobs.map(|_| status.charts.to_json(&query.name));
     let principal = Principal::without_quotas(access);
     let group = async {
@@ -348,6 +349,7 @@ async fn get_group(
             group["summary"] = summary.map(|summary| summary.to_json(now_ms())).into();
             group["failures"] = failures.into();
             group["chart"] = chart.into();
+            group["bootstrap_server"] = server.into();
             group["now_ms"] = now_ms().into();
             Json(group).into_response()
         }

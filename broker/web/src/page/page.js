@@ -48,6 +48,7 @@ function morph(old, next) {
   }
   for (const { name, value } of [...next.attributes]) old.setAttribute(name, value);
   for (const { name } of [...old.attributes]) if (!next.hasAttribute(name)) old.removeAttribute(name);
+  const chosen = next.nodeName === "SELECT" ? next.value : null;
   const [before, after] = [keyed(old), keyed(next)];
   for (const [key, child] of before) if (!after.has(key)) child.remove();
   let children = [...next.childNodes];
@@ -74,6 +75,7 @@ function morph(old, next) {
     at = at.nextSibling;
     rest.remove();
   }
+  if (chosen !== null) old.value = chosen;
 }
 
 function show(...children) {
@@ -106,11 +108,13 @@ function cause(group, now) {
     blocked: "Waits for an open transaction",
     "dead-letters": `${plural(group.dead_letters, "dead letter")} cannot be stored`,
     rebalancing: group.type === "consumer" ? "Rebalancing: partitions move between members" : "Rebalancing: waits for members to join again",
-    "no-members": `No consumer is running${commit ? `, ${commit}` : ""}`,
+    "no-members": group.jobs?.running ? "No worker asks for further jobs" : `No consumer is running${commit ? `, ${commit}` : ""}`,
     unknown: `Not known: no offsets from the ${isQueue ? "leader or share coordinator" : "leader"} of ${plural(group.unknown_partitions, "partition")}`,
     unused: `Not in use${commit ? `, ${commit}` : ""}`,
   }[group.cause];
-  return [progress, skips, lost, risk].filter(Boolean).join(". ");
+  // A long job or a pause makes the lag old, although the workers are not behind.
+  const isOnlyBusy = group.jobs?.waiting === 0 && !group.jobs.unstarted_partitions && ["not-measured", "catching-up", "falling-behind"].includes(group.cause);
+  return [isOnlyBusy ? "All unfinished jobs have been started" : progress, skips, lost, risk].filter(Boolean).join(". ");
 }
 
 const problem = ({ level, what, help, command }) =>

@@ -20,6 +20,7 @@ const CAUSES_SHOWN = 8;
  * @property {number} failed
  * @property {string | null} failed_unknown
  * @property {number} dropped
+ * @property {boolean} keeps_failed
  * @property {number} unknown_partitions
  * @property {number} unstarted_partitions
  * @property {string[]} problems
@@ -32,6 +33,7 @@ const CAUSES_SHOWN = 8;
  * @typedef {object} Queue
  * @property {string} name
  * @property {number} now_ms
+ * @property {string | null} bootstrap_server
  * @property {Summary | null} summary
  * @property {Failures | {hidden: string} | null} failures
  * @property {import("./chart.js").Point[] | null} chart
@@ -51,6 +53,7 @@ export function queueState({ jobs, topic_count: topics }) {
   if (jobs?.retrying) return { level: "warning", text: `${plural(jobs.retrying, "job")} will be retried.` };
   if (!jobs || jobs.failed_unknown) return { level: "", text: "It is not known whether jobs have failed." };
   if (jobs.unstarted_partitions) return { level: "", text: `Has not started in ${plural(jobs.unstarted_partitions, "partition")}.` };
+  if (!jobs.keeps_failed) return { level: "", text: "Keeps no failed jobs." };
   return { level: topics > 0 ? "good" : "" };
 }
 
@@ -100,7 +103,7 @@ function tiles(jobs, summary, now) {
     scheduled ? [next, scheduled.periodic > 0 && `, ${count(scheduled.periodic)} periodic`] : summary.topic_count === 0 ? unstarted : "a broker does not answer",
     unreported || "held by workers",
     unreported || "wait for another attempt",
-    jobs.failed_unknown ?? (jobs.dropped > 0 ? `${count(jobs.dropped)} dropped in the last day` : "given up, and not sent back"),
+    jobs.failed_unknown ?? (jobs.keeps_failed ? "given up, and not sent back" : "dropped in the last day, as far as the running brokers remember"),
   ];
   const all = figures(jobs).map(({ text, style }, at) =>
     h("div", { class: style }, h("dt", null, STATES[at]), h("dd", { class: style }, text), h("dd", { class: "muted" }, notes[at])),
@@ -134,14 +137,14 @@ async function exampleList(get, topic, cause, key) {
 }
 
 /** @type {(get: Get, queue: Queue) => Promise<unknown>} */
-async function failureList(get, { name, failures, now_ms: now }) {
+async function failureList(get, { name, failures, now_ms: now, bootstrap_server: server }) {
   if (!failures) return null;
   if ("hidden" in failures) return [title("Failures", null), h("p", { class: "muted" }, failures.hidden)];
   const { topic, causes } = failures;
   const rows = [];
   for (const cause of causes.rows) {
     const [first, last] = [cause.first_ms, cause.last_ms].map((ms) => `${duration((now - ms) / 1000)} ago`);
-    const notes = [cause.varies && "and similar · ", cause.jobs > 1 ? `last ${last} · first ${first}` : last];
+    const notes = [cause.varies && "and similar · ", first !== last ? `last ${last} · first ${first}` : last];
     const text = h("span", null, h("code", null, cause.text || "No cause was given."), h("span", { class: "muted" }, notes));
     const summary = h("summary", null, text, h("span", { class: "badge", title: plural(cause.jobs, "job") }, count(cause.jobs)));
     const key = `${encodeURIComponent(name)}/${cause.key}`;
@@ -150,6 +153,8 @@ async function failureList(get, { name, failures, now_ms: now }) {
   const rare = rows.splice(CAUSES_SHOWN);
   const unlisted = causes.found - causes.rows.length;
   const word = /^\w[\w.-]*$/.test(name) ? name : "QUEUE";
+  // Without an address, the command could use the saved connection of another cluster.
+  const target = `-b ${server ?? "HOST:PORT"}`;
   return [
     title("Failures", `${plural(causes.jobs, "job")}, ${plural(causes.found, "cause")}`, viewLink("Search all", { search: topic, header: `__dlq.errors.group=${name}` })),
     h(
@@ -162,8 +167,8 @@ async function failureList(get, { name, failures, now_ms: now }) {
       "p",
       { class: "muted" },
       unlisted > 0 && `Not shown: ${plural(unlisted, "rarer cause")}. `,
-      [h("code", null, `millrace dead-letters list ${word}`), " lists the jobs, and "],
-      [h("code", null, `millrace dead-letters retry ${word} --all`), " sends them back."],
+      [h("code", null, `millrace dead-letters list ${word} ${target}`), " lists the jobs, and "],
+      [h("code", null, `millrace dead-letters retry ${word} --all ${target}`), " sends them back."],
     ),
   ];
 }
@@ -193,7 +198,7 @@ export async function queueView(get, queue, progress, details) {
       h(
         "div",
         { class: "charts" },
-        chart("Jobs per second", points, [["added", "added"], ["finished", "done or failed"]]),
+        chart("Jobs per second", points, [["added", "added"], ["finished", "left the queue"]]),
         chart("Backlog", points, [["backlog", "unfinished jobs"]]),
       ),
     await failureList(get, queue),

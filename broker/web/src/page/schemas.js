@@ -38,7 +38,7 @@ export async function subjectList(get, address) {
   ];
   const none = find
     ? `No subject that you may describe has "${find}" in its name.`
-    : ["There are no subjects that you may describe. To register a schema:", h("pre", null, "millrace schemas register orders-value order.avsc")];
+    : ["There are no subjects that you may describe. Serializers register them, and so does ", h("code", null, "millrace schemas register"), "."];
   return [
     heading("Schemas", "Schemas"),
     outage(outdated),
@@ -75,8 +75,6 @@ export async function subjectView(get, address) {
     h("option", { value: addressOf({ subject, version: shown.version, base: number }), selected: number === other.version }, number === shown.version ? "nothing" : `version ${number}`),
   );
   const key = `${subject}/${shown.version}/${other.version}`;
-  // An option that the user has chosen ignores the attribute `selected`, so each view gets new options.
-  for (const option of [...shownOptions, ...baseOptions]) option.setAttribute("data-key", `${key}${option.getAttribute("value")}`);
   const references = shown.references?.map(({ subject, version }, at) => [at > 0 && ", ", viewLink(`${subject}, version ${version}`, { subject, version })]);
   return [
     heading(viewLink("Schemas", { schemas: "" }), subject),

@@ -41,6 +41,8 @@ pub(super) struct Group {
     pub(super) described: Option<Description>,
     pub(super) dead_letter_topic: Option<String>,
     pub(super) dead_letters: Vec<Waiting>,
+    /// Whether `dead_letters` could not be read in time.
+    pub(super) lacks_dead_letters: bool,
 }
 
 impl Group {
@@ -62,6 +64,7 @@ impl Group {
             described: None,
             dead_letter_topic: None,
             dead_letters: Vec::new(),
+            lacks_dead_letters: false,
         }
     }
 

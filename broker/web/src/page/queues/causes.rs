@@ -81,13 +81,23 @@ fn fingerprint(line: &str, reason: &str) -> u64 {
     // Line numbers change with each release of the application.
     let frames: Vec<_> = frames.flat_map(constant_words).collect();
     if !frames.is_empty() {
-        return hash((head, frames));
+        return hash((head, frames, status_code(line)));
     }
     // The name of a class can have digits.
     let is_class = |name: &&str| {
         name.starts_with(char::is_uppercase) && name.chars().all(|letter| letter.is_ascii_alphanumeric())
     };
-    hash((head.rsplit('.').next().filter(is_class), constant_words(line)))
+    hash((head.rsplit('.').next().filter(is_class), constant_words(line), status_code(line)))
+}
+
+/// A number that tells causes apart, as in `HTTP 503`, `[Errno 111]` or `HTTPError: 404`.
+fn status_code(line: &str) -> Option<&str> {
+    let words: Vec<&str> =
+        line.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
+    let labels = ["http", "httperror", "status", "code", "errno", "error", "signal"];
+    let labelled =
+        words.windows(2).filter(|pair| labels.iter().any(|label| pair[0].eq_ignore_ascii_case(label)));
+    labelled.map(|pair| pair[1]).find(|word| word.len() <= 3 && word.parse::<u16>().is_ok())
 }
 
 fn constant_words(text: &str) -> Vec<&[u8]> {

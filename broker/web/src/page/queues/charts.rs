@@ -22,7 +22,7 @@ pub(in crate::page) struct Charts(HashMap<Arc<str>, Arc<[Point]>>);
 struct Point {
     time_ms: i64,
     backlog: Option<i64>,
-    /// The jobs per second since the previous point. Finished jobs include failed ones.
+    /// The jobs per second since the previous point. Finished jobs include failed and skipped ones.
     added: Option<f64>,
     finished: Option<f64>,
     /// The sum of the end offsets, which can be compared only over the same number of partitions.

@@ -1,7 +1,7 @@
 //! Finds the failed jobs in the dead-letter topics. Offsets alone cannot count them, because queues can share a topic, and a job
 //! that was sent back keeps its dead letter. While the page is open, each dead letter is read once.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +75,9 @@ struct TopicIndex {
 struct PartitionIndex {
     /// The offsets that have been read.
     offsets: Range<i64>,
-    letters: VecDeque<Letter>,
+    letters: Vec<Letter>,
+    /// The last offset that could not be decoded.
+    skipped: Option<i64>,
 }
 
 impl DeadLetterIndex {
@@ -179,7 +181,7 @@ impl TopicIndex {
         let log = log.ok_or(UNREADABLE)?;
         self.journal_next = self.journal_next.max(log.start);
         while self.journal_next < log.end {
-            let (entries, next) =
+            let Parsed { items: entries, next, .. } =
                 scan.read((name.as_str(), 0), self.journal_next..log.end, parse_entry).await?;
             for (offset, entry) in entries {
                 self.retried.replay(topic.id, offset, entry, |id| is_wanted(&self.partitions, id));
@@ -201,7 +203,8 @@ impl TopicIndex {
             self.gap = self.gap.or((log.start < partition.offsets.start).then_some(TOO_MANY));
             while partition.offsets.end < log.end {
                 match scan.read((&*topic.name, index), partition.offsets.end..log.end, Letter::parse).await {
-                    Ok((letters, next)) => {
+                    Ok(Parsed { items: letters, next, skipped }) => {
+                        partition.skipped = skipped.or(partition.skipped);
                         partition.letters.extend(letters);
                         (partition.offsets.end, self.folded) = (next, None);
                     }
@@ -211,6 +214,7 @@ impl TopicIndex {
                     }
                 }
             }
+            self.gap = self.gap.or((partition.skipped >= Some(log.start)).then_some(UNREADABLE));
         }
     }
 
@@ -232,6 +236,15 @@ fn parse_entry(_index: i32, record: &RecordRef<'_>) -> Option<(i64, Entry)> {
     Some((record.offset, serde_json::from_slice(record.value?).ok()?))
 }
 
+/// The result of one read.
+struct Parsed<T> {
+    items: Vec<T>,
+    /// The offset for the next read.
+    next: i64,
+    /// The last offset that could not be decoded.
+    skipped: Option<i64>,
+}
+
 /// The reads of one update.
 struct Scan<'a> {
     service: &'a Service,
@@ -240,42 +253,50 @@ struct Scan<'a> {
 }
 
 impl Scan<'_> {
-    /// Parses the first records at these offsets. Also returns the offset for the next read.
+    /// Parses the first records at these offsets.
     async fn read<T: Send + 'static>(
         &mut self,
         (topic, index): (&str, i32),
         offsets: Range<i64>,
         parse: fn(i32, &RecordRef<'_>) -> Option<T>,
-    ) -> Result<(Vec<T>, i64), Gap> {
+    ) -> Result<Parsed<T>, Gap> {
         if Instant::now() >= self.deadline {
             return Err(READING);
         }
         let found =
             self.reader.read((topic, index), offsets.start, READ_BYTES_MAX).await.map_err(|_| UNREADABLE)?;
         let batches = found.into_batches().await.map_err(|_| UNREADABLE)?;
-        let parse_batches = move || -> Result<(Vec<T>, i64), Gap> {
-            let (mut parsed, mut next, mut bytes) = (Vec::new(), offsets.start, 0);
+        let parse_batches = move || {
+            let (mut parsed, mut bytes) =
+                (Parsed { items: Vec::new(), next: offsets.start, skipped: None }, 0);
             for (batch, _) in &batches {
-                if !batch.header.attributes.is_control() {
-                    let body = batch.body(DECOMPRESSED_BYTES_MAX).map_err(|_| UNREADABLE)?;
-                    for record in body.refs() {
-                        let record = record.map_err(|_| UNREADABLE)?;
-                        bytes += record.key.map_or(0, <[u8]>::len)
-                            + record.value.map_or(0, <[u8]>::len)
-                            + record.raw_headers.len();
-                        if offsets.contains(&record.offset) {
-                            parsed.extend(parse(index, &record));
-                        }
+                parsed.next = batch.header.next_offset().min(offsets.end);
+                if batch.header.attributes.is_control() {
+                    continue;
+                }
+                let Ok(body) = batch.body(DECOMPRESSED_BYTES_MAX) else {
+                    parsed.skipped = Some(parsed.next - 1);
+                    break;
+                };
+                for record in body.refs() {
+                    let Ok(record) = record else {
+                        parsed.skipped = Some(parsed.next - 1);
+                        break;
+                    };
+                    bytes += record.key.map_or(0, <[u8]>::len)
+                        + record.value.map_or(0, <[u8]>::len)
+                        + record.raw_headers.len();
+                    if offsets.contains(&record.offset) {
+                        parsed.items.extend(parse(index, &record));
                     }
                 }
-                next = batch.header.next_offset().min(offsets.end);
                 // Compressed batches can be much larger than the read.
                 if bytes > READ_BYTES_MAX {
                     break;
                 }
             }
             // A follower learns the high watermark a moment after its leader.
-            if next > offsets.start { Ok((parsed, next)) } else { Err(READING) }
+            if parsed.next > offsets.start { Ok(parsed) } else { Err(READING) }
         };
         self.service.compute(parse_batches).await
     }

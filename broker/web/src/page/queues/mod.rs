@@ -34,8 +34,8 @@ pub(super) struct Jobs {
     /// `None` if a scheduler does not answer.
     scheduled: Option<Scheduled>,
     pub(super) failures: Failures,
-    /// Failed jobs whose dead letters are not stored yet.
-    unstored: i64,
+    /// Failed jobs whose dead letters are not stored yet. `None` if they are not known.
+    unstored: Option<i64>,
     /// Partitions with records in which the queue has not started. The lag leaves them out.
     unstarted_partitions: usize,
     /// Reached limits, lost jobs and late schedules.
@@ -50,7 +50,7 @@ struct Active {
     dropped: i64,
     /// Partitions whose running and retrying jobs are not known.
     unknown_partitions: usize,
-    /// Whether a leader has given no report, so that it may have dropped further jobs.
+    /// Whether a broker with a replica has given no report, so that it may have dropped further jobs.
     lacks_report: bool,
 }
 
@@ -89,7 +89,8 @@ pub(super) async fn read(
                 next_due_ms: own_schedules.iter().map(|topic| topic.next_due_ms).min(),
             }),
             failures: index.failures(view, group),
-            unstored: group.dead_letters.iter().map(|waiting| waiting.records).sum(),
+            unstored: (!group.lacks_dead_letters)
+                .then(|| group.dead_letters.iter().map(|waiting| waiting.records).sum()),
             unstarted_partitions: unstarted_partitions(view, group),
             problems: own_problems
                 .map(|problem| problem.message.clone())
@@ -147,8 +148,9 @@ async fn read_active(service: &Service, view: &View) -> Vec<(Arc<str>, Active)> 
         let mut unloaded = Vec::new();
         for commit in &group.commits {
             let Some(topic) = view.image.topics.by_name(&commit.topic) else { continue };
-            let report = topic.partition(commit.index).and_then(|partition| loaded.get(&partition.leader));
-            active.lacks_report |= report.is_none();
+            let Some(partition) = topic.partition(commit.index) else { continue };
+            let report = loaded.get(&partition.leader);
+            active.lacks_report |= partition.replicas.iter().any(|id| !loaded.contains_key(id));
             match (
                 report.map(|report| report.get(&(&*group.name, topic.id, commit.index))),
                 commit.unfinished,
@@ -186,13 +188,17 @@ async fn add_stored(
 impl Jobs {
     /// The jobs that are known to have failed for good, and have not been sent back.
     pub(super) fn failed(&self) -> i64 {
-        self.failures.causes.jobs + self.unstored + self.active.dropped
+        self.failures.causes.jobs + self.unstored.unwrap_or(0) + self.active.dropped
     }
 
     /// Why more jobs than [`Jobs::failed`] may have failed.
     pub(super) fn failed_unknown(&self) -> Option<&'static str> {
         let may_have_dropped = self.failures.topic.is_none() && self.active.lacks_report;
-        self.failures.gap.or(may_have_dropped.then_some("a leader has not reported its dropped jobs"))
+        let unread = self.unstored.is_none().then_some("a share coordinator does not answer");
+        self.failures
+            .gap
+            .or(unread)
+            .or(may_have_dropped.then_some("a broker has not reported its dropped jobs"))
     }
 
     /// `lag` is `None` unless it is known in all partitions.
@@ -201,7 +207,8 @@ impl Jobs {
         // The lag was read a moment before the other numbers.
         let waiting = lag
             .filter(|_| unknown_partitions == 0)
-            .map(|lag| (lag - running - retrying - self.unstored).max(0));
+            .zip(self.unstored)
+            .map(|(lag, unstored)| (lag - running - retrying - unstored).max(0));
         json!({
             "waiting": waiting,
             "scheduled": self.scheduled,
@@ -210,6 +217,7 @@ impl Jobs {
             "failed": self.failed(),
             "failed_unknown": self.failed_unknown(),
             "dropped": dropped,
+            "keeps_failed": self.failures.topic.is_some(),
             "unknown_partitions": unknown_partitions,
             "unstarted_partitions": self.unstarted_partitions,
             "problems": self.problems,
