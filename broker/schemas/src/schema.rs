@@ -22,6 +22,8 @@ pub(crate) struct Identity {
     normalized: [u8; 32],
     /// As `normalized`, with the positions that Java's clients give to nested messages.
     for_java: [u8; 32],
+    /// Only for Protobuf text with options that generated code lacks. The other hashes ignore those options.
+    source: Option<[u8; 32]>,
 }
 
 impl Identity {
@@ -30,8 +32,11 @@ impl Identity {
         [&self.exact, &self.normalized, &self.for_java]
     }
 
+    /// Whether a request with the schema `other` means this stored one.
     pub(crate) fn matches(&self, other: &Self, normalize: bool) -> bool {
-        if normalize {
+        if other.source.is_some() && other.source != self.source {
+            false
+        } else if normalize {
             self.normalized == other.normalized || self.for_java == other.for_java
         } else {
             self.exact == other.exact
@@ -91,7 +96,11 @@ impl Schema {
             Types::Protobuf(schema) => hash(schema.print_normalized(for_java)),
             _ => exact,
         });
-        Identity { exact, normalized, for_java }
+        let source = match &self.types {
+            Types::Protobuf(schema) => schema.print_source().map(hash),
+            _ => None,
+        };
+        Identity { exact, normalized, for_java, source }
     }
 
     /// Describes a name that only a stored schema may have.

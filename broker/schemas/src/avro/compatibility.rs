@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use super::defaults::Rules;
 use super::{Field, Name, Schema, Type, TypeId, split};
 use crate::comparison::Comparison;
 use crate::limits::Checked;
@@ -95,7 +96,9 @@ impl<'a> Pair<'a> {
                 let reason = match (sources.next(), sources.next(), &field.default) {
                     (Some(source), None, _) => return self.types(field.type_id, *source, cx),
                     (Some(_), Some(_), _) => format!("its aliases match several fields of {}", cx.writer),
-                    (None, _, Some(default)) if self.reader.is_value(field.type_id, default, cx)? => {
+                    (None, _, Some(default))
+                        if self.reader.is_value(field.type_id, default, Rules::Java, cx)? =>
+                    {
                         return Ok(());
                     }
                     (None, _, Some(_)) => {

@@ -7,6 +7,13 @@ use crate::comparison::Comparison;
 use crate::flaws::Flaws;
 use crate::limits::{Budget, Checked, short};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rules {
+    Specification,
+    /// Avro's Java library takes any string for bytes or a fixed.
+    Java,
+}
+
 impl Schema {
     /// The invalid defaults outside the references.
     pub(crate) fn flaws(&self, budget: &mut Budget) -> Flaws {
@@ -15,7 +22,7 @@ impl Schema {
             let Type::Record(name, fields) = kind else { continue };
             for field in fields {
                 let Some(default) = &field.default else { continue };
-                let reason = match self.is_value(field.type_id, default, &mut cx) {
+                let reason = match self.is_value(field.type_id, default, Rules::Specification, &mut cx) {
                     Ok(true) => continue,
                     Ok(false) => format!("does not have its type, {}", self.types[field.type_id].describe()),
                     Err(reason) => format!("cannot be checked: {reason}"),
@@ -27,11 +34,17 @@ impl Schema {
         flaws
     }
 
-    pub(super) fn is_value(&self, id: TypeId, value: &Value, cx: &mut Comparison<'_>) -> Checked<bool> {
+    pub(super) fn is_value(
+        &self,
+        id: TypeId,
+        value: &Value,
+        rules: Rules,
+        cx: &mut Comparison<'_>,
+    ) -> Checked<bool> {
         let all = |cx: &mut Comparison<'_>, values: &mut dyn Iterator<Item = (TypeId, Option<&Value>)>| {
             for (id, value) in values {
                 let Some(value) = value else { return Ok(false) };
-                if !self.is_value(id, value, cx)? {
+                if !self.is_value(id, value, rules, cx)? {
                     return Ok(false);
                 }
             }
@@ -46,7 +59,7 @@ impl Schema {
                 cx.budget.read(text)?;
                 let has_other_size =
                     matches!(kind, Type::Fixed(_, size) if *size != text.chars().count() as u64);
-                Ok(!has_other_size && text.chars().all(|letter| letter <= '\u{ff}'))
+                Ok(rules == Rules::Java || !has_other_size && text.chars().all(|letter| letter <= '\u{ff}'))
             }
             (Type::Primitive("float" | "double"), Value::String(text)) => {
                 Ok(matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity"))
@@ -64,7 +77,7 @@ impl Schema {
             ),
             (Type::Union(branches), _) => {
                 for branch in branches {
-                    if self.is_value(*branch, value, cx)? {
+                    if self.is_value(*branch, value, rules, cx)? {
                         return Ok(true);
                     }
                 }

@@ -5,7 +5,7 @@ pub(super) const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
 
 /// The name of each file without `.proto`, its messages without fields, and its other definitions.
 ///
-/// `RETENTION_SOURCE` keeps an option out of a schema's identity. It marks more options here than in Google's file, because
+/// `RETENTION_SOURCE` makes the lookup of a descriptor ignore an option. It marks more options here than in Google's file, because
 /// schemas that were stored from descriptors can lack them, and must still be found.
 const FILES: [(&str, &str, &str); 32] = [
     ("google/protobuf/any", "", "message Any { string type_url = 1; bytes value = 2; }"),
@@ -47,7 +47,11 @@ const FILES: [(&str, &str, &str); 32] = [
            repeated OptionTargetType targets = 19 [retention = RETENTION_SOURCE];
            repeated EditionDefault edition_defaults = 20 [retention = RETENTION_SOURCE];
            FeatureSupport feature_support = 22 [retention = RETENTION_SOURCE];
-           message EditionDefault {} message FeatureSupport {}
+           message EditionDefault { string value = 2; Edition edition = 3; }
+           message FeatureSupport {
+             Edition edition_introduced = 1; Edition edition_deprecated = 2; string deprecation_warning = 3;
+             Edition edition_removed = 4; string removal_error = 5;
+           }
            enum OptionRetention { RETENTION_UNKNOWN = 0; RETENTION_RUNTIME = 1; RETENTION_SOURCE = 2; }
            enum OptionTargetType {
              TARGET_TYPE_UNKNOWN = 0; TARGET_TYPE_FILE = 1; TARGET_TYPE_EXTENSION_RANGE = 2; TARGET_TYPE_MESSAGE = 3;
@@ -56,6 +60,10 @@ const FILES: [(&str, &str, &str); 32] = [
            }
            enum CType { STRING = 0; CORD = 1; STRING_PIECE = 2; }
            enum JSType { JS_NORMAL = 0; JS_STRING = 1; JS_NUMBER = 2; }
+         }
+         enum Edition {
+           EDITION_UNKNOWN = 0; EDITION_LEGACY = 900; EDITION_PROTO2 = 998; EDITION_PROTO3 = 999; EDITION_2023 = 1000;
+           EDITION_2024 = 1001; EDITION_2026 = 1002; EDITION_UNSTABLE = 9999; EDITION_MAX = 2147483647;
          }
          message FeatureSet {
            FieldPresence field_presence = 1; EnumType enum_type = 2; RepeatedFieldEncoding repeated_field_encoding = 3;

@@ -10,27 +10,22 @@ use super::{Constant, Enum, Field, File, Kind, Label, Message, Options, Schema, 
 use crate::flaws::Flaws;
 use crate::limits::{Budget, Checked};
 
-/// Returns the schema's file with one spelling for each option.
-pub(super) fn interpret(schema: &Schema, budget: &mut Budget) -> Checked<(File, Flaws)> {
-    let mut file = schema.file.clone();
+/// Gives each option of the schema's own file one spelling.
+pub(super) fn interpret(schema: &mut Schema, budget: &mut Budget) -> Checked {
     let mut interpreter = Interpreter {
         all: &schema.definitions(),
-        syntax: file.syntax,
+        syntax: schema.file.syntax,
         has_all_imports: schema.missing.is_empty(),
+        keeps_source_options: true,
+        has_source_options: false,
         flaws: Flaws::default(),
         budget,
     };
-    let scope = &schema.file.top.full_name;
-    for service in &mut file.services {
-        interpreter.options(&mut service.options, Place { target: "Service", scope, name: &service.name })?;
-        for method in &mut service.methods {
-            interpreter
-                .options(&mut method.options, Place { target: "Method", scope, name: &method.name })?;
-        }
-    }
-    interpreter.options(&mut file.top.options, Place { target: "File", scope, name: "" })?;
-    interpreter.members(&mut file.top)?;
-    Ok((file, interpreter.flaws))
+    let file = interpreter.file(&schema.file)?;
+    interpreter.keeps_source_options = false;
+    let generated = interpreter.has_source_options.then(|| interpreter.file(&file)).transpose()?;
+    (schema.file, schema.generated, schema.flaws) = (file, generated, interpreter.flaws);
+    Ok(())
 }
 
 /// The element that has the options.
@@ -46,6 +41,9 @@ struct Interpreter<'a> {
     all: &'a Definitions<'a>,
     syntax: Syntax,
     has_all_imports: bool,
+    /// Source options are those that the descriptor of a serializer lacks.
+    keeps_source_options: bool,
+    has_source_options: bool,
     flaws: Flaws,
     budget: &'a mut Budget,
 }
@@ -58,6 +56,19 @@ impl Interpreter<'_> {
             "EnumValue" => format!("value '{name}': {reason}"),
             target => format!("{} '{name}': {reason}", target.to_lowercase()),
         });
+    }
+
+    fn file(&mut self, original: &File) -> Checked<File> {
+        let (mut file, scope) = (original.clone(), &original.top.full_name);
+        for service in &mut file.services {
+            self.options(&mut service.options, Place { target: "Service", scope, name: &service.name })?;
+            for method in &mut service.methods {
+                self.options(&mut method.options, Place { target: "Method", scope, name: &method.name })?;
+            }
+        }
+        self.options(&mut file.top.options, Place { target: "File", scope, name: "" })?;
+        self.members(&mut file.top)?;
+        Ok(file)
     }
 
     fn members(&mut self, message: &mut Message) -> Checked {
@@ -99,12 +110,11 @@ impl Interpreter<'_> {
             self.flaw(place, "its default or json_name is set twice");
         }
         for (name, value) in defaults {
-            let plain = match (&field.kind, &value) {
-                (Kind::Enum(kind), Constant::Word(word)) => {
-                    self.all.value_numbers.contains_key(&(kind, word)).then(|| value.clone())
-                }
-                (Kind::Scalar("bool"), Constant::Word(word)) if word.parse::<bool>().is_err() => None,
-                (kind, value) => self.scalar(kind, value),
+            let plain = match field.kind {
+                _ if self.needs_braces(&field.kind, &value) => None,
+                // A descriptor has the name, so an alias stays.
+                Kind::Enum(_) => self.scalar(&field.kind, &value).map(|_| value.clone()),
+                _ => self.scalar(&field.kind, &value),
             };
             if plain.is_none() {
                 self.wrong_type(place, "its default", &field.kind);
@@ -180,6 +190,13 @@ impl Interpreter<'_> {
             }
         }
         let message = format!(".google.protobuf.{}Options", place.target);
+        for (name, value) in options.iter().filter(|option| matches!(option.1, Constant::Word(_))) {
+            if let Some((name, field)) = declaration(name, &message, place.scope, self.all, self.budget)?
+                && self.needs_braces(&field.kind, value)
+            {
+                self.wrong_type(place, &format!("the option {name}"), &field.kind);
+            }
+        }
         *options = self.message(std::mem::take(options), &message, place)?;
         options
             .retain(|(name, value)| name != "features" || value.fields().is_none_or(|set| !set.is_empty()));
@@ -191,8 +208,7 @@ impl Interpreter<'_> {
         let mut by_name = BTreeMap::new();
         for (name, value) in options {
             let (name, field) = match declaration(&name, message, place.scope, self.all, self.budget)? {
-                Some((full_name, field)) => (full_name.clone(), Some(*field)),
-                None if name.starts_with('(') && self.all.ignores_unknown_extensions_of(message) => continue,
+                Some((full_name, field)) => (full_name, Some(field)),
                 None => (name.replace("(.", "("), None),
             };
             by_name.entry(name).or_insert((field, Vec::new())).1.push(value);
@@ -202,11 +218,14 @@ impl Interpreter<'_> {
             if field.is_none() && self.must_be_declared(&name, message) {
                 self.flaw(place, &format!("the option {name} does not exist in {}", &message[1..]));
             }
-            let values = self.values(&name, field, values, place)?;
-            // Generated code lacks options that are only for the source.
             self.budget.spend(field.map_or(0, |field| field.options.len()))?;
-            if field.is_none_or(|field| option_word(&field.options, "retention") != Some("RETENTION_SOURCE"))
-            {
+            let is_for_source = match field {
+                Some(field) => option_word(&field.options, "retention") == Some("RETENTION_SOURCE"),
+                None => name.starts_with('(') && self.all.ignores_unknown_extensions_of(message),
+            };
+            self.has_source_options |= is_for_source;
+            if self.keeps_source_options || !is_for_source {
+                let values = self.values(&name, field, values, place)?;
                 interpreted.extend(values.into_iter().map(|value| (name.clone(), value)));
             }
         }
@@ -276,6 +295,15 @@ impl Interpreter<'_> {
             (Kind::Scalar("string" | "bytes"), Constant::Bytes(_)) => Some(value.clone()),
             (_, Constant::Word(text)) => Some(word(kind, bits(kind, text, self.all)?, self.all)),
             _ => None,
+        }
+    }
+
+    /// Within braces, `protoc` also takes `t` or `1` for true, and a number for a value of an enum.
+    fn needs_braces(&self, kind: &Kind, value: &Constant) -> bool {
+        match (kind, value) {
+            (Kind::Enum(kind), Constant::Word(word)) => !self.all.value_numbers.contains_key(&(kind, word)),
+            (Kind::Scalar("bool"), Constant::Word(word)) => word.parse::<bool>().is_err(),
+            _ => false,
         }
     }
 

@@ -7,7 +7,6 @@ use super::{
     Constant, Enum, FIELD_NUMBER_MAX, Field, File, Kind, Label, Message, Range, Reserved, Schema, built_in,
     parser,
 };
-use crate::flaws::Flaws;
 use crate::limits::{Budget, Checked, check_length, short};
 use crate::schema::Imports;
 
@@ -80,7 +79,7 @@ fn resolve(mut file: File, mut imports: Vec<File>, budget: &mut Budget) -> Check
             *name = linker.resolve(&file.top.full_name, name)?.0;
         }
     }
-    Ok(Schema { file, imports, missing: BTreeSet::new(), flaws: Flaws::default() })
+    Ok(Schema { file, imports, ..Schema::default() })
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

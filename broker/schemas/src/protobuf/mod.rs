@@ -225,8 +225,12 @@ fn entry_name(field: &str) -> String {
     camel_case(&format!("_{field}_entry"))
 }
 
+#[derive(Default)]
 pub(crate) struct Schema {
     file: File,
+    /// The file as generated code has it, if that lacks some of its options.
+    generated: Option<File>,
+    is_from_descriptor: bool,
     /// Also those that are imported indirectly.
     imports: Vec<File>,
     /// The names of the imports that are neither references nor built in.
@@ -236,11 +240,12 @@ pub(crate) struct Schema {
 
 impl Schema {
     /// Parses text, or a `FileDescriptorProto` in base64. Also returns the text to store.
-    pub(crate) fn parse(text: &str, imports: &Imports<'_>, budget: &mut Budget) -> Checked<(Self, String)> {
-        let text = as_text(text, imports, budget)?;
+    pub(crate) fn parse(sent: &str, imports: &Imports<'_>, budget: &mut Budget) -> Checked<(Self, String)> {
+        let text = as_text(sent, imports, budget)?;
         let mut schema = link::link(parser::parse(&text)?, imports, budget)?;
+        schema.is_from_descriptor = text != sent;
         if schema.file.syntax.is_edition() || text.contains('[') || text.contains("option") {
-            (schema.file, schema.flaws) = interpret::interpret(&schema, budget)?;
+            interpret::interpret(&mut schema, budget)?;
         }
         Ok((schema, text))
     }
@@ -255,23 +260,22 @@ impl Schema {
         all
     }
 
-    /// The text with full names, and without comments.
+    /// The text with full names, and without comments and the options that generated code lacks.
     pub(crate) fn print(&self) -> String {
-        printer::print(&self.file)
+        printer::print(self.generated.as_ref().unwrap_or(&self.file))
     }
 
     /// As [`Schema::print`], in an order that does not depend on the original.
     pub(crate) fn print_normalized(&self, with_javas_positions: bool) -> String {
-        let mut file = self.file.clone();
-        file.imports.sort();
-        if with_javas_positions {
-            move_last(&mut file.top, |it| it.is_implied);
-        }
-        normalize(&mut file.top);
-        printer::print(&file)
+        print_normalized(self.generated.as_ref().unwrap_or(&self.file), with_javas_positions)
     }
 
-    /// As [`Schema::print`], with the entries of maps after all other messages. `None` if they are there already.
+    /// The normalized text with all options, if a text has some that generated code lacks.
+    pub(crate) fn print_source(&self) -> Option<String> {
+        (self.generated.is_some() && !self.is_from_descriptor).then(|| print_normalized(&self.file, true))
+    }
+
+    /// The whole text, with the entries of maps after all other messages. `None` if they are there already.
     pub(crate) fn print_with_entries_last(&self) -> Option<String> {
         let mut file = self.file.clone();
         move_last(&mut file.top, |it| it.is_map_entry).then(|| printer::print(&file))
@@ -302,6 +306,16 @@ fn as_text(text: &str, imports: &Imports<'_>, budget: &mut Budget) -> Checked<St
         return Err(format!("its text has {} bytes, and the limit is {}", text.len(), TEXT_BYTES_MAX));
     }
     Ok(text)
+}
+
+fn print_normalized(file: &File, with_javas_positions: bool) -> String {
+    let mut file = file.clone();
+    file.imports.sort();
+    if with_javas_positions {
+        move_last(&mut file.top, |message| message.is_implied);
+    }
+    normalize(&mut file.top);
+    printer::print(&file)
 }
 
 /// Puts some nested messages after the others. Returns whether that has changed a position.

@@ -18,7 +18,7 @@ pub(super) fn declaration<'a>(
     scope: &str,
     all: &'a Definitions<'a>,
     budget: &mut Budget,
-) -> Checked<Option<&'a (String, &'a Field)>> {
+) -> Checked<Option<(String, &'a Field)>> {
     budget.read(message)?;
     let field = match name.strip_prefix('(').and_then(|name| name.strip_suffix(')')) {
         Some(name) => match all.extension(scope, name, budget)?.filter(|field| field.extendee == message) {
@@ -27,9 +27,12 @@ pub(super) fn declaration<'a>(
         },
         None => all.by_name.get(&(message, name)).copied(),
     };
-    let found = field.and_then(|field| all.by_number.get(&(message, field.number)));
-    budget.spend(found.map_or(0, |found| found.0.len() / 2))?;
-    Ok(found)
+    let Some(field) = field else { return Ok(None) };
+    // Two imports can use one number. A descriptor cannot tell them apart, unless their types differ.
+    let numbered = all.by_number.get(&(message, field.number)).filter(|other| other.1.kind == field.kind);
+    let name = numbered.map_or(name, |other| &other.0);
+    budget.spend(name.len() / 2)?;
+    Ok(Some((name.to_owned(), field)))
 }
 
 /// Encodes `options` as a `message`. It leaves out those that no import declares, and the invalid ones of a stored schema.

@@ -55,6 +55,30 @@ fn the_meaning_of_an_option_counts_but_not_its_spelling() {
 }
 
 #[test]
+fn an_option_that_generated_code_lacks_counts_only_between_files() {
+    for declaration in [
+        "import option 'rules.proto';",
+        "extend google.protobuf.FileOptions { int32 min = 5000 [retention = RETENTION_SOURCE]; }",
+    ] {
+        let file = |option: &str| schema(PROTOBUF, &format!("edition = '2024'; {declaration} {option}"));
+        assert!(is_same(&file("option (min) = 1;"), &file("option (.min) = 0x1;"), ""));
+        assert!(!is_same(&file("option (min) = 1;"), &file("option (min) = 5;"), ""));
+        assert!(!is_same(&file(""), &file("option (min) = 1;"), ""));
+    }
+    // A text that was stored from a descriptor can lack this option.
+    let file = |options: &str| proto(&format!("message A {{ int32 a = 1 {options}; }}"));
+    let descriptor =
+        stored(&[&file("[targets = TARGET_TYPE_FILE]")]).ok("GET /schemas/ids/1?format=serialized");
+    assert!(is_same(&file(""), &descriptor, ""));
+}
+
+#[test]
+fn options_with_one_number_keep_their_types() {
+    let text = "extend google.protobuf.FileOptions { string a = 5000; int32 b = 5000; } option (a) = 'x'; option (b) = 1;";
+    assert_eq!(Log::default().register("a", &proto(text)), Ok(1));
+}
+
+#[test]
 fn empty_attributes_of_avro_do_not_count() {
     let fixed =
         |rest: &str| schema(AVRO, &format!(r#"{{"type": "fixed", "name": "n.F", "size": 4, {rest}}}"#));
@@ -110,6 +134,8 @@ fn only_a_stored_schema_may_have_an_invalid_default_or_option() {
             (proto2("repeated int32 a = 1 [default = 1]"), "cannot have a default"),
             (proto("option java_package = 1;"), "the option java_package needs a value of the type string"),
             (with_rule("default = 'x'"), "proto3 has no defaults"),
+            (proto("option optimize_for = 99;"), "optimize_for needs a value"),
+            (with_rule("lazy = 1"), "lazy needs a value of the type bool"),
             (with_rule("packed = true"), "only a list of numbers"),
             (with_rule("depreciated = true"), "depreciated does not exist in google.protobuf.FieldOptions"),
             (with_rule("(rules).min = 1"), "(rules) does not exist"),
@@ -135,10 +161,11 @@ fn only_a_stored_schema_may_have_an_invalid_default_or_option() {
 
 #[test]
 fn a_new_version_may_keep_an_invalid_default_but_not_add_one() {
-    let old = r#"{"name": "a", "type": "string", "default": null}"#;
+    let old = r#"{"name": "a", "type": {"type": "fixed", "name": "F", "size": 2}, "default": ""}"#;
     let next =
         |default: &str| record(&format!(r#"{old}, {{"name": "b", "type": "int", "default": {default}}}"#));
-    let mut log = stored(&[&record(old)]);
+    let mut log = stored(&[&record(""), &record(old)]);
+    log.set_level("BACKWARD_TRANSITIVE");
     assert!(log.register("a", &next("null")).unwrap_err().message.contains("field 'Order.b'"));
-    assert_eq!(log.register("a", &next("1")), Ok(2));
+    assert_eq!(log.register("a", &next("1")), Ok(3));
 }
