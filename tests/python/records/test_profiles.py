@@ -68,6 +68,7 @@ def test_a_change_names_its_cluster(terminal: Terminal, cluster: Commands, secur
     terminal.run("produce doomed", stdin="kept\n")
     terminal.run("topics copy doomed rescued --target-profile main")
     assert cluster.out("consume rescued --to latest") == "kept\n"
+    assert "add --profile main" in terminal.run("topics describe zzzzzz --profile main", 1).stderr
     assert named in terminal.run("config set topic doomed retention.ms=1d").stderr
     assert f"{named}: delete" in terminal.run("topics delete doomed", 2).stderr
     assert named in terminal.run("topics delete doomed --yes").stderr
@@ -81,7 +82,8 @@ def test_a_saved_password_is_private_and_goes_only_to_its_address(terminal: Term
     terminal.run("profiles use secured")
     terminal.run("topics list")
     terminal.run("topics list -X sasl.password=wrong", 1)
-    terminal.run(f"topics list --command-config {shop_login}")
+    assert "add --profile secured" in terminal.run(f"topics list --command-config {shop_login}", 2).stderr
+    terminal.run(f"topics list --command-config {shop_login} --profile secured")
     file = Path(json.loads(terminal.run("profiles list -o json").stdout)[1]["file"])
     assert [path.stat().st_mode & 0o777 for path in [file, terminal.profiles]] == [0o600, 0o700]
 
@@ -99,6 +101,9 @@ def test_a_saved_password_is_private_and_goes_only_to_its_address(terminal: Term
             assert "does not belong to the profile 'secured'" in terminal.run(f"topics list {options}", 2).stderr
     assert "neither TLS nor logins" in terminal.run("apply -f .", 2).stderr
 
+    file.write_text(file.read_text().replace("SASL_PLAINTEXT", "SASL_SSL"))
+    for setting in ["security.protocol=SASL_PLAINTEXT", "ssl.endpoint.identification.algorithm="]:
+        assert "does not belong" in terminal.run(f"topics list -X {setting}", 2).stderr
     file.chmod(0o644)
     assert "chmod 600" in terminal.run("topics list", 1).stderr
     terminal.run(f"profiles create secured -b {admin.broker.bootstrap} --replace")

@@ -17,6 +17,8 @@ pub(super) const PASSWORD: &str = "sasl.password";
 const USER: &str = "sasl.username";
 const JAAS: &str = "sasl.jaas.config";
 const TOKEN_URL: &str = "sasl.oauthbearer.token.endpoint.url";
+/// With other values, any server that answers at the saved address could get the password.
+const TLS_KEYS: [&str; 2] = ["security.protocol", "ssl.endpoint.identification.algorithm"];
 
 #[derive(Debug, Clone, Default, Args)]
 pub(crate) struct ConnectionArgs {
@@ -54,6 +56,17 @@ impl ConnectionArgs {
         Ok((with_overrides(&profile, properties)?, Some(profile)))
     }
 
+    /// Without `--profile`, the command in a hint would go to another cluster.
+    pub(super) fn extend_hint(&self, mut failure: Failure) -> Failure {
+        if let (Some(name), Some(hint)) = (&self.profile, &mut failure.hint)
+            && hint.contains("`millrace ")
+            && !hint.contains("--profile")
+        {
+            *hint = format!("{hint} (for this cluster, add --profile {name})");
+        }
+        failure
+    }
+
     /// With an address, only `--profile` selects a profile, so scripts do not depend on what their user has saved.
     fn profile_name(&self) -> Result<Option<ProfileName>, Failure> {
         if self.profile.is_some() || self.bootstrap_server.is_some() {
@@ -70,7 +83,14 @@ impl ConnectionArgs {
                 name.map(Some).map_err(|reason| Failure::usage(format!("{PROFILE_VARIABLE}: {reason}")))
             }
             (None, Some(_)) => Ok(None),
-            (None, None) => ProfileStore::of_user().map_or(Ok(None), |store| store.current()),
+            (None, None) => match ProfileStore::of_user().map_or(Ok(None), |store| store.current())? {
+                // A script for the local broker must not send its login to another cluster.
+                Some(name) if self.command_config.is_some() => Err(Failure::usage(format!(
+                    "--command-config may not be meant for the current profile '{name}'"
+                ))
+                .hint(format!("add --profile {name}, or --bootstrap-server HOST:PORT"))),
+                current => Ok(current),
+            },
         }
     }
 }
@@ -92,8 +112,11 @@ fn with_overrides(profile: &Profile, overrides: Properties) -> Result<Properties
     {
         return Err(refusal(&format!("the address '{other}'")));
     }
-    if overrides.get(TOKEN_URL).is_some_and(|url| profile.properties.get(TOKEN_URL) != Some(url)) {
-        return Err(refusal(&format!("this {TOKEN_URL}")));
+    let tls_keys = TLS_KEYS.into_iter().filter(|_| profile.protocol() == "SASL_SSL");
+    for key in tls_keys.chain([TOKEN_URL]) {
+        if overrides.get(key).is_some_and(|value| profile.properties.get(key) != Some(value)) {
+            return Err(refusal(&format!("this {key}")));
+        }
     }
     let mut properties = profile.properties.clone();
     // Java and librdkafka have different keys for a login, and an override replaces both.

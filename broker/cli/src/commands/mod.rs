@@ -190,7 +190,7 @@ impl<T: Args> Connected<T> {
                 runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}")))?;
             let result = runtime.block_on(async {
                 let session = Session::open(&connection, limit(&args), screen).await?;
-                command(&session, args, screen).await
+                command(&session, args, screen).await.map_err(|failure| connection.extend_hint(failure))
             });
             // Does not wait for the name lookup of a bootstrap server that is down.
             runtime.shutdown_background();

@@ -323,7 +323,7 @@ impl Dev {
         };
         format!(
             "To {purpose}, type in another terminal:\n
-  export MILLRACE_BOOTSTRAP_SERVER={servers}
+  export MILLRACE_PROFILE= MILLRACE_BOOTSTRAP_SERVER={servers}
   {millrace} topics create orders --if-not-exists
   {millrace} perf produce orders --rate 1000 --duration 5m &
 {kill}  {millrace} cluster"

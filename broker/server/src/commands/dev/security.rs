@@ -135,7 +135,7 @@ ssl.truststore.certificates={ca}\n"
         format!(
             "Clients need TLS and a login. The CA and the password of the super user {USER} are in\n{}\n
 To write a record and read it, type in another terminal:\n
-  export MILLRACE_BOOTSTRAP_SERVER={bootstrap_servers}
+  export MILLRACE_PROFILE= MILLRACE_BOOTSTRAP_SERVER={bootstrap_servers}
   config={}
   {millrace} topics create orders --if-not-exists --command-config \"$config\"
   echo hello | {millrace} produce orders --command-config \"$config\"
