@@ -1,11 +1,14 @@
 """`millrace schemas delete` leaves records readable and topics writable."""
 
 import json
+from base64 import b64encode
 from collections.abc import Callable
 from typing import Any
+from urllib.request import Request, urlopen
 
 import pytest
 
+from harness.ports import free_port
 from harness.waiting import until
 
 from .support import Commands, allow, avro_record, secure
@@ -14,11 +17,12 @@ pytestmark = pytest.mark.xdist_group("records")
 
 
 @pytest.fixture(scope="module")
-def users(broker_kind: str, new_broker: Callable[[str], Any]) -> tuple[Commands, Commands]:
+def users(broker_kind: str, new_broker: Callable[..., Any]) -> tuple[Commands, Commands]:
     """A separate broker, because the command reads all topics."""
     if broker_kind != "millrace":
         pytest.skip("Kafka has no registry")
-    return secure(new_broker("schema-deletion"))
+    api = {"http.api.listen": f"127.0.0.1:{free_port()}", "http.api.listener.name": "PLAINTEXT"}
+    return secure(new_broker("schema-deletion", **api))
 
 
 def test_a_schema_stays_while_any_topic_has_a_record_of_it(users: tuple[Commands, Commands]) -> None:
@@ -46,6 +50,21 @@ def test_a_schema_stays_while_any_topic_has_a_record_of_it(users: tuple[Commands
     admin.run("topics trim archive --before latest --yes")
     assert json.loads(admin.out(f"{remove} -o json")) == {"subject": "sales-value", "versions": [1], "permanent": True}
     assert "not found" in admin.error(remove)
+
+
+def test_a_scheduled_job_keeps_its_schema(users: tuple[Commands, Commands]) -> None:
+    admin, _ = users
+    admin.register("later-value", '"null"')
+    admin.run("topics create later")
+    value = json.loads(admin.out("schemas show later-value -o json"))["id"].to_bytes(5, "big")
+    body = {"records": [{"id": "tomorrow", "value": b64encode(value).decode(), "delayMs": 86_400_000}]}
+    admin.run("scheduled add later plain --in 2h")
+    url = f"http://{admin.broker.overrides['http.api.listen']}/topics/later/scheduled"
+    urlopen(Request(url, json.dumps(body).encode(), {"Content-Type": "application/vnd.kafka.binary.v2+json"}), timeout=90).close()
+    admin.run("schemas delete later-value --yes")
+    assert "the scheduled job 'tomorrow'" in admin.error("schemas delete later-value --permanent --yes")
+    admin.run("scheduled cancel later tomorrow")
+    admin.run("schemas delete later-value --permanent --yes")
 
 
 def test_a_topic_that_validates_keeps_its_latest_version(users: tuple[Commands, Commands]) -> None:

@@ -147,6 +147,34 @@ pub(super) async fn problems(session: &Session) -> Vec<String> {
     }
 }
 
+/// The topics that have scheduled jobs.
+pub(super) async fn topics_with_jobs(session: &Session) -> Result<Vec<String>, Failure> {
+    let response =
+        match session.client().send(Target::Any, request(ScheduledJobsRequest::SUMMARIZE, "")).await {
+            Err(millrace_client::ClientError::Unsupported { .. }) => return Ok(Vec::new()),
+            response => checked(response?)?,
+        };
+    Ok(response.topics.into_iter().map(|topic| topic.name).collect())
+}
+
+/// The first result of `find` for the jobs of a topic.
+pub(super) async fn find_in_jobs<T>(
+    session: &Session,
+    topic: &str,
+    find: impl Fn(&ScheduledJob) -> Option<T>,
+) -> Result<Option<T>, Failure> {
+    let mut request =
+        message!(ScheduledJobsRequest { limit: 1000, ..request(ScheduledJobsRequest::LIST, topic) });
+    loop {
+        let page = call(session, request.clone()).await?;
+        let found = page.jobs.iter().find_map(&find);
+        if found.is_some() || page.next.is_empty() {
+            return Ok(found);
+        }
+        request.after = page.next;
+    }
+}
+
 async fn run(session: &Session, args: ScheduledArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match args.action {
         Action::List { topic: None, .. } => list_topics(session, screen).await,

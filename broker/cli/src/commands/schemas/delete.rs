@@ -14,6 +14,7 @@ use crate::commands::failure::Failure;
 use crate::commands::payload::header_bytes;
 use crate::commands::position::Position;
 use crate::commands::scan::Scan;
+use crate::commands::scheduled::{find_in_jobs, topics_with_jobs};
 use crate::commands::screen::Screen;
 use crate::commands::search::ranges;
 use crate::commands::session::{Session, partitions_of};
@@ -32,7 +33,7 @@ pub(super) struct DeleteArgs {
     /// Version of the subject (default: all)
     #[arg(value_name = "VERSION")]
     number: Option<u32>,
-    /// Remove deleted versions for good; first reads all topics, and fails if a record has one of them
+    /// Remove deleted versions for good; first reads all topics that you may describe, and fails if a record has one of them
     #[arg(long)]
     permanent: bool,
     /// Do not check topics and records; with --permanent, records can become unreadable
@@ -62,7 +63,8 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let DeleteArgs { subject, permanent, .. } = args;
     let path = subject_path(subject);
-    let all: BTreeSet<u32> = registry.get(&format!("{path}/versions?deleted=true")).await?;
+    let all_path = format!("{path}/versions?deleted=true");
+    let all: BTreeSet<u32> = registry.get(&all_path).await?;
     let deleted: BTreeSet<u32> = registry.get(&format!("{path}/versions?deletedOnly=true")).await?;
     let live = &all - &deleted;
     let numbers = select(args, &live, &deleted)?;
@@ -88,8 +90,14 @@ pub(super) async fn run(
             return Err(Failure::new(format!("{record} of {subject}, and could not be decoded without it"))
                 .hint("keep the version until its records are gone; --force removes it anyway"));
         }
+        screen.note("No topic that the user may describe needs it.");
     }
 
+    // The question and the search can take long.
+    if args.number.is_none() && registry.get::<BTreeSet<u32>>(&all_path).await? != all {
+        return Err(Failure::new(format!("the versions of {subject} have changed meanwhile"))
+            .hint("nothing was deleted; run the command again"));
+    }
     let version = args.number.map(|number| format!("/versions/{number}")).unwrap_or_default();
     registry.send("DELETE", &format!("{path}{version}?permanent={permanent}"), None).await?;
     if screen.is_json() {
@@ -181,15 +189,37 @@ async fn find_use(
     let mut topics = session.admin().list_topics().await?;
     topics.retain(|topic| !topic.is_internal && topic.name != millrace_schemas::TOPIC);
     topics.sort_by_key(|topic| topic.name != own_topic);
+    let scheduled = topics_with_jobs(session).await?;
     for topic in topics {
         let versions = if topic.name == own_topic { &leaving_subject } else { &leaving_registry };
-        if !versions.is_empty()
-            && let Some(record) = find_in_topic(session, &topic.name, versions, screen).await?
+        if versions.is_empty() {
+            continue;
+        }
+        // Jobs first, because a job that is sent meanwhile is then in its topic.
+        if scheduled.contains(&topic.name)
+            && let Some(job) = find_in_scheduled(session, &topic.name, versions).await?
         {
+            return Ok(Some(job));
+        }
+        if let Some(record) = find_in_topic(session, &topic.name, versions, screen).await? {
             return Ok(Some(record));
         }
     }
     Ok(None)
+}
+
+async fn find_in_scheduled(
+    session: &Session,
+    topic: &str,
+    versions: &VersionsById,
+) -> Result<Option<String>, Failure> {
+    find_in_jobs(session, topic, |job| {
+        let headers = job.headers.iter().map(|header| (&header.key[..], header.value.as_deref()));
+        let parts = frames(job.key.as_deref(), job.value.as_deref(), headers);
+        let number = parts.iter().flatten().find_map(|framed| versions.get(&framed.id))?;
+        Some(format!("the scheduled job '{}' of {topic} has version {number}", job.id))
+    })
+    .await
 }
 
 async fn find_in_topic(
