@@ -53,9 +53,10 @@ class Commands:
         self.run(f"topics create {topic} --partitions 3 {options}")
         self.client("orders", topic, count, START_MS)
 
-    def register(self, subject: str, schema: str, extension: str = "avsc") -> None:
+    def register(self, subject: str, schema: str, extension: str = "avsc") -> int:
+        """Returns the id."""
         (self.directory / f"schema.{extension}").write_text(schema)
-        self.run(f"schemas register {subject} schema.{extension}")
+        return json.loads(self.out(f"schemas register {subject} schema.{extension} -o json"))["id"]
 
     def records(self, topic):
         """The committed records of each partition, without their offsets."""
@@ -82,6 +83,11 @@ class Commands:
         reject = self.argv(f"consume {name} --queue {name} --reject --count {count}")
         subprocess.run(reject, stdout=subprocess.DEVNULL, timeout=150, env=self.environment, check=True)
         until("the dead letters are stored", lambda: len(self.lines(f"dead-letters list {name}")) == count, 90)
+
+
+def stored(commands: Commands, topic: str) -> list[bytes]:
+    """The bytes of the values."""
+    return [bytes.fromhex(line["value_hex"]) if "value_hex" in line else line["value"].encode() for line in commands.lines(f"consume {topic} --to latest")]
 
 
 def avro_record(**types: object) -> str:

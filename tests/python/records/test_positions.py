@@ -20,6 +20,9 @@ def test_the_last_ten_are_records_and_not_offsets(cluster: Commands) -> None:
     assert values("--from -3") == [11, 12, 13]
     assert values("--from -3 --isolation read-committed") == [9, 10, 11]
     assert values("--from -5 --to -2") == [9, 10, 11]
+    cluster.run("groups reset tail-readers --topic tail --to -10 --yes")
+    [change, _] = json.loads(cluster.out("groups reset tail-readers --to latest --dry-run -o json"))
+    assert values(f"--from {change['from']} --isolation read-committed") == list(range(2, 12))
     assert "has no records before" in cluster.run("topics trim tail --before -13 --yes").stderr
     assert "transaction markers" in cluster.run("topics trim tail --before -10 --yes").stderr
     assert values("--from-beginning --isolation read-committed") == list(range(2, 12))

@@ -133,3 +133,17 @@ def test_a_restore_warns_of_revoked_access_and_of_topics_without_records(node: S
     log = restored.log.read_text()
     assert "ACLs that were revoked after" in log
     assert [f"topic {name} is restored without records" in log for name in ("cache", "kept")] == [True, False]
+
+
+@pytest.mark.long
+def test_a_topic_that_the_user_may_not_describe_does_not_fail_its_group(secured: tuple[Commands, Commands], request: pytest.FixtureRequest) -> None:
+    admin, shop = secured
+    admin.run("topics create audits --partitions 1")
+    admin.run("produce audits", "first audit\n")
+    allow(admin, "Describe", "--group auditors")
+    member = admin.start("consume audits --group auditors --from-beginning")
+    request.addfinalizer(member.kill)
+    until(member.log_tail, lambda: "first audit" in member.log_tail(), 90)
+    [group] = json.loads(shop.out("groups describe auditors -o json"))
+    assert (group["lag"], [partition["end"] for partition in group["partitions"]]) == (None, [None])
+    assert "auditors" in shop.out("groups list auditors")

@@ -10,7 +10,7 @@ import pytest
 from harness.paths import require
 from harness.process import run_python
 
-from .support import Commands, avro_record
+from .support import Commands, allow, avro_record, stored
 from .test_selections import selected
 
 pytestmark = pytest.mark.xdist_group("records")
@@ -64,8 +64,7 @@ def test_another_cluster_reads_the_same_values_or_gets_none(cluster: Commands, s
 
 def read_with_fastavro(commands: Commands, topic: str, schema: str) -> list[dict[str, str | float]]:
     require("schema-registry")
-    values = [line.get("value_hex") or line["value"].encode().hex() for line in commands.lines(f"consume {topic} --to latest")]
-    printed = run_python("schema-registry", Path(__file__).with_name("read_avro.py"), schema, *(value[10:] for value in values), bootstrap="")
+    printed = run_python("schema-registry", Path(__file__).with_name("read_avro.py"), schema, *(value[5:].hex() for value in stored(commands, topic)), bootstrap="")
     return [json.loads(line) for line in printed.splitlines()]
 
 
@@ -96,3 +95,49 @@ def test_a_union_takes_a_branch_that_does_not_round(cluster: Commands) -> None:
     cluster.run("topics create unions --partitions 1")
     cluster.run("produce unions --schema unions-value", "\n".join(map(json.dumps, rows)))
     assert read_with_fastavro(cluster, "unions", schema) == rows
+
+    branches = [json.loads(avro_record(n=kind)) | {"name": kind.title()} for kind in ["float", "double"]]
+    schema = avro_record(inner=branches)
+    cluster.register("nested-unions-value", schema)
+    cluster.run("topics create nested-unions --partitions 1")
+    cluster.run("produce nested-unions --schema nested-unions-value", "\n".join(json.dumps({"inner": row}) for row in rows))
+    assert [next(iter(row["inner"])) for row in decoded(cluster, "nested-unions")] == ["Double", "Float", "Double", "Double"]
+
+
+def test_a_number_that_fits_a_schema_by_chance_is_not_changed(cluster: Commands, secured: tuple[Commands, Commands]) -> None:
+    source, _ = secured
+    schema = avro_record(count="long")
+    target_id = cluster.register("counts-value", schema)
+    cluster.register("counts-key", schema)
+    # Uses up the next id if both clusters would give it to the schema.
+    if source.register("spare-value", avro_record(spare="int")) + 1 == target_id:
+        source.register("spare-key", avro_record(spare="long"))
+    number = (source.register("counts-value", schema) << 24 | 0x80_80_01).to_bytes(8, "big")
+    translated = target_id.to_bytes(5, "big") + number[5:]
+    assert number != translated
+    source.run("topics create counts plain-counts --partitions 1")
+    source.run("produce counts --format json", json.dumps({"key_hex": number.hex(), "value_hex": number.hex()}))
+    source.run("produce plain-counts --format json", json.dumps({"value_hex": number.hex()}))
+
+    for topic, part in [("counts", "key"), ("plain-counts", "value")]:
+        file = source.directory / f"{topic}.jsonl"
+        source.run(f"topics save {topic} {file}")
+        copy = f"topics copy {topic} counts --append --target-bootstrap-server {cluster.broker.bootstrap}"
+        for commands, line in [(source, copy), (cluster, f"topics load counts {file} --append")]:
+            assert f"subject for {part}s lacks that schema" in commands.error(line)
+            commands.run(f"{line} --schemas-in value")
+    assert stored(cluster, "counts") == [translated] * 4
+    assert [record.get("key_hex") for record in cluster.lines("consume counts --to latest")] == [number.hex()] * 2 + [None] * 2
+
+
+def test_a_key_that_begins_like_a_forbidden_id_is_saved(secured: tuple[Commands, Commands]) -> None:
+    admin, shop = secured
+    number = (admin.register("secrets-value", avro_record(secret="string")) << 24 | 0xFF).to_bytes(8, "big").hex()
+    admin.run("topics create numbered --partitions 1")
+    allow(admin, "Read DescribeConfigs", "--topic numbered")
+    admin.run("produce numbered --format json", json.dumps({"key_hex": number}))
+    shop.run(f"topics save numbered numbered.jsonl --key 0x{number}")
+    _, record, _ = map(json.loads, (shop.directory / "numbered.jsonl").read_text().splitlines())
+    assert record["key_hex"] == number
+    admin.run("produce numbered --format json", json.dumps({"value_hex": number}))
+    assert "of a value: This needs the permission" in shop.error("topics save numbered numbered.jsonl --force")
