@@ -34,6 +34,7 @@ def test_large_aborted_and_open_transactions_do_not_count(cluster: Commands) -> 
     cluster.client("transactions", "long-tail", "commit", "abort", "commit", "abort", "open")
     cluster.run("topics trim long-tail --before -1600 --yes")
     assert len(cluster.records("long-tail")[0]) == 1600
+    assert "a transaction is open" in cluster.run("groups reset long-tail --topic long-tail --to -10 --dry-run").stderr
     cluster.run("transactions abort long-tail:0 --yes")
 
 

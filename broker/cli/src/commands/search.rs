@@ -190,32 +190,11 @@ pub(crate) async fn ranges(
     Ok(ranges.collect())
 }
 
-/// As [`Position::offsets`], but it counts the last records by reading them, and warns if it cannot.
-pub(crate) async fn counted_offsets(
-    session: &Session,
-    partitions: &[TopicPartition],
-    position: Position,
-    isolation: IsolationLevel,
-    screen: &mut Screen<'_>,
-) -> Result<BTreeMap<TopicPartition, i64>, Failure> {
-    let mut offsets = position.offsets(session, partitions).await?;
-    if let Position::Last(count) = position {
-        let with_leaders = Vec::from_iter(offsets.keys().cloned());
-        match Box::pin(ranges(session, &with_leaders, (position, Position::Latest), isolation)).await {
-            Ok(tails) => offsets.extend(tails.into_iter().map(|(partition, tail)| (partition, tail.start))),
-            // A consumer can wait for a partition that is held.
-            Err(failure) => {
-                screen.warn(format!("-{count} counts offsets instead of records: {}", failure.message))
-            }
-        }
-    }
-    Ok(offsets)
-}
-
 /// Warns if `ranges` end at an open transaction, where a read of committed records stops.
 pub(crate) async fn warn_of_open_transactions(
     session: &Session,
     ranges: &Ranges,
+    consequence: &str,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     let partitions = Vec::from_iter(ranges.keys().cloned());
@@ -225,7 +204,7 @@ pub(crate) async fn warn_of_open_transactions(
         let is_limit = ranges.get(&partition).is_some_and(|range| range.end == stable_end);
         if is_limit && ends.get(&partition) > Some(&stable_end) {
             screen.warn(format!(
-                "the records of {partition} from offset {stable_end} on are left out, because a transaction is open there"
+                "the records of {partition} from offset {stable_end} on {consequence}, because a transaction is open there"
             ));
         }
     }

@@ -19,7 +19,7 @@ use super::failure::Failure;
 use super::holds::describe_holds;
 use super::position::{Position, Selection, partition_numbers, selected_partitions};
 use super::screen::Screen;
-use super::search::{FilterArgs, counted_offsets, expand_patterns};
+use super::search::{FilterArgs, expand_patterns, ranges};
 use super::session::Session;
 use super::value_name;
 use crate::io::{STOP_TIMEOUT, Signals};
@@ -200,11 +200,20 @@ async fn set_positions(
         return Ok(());
     }
     consumer.assign(partitions.iter().cloned())?;
-    let isolation = ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
     // Looked up now, so that records written before the first poll are included.
-    let offsets =
-        counted_offsets(session, &partitions, args.from.unwrap_or(Position::Latest), isolation, screen)
-            .await?;
+    let mut offsets = args.from.unwrap_or(Position::Latest).offsets(session, &partitions).await?;
+    if let Some(last @ Position::Last(_)) = args.from {
+        let isolation =
+            ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
+        let with_leaders = Vec::from_iter(offsets.keys().cloned());
+        match ranges(session, &with_leaders, (last, Position::Latest), isolation).await {
+            Ok(tails) => offsets.extend(tails.into_iter().map(|(partition, tail)| (partition, tail.start))),
+            // The consumer can wait for a partition that is held.
+            Err(failure) => {
+                screen.warn(format!("--from counts offsets instead of records: {}", failure.message))
+            }
+        }
+    }
     offsets.iter().try_for_each(|(partition, offset)| consumer.seek(partition, *offset))?;
     Ok(())
 }

@@ -30,7 +30,7 @@ pub(super) async fn run(
     if args.follow || (from == Position::Latest && args.to.is_none() && !args.until_end) {
         ranges.values_mut().for_each(|range| range.end = NO_END);
     } else if isolation == IsolationLevel::ReadCommitted {
-        warn_of_open_transactions(session, &ranges, screen).await?;
+        warn_of_open_transactions(session, &ranges, "are left out", screen).await?;
     }
     let printer = Printer::new(args.format.clone(), args.verbose, screen);
     let (mut selector, mut decoder) = (Selector::new(session, filter), args.decoder(session, screen));

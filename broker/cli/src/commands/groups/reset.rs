@@ -13,7 +13,7 @@ use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::position::{Position, Selection, selected_partitions};
 use crate::commands::screen::{Screen, Tone};
-use crate::commands::search::counted_offsets;
+use crate::commands::search::{ranges, warn_of_open_transactions};
 use crate::commands::session::Session;
 use crate::commands::table::{Cell, Table, left, right};
 use crate::commands::units;
@@ -75,13 +75,9 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     if committed.is_empty() && !screen.is_json() {
         screen.warn(format!("group '{}' is new, or has no committed offsets", args.group));
     }
-    let targets = match args.shift {
+    let mut targets = match args.shift {
         Some(by) => shifted(session, &partitions, &committed, by).await?,
-        None => {
-            // With either isolation level, the group then reads at least the number of records that was asked for.
-            let position = args.to.unwrap_or(Position::Latest);
-            counted_offsets(session, &partitions, position, IsolationLevel::ReadCommitted, screen).await?
-        }
+        None => args.to.unwrap_or(Position::Latest).offsets(session, &partitions).await?,
     };
     // A group can still have offsets of a deleted topic.
     let is_missed = |partition: &&TopicPartition| {
@@ -90,6 +86,16 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     if let Some(partition) = partitions.iter().find(is_missed) {
         return Err(Failure::new(format!("no leader has reported the offsets of {partition}"))
             .hint("no offsets were changed; wait for the leader, or select other partitions with --topic"));
+    }
+    if let Some(last @ Position::Last(_)) = args.to {
+        let partitions = Vec::from_iter(targets.into_keys());
+        // With either isolation level, the group then reads at least the number of records that was asked for.
+        let tails =
+            Box::pin(ranges(session, &partitions, (last, Position::Latest), IsolationLevel::ReadCommitted))
+                .await?;
+        warn_of_open_transactions(session, &tails, "are read in addition to the counted ones", screen)
+            .await?;
+        targets = tails.into_iter().map(|(partition, tail)| (partition, tail.start)).collect();
     }
     let changes = offset_changes(&committed, &targets);
     if !screen.is_json() {

@@ -71,7 +71,7 @@ impl SourceArgs {
             ranges(session, &self.source.partitions(&topic)?, (self.from.0, self.to.0), ISOLATION).await?;
         // Before a target or a file is created.
         refuse_held(session, &ranges).await?;
-        warn_of_open_transactions(session, &ranges, screen).await?;
+        warn_of_open_transactions(session, &ranges, "are left out", screen).await?;
         Ok(Source { shape: Shape::of(session, &topic, &ranges, screen).await?, topic, ranges, filter })
     }
 
