@@ -51,6 +51,7 @@ def test_a_local_time_needs_no_file_for_its_zone(cluster: Commands, tmp_path: Pa
     assert done.stdout == "deleted 4 records of hours-0, before offset 4\n"
     assert "2026-01-31 12:00:00 +08:00 (Asia/Shanghai)" in done.stderr
     assert "2026-01-31 12:00:00.000" in local.out("consume hours --from-beginning --count 1 --verbose")
+    assert "add its offset" in local.run("consume hours --field 'at>=2026-01-31 12:00'").stderr
     assert "in brackets" in local.error("topics trim hours --before 2026-01-31T20:00[Asia/Tokyo] --yes", 2)
     local.environment["TZ"] = "Asia/Shangai"
     assert "TZ=Asia/Shangai is not a known" in local.error("topics trim hours --before '2026-01-31 20:00' --yes", 2)

@@ -16,6 +16,7 @@ use super::position::{Position, Selection};
 use super::screen::Screen;
 use super::session::Session;
 use super::tail::tail_offsets;
+use super::units;
 
 /// Offsets of several partitions.
 pub(crate) type Ranges = BTreeMap<TopicPartition, Range<i64>>;
@@ -43,7 +44,22 @@ impl FilterArgs {
     }
 
     /// Times are compared with each record, because timestamps need not rise with the offsets.
-    pub(crate) fn filter(&self, from: Position, to: Position) -> Result<Filter, Failure> {
+    pub(crate) fn filter(
+        &self,
+        from: Position,
+        to: Position,
+        screen: &mut Screen<'_>,
+    ) -> Result<Filter, Failure> {
+        for condition in self.field.iter().map(ToString::to_string) {
+            if let Some((_, time)) = condition.rsplit_once(['=', '<', '>'])
+                && time.contains(':')
+                && units::depends_on_zone(time)
+            {
+                screen.warn(format!(
+                    "--field compares {time} as the records write their times, often in UTC; for a local time, add its offset"
+));
+            }
+        }
         let is_reversed = match (from, to) {
             (Position::Time(from), Position::Time(to)) | (Position::Offset(from), Position::Offset(to)) => {
                 from >= to

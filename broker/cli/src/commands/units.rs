@@ -109,6 +109,12 @@ pub(crate) fn check_zone(text: &str) -> Result<(), String> {
     }
 }
 
+/// Whether this is a time without an offset, which would mean another time in the local zone than in UTC.
+pub(crate) fn depends_on_zone(text: &str) -> bool {
+    let local = text.parse::<civil::DateTime>().and_then(|time| time.to_zoned_datetime(local_zone()));
+    text.parse::<Timestamp>().is_err() && local.is_ok_and(|time| !time.offset().is_zero())
+}
+
 fn parse_time_at(text: &str, now: &ZonedDateTime) -> Result<i64, String> {
     let text = text.trim();
     let time = if let Some(ms) = text.strip_prefix('@') {

@@ -23,7 +23,7 @@ pub(super) async fn run(
             .hint("the group would lose the records that do not match; a search needs no group"));
     }
     let (from, to) = (args.from.unwrap_or(Position::Earliest), args.to.unwrap_or(Position::Latest));
-    let filter = args.filter.filter(from, to)?;
+    let filter = args.filter.filter(from, to, screen)?;
     let isolation = ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
     let partitions = selected_partitions(session, &args.topics).await?;
     let mut ranges = ranges(session, &partitions, (from, to), isolation).await?;

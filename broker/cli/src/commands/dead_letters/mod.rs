@@ -148,7 +148,7 @@ impl SelectArgs {
     ) -> Result<(), Failure> {
         let positions = (self.from.unwrap_or(Position::Earliest), self.to.unwrap_or(Position::Latest));
         let (filter, isolation) =
-            (self.filter.filter(positions.0, positions.1)?, IsolationLevel::ReadUncommitted);
+            (self.filter.filter(positions.0, positions.1, screen)?, IsolationLevel::ReadUncommitted);
         let ranges = ranges(session, &partitions_of(topic), positions, isolation).await?;
         let mut scan = Scan::start(session, ranges, isolation, screen).await?;
         let (mut missing, mut foreign, mut is_wanted) = (self.ids.clone(), 0, true);

@@ -65,7 +65,7 @@ impl SourceArgs {
         session: &Session,
         screen: &mut Screen<'_>,
     ) -> Result<Source, Failure> {
-        let filter = self.filter.filter(self.from.0, self.to.0)?;
+        let filter = self.filter.filter(self.from.0, self.to.0, screen)?;
         let topic = session.topic(&self.source.topic).await?;
         let ranges =
             ranges(session, &self.source.partitions(&topic)?, (self.from.0, self.to.0), ISOLATION).await?;
