@@ -128,6 +128,9 @@ def test_a_number_that_fits_a_schema_by_chance_is_not_changed(cluster: Commands,
             commands.run(f"{line} --schemas-in value")
     assert stored(cluster, "counts") == [translated] * 4
     assert [record.get("key_hex") for record in cluster.lines("consume counts --to latest")] == [number.hex()] * 2 + [None] * 2
+    error = source.error(f"topics copy counts unregistered --target-bootstrap-server {cluster.broker.bootstrap} --schemas-in value")
+    assert f"FILE --bootstrap-server {cluster.broker.bootstrap}`" in error
+    assert "and keep that id" in cluster.run(f"topics load counts {source.directory / 'counts.jsonl'} --append --schemas-in key").stderr
 
 
 def test_a_key_that_begins_like_a_forbidden_id_is_saved(secured: tuple[Commands, Commands]) -> None:

@@ -104,12 +104,22 @@ pub(super) struct CopyArgs {
     write: WriteArgs,
 }
 
-pub(super) async fn run(session: &Session, args: CopyArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
+pub(super) async fn run(
+    session: &Session,
+    mut args: CopyArgs,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
     let mut other = None;
     if args.target_bootstrap_server.is_some() || args.target_profile.is_some() {
         if args.target_bootstrap_server.as_ref().is_some_and(|servers| servers.trim().is_empty()) {
             return Err(Failure::usage("--target-bootstrap-server is empty"));
         }
+        let options =
+            [("--profile", &args.target_profile), ("--bootstrap-server", &args.target_bootstrap_server)];
+        args.write.target_option = options
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!(" {name} {}", value.as_ref()?)))
+            .collect();
         let connection = ConnectionArgs {
             bootstrap_server: args.target_bootstrap_server,
             profile: args.target_profile,
@@ -148,7 +158,7 @@ pub(super) async fn run(session: &Session, args: CopyArgs, screen: &mut Screen<'
     let mut scan = Scan::start(session, ranges.clone(), ISOLATION, screen).await?;
     let mut selector = Selector::new(session, filter);
     let mut schemas = SourceSchemas::new(session.admin(), &topic.name, &args.write.schemas_in, screen);
-    let mut translator = Translator::new(target.admin(), &args.target, &args.write.schemas_in, screen);
+    let mut translator = Translator::new(target.admin(), &args.target, &args.write, screen);
     while let Some(records) = scan.next().await? {
         selector.load(&records).await?;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {

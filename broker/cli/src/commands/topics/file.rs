@@ -148,7 +148,7 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
     }
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
     let mut translator = (!args.write.ignore_schemas)
-        .then(|| Translator::new(session.admin(), &args.topic, &args.write.schemas_in, screen));
+        .then(|| Translator::new(session.admin(), &args.topic, &args.write, screen));
     let checked = read(path, &bar, translator.as_mut(), async |_, _, _| Ok(())).await;
     bar.finish_and_clear();
     let Contents { shape, digest, count, saved_count, warning } = checked?;

@@ -10,6 +10,7 @@ use millrace_schemas::{Codec, KEY_HEADER, SchemaId, Source, VALUE_HEADER, frames
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::writer::WriteArgs;
 use crate::commands::codecs::{frames_of, get, is_forbidden};
 use crate::commands::failure::Failure;
 use crate::commands::payload::header_bytes;
@@ -28,7 +29,7 @@ const SCHEMA_BYTES_MAX: usize = 256 << 20;
 const NUMBER_BYTES_MAX: usize = 16;
 const IGNORE: &str = "to keep the bytes of the records whatever they mean, pass --ignore-schemas";
 
-const DECLARE: &str = "name the parts that have schemas with --schemas-in key, value or key,value; if neither has, pass --ignore-schemas";
+const DECLARE: &str = "name all parts that have schemas with --schemas-in key, value or key,value; if neither has, pass --ignore-schemas";
 
 /// In the order of [`PARTS`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -106,17 +107,17 @@ impl<'a> SourceSchemas<'a> {
         for (part, framed) in frames_of(record).into_iter().enumerate() {
             let Some(id) = framed.map(|framed| framed.id) else { continue };
             let (name, unknown_ids) = (PARTS[part].0, &self.unknown_ids[part]);
-            if is_excluded(self.declared, part)
-                || self.found_ids.contains(&id)
+            if self.found_ids.contains(&id)
                 || unknown_ids.len() == UNKNOWN_IDS_MAX
                 || unknown_ids.contains(&id)
             {
                 continue;
             }
             // A key of 64 bits can begin like the id of another user's schema. The command that writes it warns of that id.
-            if part == KEY
+            let may_be_number = part == KEY
                 && self.declared.is_empty()
-                && record.key.as_ref().is_some_and(|key| key.len() == size_of::<i64>())
+                && record.key.as_ref().is_some_and(|key| key.len() == size_of::<i64>());
+            if (may_be_number || is_excluded(self.declared, part))
                 && self
                     .admin
                     .registry("GET", &path_of(id), None)
@@ -168,6 +169,8 @@ pub(super) struct Translator<'a> {
     admin: &'a Admin,
     topic: &'a str,
     declared: &'a [Part],
+    target_option: &'a str,
+    has_warned_of_exclusion: bool,
     sources: HashMap<String, (Source, Vec<Part>)>,
     source_bytes: usize,
     translations: [HashMap<SchemaId, Translation>; 2],
@@ -176,12 +179,14 @@ pub(super) struct Translator<'a> {
 }
 
 impl<'a> Translator<'a> {
-    pub(super) fn new(admin: &'a Admin, topic: &'a str, declared: &'a [Part], screen: &Screen<'_>) -> Self {
+    pub(super) fn new(admin: &'a Admin, topic: &'a str, args: &'a WriteArgs, screen: &Screen<'_>) -> Self {
         let (sources, translations, unknown_ids) = Default::default();
         Self {
             admin,
             topic,
-            declared,
+            declared: &args.schemas_in,
+            target_option: &args.target_option,
+            has_warned_of_exclusion: false,
             sources,
             source_bytes: 0,
             translations,
@@ -207,8 +212,21 @@ impl<'a> Translator<'a> {
     pub(super) async fn translate(&mut self, record: &mut InputRecord) -> Result<(), Failure> {
         for (part, (name, header_name)) in PARTS.into_iter().enumerate() {
             let parts = frames(record.key.as_deref(), record.value.as_deref(), header_bytes(&record.headers));
-            let Some(framed) = parts[part].filter(|_| !is_excluded(self.declared, part)) else { continue };
-            let (id, topic) = (framed.id, self.topic);
+            let Some(framed) = parts[part] else { continue };
+            let (id, topic, target_option) = (framed.id, self.topic, self.target_option);
+            let header = record.headers.iter().rfind(|header| header.key == header_name);
+            let is_certain = has(self.declared, part)
+                || header.is_some_and(|header| header.value.is_some())
+                || self.sources.get(&id.to_string()).is_some_and(|(_, parts)| has(parts, part));
+            if is_excluded(self.declared, part) {
+                if is_certain && !std::mem::replace(&mut self.has_warned_of_exclusion, true) {
+                    (self.warn)(&format!(
+                        "the {name}s have the schema {id} too, and keep that id, which may mean another schema in the target; \
+                         --schemas-in key,value replaces it"
+                    ));
+                }
+                continue;
+            }
             if !self.translations[part].contains_key(&id) {
                 self.look_up(part, id).await.map_err(|reason| {
                     Failure::new(format!(
@@ -220,12 +238,6 @@ impl<'a> Translator<'a> {
             let length = [&record.key, &record.value][part].as_ref().map_or(0, Vec::len);
             let is_number =
                 |codec: &Codec| length <= NUMBER_BYTES_MAX && codec.decode_framed(&framed).is_err();
-            let is_certain = || {
-                let header = record.headers.iter().rfind(|header| header.key == header_name);
-                has(self.declared, part)
-                    || header.is_some_and(|header| header.value.is_some())
-                    || self.sources.get(&id.to_string()).is_some_and(|(_, parts)| has(parts, part))
-            };
             match self.translations[part].get(&id) {
                 None | Some(Translation::Keep) => {}
                 Some(Translation::Refuse(Some(codec))) if is_number(codec) => {}
@@ -239,17 +251,18 @@ impl<'a> Translator<'a> {
                         IGNORE
                     }));
                 }
-                Some(_) if !is_certain() => {
+                Some(_) if !is_certain => {
                     return Err(Failure::new(format!(
                         "a {name} begins like the id of the schema {id}, but may be other binary data: the source topic's subject for {name}s lacks that schema"
-)).hint(DECLARE));
+                    ))
+                    .hint(DECLARE));
                 }
                 Some(Translation::Refuse(_)) => {
                     return Err(Failure::new(format!(
                         "a {name} has the schema {id}, which the target's registry has neither under that id nor in {topic}-{name}"
                     ))
                     .hint(format!(
-                        "add it to the target with `millrace schemas register {topic}-{name} FILE`, and run the command again; {IGNORE}"
+                        "add it to the target with `millrace schemas register {topic}-{name} FILE{target_option}`, and run the command again; {IGNORE}"
                     )));
                 }
                 Some(Translation::Replace(new, _)) => {

@@ -66,6 +66,9 @@ pub(super) struct WriteArgs {
     /// Where to keep the progress [default: ~/.local/state/millrace]
     #[arg(long, value_name = "DIR")]
     state_dir: Option<PathBuf>,
+    /// What a suggested command needs at its end to reach the target's cluster instead of the source's.
+    #[arg(skip)]
+    pub(super) target_option: String,
 }
 
 /// What a new topic takes over from the source.
@@ -131,6 +134,7 @@ pub(super) struct Writer {
     written: i64,
     /// The target deletes records that are older. `None` after the warning.
     expired_before_ms: Option<i64>,
+    target_option: String,
     warn: Box<dyn Fn(&str)>,
 }
 
@@ -149,7 +153,7 @@ impl Writer {
             properties.entry("compression.type".to_owned()).or_insert_with(|| codec.clone());
         }
         let config = ProducerConfig::from_properties(properties)?;
-        let (topic, settings) = prepare_target(session, name, shape, screen).await?;
+        let (topic, settings) = prepare_target(session, name, shape, &args.target_option, screen).await?;
         let file = CheckpointFile::lock(
             args.state_dir.as_deref(),
             &format!("{source}\n{}", identity(session, &topic)),
@@ -200,6 +204,7 @@ impl Writer {
             batches: BTreeMap::new(),
             buffered_bytes: 0,
             written: 0,
+            target_option: args.target_option.clone(),
             expired_before_ms: retention_ms.filter(|ms| deletes && *ms >= 0).map(|ms| units::now_ms() - ms),
             warn: Box::new(screen.background_warnings()),
         })
@@ -238,10 +243,10 @@ impl Writer {
         let (bytes, timestamp_ms) =
             (record_bytes(&record), record.timestamp_ms.unwrap_or_else(units::now_ms));
         if self.expired_before_ms.take_if(|before| (0..*before).contains(&timestamp_ms)).is_some() {
-            let topic = &self.topic.name;
+            let (topic, target_option) = (&self.topic.name, &self.target_option);
             (self.warn)(&format!(
                 "some records are older than retention.ms of '{topic}', so the broker may delete them within minutes; \
-                 to keep them, run `millrace config set topic {topic} retention.ms=-1`"
+                 to keep them, run `millrace config set topic {topic} retention.ms=-1{target_option}`"
             ));
         }
         let batch = self.batches.get(&partition);
@@ -343,6 +348,7 @@ async fn prepare_target(
     session: &Session,
     name: &str,
     shape: &Shape,
+    target_option: &str,
     screen: &mut Screen<'_>,
 ) -> Result<(TopicView, Vec<ConfigEntry>), Failure> {
     let mut configs = shape.settings.clone();
@@ -358,7 +364,7 @@ async fn prepare_target(
     }
     if count < wanted {
         return Err(Failure::new(format!("'{name}' has {partitions}, but the records need {wanted}"))
-            .hint(format!("run `millrace topics alter {name} --partitions {wanted}`")));
+            .hint(format!("run `millrace topics alter {name} --partitions {wanted}{target_option}`")));
     }
     if count > wanted {
         screen.warn(format!(
@@ -367,8 +373,11 @@ async fn prepare_target(
     }
     let settings = settings(session, name, screen).await?;
     if value(&settings, "message.timestamp.type") == Some("LogAppendTime") {
-        return Err(Failure::new(format!("'{name}' would replace the timestamps of the records"))
-            .hint(format!("run `millrace config set topic {name} message.timestamp.type=CreateTime`")));
+        return Err(Failure::new(format!("'{name}' would replace the timestamps of the records")).hint(
+            format!(
+                "run `millrace config set topic {name} message.timestamp.type=CreateTime{target_option}`"
+            ),
+        ));
     }
     Ok((topic, settings))
 }
