@@ -1,6 +1,7 @@
 //! The aliases and contexts that Confluent's registry has stored. An alias stands for another subject. A context has its own
 //! subjects and ids, which are not served, and must never be mistaken for those of the default context.
 
+use super::state::Setting;
 use super::{Call, Error, Permission, Registry, Result, error};
 use crate::limits::short;
 
@@ -18,16 +19,29 @@ pub(super) fn without_default_context(subject: &str) -> &str {
     subject.strip_prefix(":.:").unwrap_or(subject)
 }
 
+impl Setting {
+    pub(super) fn alias_target(&self) -> Option<&str> {
+        self.value.get(ALIAS_FIELD)?.as_str().filter(|target| !target.is_empty()).map(without_default_context)
+    }
+}
+
 impl Registry {
     /// The subject that this one stands for. As in Confluent's registry, the alias of an alias does not count.
     pub(super) fn resolve_alias<'a>(&'a self, subject: &'a str) -> &'a str {
         let config = self.settings.get(&("CONFIG", subject.to_owned()));
-        let alias = config.and_then(|config| config.value.get(ALIAS_FIELD)?.as_str());
+        let target = config.and_then(|config| config.alias_target());
         // Earlier releases ignored aliases, and the versions that they have stored must stay visible.
-        let has_own_versions = || self.versions_of(subject, false).any(|(_, version)| !version.is_foreign);
-        alias
-            .filter(|alias| !alias.is_empty() && !has_own_versions())
-            .map_or(subject, without_default_context)
+        let has_own_versions = || self.versions_of(subject, true).any(|(_, version)| !version.is_foreign);
+        target.filter(|_| !has_own_versions()).unwrap_or(subject)
+    }
+
+    /// The subjects that stand for this one.
+    pub(super) fn aliases_of<'a>(&'a self, subject: &'a str) -> impl Iterator<Item = &'a str> {
+        let stored = self
+            .aliases
+            .range((subject.to_owned(), String::new())..)
+            .take_while(move |(target, _)| target == subject);
+        stored.map(|(_, alias)| alias.as_str()).filter(move |alias| self.resolve_alias(alias) == subject)
     }
 
     fn has_id_in(&self, subject: &str, id: i32) -> bool {
@@ -54,6 +68,18 @@ impl<'a> Call<'a> {
     where
         'a: 'p,
     {
+        // A deletion would hit a subject that the client has not named, and a setting would have no effect.
+        if let ("DELETE", ["subjects", alias, ..]) | ("PUT", ["config" | "mode", alias]) =
+            (self.request.method.as_str(), path)
+            && let target = self.registry.resolve_alias(alias)
+            && target != *alias
+        {
+            self.require(Permission::Describe, Some(alias))?;
+            let (alias, target) = (short(alias), short(target));
+            return Err(Error::not_permitted(format!(
+                "Subject '{alias}' is an alias of '{target}'. Name that subject, or remove the alias with DELETE /config/{alias}"
+            )));
+        }
         let mut path = path.to_vec();
         if let ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..] = &mut path[..] {
             *subject = self.registry.resolve_alias(subject);

@@ -56,6 +56,8 @@ pub struct Registry {
     pub(super) guids: OrdMap<Arc<str>, BTreeSet<i32>>,
     /// By the type of the key, `CONFIG` or `MODE`, and by subject. The empty subject has the global settings.
     pub(super) settings: OrdMap<(&'static str, String), Arc<Setting>>,
+    /// The target and the name of each alias in the settings.
+    pub(super) aliases: OrdSet<(String, String)>,
     /// The contexts of Confluent's registry other than the default one, by their names without the dot.
     pub(super) contexts: OrdMap<String, Arc<Self>>,
     /// The number of versions with [`Version::is_foreign`].
@@ -310,10 +312,16 @@ impl Registry {
                 let (name, value) =
                     ((if keytype == "MODE" { "MODE" } else { "CONFIG" }, subject.to_owned()), value()?);
                 let old = self.settings.remove(&name);
+                let alias_in =
+                    |setting: &Setting| Some((setting.alias_target()?.to_owned(), subject.to_owned()));
+                if let Some(alias) = old.as_deref().and_then(alias_in) {
+                    self.aliases.remove(&alias);
+                }
                 self.text_bytes -= old.as_deref().map_or(0, Setting::metadata_bytes);
                 let keys = old.map(|old| old.keys.clone()).unwrap_or_default().with(key_bytes);
                 if let Some(setting) = value.map(|value| Setting { value, keys }) {
                     self.text_bytes += setting.metadata_bytes();
+                    self.aliases.extend(alias_in(&setting));
                     self.settings.insert(name, Arc::new(setting));
                 }
             }
@@ -581,7 +589,7 @@ impl Registry {
 
     /// The record that keeps [`Self::is_inherited`] true after the first change of a version.
     pub(super) fn takeover_record(&self) -> Option<Record> {
-        (!self.is_taken_over && self.lacks_level())
+        (!self.is_taken_over && self.is_inherited())
             .then(|| Record { key: key("NOOP", TAKEN_OVER, None), value: Some("{}".into()) })
     }
 

@@ -55,9 +55,12 @@ impl Registry {
 }
 
 impl Call<'_> {
-    fn validating_topic<'s>(&self, subject: &'s str) -> Option<(&'s str, ContentCheck)> {
-        let topic = subject.strip_suffix("-value")?;
-        Some((topic, (self.content_check)(topic)?))
+    /// Of the subject's topic and those of its aliases, the one whose check needs the most.
+    fn validating_topic<'s>(&'s self, subject: &'s str) -> Option<(&'s str, ContentCheck)> {
+        let topics =
+            self.registry.aliases_of(subject).chain([subject]).filter_map(|name| name.strip_suffix("-value"));
+        let checks = topics.filter_map(|topic| Some((topic, (self.content_check)(topic)?)));
+        checks.max_by_key(|(_, check)| *check == ContentCheck::Json)
     }
 
     /// Refuses a new version with which the subject's topic could not check records.

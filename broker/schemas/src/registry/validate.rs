@@ -86,6 +86,8 @@ impl CompiledSchemas {
 pub struct SubjectCheck<'a> {
     registry: &'a Registry,
     subject: Arc<str>,
+    /// The alias that stands for `subject`. Producers can still have the ids of the versions that it hides.
+    alias: Option<Arc<str>>,
     /// Most records have the schema of the one before.
     last: Option<(SchemaId, &'a Arc<Stored>)>,
     last_entry: Option<Arc<Entry>>,
@@ -94,7 +96,9 @@ pub struct SubjectCheck<'a> {
 impl<'a> SubjectCheck<'a> {
     /// Soft-deleted versions of `subject` do not count.
     pub fn new(registry: &'a Registry, subject: String) -> Self {
-        Self { registry, subject: registry.resolve_alias(&subject).into(), last: None, last_entry: None }
+        let target = registry.resolve_alias(&subject);
+        let alias = (target != subject).then(|| subject.as_str().into());
+        Self { registry, subject: target.into(), alias, last: None, last_entry: None }
     }
 
     /// Checks that the bytes, or else the header, name a schema of the subject. This parses no schema.
@@ -156,10 +160,11 @@ impl<'a> SubjectCheck<'a> {
     /// Its time does not grow with the subject's versions, because a connection's task calls it for each record.
     fn look_up(&self, id: SchemaId) -> Checked<&'a Arc<Stored>> {
         let (registry, subject) = (self.registry, &self.subject);
-        let with_id = |id: i32| {
+        let in_subject = |subject: &Arc<str>, id: i32| {
             let versions = (id, Arc::clone(subject), i32::MIN)..=(id, Arc::clone(subject), i32::MAX);
             Some(&registry.version(subject, registry.visible.range(versions).next_back()?.2)?.stored)
         };
+        let with_id = |id: i32| in_subject(subject, id).or_else(|| in_subject(self.alias.as_ref()?, id));
         let found = match id {
             SchemaId::Id(id) => with_id(id),
             SchemaId::Guid(_) => {

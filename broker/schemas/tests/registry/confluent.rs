@@ -1,6 +1,6 @@
 //! What users of Confluent's registry bring along: contexts, aliases, a level in a file, metadata, policies and formats.
 
-use millrace_schemas::{Codec, SubjectCheck};
+use millrace_schemas::{Codec, ContentCheck, Request, SubjectCheck};
 use serde_json::{Value, json};
 
 use crate::records::{schema_key, value};
@@ -78,6 +78,9 @@ fn a_topic_that_an_earlier_release_has_continued_keeps_its_level_and_subjects() 
     log.foreign(&schema_key("short", 1), own);
     assert_eq!(log.ok("GET /config")["compatibilityLevel"], "BACKWARD");
     assert_eq!(log.ok("GET /subjects/short/versions/1")["id"], 2);
+    log.ok("DELETE /subjects/short");
+    log.ok("DELETE /subjects/short?permanent=true");
+    assert_eq!((log.code("DELETE /subjects/short"), log.ok("GET /subjects")), (40401, json!(["a"])));
 }
 
 #[test]
@@ -97,8 +100,46 @@ fn a_stored_alias_has_the_versions_level_and_acls_of_its_subject() {
         (json!(["orders"]), json!([1, 2]))
     );
     assert_eq!(SubjectCheck::new(&log.registry, "short".to_owned()).id(&[0, 0, 0, 0, 2, 0], None), Ok(()));
+    for route in [
+        "DELETE /subjects/short",
+        "DELETE /subjects/short/versions/1",
+        "PUT /mode/short",
+        "PUT /config/short",
+    ] {
+        assert!(
+            log.call(route, &json!({})).unwrap_err().message.contains("is an alias of 'orders'"),
+            "{route}"
+        );
+    }
     log.ok("DELETE /config/short");
     assert_eq!(log.code("GET /subjects/short/versions"), 40401);
+}
+
+#[test]
+fn a_topic_whose_subject_is_an_alias_keeps_taking_records() {
+    let mut log = Log::default();
+    log.foreign_schema("old-value", 1, "\"int\"");
+    log.foreign_config("old-value", json!({"alias": "new"}));
+    assert_eq!(
+        SubjectCheck::new(&log.registry, "old-value".to_owned()).id(&[0, 0, 0, 0, 1, 0], None),
+        Ok(())
+    );
+    let (method, path) = ("POST".to_owned(), "/subjects/new/versions".to_owned());
+    let request = Request { method, path, body: numbered(1).to_string().into(), ..Request::default() };
+    let outcome = log
+        .registry
+        .handle_with(&request, &|_| true, &|topic| (topic == "old").then_some(ContentCheck::Json));
+    assert!(outcome.unwrap_err().message.contains("the topic old"));
+}
+
+#[test]
+fn the_strictest_level_returns_when_the_stored_one_is_deleted() {
+    let mut log = Log::default();
+    log.foreign_schema("a", 1, "\"int\"");
+    log.set_level("NONE");
+    log.register("a", &numbered(1)).unwrap();
+    log.ok("DELETE /config");
+    assert_eq!(log.ok("GET /config")["compatibilityLevel"], "FULL_TRANSITIVE");
 }
 
 #[test]

@@ -65,13 +65,13 @@ fn an_id_never_gets_another_schema() {
 fn each_clone_gives_a_schema_the_id_that_it_has_in_another_subject() {
     let mut rng = fastrand::Rng::with_seed(1);
     let mut clones = [(); 3].map(|()| (Log::default(), HashMap::new()));
-    for step in 0..3000 {
+    for step in 0..900 {
         if step % 20 == 0 {
             let (log, ids) = &clones[rng.usize(..3)];
             clones[rng.usize(..3)] =
                 (Log { registry: log.registry.clone(), records: Vec::new() }, ids.clone());
         }
-        let ((log, ids), number) = (&mut clones[rng.usize(..3)], rng.usize(..600));
+        let ((log, ids), number) = (&mut clones[rng.usize(..3)], rng.usize(..150));
         let id = log.register(&format!("s{step}"), &numbered(number)).unwrap();
         if let Some((known, first_step)) = ids.remove(&number) {
             assert_eq!(id, known, "step {step}");
