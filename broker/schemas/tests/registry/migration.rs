@@ -30,7 +30,8 @@ fn a_subject_with_invalid_avro_names_keeps_working() {
         Ok(json!({"is_compatible": true}))
     );
     assert_eq!(log.register("a", &next), Ok(2));
-    assert_eq!(log.register("a", &schema(AVRO, &stored.replace("int", "string"))).unwrap_err().code, 409);
+    let incompatible = stored.replace("int", "boolean").replace(":0", ":false");
+    assert_eq!(log.register("a", &schema(AVRO, &incompatible)).unwrap_err().code, 409);
     let list = schema(AVRO, r#"{"type": "array", "items": "my-shop.my-order"}"#);
     assert_eq!(log.register("list", &referring(list, "my-shop.my-order", "a", 1)), Ok(3));
 }
