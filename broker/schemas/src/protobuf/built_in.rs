@@ -1,6 +1,11 @@
 //! The files of Google and Confluent that clients import without registering them. They never change incompatibly, so only
 //! the types that options and records commonly contain have fields here.
 
+use std::sync::LazyLock;
+
+use super::{File, parser};
+use crate::limits::Checked;
+
 pub(super) const DESCRIPTOR: &str = "google/protobuf/descriptor.proto";
 
 /// The name of each file without `.proto`, its messages without fields, and its other definitions.
@@ -153,11 +158,17 @@ const FILES: [(&str, &str, &str); 32] = [
     ("confluent/types/decimal", "", "import public \"confluent/type/decimal.proto\";"),
 ];
 
-pub(super) fn text(name: &str) -> Option<String> {
+pub(super) fn file(name: &str) -> Option<Checked<File>> {
+    /// Each schema needs this file, which is larger than most of them.
+    static PARSED: LazyLock<Option<Checked<File>>> = LazyLock::new(|| parse(DESCRIPTOR));
+    if name == DESCRIPTOR { PARSED.clone() } else { parse(name) }
+}
+
+fn parse(name: &str) -> Option<Checked<File>> {
     let (path, messages, others) = FILES.iter().find(|file| name.strip_suffix(".proto") == Some(file.0))?;
     // An option that is false differs from one that is not set.
     let syntax = if name == DESCRIPTOR { "edition = '2023'" } else { "syntax = 'proto3'" };
     let mut text = format!("{syntax}; package {}; {others}", path.rsplit_once('/')?.0.replace('/', "."));
     text.extend(messages.split_whitespace().map(|name| format!("message {name} {{}}")));
-    Some(text)
+    Some(parser::parse(&text))
 }

@@ -52,13 +52,12 @@ impl Loader<'_> {
             if !self.seen.insert(name.clone()) {
                 continue;
             }
-            let text = self.references.get(name.as_str()).map(|text| (*text).to_owned());
-            let Some(text) = text.or_else(|| built_in::text(&name)) else {
+            let file = self.references.get(name.as_str()).map(|text| parser::parse(text));
+            let Some(file) = file.or_else(|| built_in::file(&name)) else {
                 self.missing.insert(name);
                 continue;
             };
-            let file =
-                parser::parse(&text).map_err(|reason| format!("reference '{}': {reason}", short(&name)))?;
+            let file = file.map_err(|reason| format!("reference '{}': {reason}", short(&name)))?;
             pending.extend(file.imports.iter().map(|import| import.0.clone()));
             self.files.push(file);
         }
