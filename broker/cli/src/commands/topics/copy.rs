@@ -114,8 +114,8 @@ pub(super) async fn run(
         if args.target_bootstrap_server.as_ref().is_some_and(|servers| servers.trim().is_empty()) {
             return Err(Failure::usage("--target-bootstrap-server is empty"));
         }
-        let options =
-            [("--profile", &args.target_profile), ("--bootstrap-server", &args.target_bootstrap_server)];
+        let profile = args.target_profile.as_ref().map(ToString::to_string);
+        let options = [("--profile", &profile), ("--bootstrap-server", &args.target_bootstrap_server)];
         args.write.target_option = options
             .into_iter()
             .filter_map(|(name, value)| Some(format!(" {name} {}", value.as_ref()?)))
