@@ -35,17 +35,15 @@ impl Draft {
         self <= Self::V7 || self == Self::Unnamed
     }
 
-    /// A keyword of a later draft is only an annotation.
-    pub(super) fn has(self, keyword: &str) -> bool {
+    /// Whether a keyword counts in a part with this draft. Authors use `dependentRequired` and the like under an earlier
+    /// `$schema`, and topics rely on these checks. They are dropped only where a schema tells its drafts apart.
+    pub(super) fn has(self, keyword: &str, root: Self) -> bool {
         self >= match keyword {
-            "prefixItems" | "$dynamicRef" => Self::V2020,
-            "dependentRequired"
-            | "dependentSchemas"
-            | "minContains"
-            | "maxContains"
-            | "unevaluatedItems"
-            | "unevaluatedProperties"
-            | "$recursiveRef" => Self::V2019,
+            "$dynamicRef" => Self::V2020,
+            "unevaluatedItems" | "unevaluatedProperties" | "$recursiveRef" => Self::V2019,
+            _ if self >= root || root >= Self::Unnamed => Self::V4,
+            "prefixItems" => Self::V2020,
+            "dependentRequired" | "dependentSchemas" | "minContains" | "maxContains" => Self::V2019,
             "if" => Self::V7,
             "contains" | "propertyNames" => Self::V6,
             _ => Self::V4,

@@ -60,7 +60,7 @@ impl<'a> Linker<'a> {
             let own = linker.scopes.get(&address(source)).copied().unwrap_or(outer);
             // A `$ref` may hide the `$id` beside it. Bundled schemas rely on that `$id` nevertheless.
             let first = if own.draft.hides_siblings_of_ref() { outer } else { own };
-            budget.spend((target.len() + linker.uri(outer).len() + linker.uri(own).len()) / 16)?;
+            budget.spend((target.len() + linker.base_bytes(outer) + linker.base_bytes(own)) / 16)?;
             let found = linker.resolve(target, first).filter(|found| !std::ptr::eq(found.0, source));
             let (found, scope) =
                 found.or_else(|| linker.resolve(target, own)).ok_or_else(|| not_found("$ref", target))?;
@@ -70,14 +70,19 @@ impl<'a> Linker<'a> {
         Ok(linker)
     }
 
-    pub(super) fn uri(&self, scope: Scope<'a>) -> &str {
+    /// How much text [`Linker::resolve`] reads beside its target.
+    pub(super) fn base_bytes(&self, scope: Scope<'a>) -> usize {
+        self.uri(scope).len() + id(scope.resource).len()
+    }
+
+    fn uri(&self, scope: Scope<'a>) -> &str {
         self.uris.get(&address(scope.resource)).map_or("", String::as_str)
     }
 
     /// Records the `$id` and the anchors of a schema, and returns its scope.
     fn enter(&mut self, schema: &'a Value, mut scope: Scope<'a>, budget: &mut Budget) -> Checked<Scope<'a>> {
         let text = |keyword: &str| schema.get(keyword).and_then(Value::as_str);
-        let (name, fragment) = split(text("$id").or_else(|| text("id")).unwrap_or_default());
+        let (name, fragment) = split(id(schema));
         if !name.is_empty() {
             budget.spend((self.uri(scope).len() + name.len()) / 4)?;
             let uri = join(self.uri(scope), name);
@@ -145,7 +150,8 @@ impl<'a> Linker<'a> {
         let (name, fragment) = split(target);
         if !name.is_empty() {
             let uri = join(self.uri(scope), name);
-            let names = [&uri, name, name.trim_start_matches("./")];
+            let as_written = join(id(scope.resource), name);
+            let names = [&uri, &as_written, name, name.trim_start_matches("./")];
             let named = || names.into_iter().find_map(|name| self.by_name.get(name));
             let resource = *self.by_uri.get(&uri).or_else(named)?;
             let of_boolean = Scope { resource, document: resource, ..scope };
@@ -160,6 +166,10 @@ impl<'a> Linker<'a> {
         };
         Some((found?, scope))
     }
+}
+
+fn id(schema: &Value) -> &str {
+    schema["$id"].as_str().or_else(|| schema["id"].as_str()).unwrap_or_default()
 }
 
 fn has_scheme(uri: &str) -> bool {

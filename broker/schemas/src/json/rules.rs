@@ -12,8 +12,8 @@ use super::values::{self, ANY, ARRAY, BOUNDS, Kinds, OBJECT};
 use super::{Schema, address, elements};
 use crate::limits::{Budget, Checked, short};
 
-/// The limits of the schemas that apply to one and the same value. They leave most of a record's limits for its other values.
-const IN_PLACE_DEPTH_MAX: usize = 64;
+/// The limits of the schemas that apply to one and the same value. They leave half of a record's limits for its other values.
+const IN_PLACE_DEPTH_MAX: usize = 128;
 const IN_PLACE_STEPS_MAX: usize = 1_000_000;
 
 /// The position of a schema in [`Validator::nodes`].
@@ -116,7 +116,7 @@ impl<'a> Compiler<'a> {
         let linker = self.linker;
         let uri = schema[keyword].as_str().ok_or_else(|| format!("{keyword} must be a string"))?;
         let scope = *linker.scopes.get(&address(schema)).ok_or_else(|| link::not_found(keyword, uri))?;
-        budget.read(linker.uri(scope))?;
+        budget.spend(linker.base_bytes(scope) / 16)?;
         let (target, scope) = linker
             .resolve(uri, scope)
             .filter(|(target, _)| target.is_boolean() || linker.scopes.contains_key(&address(target)))
@@ -139,7 +139,8 @@ impl<'a> Compiler<'a> {
         if draft.hides_siblings_of_ref() && target.is_some() {
             return Ok(rules);
         }
-        let get = |keyword: &str| schema.get(keyword).filter(|_| draft.has(keyword));
+        let root = self.linker.scopes.get(&address(self.schemas[0])).map_or(draft, |scope| scope.draft);
+        let get = |keyword: &str| schema.get(keyword).filter(|_| draft.has(keyword, root));
         let entries = |keyword: &str| schema.get(keyword).and_then(Value::as_object).into_iter().flatten();
         rules.extend(Some(values::kinds(schema, budget)?).filter(|kinds| *kinds != ANY).map(Rule::Kinds));
         rules.extend(values::listed(&[schema], ANY, budget)?.map(Rule::Listed));
@@ -150,7 +151,7 @@ impl<'a> Compiler<'a> {
             }));
         }
         for (keyword, value) in
-            schema.as_object().into_iter().flatten().filter(|(keyword, _)| draft.has(keyword))
+            schema.as_object().into_iter().flatten().filter(|(keyword, _)| draft.has(keyword, root))
         {
             let count = |keyword: &str| get(keyword).and_then(Value::as_f64).map(|count| count as u64);
             match keyword.as_str() {
@@ -245,7 +246,7 @@ impl Validator {
     fn cost(&self, node: Node, depth: usize, costs: &mut [Option<Cost>]) -> Checked<Cost> {
         if depth + costs[node].map_or(0, |cost| cost.depth) > IN_PLACE_DEPTH_MAX {
             return Err(format!(
-                "its $ref form a loop, or apply more than {IN_PLACE_DEPTH_MAX} schemas within each other to one value"
+                "its references form a loop, or apply more than {IN_PLACE_DEPTH_MAX} schemas within each other to one value"
             ));
         }
         if let Some(cost) = costs[node] {

@@ -116,6 +116,7 @@ fn patterns_have_the_syntax_of_ecma_262_and_common_extensions() {
         ("^.{1,1000}$", &"支".repeat(1000), &"支".repeat(1001)),
         (r"^\p{L}{1,255}$", "Müller", "M1"),
         (r"(?<=ab+)c(?<!bbc)", "abc", "abbc"),
+        ("^[a-z[0-9]--[b]]+$", "a1", "b"),
         ("^(a+)+$", "aa", &("a".repeat(100) + "b")),
         (r"^[\w-.]+$", "a-.", "a/"),
         (r"^[+--[&&~~]+$", ",[&~", "a"),
@@ -138,6 +139,13 @@ fn keywords_see_the_schemas_around_them() {
         "anyOf": [true, {"properties": {"n": {"const": [1]}}}], "unevaluatedProperties": false, "$defs": {"tree": tree}});
     assert_eq!(check_json(closed.clone(), r#"{"next": {"n": [1.0]}}"#), Ok(()));
     assert_refused(check_json(closed, r#"{"next": {"n": [2]}}"#), "field 'next.n' is not allowed");
+}
+
+#[test]
+fn a_later_keyword_counts_under_an_earlier_draft() {
+    let tuple = json!({"$schema": "http://json-schema.org/draft-07/schema#", "prefixItems": [{"type": "integer"}], "items": false});
+    assert_eq!(check_json(tuple.clone(), "[1]"), Ok(()));
+    assert_refused(check_json(tuple, "[null]"), "must be integer");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Translates the regular expressions of ECMA 262 for `regex-syntax`. What only other languages have, such as `(?i)`, `\A` and
 //! `[[:alpha:]]`, passes through, because models in Python and Java put it into their schemas.
 
+use regex_syntax::ast::parse::Parser;
 use regex_syntax::hir::Hir;
 
 use crate::limits::{Budget, Checked};
@@ -39,7 +40,8 @@ pub(super) fn parse(pattern: &str, budget: &mut Budget) -> Checked<Hir> {
     if pattern.len() > BYTES_MAX {
         return Err(format!("it has more than {BYTES_MAX} bytes"));
     }
-    let mut translator = Translator { rest: pattern, out: String::new() };
+    let may_nest = Parser::new().parse(pattern).is_ok();
+    let mut translator = Translator { rest: pattern, may_nest, out: String::new() };
     translator.pattern()?;
     let text = translator.out;
     let properties = text.matches(r"\p").count() + text.matches(r"\P").count();
@@ -66,6 +68,8 @@ fn surrogate_pair(text: &str) -> Option<char> {
 
 struct Translator<'a> {
     rest: &'a str,
+    /// Whether the brackets are balanced if classes contain classes, as in Java and Rust. Otherwise `[` is a member.
+    may_nest: bool,
     out: String,
 }
 
@@ -165,9 +169,7 @@ impl Translator<'_> {
             let after_name = name.trim_start_matches(|char: char| char.is_ascii_lowercase());
             if after_name.starts_with(":]") {
                 self.copy(self.rest.len() - after_name.len() + 2);
-            } else if let Some(opening) =
-                ["&&[^", "&&["].iter().find(|opening| self.rest.starts_with(*opening))
-            {
+            } else if let Some(opening) = self.inner_class() {
                 self.copy(opening.len());
                 open += 1;
             } else if self.rest.starts_with(']') {
@@ -176,7 +178,11 @@ impl Translator<'_> {
             } else {
                 let is_set = starts_with_set(self.rest);
                 self.member()?;
-                if let Some(end) = self.rest.strip_prefix('-').filter(|end| !end.starts_with(']')) {
+                if let Some(end) = self
+                    .rest
+                    .strip_prefix('-')
+                    .filter(|end| !end.starts_with(']') && self.inner_class().is_none())
+                {
                     self.out += if is_set || starts_with_set(end) { r"\-" } else { "-" };
                     self.rest = end;
                     self.member()?;
@@ -184,6 +190,15 @@ impl Translator<'_> {
             }
         }
         Ok(())
+    }
+
+    /// The opening of a class within a class, if one follows.
+    fn inner_class(&self) -> Option<&'static str> {
+        let opening = ["&&[^", "&&[", "--[^", "--[", "[^", "["]
+            .into_iter()
+            .find(|opening| self.rest.starts_with(opening))?;
+        (opening.starts_with('&') || self.may_nest && !self.rest[opening.len()..].starts_with(']'))
+            .then_some(opening)
     }
 
     fn member(&mut self) -> Checked {
