@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use serde_json::{Map, Value};
 
+use super::draft::Draft;
 use super::values::{self, ANY, ARRAY, BOUNDS, INTEGER, Kinds, NUMBER, OBJECT, STRING};
 use super::{Links, Schema, Shape, address, elements, shape};
 use crate::comparison::Comparison;
@@ -64,7 +65,13 @@ fn compare_with<'a>(
     let mut links = reader.link(cx.budget)?;
     links.extend(writer.link(cx.budget)?);
     let is_unchanged = reader.root == writer.root && reader.imports == writer.imports;
-    Checker { links, is_unchanged, policy: Cell::new(policy) }.value(&reader.root, &[&writer.root], cx)
+    let ignores = |schema: &Schema| Draft::of(&schema.root).is_some_and(|draft| draft < Draft::V2019);
+    let starts_evaluating = ignores(writer) && !ignores(reader);
+    Checker { links, is_unchanged, starts_evaluating, policy: Cell::new(policy) }.value(
+        &reader.root,
+        &[&writer.root],
+        cx,
+    )
 }
 
 /// A set of values that the writer can write.
@@ -93,6 +100,8 @@ struct Checker<'a> {
     links: Links<'a>,
     /// Whether the documents are equal. Only then is the target of a dynamic reference known to be the same.
     is_unchanged: bool,
+    /// Whether only the draft of the reader has `unevaluatedItems` and `unevaluatedProperties`.
+    starts_evaluating: bool,
     policy: Cell<Policy>,
 }
 
@@ -422,11 +431,13 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Whether the writer describes no properties by a pattern, or beside a `$ref`, where the comparison does not see them.
+    /// Whether the writer describes no properties by a pattern, under a condition or beside a `$ref`, where the comparison does not see them.
     fn names_its_properties(&self, written: &Written<'a>) -> bool {
         written.all.iter().all(|schema| {
             let hidden = ["properties", "additionalProperties", "allOf", "anyOf", "oneOf"];
+            let conditional = ["then", "else", "dependencies", "dependentSchemas", "unevaluatedProperties"];
             entries(schema, "patternProperties").next().is_none()
+                && !conditional.iter().any(|keyword| schema[keyword].is_object())
                 && !(self.links.contains_key(&address(schema))
                     && hidden.iter().any(|keyword| schema.get(keyword).is_some()))
         })
@@ -468,7 +479,8 @@ impl<'a> Checker<'a> {
                 if names.contains(name) || written.iter().any(|it| **it != true) {
                     return self.value(schema, &written, cx);
                 }
-                let is_new = names_its_properties && !required.contains(name);
+                let is_map = names.is_empty() && !written.is_empty();
+let is_new = names_its_properties && !is_map && !required.contains(name);
                 if is_lenient && is_new || cx.attempt(|cx| self.value(schema, &written, cx))?.is_empty() {
                     return Ok(());
                 }
@@ -560,6 +572,7 @@ impl<'a> Checker<'a> {
                 let before = pending.len();
                 let is_same = match (shape(keyword), left, right) {
                     _ if keyword == "$dynamicRef" || keyword == "$recursiveRef" => self.is_unchanged,
+                    _ if self.starts_evaluating && keyword.starts_with("unevaluated") => false,
                     _ if keyword == "$ref" => {
                         let targets = self.links.get(&address(pair.0)).zip(self.links.get(&address(pair.1)));
                         let targets = targets.map(|(left, right)| (*left, *right));

@@ -246,6 +246,13 @@ fn the_lenient_policy_assumes_only_that_a_writer_names_its_properties() {
         (json!({"additionalProperties": {"type": "integer"}}), with("string"), false),
         (json!({"patternProperties": {"a": {"type": "integer"}}}), with("string"), false),
         (json!({"$ref": "#/$defs/b", "$defs": {"b": {}}, "allOf": [with("integer")]}), with("string"), false),
+        (json!({"additionalProperties": true}), with("string"), false),
+        (json!({"if": true, "then": with("integer")}), with("string"), false),
+        (
+            json!({"$schema": "http://json-schema.org/draft-07/schema#", "unevaluatedItems": false}),
+            json!({"unevaluatedItems": false}),
+            false,
+        ),
         (json!({"not": with("string")}), json!({"not": {}}), false),
     ] {
         let mut log = Log::default();
