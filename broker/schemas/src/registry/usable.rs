@@ -26,12 +26,14 @@ impl Registry {
     /// # Errors
     /// With the version that cannot check records, and the reason.
     pub fn check_topic(&self, topic: &str, check: ContentCheck) -> std::result::Result<(), String> {
-        let (subject, mut steps) = (format!("{topic}-value"), 0);
-        let subject = self.resolve_alias(&subject);
+        let (name, mut steps) = (format!("{topic}-value"), 0);
+        let subject = self.resolve_alias(&name);
         for (number, version) in self.versions_of(subject, false).rev() {
-            steps += self
-                .try_compiling(&version.stored.content, check)
-                .map_err(|reason| format!("version {number} of {subject} cannot check records: {reason}"))?;
+            steps += self.try_compiling(&version.stored.content, check).map_err(|reason| {
+                // The target of an alias has its own ACLs.
+                let reason = if subject == name { &reason } else { "see the target of this alias" };
+                format!("version {number} of {name} cannot check records: {reason}")
+            })?;
             if check == ContentCheck::Json || steps > SUBJECT_STEPS_MAX {
                 break;
             }
