@@ -39,7 +39,7 @@ class Queue:
 
     def __init__(self, cluster: Commands, name: str, jobs: int, dead_letter_topic: str | None = None) -> None:
         self.broker, self.name = cluster.broker, name
-        cluster.run(f"topics create {name} --partitions 3 --replicas 1")
+        cluster.run(f"topics create {name} --assign 1/2/3")
         settings = "share.record.lock.duration.ms=900000"
         if dead_letter_topic:
             cluster.run(f"topics create {dead_letter_topic} --if-not-exists --assign 2 --config errors.deadletterqueue.group.enable=true")
@@ -66,14 +66,14 @@ class Queue:
     def reject(self, reasons: list[str]) -> None:
         self.acknowledge(reject=[{"receipt": receipt, "reason": reason} for receipt, reason in zip(self.receive(len(reasons)), reasons, strict=True)])
 
-    def wait_for(self, brokers: int = 3, **expected: object) -> None:
+    def wait_for(self, brokers: tuple[int, ...] = (1, 2, 3), **expected: object) -> None:
         """Waits until the overview of each broker has these numbers."""
 
         def shown() -> list[dict[str, object]]:
-            pages = [call(self.broker.http_port + index, "api/status")["groups"]["rows"] for index in range(brokers)]
+            pages = [call(self.broker.http_port + number - 1, "api/status")["groups"]["rows"] for number in brokers]
             return [{key: row["jobs"][key] for key in expected} for rows in pages for row in rows if row["name"] == self.name]
 
-        until(lambda: f"{shown()} are {expected}", lambda: shown() == [expected] * brokers, DEADLINE_S, 0.2)
+        until(lambda: f"{shown()} are {expected}", lambda: shown() == [expected] * len(brokers), DEADLINE_S, 0.2)
 
 
 @pytest.fixture(scope="module")
@@ -115,8 +115,8 @@ def wait_for_texts(page: Page, selector: str, expected: list[str]) -> None:
     until(lambda: f"{texts()} are {expected}", lambda: texts() == expected, DEADLINE_S, 0.2)
 
 
-def traceback(message: str, function: str) -> str:
-    return f'{message}\nTraceback (most recent call last):\n  File "/app/tasks.py", line 7, in {function}\n    raise error'
+def traceback(message: str, statement: str) -> str:
+    return f'{message}\nTraceback (most recent call last):\n  File "/app/tasks.py", line 7, in send\n    {statement}'
 
 
 @pytest.mark.long
@@ -124,9 +124,9 @@ def test_every_broker_counts_the_jobs_of_a_queue_and_folds_its_failures(cluster:
     mails, other = Queue(cluster, "mails", 200, "dlq.all"), Queue(cluster, "other", 1, "dlq.all")
     other.reject(["of another queue"])
     # Their dead letters need more than one read.
-    mails.reject([traceback(f"LookupError: no user {name}", "send") for name in ["Müller", "<img src=x>"] * 50])
+    mails.reject([traceback(f"LookupError: no user {name}", "find(user)") for name in ["Müller", "<img src=x>"] * 50])
     mails.reject([f"订单{number}支付失败: HTTP {503 if number < 70 else 401}" for number in range(80)])
-    mails.reject([traceback("LookupError: no user Müller", "render")])
+    mails.reject([traceback("LookupError: no user Müller", "greet(user)")])
     receipts = mails.receive(12)
     mails.acknowledge(release=[{"receipt": receipt, "delayMs": 3_600_000} for receipt in receipts[:5]], accept=receipts[5:8])
     call(cluster.broker.api_port, "topics/mails/scheduled", {"records": [{"value": "later", "delayMs": 3_600_000}] * 2})
@@ -158,7 +158,7 @@ def test_every_broker_counts_the_jobs_of_a_queue_and_folds_its_failures(cluster:
     cluster.broker.kill_broker(2)
     page.get_by_text("It is not known whether jobs have failed.").wait_for()
     assert page.locator(".good").count() == 0
-    mails.wait_for(brokers=1, waiting=None, unknown_partitions=1)
+    mails.wait_for(brokers=(1, 3), waiting=None, unknown_partitions=1)
 
 
 @pytest.mark.long

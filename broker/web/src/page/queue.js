@@ -129,7 +129,7 @@ async function exampleList(get, topic, cause, key) {
     for (const [partition, offset] of cause.examples) {
       records.push(...(await get("api/search", { topics: topic, partition, from_offset: offset, to_offset: offset + 1 })).records);
     }
-    examples.set(element, records);
+    if (records.length === cause.examples.length) examples.set(element, records);
   }
   if (records.length === 0) return h("p", { class: "warning" }, "The dead letters cannot be read.");
   const rest = cause.jobs - records.length;

@@ -77,8 +77,11 @@ impl Letter {
 /// mail addresses.
 fn fingerprint(line: &str, reason: &str) -> u64 {
     let head = line.split(':').next().unwrap_or_default();
-    let frames = reason.lines().filter(|frame| frame.starts_with("  File \""));
-    // Line numbers change with each release of the application.
+    let frames = reason
+        .lines()
+        .skip_while(|frame| !frame.starts_with("  File \""))
+        .filter(|frame| frame.starts_with("  "));
+    // Line numbers change with each release of the application, so the quoted source tells statements apart.
     let frames: Vec<_> = frames.flat_map(constant_words).collect();
     if !frames.is_empty() {
         return hash((head, frames, status_code(line)));
