@@ -1,9 +1,10 @@
-//! Avro's rules of schema resolution, with the verdicts of Java's `SchemaCompatibility`. That class ignores the scale of a
-//! decimal, although a reader with another scale takes 12.34 for 1.234.
+//! Avro's rules of schema resolution, with the verdicts of Java's `SchemaCompatibility`. That class ignores logical
+//! types, although a reader with another scale takes 12.34 for 1.234.
 
 use std::collections::HashMap;
 
 use super::defaults::Rules;
+use super::logical::Logical;
 use super::{Field, Name, Schema, Type, TypeId, split};
 use crate::comparison::Comparison;
 use crate::limits::Checked;
@@ -21,8 +22,6 @@ struct Pair<'a> {
 impl<'a> Pair<'a> {
     fn types(self, reader_id: TypeId, writer_id: TypeId, cx: &mut Comparison<'a>) -> Checked {
         let (reader, writer) = (&self.reader.types[reader_id], &self.writer.types[writer_id]);
-        let scales = self.reader.decimals.get(&reader_id).zip(self.writer.decimals.get(&writer_id));
-        let scales = scales.map(|(reader, writer)| (reader.scale, writer.scale));
         cx.deeper(|cx| match (reader, writer) {
             (_, Type::Union(branches)) => branches.iter().try_for_each(|it| self.types(reader_id, *it, cx)),
             (Type::Union(branches), _) => self.any_branch(branches, writer_id, cx),
@@ -33,10 +32,9 @@ impl<'a> Pair<'a> {
                 cx.reader,
                 reader.describe()
             )),
-            _ if let Some((reads, writes)) = scales.filter(|(reads, writes)| reads != writes) => cx.refuse(&format!(
-                "its decimal has the scale {writes} in {} and {reads} in {}, which would change its values",
-                cx.writer, cx.reader
-            )),
+            _ if let Some(change) = self.changed_meaning(reader_id, writer_id, cx) => {
+                cx.refuse(&format!("{change}, which would change its values"))
+            }
             (Type::Array(reader), Type::Array(writer)) => cx.within("[]", |cx| self.types(*reader, *writer, cx)),
             (Type::Map(reader), Type::Map(writer)) => cx.within("*", |cx| self.types(*reader, *writer, cx)),
             (Type::Fixed(_, reader), Type::Fixed(_, writer)) if reader != writer => {
@@ -59,6 +57,29 @@ impl<'a> Pair<'a> {
             }
             _ => Ok(()),
         })
+    }
+
+    /// Describes logical types that read the same bytes as different values.
+    fn changed_meaning(self, reader_id: TypeId, writer_id: TypeId, cx: &Comparison<'a>) -> Option<String> {
+        let (new, old, sides) = (cx.reader, cx.writer, [(self.reader, reader_id), (self.writer, writer_id)]);
+        let scales = sides.map(|(schema, id)| schema.decimals.get(&id).map(|decimal| decimal.scale));
+        let times = sides.map(|(schema, id)| match schema.logical.get(&id)? {
+            Logical::Time { kind, unit_ns } => Some((kind, unit_ns)),
+            _ => None,
+        });
+        let has_string = sides.iter().any(|(schema, id)| schema.types[*id].kind() == "string");
+        match (scales, times) {
+            ([Some(reads), Some(writes)], _) if reads != writes => {
+                Some(format!("its decimal has the scale {writes} in {old} and {reads} in {new}"))
+            }
+            ([Some(_), None] | [None, Some(_)], _) if has_string => {
+                Some(format!("it is a decimal in one of {old} and {new}, and a string in the other"))
+            }
+            (_, [Some(reads), Some(writes)]) if reads != writes => {
+                Some(format!("its logicalType has another unit or kind of time in {new} than in {old}"))
+            }
+            _ => None,
+        }
     }
 
     fn any_branch(self, branches: &[TypeId], writer_id: TypeId, cx: &mut Comparison<'a>) -> Checked {

@@ -106,6 +106,27 @@ fn a_decimal_keeps_its_scale() {
 }
 
 #[test]
+fn a_logical_type_keeps_its_meaning() {
+    let field = |(kind, logical): (&str, &str)| {
+        record(
+            &json!({"name": "a", "type": {"type": kind, "logicalType": logical, "precision": 9}}).to_string(),
+        )
+    };
+    let millis = ("long", "timestamp-millis");
+    for (old, new, reason) in [
+        (millis, millis, ""),
+        (("long", ""), millis, ""),
+        (millis, ("long", "timestamp-micros"), "another unit or kind of time"),
+        (millis, ("long", "local-timestamp-millis"), "another unit or kind of time"),
+        (("int", "date"), millis, "another unit or kind of time"),
+        (("bytes", "decimal"), ("string", ""), "a string in the other"),
+        (("string", ""), ("bytes", "decimal"), "a string in the other"),
+    ] {
+        check(&field(old), &field(new), reason);
+    }
+}
+
+#[test]
 fn a_file_can_move_to_an_edition_that_keeps_its_encoding() {
     for (feature, reason) in [
         ("field_presence = EXPLICIT", ""),
