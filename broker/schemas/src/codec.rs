@@ -124,13 +124,18 @@ impl Codec {
         self.decode_parts(framed.in_header, framed.payload, style)
     }
 
-    /// Whether [`Style::Alternative`] can have values that [`Style::Readable`] lacks.
-    pub(crate) fn has_alternative(&self) -> bool {
-        match &self.0 {
-            Model::Avro(schema) => schema.has_times(),
-            Model::Json(..) => false,
-            Model::Protobuf(messages) => messages.has_any_or_mask(),
-        }
+    /// The styles that can have values or paths that [`Style::Readable`] lacks.
+    pub(crate) fn alternatives(&self) -> Vec<Style> {
+        let (has_values, has_paths) = match &self.0 {
+            Model::Avro(schema) => (schema.has_times(), schema.has_named_branches()),
+            Model::Json(..) => (false, false),
+            Model::Protobuf(messages) => (messages.has_any_or_mask(), messages.has_json_names()),
+        };
+        has_values
+            .then_some(Style::Alternative)
+            .into_iter()
+            .chain(has_paths.then_some(Style::ProgramPaths))
+            .collect()
     }
 
     fn decode_parts(&self, in_header: Option<&[u8]>, payload: &[u8], style: Style) -> Checked<String> {

@@ -122,6 +122,7 @@ impl Source {
 struct Known {
     source: Checked<Source>,
     codec: OnceLock<Checked<Codec>>,
+    alternatives: OnceLock<Vec<Style>>,
 }
 
 /// The schemas of some records. It also remembers those that it could not get.
@@ -154,7 +155,7 @@ impl Decoder {
         let kind = if matches!(id, SchemaId::Id(_)) { "ids" } else { "guids" };
         let source = Source::fetch(format!("/schemas/{kind}/{id}"), get).await;
         self.text_bytes += source.as_ref().map_or(0, Source::bytes);
-        self.known.insert(id, Known { source, codec: OnceLock::new() });
+        self.known.insert(id, Known { source, codec: OnceLock::new(), alternatives: OnceLock::new() });
     }
 
     /// The JSON of a key or a value whose schema was loaded.
@@ -173,11 +174,13 @@ impl Decoder {
             .map_err(|reason| format!("it does not fit the schema {id}: {reason}"))
     }
 
-    /// The other JSON that filters match, which has Avro's times as numbers, and `Any` and `FieldMask` as ordinary messages.
-    /// `None` if the schema has none of them. Needs [`Self::decode`] first.
-    pub fn decode_alternative(&self, framed: &Framed<'_>) -> Option<String> {
-        let codec = self.known.get(&framed.id)?.codec.get()?.as_ref().ok()?;
-        codec.has_alternative().then(|| codec.decode_with(framed, Style::Alternative).ok())?
+    /// The other JSON that filters match: with Avro's times as numbers and `Any` and `FieldMask` as ordinary messages, and
+    /// with the paths that programs use. `None` without the schema. Needs [`Self::decode`] first.
+    pub fn decode_alternatives(&self, framed: &Framed<'_>) -> Option<Vec<String>> {
+        let known = self.known.get(&framed.id)?;
+        let codec = known.codec.get()?.as_ref().ok()?;
+        let styles = known.alternatives.get_or_init(|| codec.alternatives());
+        Some(styles.iter().filter_map(|style| codec.decode_with(framed, *style).ok()).collect())
     }
 }
 
@@ -210,15 +213,15 @@ pub struct Decoded {
 }
 
 impl Decoded {
-    /// All forms of the key and of the value that filters match: the JSON, that of [`Decoder::decode_alternative`], and the
+    /// All forms of the key and of the value that filters match: the JSON, that of [`Decoder::decode_alternatives`], and the
     /// bytes. A key that is a string has no quotes.
     pub fn forms<'a>(
         &'a self,
         bytes: [Option<&'a [u8]>; 2],
-        alternatives: &'a [Option<String>; 2],
+        alternatives: &'a [Option<Vec<String>>; 2],
     ) -> [Vec<Cow<'a, [u8]>>; 2] {
         [(0, &self.key), (1, &self.value)].map(|(part, json)| {
-            let texts = json.iter().flatten().chain(&alternatives[part]).map(|json| {
+            let texts = json.iter().flatten().chain(alternatives[part].iter().flatten()).map(|json| {
                 let unquoted = (part == 0).then(|| serde_json::from_str::<String>(json).ok()).flatten();
                 unquoted.map_or(Cow::Borrowed(json.as_bytes()), |text| Cow::Owned(text.into_bytes()))
             });

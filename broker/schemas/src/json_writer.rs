@@ -27,6 +27,15 @@ pub(crate) enum Style {
     /// What filters match besides `Readable`. It is `Standard`, except that no logical type appears as bytes: the bytes of a
     /// decimal can look like another number.
     Alternative,
+    /// Filters also match this: `Readable` with the paths that programs use. A union does not name its branch, and a field of
+    /// Protobuf has its name in the schema.
+    ProgramPaths,
+}
+
+impl Style {
+    pub(crate) fn is_readable(self) -> bool {
+        matches!(self, Self::Readable | Self::ProgramPaths)
+    }
 }
 
 /// Each value adds a byte or more, so the limit of the size also limits values that take no bytes in a record.
@@ -39,7 +48,7 @@ pub(crate) struct JsonWriter {
 
 impl JsonWriter {
     pub(crate) fn for_record(bytes: &[u8], style: Style) -> Self {
-        let growth = if style == Style::Readable { READABLE_GROWTH_MAX } else { GROWTH_MAX };
+        let growth = if style.is_readable() { READABLE_GROWTH_MAX } else { GROWTH_MAX };
         let bytes_max = bytes.len().saturating_mul(growth).saturating_add(BYTES_MIN).min(BYTES_MAX);
         Self { text: String::new(), bytes_max, depth: 0, style }
     }

@@ -169,10 +169,10 @@ impl<'a> RecordDecoder<'a> {
         Decoded { key, value }
     }
 
-    /// [`Decoder::decode_alternative`] for the key and the value.
-    pub(crate) fn alternatives(&self, record: &ConsumerRecord) -> [Option<String>; 2] {
+    /// [`Decoder::decode_alternatives`] for the key and the value.
+    pub(crate) fn alternatives(&self, record: &ConsumerRecord) -> [Option<Vec<String>>; 2] {
         let parts = frames_of(record);
-        [0, 1].map(|part| self.decoders_for(record, parts[part]?.id)[part].decode_alternative(&parts[part]?))
+        [0, 1].map(|part| self.decoders_for(record, parts[part]?.id)[part].decode_alternatives(&parts[part]?))
     }
 }
 

@@ -59,6 +59,15 @@ impl Logical {
         Some((text, bytes))
     }
 
+    /// Python's readers fail on a time outside the years 1 to 9999. It usually has the wrong unit.
+    pub(super) fn range_warning(self, number: i64) -> Option<String> {
+        let Self::Time { kind, unit_ns } = self else { return None };
+        let is_valid = kind
+            .text(i128::from(number) * unit_ns)
+            .is_some_and(|text| !text.starts_with('-') && !text.starts_with("0000"));
+        (!is_valid).then(|| format!("{number} is out of range for {}; check its unit", kind.example()))
+    }
+
     /// It never rounds. A string that is no UUID gives only a warning, because other producers store such strings.
     pub(super) fn write(self, text: &str, out: &mut Vec<u8>) -> Checked<Option<String>> {
         let wrong = |what: &str| expected(what, &text.into());
@@ -67,6 +76,9 @@ impl Logical {
         match self {
             Self::Time { kind, unit_ns } => {
                 let nanos = kind.nanos(text).ok_or_else(|| wrong(kind.example()))?;
+                if text.contains(":60") {
+                    return Err(wrong("a time without a leap second"));
+                }
                 if nanos % unit_ns != 0 {
                     return Err(wrong(if unit_ns == 1000 {
                         "whole microseconds"

@@ -108,6 +108,10 @@ impl Schema {
         self.logical.values().any(|logical| matches!(logical, Logical::Time { .. }))
     }
 
+    pub(crate) fn has_named_branches(&self) -> bool {
+        self.types.iter().any(|found| matches!(found, Type::Union(branches) if !self.is_plain(branches)))
+    }
+
     /// Whether the value alone tells the branch of a union.
     fn is_plain(&self, branches: &[TypeId]) -> bool {
         branches.len() < 2 || branches.len() == 2 && branches.iter().any(|id| self.types[*id].is_null())
@@ -149,7 +153,8 @@ impl Schema {
             }),
             Type::Union(branches) => {
                 let branch = *pick(branches, bytes, "branch")?;
-                if self.is_plain(branches) || self.types[branch].is_null() {
+                if self.is_plain(branches) || self.types[branch].is_null() || out.style == Style::ProgramPaths
+                {
                     return self.read(branch, bytes, out);
                 }
                 out.object(|out| {
@@ -236,6 +241,10 @@ impl Encoder<'_> {
                 self.primitive(name, value)?;
                 if value.is_number() && !self.is_default {
                     self.rounding = self.rounding.max(self.rank(id, value));
+                    self.warning = self
+                        .warning
+                        .take()
+                        .or_else(|| schema.logical.get(&id)?.range_warning(value.as_i64()?));
                 }
             }
             (Type::Union(branches), _) => self.union(branches, value, depth)?,
@@ -353,6 +362,13 @@ impl Encoder<'_> {
         let mut attempts: Vec<_> = fitting.map(|(index, id)| (index, id, value)).collect();
         if value.is_number() && !self.is_default {
             attempts.sort_by_cached_key(|(_, id, _)| self.rank(*id, value));
+        } else if value.is_string() && self.style.is_readable() && !self.is_default {
+            // As bytes, text would be stored in Latin-1.
+            attempts.sort_by_key(|(_, id, _)| {
+                matches!(schema.types[*id], Type::Primitive("bytes") | Type::Fixed(..))
+                    && !schema.decimals.contains_key(id)
+                    && !schema.logical.contains_key(id)
+            });
         }
         let is_plain = schema.is_plain(branches);
         if let Some(named) = named {

@@ -119,10 +119,10 @@ impl RecordDecoder<'_> {
         Decoded { key, value }
     }
 
-    /// [`Decoder::decode_alternative`] for the key and the value.
-    pub fn alternatives(&self, record: &RecordRef<'_>) -> [Option<String>; 2] {
+    /// [`Decoder::decode_alternatives`] for the key and the value.
+    pub fn alternatives(&self, record: &RecordRef<'_>) -> [Option<Vec<String>>; 2] {
         frames(record.key, record.value, record.headers())
-            .map(|framed| self.decoder.decode_alternative(&framed?))
+            .map(|framed| self.decoder.decode_alternatives(&framed?))
     }
 
     fn part(&mut self, framed: &Framed<'_>) -> Result<String, String> {

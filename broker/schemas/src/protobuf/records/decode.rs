@@ -148,7 +148,7 @@ impl Messages {
     fn read_message(&self, id: MessageId, parts: &[Raw<'_>], out: &mut JsonWriter, depth: usize) -> Checked {
         let (message, depth) = (&self.all[id], deeper(depth)?);
         let values = message.split(parts)?;
-        let is_readable = out.style == Style::Readable;
+        let is_readable = out.style.is_readable();
         let only = match message.form {
             Form::FieldMask if is_readable && let Some(paths) = field_mask(&values) => {
                 return out.string(&paths);
@@ -199,14 +199,14 @@ impl Messages {
         depth: usize,
     ) -> Checked {
         // Otherwise a filter such as `count<5` would miss the count 0.
-        if out.style == Style::Readable && message.form == Form::Object {
+        if out.style.is_readable() && message.form == Form::Object {
             for number in &message.implicit {
                 values.entry(*number).or_default();
             }
         }
         values.iter().try_for_each(|(number, raws)| match message.field(*number) {
             Some(field) => {
-                out.key(&field.json_name)?;
+                out.key(if out.style == Style::ProgramPaths { &field.name } else { &field.json_name })?;
                 self.read_field(field, raws, out, depth).map_err(|error| within(&field.json_name, error))
             }
             None => {

@@ -59,6 +59,7 @@ enum Form {
 }
 
 struct FieldType {
+    name: String,
     json_name: String,
     number: u64,
     kind: ValueType,
@@ -193,6 +194,7 @@ impl Messages {
                 by_name.entry(field.name.clone()).or_insert(index);
                 by_name.insert(json_name.clone(), index);
                 fields.push(FieldType {
+                    name: field.name.clone(),
                     json_name,
                     number: field.number.unsigned_abs().into(),
                     kind,
@@ -263,6 +265,10 @@ impl Messages {
             );
         }
         Err(format!("the schema has no message {}", short(name.unwrap_or_default())).trim_end().to_owned())
+    }
+
+    pub(crate) fn has_json_names(&self) -> bool {
+        self.all.iter().flat_map(|message| &message.fields).any(|field| field.name != field.json_name)
     }
 
     pub(crate) fn has_any_or_mask(&self) -> bool {
