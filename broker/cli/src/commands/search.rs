@@ -51,6 +51,13 @@ impl FilterArgs {
         screen: &mut Screen<'_>,
     ) -> Result<Filter, Failure> {
         for condition in self.field.iter().map(ToString::to_string) {
+            if let Some((_, text)) = condition.split_once('=')
+                && (text.starts_with(['=', '<', '>', '\'']) || ["True", "False", "None"].contains(&text))
+            {
+                screen.warn(format!(
+                    "--field takes {text} as text; conditions look like id=5, id>=5, ok=true, note=null or name=Ada"
+));
+            }
             if let Some((_, time)) = condition.rsplit_once(['=', '<', '>'])
                 && time.contains(':')
                 && units::depends_on_zone(time)
@@ -80,6 +87,11 @@ impl FilterArgs {
 pub(crate) struct Selector<'a> {
     filter: Filter,
     decoder: Option<RecordDecoder<'a>>,
+    /// `None` before the first record.
+    has_matched: Option<bool>,
+    has_skipped_tombstone: bool,
+    /// Whether a field is compared, until the first warning.
+    warns_of_nan: bool,
 }
 
 impl<'a> Selector<'a> {
@@ -87,6 +99,12 @@ impl<'a> Selector<'a> {
         Self {
             decoder: (!filter.conditions.is_empty())
                 .then(|| RecordDecoder::new(session, Decoding::Automatic)),
+            has_matched: None,
+            has_skipped_tombstone: false,
+            warns_of_nan: filter
+                .conditions
+                .iter()
+                .any(|condition| condition.to_string().starts_with("field ")),
             filter,
         }
     }
@@ -104,12 +122,56 @@ impl<'a> Selector<'a> {
         let alternatives =
             self.decoder.as_ref().map(|decoder| decoder.alternatives(record)).unwrap_or_default();
         let [keys, values] = decoded.forms([record.key.as_deref(), record.value.as_deref()], &alternatives);
-        self.filter.matches_forms(
-            record.timestamp_ms,
-            &keys,
-            &values,
-            &payload::header_bytes(&record.headers),
-        )
+        let headers = payload::header_bytes(&record.headers);
+        let is_match = self.filter.matches_forms(record.timestamp_ms, &keys, &values, &headers);
+        self.has_matched = self.has_matched.max(Some(is_match));
+        self.has_skipped_tombstone |= !is_match && record.value.is_none();
+        if !is_match && self.warns_of_nan && record.value.as_deref().is_some_and(has_nan) {
+            self.warns_of_nan = false;
+            let (partition, offset) = (&record.partition, record.offset);
+            screen.warn(format!(
+                "--field leaves out {partition}@{offset} and others like it, because NaN and Infinity are not JSON"
+));
+        }
+        is_match
+    }
+
+    /// Warns of what a copy or a file lacks. `settings` are those of the source topic.
+    pub(crate) fn finish(&self, settings: &BTreeMap<String, String>, screen: &mut Screen<'_>) {
+        let is_compacted = settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        if self.has_matched == Some(false) {
+            screen.warn("no record in the range matches the filter");
+        } else if is_compacted && self.has_skipped_tombstone {
+            screen.warn("the filter has left out tombstones, so deleted keys may have values again");
+        }
+    }
+}
+
+/// Python's `json.dumps` writes such numbers.
+fn has_nan(value: &[u8]) -> bool {
+    str::from_utf8(value).is_ok_and(|text| {
+        text.starts_with(['{', '['])
+            && (text.contains("NaN") || text.contains("Infinity"))
+            && serde_json::from_str::<serde::de::IgnoredAny>(text).is_err()
+    })
+}
+
+/// Warns of a start beyond all partitions, and of such an end if it looks like a Unix time.
+pub(crate) fn warn_of_missing_offsets(
+    ranges: &Ranges,
+    positions: (Position, Position),
+    screen: &mut Screen<'_>,
+) {
+    let is_missing = |offset: i64| ranges.values().all(|range| range.end < offset);
+    match positions {
+        (Position::Offset(offset), _) | (_, Position::Offset(offset @ 1_000_000_000..))
+            if is_missing(offset) =>
+        {
+            screen.warn(format!(
+                "all partitions end before the offset {offset}; write a Unix time in milliseconds after @, as in @1769860800000"
+));
+        }
+        _ => {}
     }
 }
 

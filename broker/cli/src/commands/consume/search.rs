@@ -9,7 +9,7 @@ use crate::commands::failure::Failure;
 use crate::commands::position::{Position, selected_partitions};
 use crate::commands::scan::{NO_END, Scan};
 use crate::commands::screen::Screen;
-use crate::commands::search::{Selector, ranges, warn_of_open_transactions};
+use crate::commands::search::{Selector, ranges, warn_of_missing_offsets, warn_of_open_transactions};
 use crate::commands::session::Session;
 use crate::commands::units;
 
@@ -27,6 +27,7 @@ pub(super) async fn run(
     let isolation = ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;
     let partitions = selected_partitions(session, &args.topics).await?;
     let mut ranges = ranges(session, &partitions, (from, to), isolation).await?;
+    warn_of_missing_offsets(&ranges, (from, to), screen);
     if args.follow || (from == Position::Latest && args.to.is_none() && !args.until_end) {
         ranges.values_mut().for_each(|range| range.end = NO_END);
     } else if isolation == IsolationLevel::ReadCommitted {

@@ -245,7 +245,7 @@ async fn send_lines(
     };
     let mut lines = read_lines(standard, args.files.clone(), framing, bytes_max);
     let (mut partition_count, mut has_fewer_partitions) = (0, false);
-    let (mut has_seconds, mut has_quoted_decimal) = (false, false);
+    let (mut has_seconds, mut has_doubtful_value, mut has_schema_id) = (false, false, false);
     while let Some(line) = lines.recv().await {
         let InputLine { location, bytes, bytes_read, warning, .. } = line?;
         if let Some(warning) = warning {
@@ -261,12 +261,21 @@ async fn send_lines(
             has_seconds = true;
             screen.warn(format!("{location}: {warning}"));
         }
+        if record.is_copy
+            && matches!(record.value.as_deref(), Some([0, 0, _, _, _, _, ..]))
+            && !std::mem::replace(&mut has_schema_id, true)
+        {
+            screen.warn(format!(
+                "{location}: the value seems to begin with a schema id, which may mean another schema in another cluster; \
+                 `millrace topics copy` replaces such ids"
+));
+        }
         for (encoder, (name, part)) in
             encoders.iter().zip([("key", &mut record.key), ("value", &mut record.value)])
         {
             if let (Some(encoder), Some(json)) = (encoder, part) {
                 let warn = |warning| {
-                    if !std::mem::replace(&mut has_quoted_decimal, true) {
+                    if !std::mem::replace(&mut has_doubtful_value, true) {
                         screen.warn(format!("{location}: {warning}"));
                     }
                 };

@@ -17,7 +17,9 @@ use crate::commands::produce::record::InputRecord;
 use crate::commands::profiles::store::ProfileName;
 use crate::commands::scan::{Scan, refuse_held};
 use crate::commands::screen::Screen;
-use crate::commands::search::{FilterArgs, Ranges, Selector, lookup, ranges, warn_of_open_transactions};
+use crate::commands::search::{
+    FilterArgs, Ranges, Selector, lookup, ranges, warn_of_missing_offsets, warn_of_open_transactions,
+};
 use crate::commands::session::{RetryLimit, Session};
 use crate::properties::key_value;
 
@@ -69,6 +71,7 @@ impl SourceArgs {
         let topic = session.topic(&self.source.topic).await?;
         let ranges =
             ranges(session, &self.source.partitions(&topic)?, (self.from.0, self.to.0), ISOLATION).await?;
+        warn_of_missing_offsets(&ranges, (self.from.0, self.to.0), screen);
         // Before a target or a file is created.
         refuse_held(session, &ranges).await?;
         warn_of_open_transactions(session, &ranges, "are left out", screen).await?;
@@ -181,6 +184,7 @@ pub(super) async fn run(
         }
     }
     let is_complete = scan.finish();
+    selector.finish(&shape.settings, screen);
     writer
         .finish(ranges.iter().map(|(partition, range)| (partition.partition, range.end)), "copied", screen)
         .await?;

@@ -95,7 +95,7 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     let partial = path.with_added_extension(format!("{:08x}.partial", fastrand::u32(..)));
     let mut out = BufWriter::new(File::create_new(&partial).map_err(failed)?);
     let partial = Partial(partial);
-    let name = topic.name.to_string();
+    let (name, settings) = (topic.name.to_string(), shape.settings.clone());
     writeln!(out, "{}", json!(Frame::SavedTopic { format: FORMAT, name, shape })).map_err(failed)?;
     let (mut scan, mut count) = (Scan::start(session, ranges, ISOLATION, screen).await?, 0);
     let mut selector = Selector::new(session, filter);
@@ -121,6 +121,7 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
         }
     }
     let is_complete = scan.finish();
+    selector.finish(&settings, screen);
     writeln!(out, "{}", json!(Frame::SavedRecords(count))).map_err(failed)?;
     out.flush().and_then(|()| out.get_ref().sync_all()).map_err(failed)?;
     fs::rename(&partial.0, path).map_err(failed)?;

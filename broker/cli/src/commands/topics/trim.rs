@@ -1,12 +1,13 @@
 //! `millrace topics trim`.
 
 use clap::Args;
-use millrace_client::{IsolationLevel, OffsetSpec, TopicPartition};
+use millrace_client::{IsolationLevel, OffsetSpec, ResourceKind, TopicPartition};
 use millrace_protocol::ErrorCode;
 use serde_json::json;
 
 use crate::commands::failure::Failure;
 use crate::commands::groups::readers::Readers;
+use crate::commands::groups::share::setting;
 use crate::commands::position::{Position, Selection, selected_partitions};
 use crate::commands::screen::Screen;
 use crate::commands::search::{lookup, ranges};
@@ -60,6 +61,12 @@ pub(super) async fn run(session: &Session, args: TrimArgs, screen: &mut Screen<'
         screen.note(format!("{topic} has no records before that position"));
         return show_changes([], screen);
     }
+    if args.dry_run {
+        let policies = setting(session, ResourceKind::Topic, vec![topic.to_owned()], "cleanup.policy").await;
+        if policies.values().flatten().any(|policy| !policy.contains("delete")) {
+            return Err(compacted(topic));
+        }
+    }
     warn_of_readers(session, topic, &cuts, screen).await?;
     screen.note("the number of deleted records includes any transaction markers and compacted offsets");
     let count = |partition: &TopicPartition, first: i64| first - starts.get(partition).unwrap_or(&first);
@@ -88,12 +95,16 @@ pub(super) async fn run(session: &Session, args: TrimArgs, screen: &mut Screen<'
             ))
         }
         Err(error) if error.code() == Some(ErrorCode::POLICY_VIOLATION) => {
-            Err(Failure::new(format!("cannot trim {partition}, because its cleanup.policy lacks delete"))
-                .hint("in a compacted topic, delete a key with `millrace produce --tombstones`"))
+            Err(compacted(&partition.to_string()))
         }
         Err(error) => Err(Failure::with_context(format!("cannot trim {partition}"), error)),
     });
     show_changes(results, screen)
+}
+
+fn compacted(name: &str) -> Failure {
+    Failure::new(format!("cannot trim {name}, because its cleanup.policy lacks delete"))
+        .hint("in a compacted topic, delete a key with `millrace produce --tombstones`")
 }
 
 async fn warn_of_readers(
