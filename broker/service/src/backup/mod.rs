@@ -79,7 +79,7 @@ pub struct BackupWriter {
     needs_lease: Notify,
     /// Wakes the task that takes restore points.
     needs_point: Notify,
-    /// When the last attempt at a restore point began, or when the first one will.
+    /// When the last attempt at a restore point began.
     point_began_ms: AtomicI64,
     /// Rises whenever a broker reports a loss to this controller.
     losses_noted: AtomicU64,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::{join_all, join4};
 use millrace_client::net::ConnectionKind;
 use millrace_metadata::MetadataRecord;
@@ -75,14 +76,12 @@ impl BackupWriter {
         }
         let (mut due, mut is_first) = (Instant::now() + self.interval.min(SETTLE_MAX), true);
         loop {
-            // The first point also serves the requests that arrive while the brokers settle.
-            let now_ms = self.service.partitions.clock().now_ms();
-            let wait_ms = due.saturating_duration_since(Instant::now()).as_millis() as i64;
-            self.point_began_ms.store(now_ms + wait_ms, Ordering::Relaxed);
+            self.begin_attempt();
             let result = match self.claim(is_first).await {
                 Ok(owner) => {
                     is_first = false;
                     sleep_until(due).await;
+                    self.begin_attempt();
                     due = Instant::now() + self.interval;
                     self.publish_point(owner, due).await
                 }
@@ -96,6 +95,12 @@ impl BackupWriter {
                 due = Instant::now();
             }
         }
+    }
+
+    /// The attempt serves all earlier requests, which would otherwise cause a second point.
+    fn begin_attempt(&self) {
+        self.point_began_ms.store(self.service.partitions.clock().now_ms(), Ordering::Relaxed);
+        let _served = self.needs_point.notified().now_or_never();
     }
 
     /// Notes the result of an interval: why its point is partial, if it is.
