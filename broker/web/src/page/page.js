@@ -413,10 +413,8 @@ async function showQueue(group) {
   ]);
   const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Members", "number"], ["Dead letters waiting", "number wide"], ["Start", "number wide"], ["End", "number wide"]];
   const details = [`Share group, state ${group.state}`, group.dead_letter_topic && [", dead letters go to ", link("topic", group.dead_letter_topic)]];
-  const { hash } = location;
   const progress = group.summary && { level: lagLevel(group.summary), text: `${cause(group.summary, Date.now())}.` };
   const state = await queueView(get, group, progress, details);
-  if (hash !== location.hash) return;
   showMembers("Queue", group, state, table("Members", [["Client"], ["Host"], ["Partitions", "number"]], members), table("Partitions", columns, partitions));
 }
 
@@ -543,14 +541,18 @@ function showSearch() {
 
 // Updates
 
+/** How often the user has opened another view. */
+let navigations = 0;
+
 async function get(path, query, timeoutMs = 10_000) {
   const given = Object.entries(query).filter(([, value]) => value !== "");
-  const sent = authorization;
+  const [sent, navigation] = [authorization, navigations];
   const response = await fetch(`${path}?${new URLSearchParams(given)}`, { headers: sent ? { authorization: sent } : {}, signal: AbortSignal.timeout(timeoutMs) });
-  // The response may be for a user who has logged out meanwhile.
-  if (sent !== authorization) throw new DOMException("The user has changed.", "InvalidStateError");
-  if (response.ok) return response.json();
-  const error = new Error(await response.text());
+  const body = await (response.ok ? response.json() : response.text());
+  // The user may have logged out or opened another view meanwhile. Both start a new update.
+  if (sent !== authorization || navigation !== navigations) throw new DOMException("The view has changed.", "InvalidStateError");
+  if (response.ok) return body;
+  const error = new Error(body);
   error.status = response.status;
   throw error;
 }
@@ -642,6 +644,7 @@ async function update() {
 
 document.addEventListener("visibilitychange", update);
 addEventListener("hashchange", ({ oldURL }) => {
+  navigations += 1;
   if (oldURL.includes("#schemas")) filter.value = "";
   Object.assign(view, { ...ROWS, partition: "", before: "" });
   search = undefined;
