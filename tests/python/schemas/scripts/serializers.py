@@ -5,6 +5,8 @@ import sys
 
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.schema_registry import (
+    Metadata,
+    MetadataProperties,
     Schema,
     SchemaReference,
     SchemaRegistryClient,
@@ -65,6 +67,11 @@ def avro():
     assert read == [{"total": b"ab", "note": "none"}, written[1][1]], read
     third = AvroSerializer(registry(), schema({"name": "count", "type": "int"}))
     assert_refused("avro", third, {"total": b"ab", "count": 1}, "field 'count'")
+    metadata = Metadata(None, MetadataProperties({"owner": "Müller", "major": "2"}), [])
+    owned_id = registry().register_schema("avro-value", Schema(second.schema_str, "AVRO", second.references, metadata))
+    # This client percent-encodes the query twice, so it cannot search for the owner.
+    found = registry().get_latest_with_metadata("avro-value", {"major": "2"})
+    assert (found.schema_id, found.version, found.schema.metadata) == (owned_id, 3, metadata), found
 
 
 def json_schema():
