@@ -91,6 +91,14 @@ def karapace_lookups_per_cpu_s(broker, arguments):
         karapace.kill()
 
 
+def registration_cpu_ms(broker: compare.Broker, connection: http.client.HTTPConnection, numbers: range) -> float:
+    """The broker's CPU time for a new schema in a new subject."""
+    before = broker.cpu_us()
+    for number in numbers:
+        call(connection, f"/subjects/topic{number}-value/versions", {"schema": schema(number)})
+    return float(broker.cpu_us() - before) / max(1, len(numbers)) / 1000
+
+
 def create(broker, topic, *options):
     compare.tool("kafka-topics", "--bootstrap-server", broker.bootstrap, "--topic", topic, "--create", *options)
     broker.wait_until(lambda connection: wire.led_partitions(connection, topic) > 0)
@@ -136,8 +144,8 @@ def main():
     with compare.running(lambda directory: compare.start_millrace(directory, {"http.api.listen": f"127.0.0.1:{port}"})) as broker:
         broker.wait_until(wire.answers)
         registry, began = http.client.HTTPConnection("127.0.0.1", port), time.monotonic()
-        for number in range(arguments.schemas):
-            call(registry, f"/subjects/topic{number}-value/versions", {"schema": schema(number)})
+        bounds = itertools.pairwise(arguments.schemas * tenth // 10 for tenth in range(11))
+        tenths_ms = [registration_cpu_ms(broker, registry, range(start, end)) for start, end in bounds]
         register_ms = (time.monotonic() - began) / arguments.schemas * 1000
         broker.restart()
         broker.wait_until(lambda connection: wire.led_partitions(connection, "_schemas") > 0)
@@ -148,7 +156,10 @@ def main():
             ["time to load", f"{time.monotonic() - began:.2f} s", "1 s"],
             ["resident memory added", f"{broker.resident_mib() - resident:.0f} MiB", "50 MiB"],
             ["time for a registration", f"{register_ms:.1f} ms", ""],
+            ["its CPU time in the first and the last tenth", f"{tenths_ms[0]:.2f} and {tenths_ms[-1]:.2f} ms", "equal"],
         ]
+        first_ms = registration_cpu_ms(broker, http.client.HTTPConnection("127.0.0.1", port), range(arguments.schemas, arguments.schemas + 1))
+        rows.append(["CPU time of the first registration after a start", f"{first_ms:.0f} ms", ""])
         lookups = lookups_per_cpu_s(port, broker.process.pid, arguments.schemas, arguments.requests)
         rows.append(["lookups by id for each second of CPU time", f"{lookups:,.0f}", ""])
         rows += append_rows(broker, arguments)
