@@ -104,7 +104,7 @@ def test_copies_and_dead_letters_are_selected_alike(cluster: Commands, rows: lis
 @pytest.mark.long
 def test_text_that_would_lose_its_meaning_is_refused(cluster: Commands, rows: list[Row]) -> None:
     for name, texts in {
-        "at_ms": ["2026-01-31T12:00:00", "2026-01-31T12:00:00.0001Z"],
+        "at_ms": ["2026-01-31T12:00:00", "2026-01-31T12:00:00.0001Z", "2016-12-31T23:59:60Z"],
         "at_ns": ["2300-01-01T00:00:00Z"],
         "local": ["2026-01-31T12:00:00+08:00"],
         "days": [["2026-02-30"], ["2026-01-31T12:00:00"]],
@@ -134,6 +134,17 @@ def test_defaults_and_times_beyond_the_calendar_keep_their_values(cluster: Comma
     schema["fields"].append({"name": "n", "type": ["float", "double"], "default": 0.1})
     cluster.register("defaults-value", json.dumps(schema))
     cluster.run("topics create defaults --partitions 1")
-    cluster.run("produce defaults --schema defaults-value --readable", json.dumps({"at": 2**63 - 1}))
+    assert "which mean 125.94" in cluster.run("produce defaults --schema defaults-value --readable", json.dumps({"at": 2**63 - 1})).stderr
     assert values(cluster.lines("consume defaults --to latest --readable")) == [{"price": 125.94, "at": 2**63 - 1, "n": {"float": 0.1}}]
     assert cluster.lines("consume defaults --field price=12") == []
+    assert "check its unit" in cluster.run("produce defaults --schema defaults-value", json.dumps({"price": 1, "at": 1769860800000000})).stderr
+
+
+def test_a_path_is_written_as_in_a_program(cluster: Commands) -> None:
+    cluster.run("topics create paths --partitions 1")
+    cluster.register("paths-avro", avro_record(user_id=["bytes", "string", "long"]))
+    cluster.register("paths-proto", 'syntax = "proto3"; message Row { int64 user_id = 1; }', "proto")
+    cluster.run("produce paths --schema paths-avro --readable", '{"user_id": 7}\n{"user_id": "Müller"}')
+    cluster.run("produce paths --schema paths-proto", '{"user_id": 7}\n{}')
+    for condition, offsets in {"user_id=7": [0, 2], "user_id!=7": [1, 3], "user_id.string=Müller": [1]}.items():
+        assert selected(cluster, "paths", "field", condition) == offsets

@@ -75,3 +75,20 @@ def test_records_of_every_format_are_selected_by_their_json(cluster: Commands) -
     assert selected(cluster, "formats", "field", "id=9") == [0, 2, 4]
     assert selected(cluster, "formats", "field", "id>9") == [1, 3, 5]
     assert cluster.out("topics copy formats formats-copy --field id!=9") == "copied 3 records to formats-copy\n"
+
+
+@pytest.mark.long
+def test_a_selection_that_is_probably_not_meant_gives_a_warning(cluster: Commands) -> None:
+    cluster.run("topics create doubtful --partitions 1 --config cleanup.policy=compact")
+    cluster.run("produce doubtful -K = --tombstones", 'a={"id": 5}\na=\nb={"id": 6, "v": NaN}\nc=\0\0\0\0\1x\n')
+    for line, warning in {
+        "consume doubtful --field id==5": "takes =5 as text",
+        "consume doubtful --field id=6": "leaves out doubtful-0@2",
+        "consume doubtful --to 1769860800": "end before the offset 1769860800",
+        "topics copy doubtful doubtful-late --from 99": "end before the offset 99",
+        "topics copy doubtful doubtful-none --field id=99": "no record in the range matches",
+        "topics save doubtful doubtful.jsonl --field id=5": "left out tombstones",
+    }.items():
+        assert warning in cluster.run(line).stderr, line
+    assert "lacks delete" in cluster.error("topics trim doubtful --before 2 --dry-run")
+    assert "begin with a schema id" in cluster.run("produce doubtful --format json", cluster.out("consume doubtful --to latest -o json")).stderr
