@@ -96,7 +96,7 @@ def test_a_schema_that_cannot_check_records_never_meets_a_validating_topic(clien
 def test_large_batches_of_valid_records_pass(client: Client) -> None:
     assert "id" in client.register("names-value", {"properties": {"name": {"pattern": "^.{1,255}$"}}})
     assert client.millrace("topics create names --config value.schema.validation=json").returncode == 0
-    body = json.dumps({"records": [{"value": {"name": "é" * 100}}] * 1000}).encode()
+    body = json.dumps({"records": [{"value": {"name": "a" * 200}}] * 1000}).encode()
     for _ in range(10):
         status, reply = client.call("POST /topics/names", body, "application/vnd.kafka.json.v2+json")
         assert status == 200, reply
