@@ -32,7 +32,7 @@ impl Draft {
     }
 
     pub(super) fn hides_siblings_of_ref(self) -> bool {
-        self <= Self::V7 || self == Self::Unnamed
+        self <= Self::V7 || self >= Self::Unnamed
     }
 
     /// Whether a keyword counts in a part with this draft. Authors use `dependentRequired` and the like under an earlier

@@ -42,15 +42,21 @@ pub(super) fn parse(pattern: &str, budget: &mut Budget) -> Checked<Hir> {
     }
     let may_nest = Parser::new().parse(pattern).is_ok();
     let mut translator = Translator { rest: pattern, may_nest, out: String::new() };
-    translator.pattern()?;
-    let text = translator.out;
+    match translator.pattern().and_then(|()| parse_rust(&translator.out, budget)) {
+        // The translation does not know the flags that change Rust's syntax, such as `(?x)`.
+        Err(_) if may_nest => parse_rust(pattern, budget),
+        parsed => parsed,
+    }
+}
+
+fn parse_rust(text: &str, budget: &mut Budget) -> Checked<Hir> {
     let properties = text.matches(r"\p").count() + text.matches(r"\P").count();
     budget.spend(STEPS_PER_BYTE * text.len() + PROPERTY_STEPS * properties)?;
     let has_flag = |group: &str| group.chars().take_while(char::is_ascii_alphabetic).any(|flag| flag == 'i');
     if text.split("(?").skip(1).any(has_flag) {
         budget.spend(FOLDING_STEPS * (properties + text.matches('[').count()))?;
     }
-    regex_syntax::parse(&text)
+    regex_syntax::parse(text)
         .map_err(|error| error.to_string().lines().last().unwrap_or_default().replace("error: ", ""))
 }
 
@@ -153,8 +159,12 @@ impl Translator<'_> {
     /// Translates what follows an opening bracket.
     fn class(&mut self) -> Checked {
         let is_negated = self.skip("^");
-        // `[]` and `[^]` are complete, unless a bracket would be left over, as in Python's `[^]]`.
-        if self.rest.starts_with(']') && self.rest[1..].matches(['[', ']']).next() != Some("]") {
+        // `[]` and `[^]` are complete, unless a bracket would be left over, as in Python's `[^]]`, or nothing could match.
+        let has_member = |after: &str| {
+            let is_unmatchable = after.strip_prefix("[]").is_some_and(|rest| !rest.starts_with('?'));
+            self.may_nest || is_unmatchable || after.matches(['[', ']']).next() == Some("]")
+        };
+        if self.rest.strip_prefix(']').is_some_and(|after| !has_member(after)) {
             self.skip("]");
             self.out += if is_negated { "(?s:.)" } else { "[a&&b]" };
             return Ok(());
@@ -172,6 +182,8 @@ impl Translator<'_> {
             } else if let Some(opening) = self.inner_class() {
                 self.copy(opening.len());
                 open += 1;
+            } else if self.may_nest && self.rest.starts_with("&&") {
+                self.copy(2);
             } else if self.rest.starts_with(']') {
                 self.copy(1);
                 open -= 1;
