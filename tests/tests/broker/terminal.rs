@@ -39,6 +39,7 @@ fn colours_and_progress_appear_only_on_a_terminal() {
     assert!(shown.contains("seen") && shown.contains(ESCAPE), "{shown:?}");
     let plain = on_a_terminal(&describe, &[("NO_COLOR", "1")]).unwrap();
     assert!(plain.contains("seen") && !plain.contains(ESCAPE), "{plain:?}");
+    assert!(plain.lines().last().unwrap().contains("RECORDS counts offsets"), "{plain:?}");
     let (out, err) = piped(&describe);
     assert!(out.contains("seen") && !out.contains(ESCAPE) && err.is_empty(), "{out:?} {err:?}");
 

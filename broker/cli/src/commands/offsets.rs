@@ -12,6 +12,9 @@ use super::session::Session;
 use super::table::{Cell, Table, left, right, shown_if};
 use super::units;
 
+pub(super) const COUNTS_OFFSETS: &str =
+    "RECORDS counts offsets, also those of transaction markers and of aborted or compacted records";
+
 /// `millrace offsets`.
 #[derive(Debug, Clone, Args)]
 pub struct OffsetsArgs {
@@ -78,6 +81,7 @@ pub(super) async fn run(
         rows.iter_mut().zip(found).for_each(|(row, found)| row.newest = Some(found));
     }
     screen.show(&rows, |rows| table(rows));
+    screen.footnote(COUNTS_OFFSETS);
     Ok(())
 }
 

@@ -182,6 +182,14 @@ impl<'a> Screen<'a> {
         self.io.error(line + "\n");
     }
 
+    /// Explains a table to a person at a terminal.
+    pub(crate) fn footnote(&mut self, text: &str) {
+        if self.error_is_terminal && !self.is_json() {
+            self.io.flush();
+            self.note(text);
+        }
+    }
+
     pub(crate) fn warn(&mut self, text: impl AsRef<str>) {
         self.io.error(warning(self.format, self.use_error_colors, text.as_ref()) + "\n");
     }

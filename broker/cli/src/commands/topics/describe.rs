@@ -12,6 +12,7 @@ use serde::Serialize;
 use crate::commands::completion;
 use crate::commands::config::readable;
 use crate::commands::failure::Failure;
+use crate::commands::offsets::COUNTS_OFFSETS;
 use crate::commands::replication::{Replication, State, ids};
 use crate::commands::screen::{Screen, Tone};
 use crate::commands::session::{Session, partitions_of};
@@ -78,6 +79,7 @@ pub(super) async fn run(
         screen.line("");
         screen.table(&table(&description.partitions));
     }
+    screen.footnote(COUNTS_OFFSETS);
     Ok(())
 }
 
