@@ -114,6 +114,12 @@ impl Shard {
         Some(self.committed.share_groups.get(id)?.initialized_partitions())
     }
 
+    /// Whether a group of any kind has this id.
+    #[must_use]
+    pub fn has_group(&self, id: &str) -> bool {
+        self.groups().get(id).is_some()
+    }
+
     /// The ids of all share groups, each with its number of members.
     pub fn share_groups(&self) -> impl Iterator<Item = (Arc<str>, usize)> {
         self.committed.share_groups.values().map(|group| (Arc::clone(&group.id), group.member_count()))

@@ -148,7 +148,7 @@ pub(super) async fn delete_groups(
     let mut results = Vec::new();
     for group_id in distinct(request.groups_names) {
         let prepared = match access.check(Operation::DELETE, Resource::group(&group_id)) {
-            Ok(()) => delete_share_state(groups, &group_id).await,
+            Ok(()) => prepare_deletion(groups, &group_id).await,
             denied => denied,
         };
         if let Err(error_code) = prepared {
@@ -163,8 +163,12 @@ pub(super) async fn delete_groups(
     DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() }
 }
 
-/// Deletes the state of a share group, which must be gone before the group. Does nothing for other groups.
-async fn delete_share_state(groups: &Groups, id: &str) -> Result<(), ErrorCode> {
+/// Checks that the group exists, and deletes the state of a share group, which must be gone before the group.
+async fn prepare_deletion(groups: &Groups, id: &str) -> Result<(), ErrorCode> {
+    // A read costs much less than a change, and a request with many names holds its memory until it ends.
+    if !groups.read_committed(id, |shard| shard.has_group(id)).await? {
+        return Err(ErrorCode::GROUP_ID_NOT_FOUND);
+    }
     if groups.read(id, |shard| shard.share_partitions(id))?.is_none() {
         return Ok(());
     }
