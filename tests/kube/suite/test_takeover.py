@@ -257,6 +257,9 @@ def test_the_same_clients_work_after_a_restore(operator: Namespace, namespace: N
         (tmp_path / "ca.crt").write_text(files(kafka, "my-cluster-cluster-ca-cert")["ca.crt"])
         login = f"-X security.protocol=SSL -X ssl.keystore.location={tmp_path}/bob.pem -X ssl.truststore.location={tmp_path}/ca.crt"
         consume = f"{MILLRACE} consume --from-beginning --until-end -b {strimzi.bootstrap('mtls')} {login}"
+        # kube-proxy routes a Service to its pod about a second after the pod has become ready.
+        connect = f": </dev/tcp/{strimzi.bootstrap('mtls').replace(':', '/')}"
+        until("the inherited Service leads to a broker", lambda: shell.try_run(connect).code == 0, 30, 0.2)
         assert sorted(shell.run(f"{consume} old").splitlines()) == sorted(OLD_RECORDS)
         assert "authoriz" in shell.try_run(f"{consume} orders").err.lower()
 
