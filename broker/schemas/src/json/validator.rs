@@ -12,7 +12,7 @@ use crate::limits::{Budget, Checked, short};
 
 /// Counts the schemas that apply within each other, so it also ends a `$ref` to itself.
 const DEPTH_MAX: usize = 256;
-/// A verdict is kept if it has taken so many steps. Otherwise each level of a recursive union would multiply the steps.
+/// A verdict is kept if it has taken this many steps. Otherwise each level of a recursive union would multiply the steps.
 const KEPT_STEPS_MIN: usize = 200;
 const KEPT_MAX: usize = 10_000;
 

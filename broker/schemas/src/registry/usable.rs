@@ -7,7 +7,7 @@ use crate::json::Validator;
 use crate::limits::{Budget, Checked};
 use crate::schema::{JSON, Types};
 
-/// No older version of a subject is examined after so many steps.
+/// No older version of a subject is examined after this many steps.
 const SUBJECT_STEPS_MAX: usize = 4_000_000;
 
 /// The values of the topic setting `value.schema.validation` that read a record's contents.

@@ -12,7 +12,7 @@ use crate::limits::{Budget, Checked, short};
 
 /// The steps of compiling that a state counts, for its memory.
 const STATE_STEPS: usize = 5;
-/// So many visits of a state take about as long as another step of a validation.
+/// This many visits of a state take about as long as another step of a validation.
 const VISITS_PER_STEP: usize = 4;
 /// The number of look-arounds within each other. Each is a recursive search.
 const LOOK_DEPTH_MAX: usize = 16;
