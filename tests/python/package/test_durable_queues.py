@@ -360,6 +360,17 @@ def test_existing_topics_that_can_lose_jobs_cause_warnings(caplog: pytest.LogCap
         assert "retention.queue=new" not in broker.log()
 
 
+def test_compacted_topics_of_a_queue_cause_warnings(caplog: pytest.LogCaptureFixture) -> None:
+    with millrace.Broker(FREQUENT_RETENTION) as broker:
+        jobs, create = Jobs(broker, "plain"), "millrace topics create --config cleanup.policy=compact"
+        jobs.shell(f"{create} keyed && {create} dlq.keyed --config errors.deadletterqueue.group.enable=true")
+        queues.Queue(jobs.client, "keyed").send("at risk", key="a")
+        of_jobs, of_dead_letters = caplog.messages
+        assert "topic keyed is compacted" in of_jobs and "replace earlier ones" in of_dead_letters
+        until("the broker warns too", lambda: of_jobs in broker.log())
+        assert "topic plain is compacted" not in broker.log()
+
+
 def test_a_topic_that_returns_after_its_deletion_has_a_lag_without_a_worker(broker: Any) -> None:
     jobs = Jobs(broker, "jobs")
     until("the queue exists", lambda: jobs.lag() == 0)

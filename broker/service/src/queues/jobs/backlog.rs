@@ -143,11 +143,15 @@ impl Backlog {
     }
 }
 
-/// `None` if the topic deletes no records by their age.
-pub(super) fn retention_ms(service: &Service, topic: &str) -> Option<u64> {
+pub(super) fn topic_config(service: &Service, topic: &str) -> TopicConfig {
     let (image, settings) = (service.metadata.load(), service.config.load());
     let layers = image.configs.topic_layers(topic, &settings.node_id.to_string(), &settings.properties);
-    let config = TopicConfig::resolve(&layers);
+    TopicConfig::resolve(&layers)
+}
+
+/// `None` if the topic deletes no records by their age.
+pub(super) fn retention_ms(service: &Service, topic: &str) -> Option<u64> {
+    let config = topic_config(service, topic);
     config.retention.ms.filter(|_| config.cleanup.delete)
 }
 
@@ -165,4 +169,14 @@ pub(super) fn retention_warning(service: &Service, group: &str, topic: &str) -> 
         "topic {topic} deletes the jobs of queue {group} after retention.ms, even if they are unfinished; to keep them, set \
          {setting} on the topic"
     ))
+}
+
+/// What to tell a user if compaction can remove this group's jobs. A queue cannot tell such jobs from finished ones.
+pub(super) fn compaction_warning(service: &Service, group: &str, topic: &str) -> Option<String> {
+    topic_config(service, topic).cleanup.compact.then(|| {
+        format!(
+            "topic {topic} is compacted, so queue {group} can skip a job if a later one has the same key; to run every job, use \
+             a topic with cleanup.policy=delete"
+        )
+    })
 }

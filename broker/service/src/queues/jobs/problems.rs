@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::warn;
 
 use super::ask;
-use super::backlog::retention_warning;
+use super::backlog::{compaction_warning, retention_warning};
 use crate::append::FullPartitions;
 use crate::principal::Principal;
 use crate::service::Service;
@@ -48,6 +48,7 @@ pub async fn watch_deleted_jobs(service: Arc<Service>) {
                 service.groups.share_topics(&group).into_iter().filter_map(|id| image.topics.by_id(id))
             {
                 warnings.extend(retention_warning(&service, &group, &topic.name));
+                warnings.extend(compaction_warning(&service, &group, &topic.name));
             }
             for (topic_id, index) in
                 service.groups.overtaken_partitions(&group, Instant::now() + PEER_TIMEOUT).await

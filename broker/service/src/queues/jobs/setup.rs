@@ -17,7 +17,7 @@ use millrace_protocol::messages::incremental_alter_configs::{
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::backlog::{retention_ms, retention_warning};
+use super::backlog::{compaction_warning, retention_ms, retention_warning, topic_config};
 use super::line::Line;
 use super::{Jobs, LINES_MAX, membership};
 use crate::sender::{AVAILABLE_MAX, Sender};
@@ -141,7 +141,14 @@ impl Jobs {
     /// Call it after that has succeeded. The texts contain no value of a setting.
     pub fn retention_warnings(&self, group: &str, topic: &str) -> Vec<String> {
         let mut warnings = Vec::from_iter(retention_warning(&self.service, group, topic));
+        warnings.extend(compaction_warning(&self.service, group, topic));
         let dead_letters = self.service.queues.config(group).dead_letter_topic;
+        if dead_letters.as_ref().is_some_and(|name| topic_config(&self.service, name).cleanup.compact) {
+            warnings.push(format!(
+                "the dead letters of queue {group} replace earlier ones with the same key; to keep them, set \
+                 cleanup.policy=delete and retention.ms=-1 on its dead-letter topic"
+            ));
+        }
         if dead_letters.is_some_and(|name| retention_ms(&self.service, &name).is_some()) {
             warnings.push(format!(
                 "the dead letters of queue {group} expire; to keep them, set retention.ms=-1 on its dead-letter topic"
