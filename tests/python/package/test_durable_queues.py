@@ -371,6 +371,17 @@ def test_compacted_topics_of_a_queue_cause_warnings(caplog: pytest.LogCaptureFix
         assert "topic plain is compacted" not in broker.log()
 
 
+def test_only_failed_jobs_without_a_dead_letter_count_as_dropped(broker: Any) -> None:
+    jobs = Jobs(broker, "jobs")
+    jobs.add(3)
+    first, *others = until("the jobs are delivered", jobs.receive)
+    assert jobs.acknowledge("reject", [first]) == {200}
+    until("its dead letter is stored", lambda: jobs.lag() == 2)
+    jobs.shell("millrace config unset group $Q errors.deadletterqueue.topic.name")
+    assert jobs.acknowledge("reject", others) == {200}
+    until("the others are counted", lambda: "millrace_share_dropped_records_total 2\n" in jobs.pages("/metrics")[0])
+
+
 def test_a_topic_that_returns_after_its_deletion_has_a_lag_without_a_worker(broker: Any) -> None:
     jobs = Jobs(broker, "jobs")
     until("the queue exists", lambda: jobs.lag() == 0)

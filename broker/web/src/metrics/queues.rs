@@ -57,6 +57,11 @@ impl QueueMetrics {
             statistics.expired_locks,
         );
         out.write_counter(
+            "millrace_share_dropped_records_total",
+            "Failed records that were dropped, because their share group has no dead-letter topic.",
+            service.dropped_job_count(),
+        );
+        out.write_counter(
             "millrace_dead_letters_total",
             "Dead letters that this broker has stored for share groups.",
             statistics.dead_letters,

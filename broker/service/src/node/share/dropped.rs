@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use millrace_protocol::messages::queue_reports::DroppedJobs;
 use millrace_protocol::{Uuid, message};
@@ -17,20 +18,28 @@ const COUNTS_MAX: usize = 50_000;
 type Key = (i64, Arc<str>, Uuid);
 
 #[derive(Default)]
-pub(crate) struct Dropped(Mutex<BTreeMap<Key, i64>>);
+pub(crate) struct Dropped {
+    hourly: Mutex<BTreeMap<Key, i64>>,
+    total: AtomicU64,
+}
 
 impl Dropped {
     pub(super) fn add(&self, group: &Arc<str>, topic_id: Uuid, count: usize) {
-        let mut counts = self.0.lock();
+        self.total.fetch_add(count as u64, Ordering::Relaxed);
+        let mut counts = self.hourly.lock();
         *counts.entry((steady_ms() / HOUR_MS, Arc::clone(group), topic_id)).or_default() += count as i64;
         if counts.len() > COUNTS_MAX {
             counts.pop_first();
         }
     }
 
+    pub(crate) fn total(&self) -> u64 {
+        self.total.load(Ordering::Relaxed)
+    }
+
     /// The counts of the last day. A group and topic have one for each hour.
     pub(crate) fn recent(&self) -> Vec<DroppedJobs> {
-        let (mut counts, first_hour) = (self.0.lock(), steady_ms() / HOUR_MS - HOURS_KEPT);
+        let (mut counts, first_hour) = (self.hourly.lock(), steady_ms() / HOUR_MS - HOURS_KEPT);
         counts.retain(|(hour, ..), _| *hour >= first_hour);
         let recent = counts.iter().map(|((_, group, topic_id), count)| {
             message!(DroppedJobs { group_id: group.to_string(), topic_id: *topic_id, count: *count })

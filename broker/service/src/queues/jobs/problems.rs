@@ -84,6 +84,11 @@ impl Service {
         self.queues.losses()
     }
 
+    /// How many failed jobs this broker has dropped since its start, because their queue has no dead-letter topic.
+    pub fn dropped_job_count(&self) -> u64 {
+        self.queues.dropped.total()
+    }
+
     /// The partitions of this broker that deliver or accept no new jobs.
     pub fn reached_queue_limits(&self) -> Vec<ReachedLimit> {
         let (image, mut limits) = (self.metadata.load(), self.queues.reached_limits());
