@@ -262,6 +262,13 @@ spec:
           annotations:
             summary: {{ "'records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had read them'" }}
             runbook_url: {{ $runbook }}#millraceunreadrecordsdeleted
+        - alert: MillraceCommitBeyondEnd
+          expr: max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (max_over_time(millrace_group_partitions_beyond_end[15m])) > 0
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} can skip new records of {{ $labels.topic }}'" }}
+            runbook_url: {{ $runbook }}#millracecommitbeyondend
         - alert: MillraceJobsDeleted
           expr: time() - max by (namespace, app_kubernetes_io_instance, group, topic) (max_over_time(millrace_share_group_last_loss_timestamp_seconds[1h])) < 3600
           labels:

@@ -389,6 +389,8 @@ tests:
         values: 1x90
       - series: millrace_resource_warning{kind="Topic", namespace="a", name="held", condition="KeyOrderKept", reason="WaitingForGroups"}
         values: 1x90
+      - series: millrace_group_partitions_beyond_end{namespace="a", app_kubernetes_io_instance="main", consumergroup="ahead", topic="orders"}
+        values: _ 1 stale
       - series: millrace_group_partitions_at_risk{namespace="a", app_kubernetes_io_instance="main", consumergroup="slow", topic="orders"}
         values: 2x20
       - series: millrace_group_last_loss_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", consumergroup="slow", topic="orders"}
@@ -403,6 +405,16 @@ tests:
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupstalled
       - eval_time: 80m
         alertname: MillraceConsumerGroupStalled
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MillraceCommitBeyondEnd
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, consumergroup: ahead, topic: orders, severity: warning }
+            exp_annotations:
+              summary: group ahead of a/main can skip new records of orders
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracecommitbeyondend
+      - eval_time: 80m
+        alertname: MillraceCommitBeyondEnd
         exp_alerts: []
       - eval_time: 10m
         alertname: MillraceUnreadRecordsAtRisk

@@ -241,6 +241,8 @@ consumer.commit(offsets=[TopicPartition("shortened", partition, 1000) for partit
     brokers.run("groups reset ahead --topic shortened --to earliest --yes")
     subprocess.run([python_of("confluent-kafka"), "-c", program], check=True, timeout=DEADLINE_S)
     brokers.shows("ahead", "partitions_beyond_end", BEYOND_END, 3)
+    lines = [line for broker in brokers.brokers for line in broker.log.read_text().splitlines() if "committed beyond the end" in line]
+    assert any("offset=1000 end=100" in line for line in lines) and not any("at-the-end" in line for line in lines)
     assert all("groups that can skip new records: 1," in page for page in brokers.get("/api/status"))
     brokers.run("groups reset ahead --to earliest --yes")
     brokers.shows("ahead", "partitions_beyond_end", BEYOND_END, 0)

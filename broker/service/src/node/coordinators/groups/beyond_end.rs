@@ -7,12 +7,15 @@ use std::time::Duration;
 use millrace_coordinator::TopicPositions;
 use millrace_metadata::image::ClusterImage;
 use millrace_runtime::blocking;
+use tracing::warn;
 
 use super::{Groups, PartitionId};
 
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Further commits are found when these are corrected.
 const COMMITS_MAX: usize = 10_000;
+/// The most commits that one check logs.
+const LOGGED_MAX: usize = 100;
 
 /// The offsets that were beyond the end in the last check, by group and partition.
 pub(super) type Commits = HashMap<Arc<str>, BTreeMap<PartitionId, i64>>;
@@ -38,8 +41,23 @@ impl Groups {
             });
             let ids = Vec::from_iter(suspects.into_keys());
             let ends = self.leaders().ends(image, &ids, TIMEOUT).await;
+            let (known, mut logged) = (self.beyond_end.load_full(), 0);
             for (group, id, offset) in commits {
-                if matches!(ends.get(&id), Some(Ok(end)) if (0..offset).contains(end)) {
+                if let Some(&Ok(end)) = ends.get(&id)
+                    && (0..offset).contains(&end)
+                {
+                    let is_known = known.get(&group).is_some_and(|offsets| offsets.contains_key(&id));
+                    if !is_known && logged < LOGGED_MAX {
+                        logged += 1;
+                        warn!(
+                            ?group,
+                            topic = image.topics.by_id(id.0).map(|topic| &*topic.name),
+                            partition = id.1,
+                            offset,
+                            end,
+                            "a group has committed beyond the end of a partition, and can skip new records"
+                        );
+                    }
                     found.entry(group).or_default().insert(id, offset);
                 }
             }
