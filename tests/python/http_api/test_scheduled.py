@@ -15,7 +15,7 @@ import pytest
 from harness import clocks
 from harness.broker import MillraceBroker
 from harness.cluster import Cluster
-from harness.credentials import metric, run
+from harness.credentials import AUTHORIZER, metric, run
 from harness.jobs import queues
 from harness.paths import MILLRACE
 from harness.ports import free_port
@@ -228,6 +228,30 @@ def test_periodic_jobs_stay_within_the_quota_of_their_user(one: Brokers) -> None
     one.add("jobs", {**second, "everyMs": 2000})
     one.command("scheduled cancel jobs a")
     one.add("jobs", second)
+
+
+def test_deleting_a_user_warns_of_periodic_jobs(one: Brokers) -> None:
+    for timing in ["delayMs", "everyMs"]:
+        one.command("users create leaver")
+        one.add("jobs", {"id": "report", timing: DAY_MS})
+        assert ("periodic jobs that leaver has added" in one.command("users delete leaver --yes")) == (timing == "everyMs")
+
+
+def test_removing_a_permission_warns_of_the_writes_that_continue(tmp_path: Path) -> None:
+    settings = {"authorizer.class.name": AUTHORIZER, "super.users": "User:ANONYMOUS"}
+    with contextlib.closing(MillraceBroker(tmp_path, settings)) as broker:
+        one = Brokers([broker])
+        broker.start()
+        one.add("jobs", {"id": "report", "everyMs": DAY_MS})
+        one.command("config set group workers errors.deadletterqueue.topic.name=dlq.jobs")
+        for operation, prefix in [("Read", "jobs"), ("Write", "other"), ("Write", "dlq."), ("All", "jobs")]:
+            acl = f"--allow-principal User:leaver --operation {operation} --topic {prefix} --resource-pattern-type prefixed"
+            one.command(f"kafka-acls --add {acl}")
+            one.command(f"kafka-acls --remove --force {acl}")
+        broker.stop()
+    of_dead_letters, of_jobs = (line for line in broker.log.read_text().splitlines() if "permission to write was removed, but" in line)
+    assert all(part in of_dead_letters for part in ["dead letters", "User:leaver", "dlq.jobs", "workers"])
+    assert all(part in of_jobs for part in ["scheduled jobs", "User:leaver", "jobs=1"])
 
 
 def test_jobs_follow_an_undelete_but_not_a_new_topic_of_the_same_name(one: Brokers) -> None:

@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::failure::Failure;
+use super::scheduled::warn_of_periodic_jobs;
 use super::screen::Screen;
 use super::session::{Session, wait_until};
 use super::table::{Cell, Table, left};
@@ -152,6 +153,7 @@ pub(super) async fn delete(
     } else {
         screen.line(format!("Deleted user {name}. Its ACLs and its open connections remain."));
     }
+    warn_of_periodic_jobs(session, &name, screen).await;
     Ok(())
 }
 

@@ -147,6 +147,21 @@ pub(super) async fn problems(session: &Session) -> Vec<String> {
     }
 }
 
+/// For a user that was deleted. A job does not store who has added it.
+pub(super) async fn warn_of_periodic_jobs(session: &Session, user: &str, screen: &mut Screen<'_>) {
+    let admin = session.failing_fast(RESPONSE_TIMEOUT);
+    // Apache Kafka and earlier versions have none, and users who have deleted themselves cannot ask.
+    let Ok(response) = admin.client().send(Target::Any, request(ScheduledJobsRequest::SUMMARIZE, "")).await
+    else {
+        return;
+    };
+    if response.error_code.is_err() || response.topics.iter().any(|topic| topic.periodic_jobs > 0) {
+        screen.warn(format!(
+            "any periodic jobs that {user} has added continue; `millrace scheduled list` shows the topics that have some"
+        ));
+    }
+}
+
 /// The topics that have scheduled jobs.
 pub(super) async fn topics_with_jobs(session: &Session) -> Result<Vec<String>, Failure> {
     let response =

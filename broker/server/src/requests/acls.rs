@@ -11,6 +11,7 @@ use millrace_service::controller::ControllerChannel;
 use millrace_service::metadata::MetadataView;
 
 use super::context::RequestContext;
+use super::services::Services;
 
 const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
@@ -66,18 +67,24 @@ pub(super) fn not_created(
 }
 
 pub(super) async fn delete_acls(
-    controller: &ControllerChannel,
+    services: &Services,
     context: &RequestContext,
     request: &DeleteAclsRequest,
 ) -> DeleteAclsResponse {
     if !context.access.is_enforced() {
         return not_deleted(request, ErrorCode::SECURITY_DISABLED, NO_AUTHORIZER);
     }
-    let deleted = controller.forward(context.origin(), request).await;
+    let deleted = services.controller.forward(context.origin(), request).await;
     let response = deleted.unwrap_or_else(|error| not_deleted(request, error.code(), &error.to_string()));
-    let matching = response.filter_results.iter().flat_map(|result| &result.matching_acls);
-    for acl in matching.filter(|acl| acl.error_code.is_ok()) {
-        context.access.audit_acl("deleted", &acl.into());
+    let mut acls = Vec::new();
+    for result in &response.filter_results {
+        acls.extend(result.matching_acls.iter().filter(|acl| acl.error_code.is_ok()).map(Acl::from));
+    }
+    for acl in &acls {
+        context.access.audit_acl("deleted", acl);
+    }
+    if !context.session.state.is_forwarded() {
+        services.warn_of_remaining_writes(acls).await;
     }
     response
 }

@@ -9,6 +9,7 @@ mod confirmation;
 mod line;
 mod membership;
 mod problems;
+mod revocation;
 mod scheduled;
 mod setup;
 
