@@ -43,6 +43,8 @@ pub struct Io {
     pub takes_signals: bool,
     /// Standard output is a pipe.
     pub(crate) is_pipe: bool,
+    /// Records in standard output count as consumed, whether or not they are read.
+    pub(crate) has_consumed_records: bool,
     /// Dropped when the command has ended.
     running: Arc<()>,
 }
@@ -73,6 +75,7 @@ impl Io {
             takes_signals: true,
             is_pipe: fstat(std::io::stdout())
                 .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo),
+            has_consumed_records: false,
             running: Arc::default(),
         }
     }
@@ -90,6 +93,7 @@ impl Io {
             is_interactive: false,
             takes_signals: false,
             is_pipe: false,
+            has_consumed_records: false,
             running: Arc::default(),
         };
         (io, captured)

@@ -1,6 +1,7 @@
 //! The consumers of the command line in pipes and on a full disk: no record is finished before it is written out.
 
 use std::fs::File;
+use std::io::Read as _;
 use std::process::{Command, Stdio};
 
 use bytes::Bytes;
@@ -79,6 +80,24 @@ fn a_pipe_without_a_reader_finishes_nothing() {
         let (_, writer) = std::io::pipe().unwrap();
         let output = shell(broker, group, consumer).stdout(writer).output().unwrap();
         assert_eq!((output.status.code(), finished(broker, group)), (Some(0), 0), "{consumer}");
+        assert!(!String::from_utf8_lossy(&output.stderr).contains("count as consumed"), "{consumer}");
+    });
+}
+
+#[test]
+fn a_reader_that_leaves_finished_records_in_the_pipe_causes_a_warning() {
+    each_consumer(CONSUMERS.len(), |broker, group, consumer| {
+        // This one finishes only the jobs that are read.
+        if consumer == CONSUMERS[0] {
+            return;
+        }
+        let mut child =
+            shell(broker, group, consumer).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut half = vec![0; RECORDS / 2 * job(0).len()];
+        child.stdout.take().unwrap().read_exact(&mut half).unwrap();
+        let output = child.wait_with_output().unwrap();
+        assert!(output.status.success() && finished(broker, group) > 0, "{consumer}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("count as consumed"), "{consumer}");
     });
 }
 

@@ -207,6 +207,9 @@ fn report(
 ) -> u8 {
     let mut screen = Screen::new(io, output);
     let result = command(&mut screen);
+    if let Some(warning) = consume::handover::unread_warning(screen.io()) {
+        screen.warn(warning);
+    }
     match screen.io().finish(result) {
         Ok(()) => 0,
         Err(failure) => {

@@ -111,6 +111,9 @@ impl Tool {
 /// Runs one of Kafka's tools and returns its exit status.
 pub async fn run_tool(tool: Tool, arguments: &[String], io: &mut Io) -> u8 {
     let result = dispatch(tool, arguments, io).await;
+    if let Some(warning) = crate::commands::consume::handover::unread_warning(io) {
+        io.error_line(format!("warning: {warning}"));
+    }
     match io.finish(result) {
         Ok(()) => 0,
         Err(failure) => {

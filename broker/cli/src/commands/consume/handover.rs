@@ -3,7 +3,7 @@
 
 use millrace_client::{Consumer, ConsumerRecord};
 
-use super::seek_back;
+use super::{pipe, seek_back};
 use crate::commands::failure::Failure;
 use crate::io::Io;
 
@@ -25,4 +25,12 @@ pub(crate) fn write_out<O: AsMut<Io>>(
     let count = if io.is_broken() { 0 } else { count };
     seek_back(consumer, &records[count..])?;
     result.map(|()| count)
+}
+
+/// The warning at the end of a command whose reader has left first, as `head` does.
+pub(crate) fn unread_warning(io: &Io) -> Option<&'static str> {
+    (io.has_consumed_records && io.is_pipe && pipe::is_closed()).then_some(
+        "the reader has closed the pipe, and any records that it has left there count as consumed; `millrace groups reset` \
+         delivers them again, and --max-messages takes only some records",
+    )
 }

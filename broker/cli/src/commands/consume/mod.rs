@@ -242,7 +242,9 @@ async fn print_records(
             printer.print(decoded.as_ref().unwrap_or(record), None, screen);
             Ok(())
         };
-        remaining -= write_out(consumer, &records, screen, print)?;
+        let written = write_out(consumer, &records, screen, print)?;
+        screen.io().has_consumed_records |= args.group.is_some() && written > 0;
+        remaining -= written;
     }
     Ok(())
 }

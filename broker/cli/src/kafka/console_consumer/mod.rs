@@ -126,13 +126,15 @@ impl ConsoleConsumerArgs {
 
 pub(super) async fn run(args: ConsoleConsumerArgs, io: &mut Io) -> Result<(), Failure> {
     let formatter = Formatter::new(&args.formatter, io.is_terminal)?;
-    let config = ConsumerConfig::from_properties(args.properties()?)?;
+    let properties = args.properties()?;
+    let commits = properties.get("enable.auto.commit").is_none_or(|value| value.eq_ignore_ascii_case("true"));
+    let config = ConsumerConfig::from_properties(properties)?;
     let mut consumer = Consumer::new(config).await?;
     subscribe(&mut consumer, &args)?;
     check_connection(consumer.client(), io).await?;
     warn_if_missing(consumer.client(), args.source.topic.as_deref(), io).await;
     let mut count = 0;
-    let result = print_records(&mut consumer, &args, &formatter, &mut count, io).await;
+    let result = print_records(&mut consumer, &args, &formatter, commits, &mut count, io).await;
     // Kafka's tool does not report errors of the last commit either.
     let _closed = consumer.close(CLOSE_TIMEOUT).await;
     io.error_line(format!("Processed a total of {count} messages"));
@@ -177,6 +179,7 @@ async fn print_records(
     consumer: &mut Consumer,
     args: &ConsoleConsumerArgs,
     formatter: &Formatter,
+    commits: bool,
     count: &mut usize,
     io: &mut Io,
 ) -> Result<(), Failure> {
@@ -208,7 +211,8 @@ async fn print_records(
             }
             Ok(())
         };
-        write_out(consumer, &records, io, print)?;
+        let written = write_out(consumer, &records, io, print)?;
+        io.has_consumed_records |= commits && written > 0;
     }
     Ok(())
 }

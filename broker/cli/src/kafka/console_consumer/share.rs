@@ -130,6 +130,7 @@ async fn print_records(
         if io.is_broken() {
             break;
         }
+        io.has_consumed_records |= !args.release;
         if let Err(failure) = queue::acknowledge(consumer, printed).await {
             io.error_line(format!("warning: {}", failure.message));
         }
