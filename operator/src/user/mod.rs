@@ -2,6 +2,7 @@
 //! `polling` need Kubernetes.
 
 pub mod apply;
+mod leftovers;
 pub mod plan;
 mod polling;
 pub mod reconcile;

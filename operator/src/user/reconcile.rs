@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::apply::{self, apply, observe};
+use super::leftovers;
 use super::plan::{UserChange, restrictions};
 use super::polling::PolledSecrets;
 use super::scope::{Scope, prefixes};
@@ -356,6 +357,9 @@ impl UserReconciler<'_> {
             )
             .await;
         }
+        if certificate_expiry.is_none() {
+            self.warn_of(leftovers::certificate(&self.status)).await;
+        }
         let ready = is_true(READY, "Ready", format!("Secret {name} has the settings for clients"));
         let (principal, secret_name) = (Some(principal(&user.name)), Some(name));
         let status = UserStatus {
@@ -377,6 +381,12 @@ impl UserReconciler<'_> {
     async fn wait_for(&mut self, problem: Problem) -> Result<Action, ReconcileError> {
         self.report(problem.clone()).await?;
         Err(ReconcileError::Waiting(problem.message))
+    }
+
+    async fn warn_of(&self, leftover: Option<Problem>) {
+        if let Some(Problem { reason, message }) = leftover {
+            self.warn(reason, message).await;
+        }
     }
 
     fn secrets(&self) -> Api<Secret> {
@@ -446,7 +456,11 @@ impl UserReconciler<'_> {
         let (index, key) = (&self.context.index, &entity.cluster);
         let successor = index.owner(&index.users, entity).filter(|owner| *owner != self.key);
         let is_taken_over = successor.as_ref().is_some_and(|it| self.controller.applied.lock().contains(it));
-        if is_taken_over || !self.cluster_remains(key).await? {
+        if is_taken_over {
+            return Ok(());
+        }
+        if !self.cluster_remains(key).await? {
+            self.warn_of(leftovers::rights(&self.status, key)).await;
             return Ok(());
         }
         // A successor that takes longer is queued when this User goes, and creates its ACLs then.
@@ -464,6 +478,7 @@ impl UserReconciler<'_> {
             monitor.while_open(apply::remove(monitor.admin(), &name)).await?;
             let note = format!("deleted the passwords, ACLs and quotas of {}", principal(&name));
             self.event("Deleted", note).await;
+            self.warn_of(leftovers::certificate(&self.status)).await;
         }
         Ok(())
     }
