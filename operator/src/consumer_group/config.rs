@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use millrace_client::ClientError;
+use millrace_metadata::config::DEAD_LETTER_TOPIC;
 
 use super::ValidatedGroup;
 use crate::kafka::configs::{Config, ConfigChange, ConfigType, Configs, diff};
@@ -24,6 +25,15 @@ pub fn managed(group: &ValidatedGroup, before: &[String], actual: &Configs) -> V
     let removed =
         before.iter().filter(|name| !group.configs.contains_key(*name) && actual.contains_key(*name));
     wanted.chain(removed).cloned().collect()
+}
+
+/// Adds to a refusal that the group keeps its dead-letter topic. Without that config, the brokers would drop failed jobs.
+pub(super) fn mention_dead_letters(mut refusal: Problem, managed: &[String]) -> Problem {
+    if managed.iter().any(|name| name == DEAD_LETTER_TOPIC) {
+        refusal.message +=
+            ". Dead letters still go to the topic that was last accepted, even if another namespace has it now";
+    }
+    refusal
 }
 
 /// Makes the changes, and adds them to the observation. Returns the problem if the brokers reject them.
@@ -56,6 +66,14 @@ pub async fn apply(
 mod tests {
     use super::*;
     use crate::consumer_group::validate::validate;
+
+    #[test]
+    fn a_refusal_mentions_dead_letters_only_if_their_topic_was_set() {
+        let message =
+            |name: &str| mention_dead_letters(Problem::new("NotAllowed", "no"), &[name.to_owned()]).message;
+        assert_eq!(message("share.isolation.level"), "no");
+        assert!(message(DEAD_LETTER_TOPIC).starts_with("no. Dead letters still go"));
+    }
 
     #[test]
     fn only_configs_that_the_operator_has_set_return_to_their_defaults() {

@@ -89,13 +89,13 @@ impl EntityResource for ConsumerGroup {
         monitor: &ClusterMonitor,
         group: &ValidatedGroup,
     ) -> Result<Action, ReconcileError> {
-        reconciler.check_scope(false)?;
+        let explain = |refusal| config::mention_dead_letters(refusal, &reconciler.status.managed_config);
+        reconciler.check_scope(false).map_err(explain)?;
         if group.is_share {
             // The brokers write dead letters without asking for permissions.
             let GroupQuery { topics, reset_topics, dead_letter_topic, .. } = group.query();
-            reconciler.check_topics_in_scope(
-                topics.iter().flatten().chain(&reset_topics).chain(&dead_letter_topic),
-            )?;
+            let named = topics.iter().flatten().chain(&reset_topics).chain(&dead_letter_topic);
+            reconciler.check_topics_in_scope(named).map_err(explain)?;
         }
         reconciler.take_over().await?;
         let mut query = group.query();
