@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use tracing::{error, info};
 
 pub(crate) use self::disk::WatchedDisk;
+pub(crate) use self::pauses::before_sleep;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A directory hangs if a write waits for this long. The limit doubles each time, so that leaders do not move from one slow

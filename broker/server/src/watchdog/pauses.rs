@@ -1,10 +1,12 @@
 //! Appends run in the task of their connection, because moving the other tasks away costs more than a write to the page cache.
 //! But Linux pauses writers that are faster than the disk. While it does, the tasks are moved.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use millrace_runtime::blocking;
+use parking_lot::Mutex;
 
 /// Linux aims at pauses of at least 10 ms.
 const SLOW: Duration = Duration::from_millis(8);
@@ -12,34 +14,102 @@ const SLOW: Duration = Duration::from_millis(8);
 const CHECKED_WRITES: u32 = 10_000;
 /// After a slow write that has slept, this many move the other tasks.
 const MOVING_WRITES: u32 = 2_000;
+/// Checking and moving also end after this time. Linux pauses a writer that is too fast several times a second.
+const PERIOD_MAX: Duration = Duration::from_secs(2);
+/// Writes within this time share one count of their thread's sleeps, as those of a request do.
+const COUNT_AGE_MAX: Duration = Duration::from_millis(1);
+/// A thread gives up its CPU after this many moves.
+const MOVES_IN_A_ROW_MAX: u32 = 8;
 
-/// How many of the next writes to a disk are checked, and how many move the other tasks.
+thread_local! {
+    /// The last result of [`sleeps`], and its time.
+    static COUNTED: Cell<Option<(libc::c_long, Instant)>> = const { Cell::new(None) };
+    static MOVES_IN_A_ROW: Cell<u32> = const { Cell::new(0) };
+}
+
+/// Which of the next writes to a disk are checked, and which move the other tasks.
 #[derive(Debug, Default)]
 pub(super) struct Pauses {
-    checked: AtomicU32,
-    moving: AtomicU32,
+    checked: Period,
+    moving: Period,
 }
 
 impl Pauses {
     /// Calls `write` with the present time.
     pub(super) fn write<T>(&self, write: impl FnOnce(Instant) -> T) -> T {
-        let measured = || {
-            let (sleeps_before, started) = (take_one(&self.checked).then(sleeps).flatten(), Instant::now());
-            let result = write(started);
-            if started.elapsed() >= SLOW {
-                self.checked.store(CHECKED_WRITES, Ordering::Relaxed);
-                if sleeps().is_none_or(|now| sleeps_before.is_some_and(|before| before != now)) {
-                    self.moving.store(MOVING_WRITES, Ordering::Relaxed);
-                }
+        let now = Instant::now();
+        if !self.moving.take_write(now) {
+            return self.measure(now, write);
+        }
+        blocking::in_place(|| {
+            give_way();
+            self.measure(Instant::now(), write)
+        })
+    }
+
+    fn measure<T>(&self, started: Instant, write: impl FnOnce(Instant) -> T) -> T {
+        let sleeps_before = self.checked.take_write(started).then(|| recent_sleeps(started)).flatten();
+        let result = write(started);
+        let ended = Instant::now();
+        if ended - started >= SLOW {
+            self.checked.start(CHECKED_WRITES, ended);
+            if sleeps().is_none_or(|now| sleeps_before.is_some_and(|before| before != now)) {
+                self.moving.start(MOVING_WRITES, ended);
             }
-            result
-        };
-        if take_one(&self.moving) { blocking::in_place(measured) } else { measured() }
+        }
+        result
     }
 }
 
-fn take_one(count: &AtomicU32) -> bool {
-    count.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
+/// Lasts for a number of writes, and at most for [`PERIOD_MAX`]. After its end, a write only reads one number.
+#[derive(Debug, Default)]
+struct Period {
+    writes_left: AtomicU32,
+    end: Mutex<Option<Instant>>,
+}
+
+impl Period {
+    fn start(&self, writes: u32, now: Instant) {
+        let mut end = self.end.lock();
+        *end = Some(now + PERIOD_MAX);
+        self.writes_left.store(writes, Ordering::Relaxed);
+    }
+
+    /// Counts a write, and returns whether it belongs to the period.
+    fn take_write(&self, now: Instant) -> bool {
+        if self.writes_left.load(Ordering::Relaxed) == 0 {
+            return false;
+        }
+        // A wait for the lock would look like a pause. One uncounted write does no harm.
+        let Some(end) = self.end.try_lock() else { return true };
+        let left = if Some(now) < *end { self.writes_left.load(Ordering::Relaxed) } else { 0 };
+        self.writes_left.store(left.saturating_sub(1), Ordering::Relaxed);
+        left > 0
+    }
+}
+
+/// Lets another thread take the moved tasks. If a write ends before that thread gets a CPU, tokio takes the tasks back, and
+/// starts a further thread for the next write. Once the tasks are taken, the remaining writes of a request move nothing.
+fn give_way() {
+    MOVES_IN_A_ROW.set(MOVES_IN_A_ROW.get() + 1);
+    if MOVES_IN_A_ROW.get() >= MOVES_IN_A_ROW_MAX {
+        MOVES_IN_A_ROW.set(0);
+        before_sleep();
+        // The scheduler may ignore `yield_now`.
+        std::thread::sleep(Duration::from_micros(1));
+    }
+}
+
+/// Call it before a thread waits for work, so that this sleep does not count as a pause of the next write.
+pub(crate) fn before_sleep() {
+    COUNTED.set(None);
+}
+
+fn recent_sleeps(now: Instant) -> Option<libc::c_long> {
+    if COUNTED.get().is_none_or(|(_, counted_at)| now - counted_at > COUNT_AGE_MAX) {
+        COUNTED.set(sleeps().map(|count| (count, now)));
+    }
+    COUNTED.get().map(|(count, _)| count)
 }
 
 /// How often this thread has given up its CPU, if the system counts that.
@@ -54,6 +124,45 @@ fn sleeps() -> Option<libc::c_long> {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn sleeps() -> Option<i64> {
+fn sleeps() -> Option<libc::c_long> {
     None
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_period_ends_after_its_writes_or_its_time() {
+        let (period, now) = (Period::default(), Instant::now());
+        assert!(!period.take_write(now));
+        period.start(2, now);
+        assert_eq!([now; 3].map(|at| period.take_write(at)), [true, true, false]);
+        period.start(100, now);
+        assert_eq!([now, now + PERIOD_MAX].map(|at| period.take_write(at)), [true, false]);
+    }
+
+    #[test]
+    fn writes_in_a_row_share_one_count_of_sleeps() {
+        let now = Instant::now();
+        let first = recent_sleeps(now);
+        std::thread::sleep(SLOW);
+        assert_eq!(recent_sleeps(now + COUNT_AGE_MAX), first);
+        assert!(recent_sleeps(now + 2 * COUNT_AGE_MAX) > first);
+    }
+
+    #[test]
+    fn only_a_slow_write_that_has_slept_moves_tasks() {
+        let (pauses, started) = (Pauses::default(), Instant::now());
+        // Each write starts at `started`, so it is slow without a sleep of its own, as if it had lost its CPU.
+        for _ in 0..3 {
+            before_sleep();
+            std::thread::sleep(SLOW);
+            pauses.measure(started, |_| ());
+            assert!(!pauses.moving.take_write(started));
+        }
+        pauses.measure(started, |_| std::thread::sleep(SLOW));
+        assert!(pauses.moving.take_write(started));
+    }
 }
