@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use millrace_log::disk::{DirEntry, Disk, DiskFile, FileStat, OpenMode};
 use millrace_runtime::blocking;
 use parking_lot::Mutex;
+use thread_local::ThreadLocal;
 
 use super::pauses::Pauses;
 
@@ -27,9 +28,16 @@ pub(crate) struct WatchedDisk<D> {
 /// The writes in a directory.
 #[derive(Debug, Default)]
 struct PendingWrites {
-    /// The times from which the unfinished ones count. There is at most one for each thread.
-    since: Mutex<Vec<Instant>>,
+    by_thread: ThreadLocal<PendingWrite>,
     pauses: Pauses,
+}
+
+/// The unfinished write of one thread. It has its own cache line, so that writers share no memory.
+#[derive(Debug, Default)]
+#[repr(align(64))]
+struct PendingWrite {
+    /// The time from which the write counts. Only its thread and the watchdog take the lock.
+    since: Mutex<Option<Instant>>,
 }
 
 impl PendingWrites {
@@ -38,13 +46,15 @@ impl PendingWrites {
     }
 
     fn watch_from<T>(&self, since: Instant, write: impl FnOnce() -> T) -> T {
-        self.since.lock().push(since);
+        let pending = self.by_thread.get_or_default();
+        *pending.since.lock() = Some(since);
         let result = write();
-        let mut pending = self.since.lock();
-        if let Some(position) = pending.iter().position(|other| *other == since) {
-            pending.swap_remove(position);
-        }
+        *pending.since.lock() = None;
         result
+    }
+
+    fn oldest(&self) -> Option<Instant> {
+        self.by_thread.iter().filter_map(|pending| *pending.since.lock()).min()
     }
 }
 
@@ -105,7 +115,7 @@ impl<D: Disk> Disk for WatchedDisk<D> {
     }
 
     fn write_pending_for(&self, dir: &Path) -> Duration {
-        self.writes_in(dir).since.lock().iter().min().map_or(Duration::ZERO, Instant::elapsed)
+        self.writes_in(dir).oldest().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     fn run_blocking(&self, work: &mut dyn FnMut()) {
@@ -150,5 +160,25 @@ impl DiskFile for WatchedFile {
 
     fn has_large_folios(&self) -> bool {
         self.file.has_large_folios()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_unfinished_write_of_all_threads_counts() {
+        let (writes, first) = (PendingWrites::default(), Instant::now());
+        let second = first + Duration::from_secs(1);
+        for (own, other) in [(first, second), (second, first)] {
+            writes.watch_from(own, || {
+                std::thread::scope(|scope| {
+                    scope.spawn(|| writes.watch_from(other, || assert_eq!(writes.oldest(), Some(first))));
+                });
+                assert_eq!(writes.oldest(), Some(own));
+            });
+            assert_eq!(writes.oldest(), None);
+        }
     }
 }
