@@ -114,7 +114,11 @@ impl Serve {
             log_budgets(limit_bytes, &config.load());
         }
         let log_dirs = config.load().log_dirs.clone();
-        let result = startup::threads::runtime().build().map_err(anyhow::Error::from).and_then(|runtime| {
+        let runtime = match startup::threads::workers() {
+            Ok(workers) => startup::threads::runtime().worker_threads(workers).build(),
+            Err(error) => return usage_error(&error),
+        };
+        let result = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
             let result = runtime.block_on(serve(Arc::new(config), levels));
             // Does not wait for blocking operations of clients.
             runtime.shutdown_background();

@@ -97,7 +97,7 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
         ],
     },
     UnusedKeys {
-        reason: "Millrace always runs one thread per processor",
+        reason: "the number of threads follows the processors, or the variable TOKIO_WORKER_THREADS",
         names: &["background.threads", "num.io.threads", "num.network.threads"],
     },
     UnusedKeys {
