@@ -43,7 +43,7 @@ impl Log {
     /// an asynchronous task.
     #[must_use]
     pub fn needs_decoding(&self, header: &BatchHeader, now_ms: i64) -> bool {
-        validate::needs_decoding(header, now_ms, &self.config())
+        validate::needs_decoding(header, now_ms, &self.config.read())
     }
 
     /// Validates a batch against the topic's settings and applies `compression.type` and
@@ -167,7 +167,8 @@ impl Log {
     ) -> Result<AppendInfo, LogError> {
         // Only new batches have this limit. One that was stored before the limit was lowered gets a segment of its own on a
         // follower or in a restore, which could otherwise never get past it.
-        let (size_bytes, segment_bytes) = (batch.header.size_bytes(), self.config().segment.bytes as usize);
+        let (size_bytes, segment_bytes) =
+            (batch.header.size_bytes(), self.config.read().segment.bytes as usize);
         if size_bytes > segment_bytes {
             return Err(LogError::RecordListTooLarge { size_bytes, segment_bytes });
         }

@@ -23,6 +23,7 @@ use millrace_protocol::messages::produce::{
 use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, ProducerState, legacy};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::blocking::CpuPool;
+use millrace_runtime::clock::now_ms;
 use tokio::time::Instant;
 
 pub(crate) use self::backlog::FullPartitions;
@@ -170,8 +171,11 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
     if partitions.is_impaired() && appends().any(|(partition, _)| partition.is_stranded(false)) {
         return Handled::Done(HandlerResult::Close(ErrorCode::NOT_LEADER_OR_FOLLOWER, STRANDED.to_owned()));
     }
+    let now_ms = now_ms();
     let needs_decoding = appends().any(|(partition, records)| match records {
-        Records::Batch(batch) | Records::Conditional(batch) => partition.needs_decoding(&batch.header),
+        Records::Batch(batch) | Records::Conditional(batch) => {
+            partition.log().needs_decoding(&batch.header, now_ms)
+        }
         Records::Legacy(_) => true,
     });
     let needs_check = metadata.has_validation() && validation::start(schemas, &metadata.load(), &mut topics);
