@@ -1,5 +1,7 @@
 //! TLS for connections to brokers, and the files that it needs.
 
+mod read_ahead;
+
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::Path;
@@ -11,6 +13,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use self::read_ahead::ReadAhead;
 use super::ByteStream;
 use crate::text::{self, Fallback};
 
@@ -92,12 +95,16 @@ impl Tls {
     }
 
     /// Runs the handshake. The error is the reason for the user.
-    pub(super) async fn connect<S: ByteStream>(&self, host: &str, stream: S) -> Result<TlsStream<S>, String> {
+    pub(super) async fn connect<S: ByteStream>(
+        &self,
+        host: &str,
+        stream: S,
+    ) -> Result<TlsStream<ReadAhead<S>>, String> {
         let host = self.host.as_deref().unwrap_or(host);
         let name =
             ServerName::try_from(host.to_owned()).map_err(|_| format!("{host} is not a valid host name"))?;
         let connector = TlsConnector::from(Arc::clone(&self.config.lock()));
-        connector.connect(name, stream).await.map_err(|error| {
+        connector.connect(name, ReadAhead::new(stream)).await.map_err(|error| {
             failure(&error).unwrap_or_else(|| match error.kind() {
                 ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset => {
                     format!("{HANDSHAKE_FAILED}: it has closed the connection; the listener may not use TLS")
