@@ -11,6 +11,7 @@ mod password_files;
 mod patterns;
 mod protocols;
 mod reload;
+mod streams;
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
