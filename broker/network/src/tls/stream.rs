@@ -24,8 +24,9 @@ pub struct TlsStream {
 }
 
 impl TlsStream {
-    /// The most that is encrypted at a time, and so the most that waits for a slow reader.
-    pub(crate) const PIECE_BYTES: usize = 64 * 1024;
+    /// The most that is encrypted at a time, and so the most that waits for a slow reader. With the overhead of its records,
+    /// a piece fits into one of the kernel's packets of 64 KiB. A larger piece would need a second packet for a few bytes.
+    pub(crate) const PIECE_BYTES: usize = 63 * 1024;
 
     pub(super) fn new(socket: TcpStream, mut session: ServerConnection) -> Self {
         // The size of a piece is the limit.
