@@ -104,9 +104,10 @@ pub(super) static NETWORK: &[ConfigDef] = &[
     broker(
         "socket.receive.buffer.bytes",
         Int,
-        Some("102400"),
+        Some("-1"),
         AT_LEAST_1_OR_MINUS_1,
-        "SO_RCVBUF of client connections; -1 means the operating system's default.",
+        "SO_RCVBUF of client connections; -1 lets the operating system adjust it. Kafka's default of 102400 \
+         limits what a producer can send in each round trip.",
     ),
     broker(
         "socket.listen.backlog.size",
