@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use millrace_client::config::ClientConfig;
 use millrace_client::net::{
-    ByteStream, Connection, ConnectionKind, ConnectionOptions, Connector, NodeAddress, Pool, RequestOptions,
-    Security,
+    ByteStream, Connection, ConnectionKind, ConnectionOptions, Connector, ExclusiveConnection, NodeAddress,
+    Pool, RequestOptions, Security,
 };
 use millrace_client::{Backoff, ClientError};
 use millrace_metadata::image::ClusterImage;
@@ -20,7 +20,12 @@ use tokio::net::{TcpStream, lookup_host};
 
 use crate::Identity;
 
+/// This timeout does not grow. The kernel accepts connections even for a busy process, and a long attempt would be slow to
+/// notice that a node is back or has a new address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Doubles with each failure, up to the default of Kafka's `socket.connection.setup.timeout.max.ms` (KIP-601). Otherwise an
+/// overloaded node would spend its time on TLS handshakes that were already abandoned.
+const HANDSHAKE_TIMEOUT: Backoff = Backoff::from_ms(2_000, 30_000);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long [`Peers::refuses_connections`] waits for an answer.
 const DIAL_MAX: Duration = Duration::from_millis(300);
@@ -68,7 +73,10 @@ impl Peers {
         client.reconnect = Backoff::from_ms(20, 200);
         client.connect = Backoff { first: CONNECT_TIMEOUT, longest: CONNECT_TIMEOUT };
         client.connector.clone_from(&connector);
-        let pool = |security| Pool::new(Arc::new(ClientConfig { security, ..client.clone() }));
+        let pool = |security| {
+            Pool::new(Arc::new(ClientConfig { security, ..client.clone() }))
+                .with_handshake_timeout(HANDSHAKE_TIMEOUT)
+        };
         let (brokers, controllers) = (pool(security.brokers.clone()), pool(security.controllers.clone()));
         Self { brokers, controllers, security, client_id, listener, connector }
     }
@@ -229,15 +237,33 @@ impl Peers {
     /// # Errors
     /// [`ClientError::Unknown`] if the broker has no address for other brokers; otherwise as [`Connection::connect`].
     pub async fn connect(&self, image: &ClusterImage, node_id: i32) -> Result<Connection, ClientError> {
+        Connection::connect(self.known_address(image, node_id)?, &self.broker_options()).await
+    }
+
+    /// As [`Peers::connect`], for a caller that sends one request after another. `failures` is the number of attempts that have
+    /// failed since the last success.
+    ///
+    /// # Errors
+    /// As [`Peers::connect`].
+    pub async fn connect_exclusive(
+        &self,
+        image: &ClusterImage,
+        node_id: i32,
+        failures: u32,
+    ) -> Result<ExclusiveConnection, ClientError> {
         let address = self.known_address(image, node_id)?;
-        let options = ConnectionOptions {
+        let handshake_timeout = HANDSHAKE_TIMEOUT.exact_wait(failures.saturating_add(1));
+        ExclusiveConnection::connect(address, &self.broker_options(), handshake_timeout).await
+    }
+
+    fn broker_options(&self) -> ConnectionOptions {
+        ConnectionOptions {
             client_id: self.client_id.clone(),
             connect_timeout: CONNECT_TIMEOUT,
             connector: self.connector.clone(),
             security: self.security.brokers.clone(),
             ..ConnectionOptions::default()
-        };
-        Connection::connect(address, &options).await
+        }
     }
 
     /// Whether nothing listens at the address of a broker. While a process ends, its listener may accept connections a

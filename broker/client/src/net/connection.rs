@@ -1,6 +1,7 @@
 //! A connection to a broker. Several callers can share it: requests are pipelined, and the broker
 //! responds in order. One task reads and writes the socket; callers encode and decode their own messages.
 
+mod exclusive;
 mod login;
 
 use std::io::ErrorKind;
@@ -15,20 +16,20 @@ use futures_util::FutureExt as _;
 use millrace_protocol::header::{
     RequestHeader, ResponseHeader, request_header_version, response_header_version,
 };
-use millrace_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 use millrace_protocol::messages::envelope::EnvelopeRequest;
 use millrace_protocol::wire::{EncodeError, Reader, Writer};
 use millrace_protocol::{ApiKey, ErrorCode, Message, Request, decode_from_bytes};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, WriteHalf};
 use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep_until, timeout};
 use tracing::debug;
 
-use self::login::{HANDSHAKE_VERSION, SaslSession};
-use super::{ApiVersionTable, ByteStream, Connector, Login, NodeAddress, Security, Tls, tls};
+pub use self::exclusive::ExclusiveConnection;
+use self::login::{SaslSession, Transport};
+use super::{ApiVersionTable, ByteStream, Connector, NodeAddress, Security, tls};
 use crate::backoff::after;
 use crate::error::ClientError;
 
@@ -101,10 +102,11 @@ impl RequestOptions {
     }
 }
 
-/// Work for the task that writes.
-enum Outgoing {
-    Request { frame: Bytes, pending: PendingRequest, has_response: bool },
-    LogIn(Box<SaslSession>, oneshot::Sender<Result<(), ClientError>>),
+/// A request for the task that writes.
+struct Outgoing {
+    frame: Bytes,
+    pending: PendingRequest,
+    has_response: bool,
 }
 
 /// A request without a response yet. It is in flight until the permit is dropped.
@@ -127,14 +129,12 @@ impl PendingRequest {
 /// An open or closed connection to a broker.
 #[derive(Debug)]
 pub struct Connection {
-    address: NodeAddress,
-    client_id: String,
+    codec: Codec,
     request_timeout: Duration,
     outgoing: mpsc::Sender<Outgoing>,
     /// Permits for further requests in flight. Never closed.
     in_flight_permits: Arc<Semaphore>,
     correlation_id: AtomicI32,
-    versions: ApiVersionTable,
     last_used: Mutex<Instant>,
     /// The broker reads no request until then (KIP-219).
     throttled_until: Mutex<Option<Instant>>,
@@ -154,81 +154,38 @@ impl Connection {
     /// [`ClientError::Unreachable`], [`ClientError::Disconnected`], [`ClientError::TimedOut`],
     /// [`ClientError::Protocol`]; [`ClientError::Api`] if the login fails.
     pub async fn connect(address: NodeAddress, options: &ConnectionOptions) -> Result<Self, ClientError> {
+        Self::open(address, options, options.connect_timeout).await
+    }
+
+    /// As [`Connection::connect`], with a separate timeout for the TLS handshake.
+    pub(super) async fn open(
+        address: NodeAddress,
+        options: &ConnectionOptions,
+        handshake_timeout: Duration,
+    ) -> Result<Self, ClientError> {
+        let ExclusiveConnection { codec, socket, session, correlation_id, .. } =
+            Box::pin(ExclusiveConnection::connect(address, options, handshake_timeout)).await?;
         let in_flight_max = options.in_flight_max.clamp(1, Semaphore::MAX_PERMITS);
         // Every queued request holds a permit, so the queue cannot overflow.
         let (outgoing, to_write) = mpsc::channel(in_flight_max);
-        let (name, response_bytes_max) = (address.to_string(), options.response_bytes_max);
-        let task = match (&options.connector, &options.security.tls) {
-            (_, Some(tls)) => {
-                let (reader, writer) = tokio::io::split(connect_tls(tls, &address, options).await?);
-                tokio::spawn(exchange_frames(name, reader, writer, to_write, response_bytes_max))
-            }
-            (None, None) => {
-                let (reader, writer) = connect(&address, options).await?.into_split();
-                tokio::spawn(exchange_frames(name, reader, writer, to_write, response_bytes_max))
-            }
-            (Some(connector), None) => {
-                let stream = connect_with(&**connector, &address, options.connect_timeout).await?;
-                let (reader, writer) = tokio::io::split(stream);
-                tokio::spawn(exchange_frames(name, reader, writer, to_write, response_bytes_max))
-            }
-        };
-        let mut connection = Self {
-            address,
-            client_id: options.client_id.clone(),
+        let (name, response_bytes_max) = (codec.address.to_string(), options.response_bytes_max);
+        let task = tokio::spawn(exchange_frames(name, socket.stream, session, to_write, response_bytes_max));
+        Ok(Self {
+            codec,
             request_timeout: options.request_timeout,
             outgoing,
             in_flight_permits: Arc::new(Semaphore::new(in_flight_max)),
-            correlation_id: AtomicI32::new(0),
-            versions: ApiVersionTable::default(),
+            correlation_id: AtomicI32::new(correlation_id),
             last_used: Mutex::new(Instant::now()),
             throttled_until: Mutex::default(),
             task: task.abort_handle(),
-        };
-        connection.versions = match connection.negotiate().await {
-            Ok(versions) => versions,
-            // With TLS 1.3, a client learns only now that the broker rejects its certificate.
-            Err(error @ ClientError::Disconnected { .. }) => {
-                let reason = task.await.ok().filter(|reason| reason.starts_with(tls::HANDSHAKE_FAILED));
-                let address = connection.address.host_and_port();
-                return Err(reason.map_or(error, |reason| ClientError::Unreachable {
-                    address,
-                    reason,
-                    refused: false,
-                }));
-            }
-            Err(error) => return Err(error),
-        };
-        if let Some(login) = &options.security.sasl {
-            connection.log_in(login).await?;
-        }
-        Ok(connection)
-    }
-
-    async fn log_in(&self, login: &Arc<Login>) -> Result<(), ClientError> {
-        let (api, options) = (ApiKey::SaslAuthenticate, RequestOptions::with_timeout(self.request_timeout));
-        self.version_for(
-            ApiKey::SaslHandshake,
-            RequestOptions { version_min: HANDSHAKE_VERSION, ..options },
-        )?;
-        let session = SaslSession {
-            login: Arc::clone(login),
-            broker: self.address.to_string(),
-            client_id: self.client_id.clone(),
-            authenticate_version: self.version_for(api, options)?,
-            renew_at: None,
-        };
-        let (result, receiver) = oneshot::channel();
-        self.outgoing
-            .try_send(Outgoing::LogIn(Box::new(session), result))
-            .map_err(|_| self.disconnected(api))?;
-        self.receive(api, options, Instant::now(), receiver).await?
+        })
     }
 
     /// The broker's API versions.
     #[must_use]
     pub fn versions(&self) -> &ApiVersionTable {
-        &self.versions
+        &self.codec.versions
     }
 
     /// Whether the connection is closed.
@@ -277,9 +234,9 @@ impl Connection {
         options: RequestOptions,
         build_request: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, ClientError> {
-        let version = self.version_of::<R>(options)?;
+        let version = self.codec.version_of::<R>(options)?;
         let response = self.exchange(R::API_KEY, version, options, &build_request(version)).await?;
-        let mut response: R::Response = self.decode(R::API_KEY, version, response)?;
+        let mut response: R::Response = self.codec.decode(R::API_KEY, version, response)?;
         if let Some(throttle_ms @ 1..) = response.throttle_time_ms().copied() {
             let throttle = Duration::from_millis(throttle_ms.unsigned_abs().into());
             *self.throttled_until.lock() = Some(after(Instant::now(), throttle));
@@ -299,7 +256,7 @@ impl Connection {
         client_id: Option<&str>,
         request: &R,
     ) -> Result<Result<R::Response, ErrorCode>, ClientError> {
-        let (api, version) = (R::API_KEY, self.version_of::<R>(options)?);
+        let (api, version) = (R::API_KEY, self.codec.version_of::<R>(options)?);
         let header = RequestHeader {
             request_api_key: api.number(),
             request_api_version: version,
@@ -311,12 +268,12 @@ impl Connection {
             .encode(&mut writer, request_header_version(api, version))
             .and_then(|()| request.encode(&mut writer, version))
             .and_then(|()| writer.finish_in_memory())
-            .map_err(|error| self.unsupported(api, Some(error.to_string())))?;
+            .map_err(|error| self.codec.unsupported(api, Some(error.to_string())))?;
         let response = self.send_with(RequestOptions::with_timeout(options.timeout), |_| envelope).await?;
         if response.error_code.is_err() {
             return Ok(Err(response.error_code));
         }
-        self.decode(api, version, response.response_data.unwrap_or_default()).map(Ok)
+        self.codec.decode(api, version, response.response_data.unwrap_or_default()).map(Ok)
     }
 
     /// Writes a request immediately, so that requests keep their order. The caller checks `is_ready` first. The
@@ -329,8 +286,8 @@ impl Connection {
         let api = R::API_KEY;
         let begin = || {
             let permit = Arc::clone(&self.in_flight_permits).try_acquire_owned();
-            let permit = permit.map_err(|_| self.disconnected(api))?;
-            let version = self.version_of::<R>(options)?;
+            let permit = permit.map_err(|_| self.codec.disconnected(api))?;
+            let version = self.codec.version_of::<R>(options)?;
             Ok((version, self.write(api, version, options, &build_request(version), permit)?))
         };
         let (connection, started) = (Arc::clone(self), begin());
@@ -338,7 +295,7 @@ impl Connection {
             let (version, response) = started?;
             let response = connection.receive(api, options, Instant::now(), response).await?;
             if options.has_response {
-                connection.decode(api, version, response)
+                connection.codec.decode(api, version, response)
             } else {
                 Ok(R::Response::default())
             }
@@ -354,7 +311,7 @@ impl Connection {
         request: &M,
     ) -> Result<Bytes, ClientError> {
         let started = Instant::now();
-        let permit = self.permit(options.timeout).await.ok_or_else(|| self.timed_out(api, options))?;
+        let permit = self.permit(options.timeout).await.ok_or_else(|| self.codec.timed_out(api, options))?;
         let response = self.write(api, version, options, request, permit)?;
         self.receive(api, options, started, response).await
     }
@@ -378,40 +335,60 @@ impl Connection {
     ) -> Result<oneshot::Receiver<Bytes>, ClientError> {
         *self.last_used.lock() = Instant::now();
         let correlation_id = self.correlation_id.fetch_add(1, Ordering::Relaxed) & i32::MAX;
+        let frame = self.codec.encode(api, version, correlation_id, request, options.size_hint)?;
+        let (response, receiver) = oneshot::channel();
+        let pending = PendingRequest { correlation_id, response, permit: Some(permit) };
+        let queued = self.outgoing.try_send(Outgoing { frame, pending, has_response: options.has_response });
+        queued.map_err(|_| self.codec.disconnected(api))?;
+        Ok(receiver)
+    }
+
+    /// Waits for the response to a written request. Closes the connection if the timeout expires.
+    async fn receive(
+        &self,
+        api: ApiKey,
+        options: RequestOptions,
+        started: Instant,
+        mut response: oneshot::Receiver<Bytes>,
+    ) -> Result<Bytes, ClientError> {
+        tokio::select! {
+            biased;
+            response = &mut response => response.map_err(|_| self.codec.disconnected(api)),
+            // The queue may keep a request that was added while the connection was closed.
+            () = self.outgoing.closed() => response.try_recv().map_err(|_| self.codec.disconnected(api)),
+            () = sleep_until(after(started, options.timeout)) => {
+                self.task.abort();
+                Err(self.codec.timed_out(api, options))
+            }
+        }
+    }
+}
+
+/// Encodes and decodes the messages for one broker, and names that broker in errors.
+#[derive(Debug)]
+struct Codec {
+    address: NodeAddress,
+    client_id: String,
+    versions: ApiVersionTable,
+}
+
+impl Codec {
+    fn encode<M: Message>(
+        &self,
+        api: ApiKey,
+        version: i16,
+        correlation_id: i32,
+        request: &M,
+        size_hint: usize,
+    ) -> Result<Bytes, ClientError> {
         let header = RequestHeader {
             request_api_key: api.number(),
             request_api_version: version,
             correlation_id,
             client_id: Some(self.client_id.clone()),
         };
-        let frame = encode_frame(&header, request_header_version(api, version), request, options.size_hint)
-            .map_err(|error| self.unsupported(api, Some(error.to_string())))?;
-        let (response, receiver) = oneshot::channel();
-        let pending = PendingRequest { correlation_id, response, permit: Some(permit) };
-        let queued =
-            self.outgoing.try_send(Outgoing::Request { frame, pending, has_response: options.has_response });
-        queued.map_err(|_| self.disconnected(api))?;
-        Ok(receiver)
-    }
-
-    /// Waits for the response to a written request. Closes the connection if the timeout expires.
-    async fn receive<T>(
-        &self,
-        api: ApiKey,
-        options: RequestOptions,
-        started: Instant,
-        mut response: oneshot::Receiver<T>,
-    ) -> Result<T, ClientError> {
-        tokio::select! {
-            biased;
-            response = &mut response => response.map_err(|_| self.disconnected(api)),
-            // The queue may keep a request that was added while the connection was closed.
-            () = self.outgoing.closed() => response.try_recv().map_err(|_| self.disconnected(api)),
-            () = sleep_until(after(started, options.timeout)) => {
-                self.task.abort();
-                Err(self.timed_out(api, options))
-            }
-        }
+        encode_frame(&header, request_header_version(api, version), request, size_hint)
+            .map_err(|error| self.unsupported(api, Some(error.to_string())))
     }
 
     fn timed_out(&self, api: ApiKey, options: RequestOptions) -> ClientError {
@@ -436,32 +413,6 @@ impl Connection {
 
     fn decode<M: Message>(&self, api: ApiKey, version: i16, response: Bytes) -> Result<M, ClientError> {
         decode_response(&self.address, api, version, response)
-    }
-
-    /// Requests the API versions with the newest ApiVersions version. A broker that does not support it
-    /// responds in version 0 with its versions (KIP-511).
-    async fn negotiate(&self) -> Result<ApiVersionTable, ClientError> {
-        let api = ApiKey::ApiVersions;
-        let options = RequestOptions::with_timeout(self.request_timeout);
-        let request = ApiVersionsRequest {
-            client_software_name: "millrace".to_owned(),
-            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
-        };
-        let mut version = ApiVersionsRequest::VERSIONS.last;
-        for _ in 0..2 {
-            let response = self.exchange(api, version, options, &request).await?;
-            // The error code follows the correlation id in all versions.
-            let unsupported = response.get(4..6) == Some(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes()[..]);
-            let response: ApiVersionsResponse =
-                self.decode(api, if unsupported { 0 } else { version }, response)?;
-            let versions = ApiVersionTable::from_response(&response);
-            if !unsupported {
-                ClientError::check(api, response.error_code, self.address.to_string())?;
-                return Ok(versions);
-            }
-            version = versions.usable_up_to(api, version).unwrap_or(0);
-        }
-        Err(self.unsupported(api, Some("it rejects the version that it advertised".to_owned())))
     }
 
     fn disconnected(&self, api: ApiKey) -> ClientError {
@@ -561,83 +512,93 @@ async fn connect_with(
     }
 }
 
-async fn connect_tls(
-    tls: &Tls,
+/// Opens the stream, with TLS if the options have it.
+async fn open_stream(
     address: &NodeAddress,
     options: &ConnectionOptions,
-) -> Result<impl ByteStream + use<>, ClientError> {
-    let limit = options.connect_timeout;
+    handshake_timeout: Duration,
+) -> Result<Box<dyn ByteStream>, ClientError> {
     let stream: Box<dyn ByteStream> = match &options.connector {
         None => Box::new(connect(address, options).await?),
-        Some(connector) => connect_with(&**connector, address, limit).await?,
+        Some(connector) => connect_with(&**connector, address, options.connect_timeout).await?,
     };
-    let secured = timeout(limit, Box::pin(tls.connect(&address.host, stream))).await;
-    let secured = secured
-        .unwrap_or_else(|_| Err(format!("no answer to the TLS handshake in {} ms", limit.as_millis())));
-    secured.map_err(|reason| ClientError::Unreachable {
-        address: address.host_and_port(),
-        reason,
-        refused: false,
-    })
+    let Some(tls) = &options.security.tls else { return Ok(stream) };
+    let reason = match timeout(handshake_timeout, Box::pin(tls.connect(&address.host, stream))).await {
+        Ok(Ok(secured)) => return Ok(Box::new(secured)),
+        Ok(Err(reason)) => reason,
+        Err(_) => format!("no answer to the TLS handshake in {} ms", handshake_timeout.as_millis()),
+    };
+    Err(ClientError::Unreachable { address: address.host_and_port(), reason, refused: false })
 }
 
-/// Writes requests and reads responses until one of both ends. Returns why it ended.
+/// Writes requests and reads responses until one of both ends.
 async fn exchange_frames(
     broker: String,
-    reader: impl AsyncRead + Unpin,
-    writer: impl AsyncWrite + Unpin,
+    stream: Box<dyn ByteStream>,
+    session: Option<Box<SaslSession>>,
     to_write: mpsc::Receiver<Outgoing>,
     response_bytes_max: usize,
-) -> String {
+) {
+    let (reader, stream) = tokio::io::split(stream);
     // As `to_write`, this queue cannot overflow.
     let (written, awaiting_response) = mpsc::channel(to_write.max_capacity());
     // When one half ends, the other one ends too. Dropping the queues notifies all waiting callers.
-    let mut writing = pin!(write_requests(writer, to_write, written));
+    let mut writing = pin!(write_requests(RequestWriter { stream, written }, session, to_write));
     let reason = tokio::select! {
         reason = &mut writing => reason,
         reason = read_responses(reader, awaiting_response, response_bytes_max) => {
             // A broker closes the connection right after it has refused a login. The writer still reports why.
-            let _ = tokio::task::unconstrained(&mut writing).now_or_never();
-            reason
+            tokio::task::unconstrained(&mut writing).now_or_never().unwrap_or(reason)
         }
     };
     debug!(%broker, %reason, "connection closed");
-    reason
+}
+
+/// The half of a shared connection that writes.
+struct RequestWriter {
+    stream: WriteHalf<Box<dyn ByteStream>>,
+    /// Tells the other half which responses to expect.
+    written: mpsc::Sender<PendingRequest>,
+}
+
+impl RequestWriter {
+    async fn write(&mut self, frame: &[u8]) -> std::io::Result<()> {
+        self.stream.write_all(frame).await?;
+        // TLS keeps the end of the frame if the socket is full.
+        self.stream.flush().await
+    }
+}
+
+impl Transport for RequestWriter {
+    async fn exchange(&mut self, correlation_id: i32, frame: &[u8]) -> std::io::Result<Bytes> {
+        let (response, receiver) = oneshot::channel();
+        let pending = PendingRequest { correlation_id, response, permit: None };
+        self.written.send(pending).await.map_err(|_| ErrorKind::BrokenPipe)?;
+        self.write(frame).await?;
+        receiver.await.map_err(std::io::Error::other)
+    }
 }
 
 /// Writes requests in order. Returns why it ended.
 async fn write_requests(
-    mut writer: impl AsyncWrite + Unpin,
+    mut writer: RequestWriter,
+    mut session: Option<Box<SaslSession>>,
     mut to_write: mpsc::Receiver<Outgoing>,
-    written: mpsc::Sender<PendingRequest>,
 ) -> String {
-    let mut session: Option<Box<SaslSession>> = None;
-    while let Some(outgoing) = to_write.recv().await {
-        let (frame, pending, has_response) = match outgoing {
-            Outgoing::Request { frame, pending, has_response } => (frame, pending, has_response),
-            Outgoing::LogIn(new, result) => {
-                // Fails if the caller was dropped.
-                let _ = result.send(session.insert(new).log_in(&mut writer, &written).await);
-                continue;
-            }
-        };
-        if let Some(session) = session.as_mut().filter(|session| session.is_due())
-            && let Err(error) = session.log_in(&mut writer, &written).await
+    while let Some(Outgoing { frame, pending, has_response }) = to_write.recv().await {
+        if let Some(session) = session.as_mut().filter(|session| session.is_due(Instant::now()))
+            && let Err(error) = session.log_in(&mut writer).await
         {
             return error.to_string();
         }
         let mut without_response = None;
         if !has_response {
             without_response = Some(pending);
-        } else if written.send(pending).await.is_err() {
+        } else if writer.written.send(pending).await.is_err() {
             // The reader must know the request before its response can arrive.
             return "the reader ended".to_owned();
         }
-        if let Err(error) = writer.write_all(&frame).await {
-            return error.to_string();
-        }
-        // TLS keeps the end of the frame if the socket is full.
-        if let Err(error) = writer.flush().await {
+        if let Err(error) = writer.write(&frame).await {
             return error.to_string();
         }
         if let Some(pending) = without_response {
@@ -691,14 +652,17 @@ async fn read_frame(
     if length <= buffer.len() {
         return Ok(buffer.split_to(length).freeze());
     }
-    let mut frame = BytesMut::with_capacity(length);
+    // With room for one more byte, the last read shows that the socket is empty. That saves a read that would find nothing.
+    let mut frame = BytesMut::with_capacity(length + 1);
     frame.extend_from_slice(&buffer.split());
     while frame.len() < length {
-        let missing = (length - frame.len()) as u64;
-        if reader.take(missing).read_buf(&mut frame).await? == 0 {
+        let room = (length + 1 - frame.len()) as u64;
+        if reader.take(room).read_buf(&mut frame).await? == 0 {
             return Err(std::io::Error::other("the broker closed the connection within a response"));
         }
     }
+    buffer.extend_from_slice(&frame[length..]);
+    frame.truncate(length);
     Ok(frame.freeze())
 }
 

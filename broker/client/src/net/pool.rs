@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Connection, ConnectionOptions, NodeAddress};
-use crate::backoff::Failures;
+use crate::backoff::{Backoff, Failures};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
 
@@ -59,6 +59,8 @@ type Slots = HashMap<(NodeAddress, ConnectionKind), Arc<tokio::sync::Mutex<Slot>
 #[derive(Debug)]
 pub struct Pool {
     config: Arc<ClientConfig>,
+    /// `None` if a TLS handshake has the same timeout as connecting.
+    handshake_timeout: Option<Backoff>,
     /// `None` after the client was closed.
     slots: Mutex<Option<Slots>>,
 }
@@ -67,7 +69,13 @@ impl Pool {
     /// A pool without connections. It does not use `bootstrap_servers`.
     #[must_use]
     pub fn new(config: Arc<ClientConfig>) -> Self {
-        Self { config, slots: Mutex::new(Some(Slots::new())) }
+        Self { config, handshake_timeout: None, slots: Mutex::new(Some(Slots::new())) }
+    }
+
+    /// Gives TLS handshakes their own timeout, which grows with each failed attempt to connect.
+    #[must_use]
+    pub fn with_handshake_timeout(self, timeout: Backoff) -> Self {
+        Self { handshake_timeout: Some(timeout), ..self }
     }
 
     /// Returns the connection to a broker and opens it if necessary. Waits for the reconnect backoff after
@@ -90,6 +98,7 @@ impl Pool {
             return Ok(connection);
         }
         let (config, address) = (Arc::clone(&self.config), address.clone());
+        let handshake_timeout = self.handshake_timeout;
         run_locked(slot.lock_owned(), move |mut slot| async move {
             if let Some(connection) = slot.reusable(max_idle) {
                 return Ok(connection);
@@ -98,8 +107,10 @@ impl Pool {
             if let Some(retry_at) = slot.failures.retry_at(Instant::now()) {
                 tokio::time::sleep_until(retry_at).await;
             }
-            let connected = Connection::connect(address, &options(&config, &slot.failures)).await;
-            match connected {
+            let (options, attempt) = (options(&config, &slot.failures), slot.failures.count() + 1);
+            let handshake_timeout =
+                handshake_timeout.map_or(options.connect_timeout, |timeout| timeout.exact_wait(attempt));
+            match Connection::open(address, &options, handshake_timeout).await {
                 Ok(connection) => {
                     slot.failures.clear();
                     Ok(Arc::clone(slot.connection.insert(Arc::new(connection))))

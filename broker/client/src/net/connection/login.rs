@@ -1,19 +1,19 @@
 //! Logs in, and again before the session expires (KIP-368). This runs in the task that writes requests, so that no other
 //! request comes in between.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use millrace_protocol::header::{RequestHeader, request_header_version};
 use millrace_protocol::messages::sasl_authenticate::SaslAuthenticateRequest;
 use millrace_protocol::messages::sasl_handshake::SaslHandshakeRequest;
 use millrace_protocol::{ApiKey, ErrorCode, Request};
 use millrace_security::sasl::Login;
-use tokio::io::{AsyncWrite, AsyncWriteExt as _};
-use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::{PendingRequest, decode_response, encode_frame};
+use super::{decode_response, encode_frame};
 use crate::error::ClientError;
 use crate::net::issuer;
 
@@ -21,6 +21,16 @@ use crate::net::issuer;
 const RENEW_AFTER: f64 = 0.85;
 /// The version of SaslHandshake after which tokens are sent in SaslAuthenticate (Kafka 1.0).
 pub(super) const HANDSHAKE_VERSION: i16 = 1;
+
+/// Carries the requests of a login.
+pub(super) trait Transport {
+    /// Writes a frame, and returns the response without its length.
+    fn exchange(
+        &mut self,
+        correlation_id: i32,
+        frame: &[u8],
+    ) -> impl Future<Output = io::Result<Bytes>> + Send;
+}
 
 /// The login of a connection.
 pub(super) struct SaslSession {
@@ -32,16 +42,12 @@ pub(super) struct SaslSession {
 }
 
 impl SaslSession {
-    pub(super) fn is_due(&self) -> bool {
-        self.renew_at.is_some_and(|time| Instant::now() >= time)
+    pub(super) fn is_due(&self, now: Instant) -> bool {
+        self.renew_at.is_some_and(|time| now >= time)
     }
 
     /// The timeout of the request that waits limits the time.
-    pub(super) async fn log_in(
-        &mut self,
-        writer: &mut (impl AsyncWrite + Unpin),
-        written: &mpsc::Sender<PendingRequest>,
-    ) -> Result<(), ClientError> {
+    pub(super) async fn log_in(&mut self, transport: &mut impl Transport) -> Result<(), ClientError> {
         let (login, api) = (Arc::clone(&self.login), ApiKey::SaslAuthenticate);
         let subject = format!("login of {} at {}", login.user(), self.broker);
         let failed = |message| ClientError::Api {
@@ -64,7 +70,7 @@ impl SaslSession {
         };
         let mechanism = login.mechanism();
         let request = SaslHandshakeRequest { mechanism: mechanism.name().to_owned() };
-        let response = self.call(writer, written, &request, HANDSHAKE_VERSION).await?;
+        let response = self.call(transport, &request, HANDSHAKE_VERSION).await?;
         let message = match response.error_code {
             ErrorCode::UNSUPPORTED_SASL_MECHANISM => {
                 Some(format!("the listener offers {}, not {mechanism}", response.mechanisms.join(", ")))
@@ -78,7 +84,7 @@ impl SaslSession {
         let (mut exchange, mut token) = login.start().map_err(failed)?;
         loop {
             let (request, sent) = (SaslAuthenticateRequest { auth_bytes: token.into() }, Instant::now());
-            let response = self.call(writer, written, &request, self.authenticate_version).await?;
+            let response = self.call(transport, &request, self.authenticate_version).await?;
             if let Some(source) = login.tokens().filter(|_| response.error_code.is_err()) {
                 issuer::distrust_token(source).await;
             }
@@ -95,8 +101,7 @@ impl SaslSession {
 
     async fn call<R: Request>(
         &self,
-        writer: &mut (impl AsyncWrite + Unpin),
-        written: &mpsc::Sender<PendingRequest>,
+        transport: &mut impl Transport,
         request: &R,
         version: i16,
     ) -> Result<R::Response, ClientError> {
@@ -109,15 +114,9 @@ impl SaslSession {
         };
         let frame = encode_frame(&header, request_header_version(api, version), request, 256)
             .map_err(|error| ClientError::Usage(format!("cannot encode {}: {error}", api.name())))?;
-        let (response, receiver) = oneshot::channel();
-        let exchange = async {
-            written.send(PendingRequest { correlation_id, response, permit: None }).await.ok()?;
-            writer.write_all(&frame).await.ok()?;
-            writer.flush().await.ok()?;
-            receiver.await.ok()
-        };
+        let response = transport.exchange(correlation_id, &frame).await;
         let response =
-            exchange.await.ok_or_else(|| ClientError::Disconnected { broker: self.broker.clone(), api })?;
+            response.map_err(|_| ClientError::Disconnected { broker: self.broker.clone(), api })?;
         decode_response(&self.broker, api, version, response)
     }
 }

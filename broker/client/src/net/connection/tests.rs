@@ -1,6 +1,98 @@
 //! Connections to a socket that the test controls.
 
+use millrace_protocol::messages::api_versions::ApiVersionsRequest;
+use tokio::io::DuplexStream;
+
 use super::*;
+use crate::net::{Connecting, ConnectionKind, Pool, Tls};
+use crate::{Backoff, ClientConfig};
+
+fn address() -> NodeAddress {
+    NodeAddress { id: None, host: "h".into(), port: 1 }
+}
+
+/// Accepts connections, sends `greeting` on each, and keeps them open.
+#[derive(Debug, Default)]
+struct Listener {
+    greeting: Vec<u8>,
+    accepted: Mutex<Vec<DuplexStream>>,
+}
+
+impl Connector for Listener {
+    fn connect(&self, _: &NodeAddress) -> Connecting {
+        let (client, mut server) = tokio::io::duplex(1 << 16);
+        server.write_all(&self.greeting).now_or_never().unwrap().unwrap();
+        self.accepted.lock().push(server);
+        Box::pin(async move { Ok(Box::new(client) as Box<dyn ByteStream>) })
+    }
+}
+
+/// The frame of a broker that has only version 3 of ApiVersions.
+fn versions_response(correlation_id: u8) -> Vec<u8> {
+    vec![0, 0, 0, 19, 0, 0, 0, correlation_id, 0, 0, 2, 0, 18, 0, 3, 0, 3, 0, 0, 0, 0, 0, 0]
+}
+
+async fn exclusive_connection() -> (ExclusiveConnection, DuplexStream) {
+    let listener = Arc::new(Listener { greeting: versions_response(0), ..Listener::default() });
+    let options = ConnectionOptions { connector: Some(listener.clone()), ..ConnectionOptions::default() };
+    let connection = ExclusiveConnection::connect(address(), &options, Duration::ZERO).await.unwrap();
+    let broker = listener.accepted.lock().remove(0);
+    (connection, broker)
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_exclusive_request_has_its_whole_timeout_which_ends_the_connection() {
+    let (mut connection, mut broker) = exclusive_connection().await;
+    tokio::time::advance(Duration::from_secs(100)).await;
+    let started = Instant::now();
+    let error = connection.send(ApiVersionsRequest::default()).await.unwrap_err();
+    assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
+    assert_eq!(started.elapsed().as_secs(), 30);
+    broker.write_all(&versions_response(2)).await.unwrap();
+    let error = connection.send(ApiVersionsRequest::default()).await.unwrap_err();
+    assert!(matches!(error, ClientError::Disconnected { .. }), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_exclusive_connection_refuses_the_response_to_another_request() {
+    let (mut connection, mut broker) = exclusive_connection().await;
+    for is_expected in [true, false] {
+        broker.write_all(&versions_response(1)).await.unwrap();
+        assert_eq!(connection.send(ApiVersionsRequest::default()).await.is_ok(), is_expected);
+    }
+}
+
+#[tokio::test]
+async fn frames_that_follow_a_large_one_are_complete() {
+    let frames = [vec![1; 100_000], vec![2; 10], vec![3; 100_000], vec![4; 100_000]];
+    let sent = frames
+        .each_ref()
+        .map(|frame| [&(frame.len() as u32).to_be_bytes()[..], &frame[..]].concat())
+        .concat();
+    let (mut reader, mut buffer) = (&sent[..], BytesMut::new());
+    for frame in frames {
+        assert!(read_frame(&mut reader, &mut buffer, READ_BYTES_MIN, 1 << 20).await.unwrap() == frame);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timeout_of_a_handshake_grows_after_failures() {
+    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth();
+    let mut config = ClientConfig::new("");
+    config.connector = Some(Arc::new(Listener::default()));
+    config.reconnect = Backoff::from_ms(20, 200);
+    config.security.tls = Some(Arc::new(Tls::new(Arc::new(tls))));
+    let pool = Pool::new(Arc::new(config)).with_handshake_timeout(Backoff::from_ms(2_000, 30_000));
+    for seconds in [2, 4, 8, 16, 30, 30] {
+        let started = Instant::now();
+        let error = pool.get(&address(), ConnectionKind::Quorum).await.unwrap_err();
+        assert_eq!(started.elapsed().as_secs(), seconds, "{error}");
+    }
+}
 
 #[tokio::test(start_paused = true)]
 async fn a_request_that_times_out_before_it_is_sent_does_not_close_the_connection() {
@@ -8,17 +100,19 @@ async fn a_request_that_times_out_before_it_is_sent_does_not_close_the_connectio
     let task = tokio::spawn(std::future::pending::<()>());
     let connection = Connection {
         throttled_until: Mutex::default(),
-        address: NodeAddress { id: None, host: "h".into(), port: 1 },
-        client_id: String::new(),
+        codec: Codec { address: address(), client_id: String::new(), versions: ApiVersionTable::default() },
         request_timeout: Duration::from_secs(1),
         outgoing,
         in_flight_permits: Arc::new(Semaphore::new(0)),
         correlation_id: AtomicI32::new(0),
-        versions: ApiVersionTable::default(),
         last_used: Mutex::new(Instant::now()),
         task: task.abort_handle(),
     };
-    let error = connection.negotiate().await.unwrap_err();
+    let options = RequestOptions::with_timeout(Duration::from_secs(1));
+    let error = connection
+        .exchange(ApiKey::ApiVersions, 0, options, &ApiVersionsRequest::default())
+        .await
+        .unwrap_err();
     assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
     tokio::task::yield_now().await;
     assert!(!task.is_finished());
