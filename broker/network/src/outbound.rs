@@ -1,4 +1,5 @@
 //! Sends responses in order. Consecutive chunks in memory are sent in one system call, and ranges of files in calls of their own.
+//! A small response is copied instead, and sent in one call.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,11 +20,15 @@ use super::tls::TlsStream;
 
 /// Maximum number of chunks in one `sendmsg`.
 const SLICES_MAX: usize = 32;
+/// Up to this size, a response with ranges of files is copied. That takes two system calls for one range, and `sendfile` five.
+const COPIED_BYTES_MAX: usize = 20 * 1024;
 /// Where a piece starts in its allocation. rustls copies it behind the 5 bytes of a record's header, and on AMD's Zen 3 and 4, glibc
 /// is many times slower if the target lies just behind the source within a page (its bug 30994).
 const PIECE_START: usize = 64 + 5;
 
 thread_local! {
+    /// The copy of a small response.
+    static COPY: RefCell<Vec<u8>> = RefCell::new(vec![0; COPIED_BYTES_MAX]);
     /// The bytes to encrypt. A new buffer for each piece would have to be cleared first.
     static PIECE: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
@@ -111,11 +116,14 @@ impl Outbound {
     async fn send_to_socket<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
         loop {
             poll_fn(|context| stream.poll_write_ready(context)).await?;
+            let is_copied = self.is_small_with_files();
             // Otherwise each range ends a packet, and the few bytes after it wake the receiver again.
-            if matches!(self.chunks.front(), Some(Chunk::File(..))) && self.chunks.len() > 1 {
+            if !is_copied && matches!(self.chunks.front(), Some(Chunk::File(..))) && self.chunks.len() > 1 {
                 self.set_corked::<C>(stream, true)?;
             }
-            let sent = stream.try_io(Interest::WRITABLE, || self.send_once::<C>(stream));
+            let sent = stream.try_io(Interest::WRITABLE, || {
+                if is_copied { self.send_copy::<C>(stream) } else { self.send_once::<C>(stream) }
+            });
             // A small socket buffer does not become writable while its last packet is held back.
             if self.chunks.is_empty() || sent.is_err() {
                 self.set_corked::<C>(stream, false)?;
@@ -136,26 +144,55 @@ impl Outbound {
         }
     }
 
-    fn send_once<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
-        if let Some(Chunk::File(range, sent)) = self.chunks.front_mut() {
-            *sent += C::send_file(stream, range, *sent, &mut self.cached_to)?;
-            if *sent == range.len {
-                self.cached_to = 0;
-                self.chunks.pop_front();
+    /// Whether the chunks are copied. A range counts in full, so that the end of a large one is not.
+    fn is_small_with_files(&self) -> bool {
+        let room = self.chunks.iter().try_fold(COPIED_BYTES_MAX, |room, chunk| match chunk {
+            Chunk::Memory(bytes) => room.checked_sub(bytes.len()),
+            Chunk::File(range, _) => room.checked_sub(range.len),
+        });
+        room.is_some() && self.chunks.iter().any(|chunk| matches!(chunk, Chunk::File(..)))
+    }
+
+    /// Sends a copy of all chunks. What the socket does not take is read again, so that a slow client holds no memory.
+    fn send_copy<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
+        let sent = COPY.with_borrow_mut(|copy| {
+            let mut len = 0;
+            for chunk in &self.chunks {
+                len += match chunk {
+                    Chunk::Memory(bytes) => io::Read::read(&mut &bytes[..], &mut copy[len..])?,
+                    Chunk::File(range, sent) => range.read_at(&mut copy[len..], *sent)?,
+                };
             }
-            return Ok(());
-        }
-        let mut sent = self.send_memory::<C>(stream)?;
-        while sent > 0 {
-            let Some(Chunk::Memory(bytes)) = self.chunks.front_mut() else { break };
-            let step = sent.min(bytes.len());
-            bytes.advance(step);
-            sent -= step;
-            if bytes.is_empty() {
-                self.chunks.pop_front();
-            }
-        }
+            C::send_slices(stream, &[IoSlice::new(&copy[..len])], false)
+        })?;
+        self.advance(sent);
         Ok(())
+    }
+
+    fn send_once<C: SendCalls>(&mut self, stream: &TcpStream) -> io::Result<()> {
+        let sent = match self.chunks.front() {
+            Some(Chunk::File(range, sent)) => C::send_file(stream, range, *sent, &mut self.cached_to)?,
+            _ => self.send_memory::<C>(stream)?,
+        };
+        self.advance(sent);
+        Ok(())
+    }
+
+    /// Removes the first `count` bytes, which have been sent.
+    fn advance(&mut self, mut count: usize) {
+        while let Some(chunk) = self.chunks.front_mut() {
+            match chunk {
+                Chunk::Memory(bytes) if count < bytes.len() => return bytes.advance(count),
+                Chunk::Memory(bytes) => count -= bytes.len(),
+                Chunk::File(range, sent) if *sent + count < range.len => {
+                    *sent += count;
+                    return;
+                }
+                Chunk::File(range, sent) => count -= range.len - *sent,
+            }
+            self.cached_to = 0;
+            self.chunks.pop_front();
+        }
     }
 
     /// Sends the chunks in memory before the next file.
@@ -272,10 +309,10 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[tokio::test]
-    async fn a_small_response_with_files_is_one_packet() {
+    async fn the_parts_of_a_response_share_a_packet() {
         let dir = tempfile::tempdir().unwrap();
         let mut range = range_in(&dir.path().join("t-0"));
-        range.len = 1000;
+        range.len = 11_000;
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         sender.set_nodelay(true).unwrap();
@@ -290,7 +327,30 @@ mod tests {
         }
         assert!(!rustix::net::sockopt::tcp_cork(&sender).unwrap());
         receiver.set_nonblocking(false).unwrap();
-        assert_eq!(receiver.peek(&mut [0; 4000]).unwrap(), 2150);
+        assert_eq!(receiver.peek(&mut [0; 30_000]).unwrap(), 22_150);
+    }
+
+    #[tokio::test]
+    async fn a_small_response_is_copied_and_continues_after_a_partial_send() {
+        /// A socket that takes 37 bytes at a time.
+        struct Partial;
+
+        impl SendCalls for Partial {
+            fn send_slices(stream: &TcpStream, slices: &[IoSlice<'_>], _: bool) -> io::Result<usize> {
+                Native::send_slices(stream, &[IoSlice::new(&slices[0][..slices[0].len().min(37)])], false)
+            }
+
+            fn send_file(_: &TcpStream, _: &FileRange, _: usize, _: &mut usize) -> io::Result<usize> {
+                Err(io::Error::other("the range was not copied"))
+            }
+        }
+
+        let dir = tempfile::tempdir().unwrap();
+        let (mut range, fields) = (range_in(&dir.path().join("t-0")), random(50));
+        range.len = 1000;
+        let expected = [fields.clone(), range.read_to_bytes().unwrap()].concat().repeat(2);
+        let chunks = (0..2).flat_map(|_| [Chunk::Memory(fields.clone()), Chunk::File(range.clone(), 0)]);
+        assert!(transfer::<Partial>(chunks.collect()).await.unwrap() == expected);
     }
 
     #[tokio::test]

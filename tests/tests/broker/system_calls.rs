@@ -57,7 +57,7 @@ fn a_batch_needs_few_system_calls() {
     (1..=3).for_each(|id| wait_for_replicas(cluster.broker(id).address, TOPIC, &[1, 2, 3]));
     let leader_id = cluster.partition(1, TOPIC).unwrap().leader_id;
     let (leader, follower) = (cluster.broker(leader_id), cluster.broker(leader_id % 3 + 1));
-    let (mut connection, records) = (leader.connect(), batch(&[&[7; 15_000]]));
+    let (mut connection, records) = (leader.connect(), batch(&[&[7; 30_000]]));
     let mut append =
         |_| assert_eq!(produce(&mut connection, TOPIC, records.clone()).error_code, ErrorCode::NONE);
     append(0);
@@ -67,7 +67,7 @@ fn a_batch_needs_few_system_calls() {
     assert_eq!(as_leader, "1 pwritev, 3 recvfrom, 2 sendfile, 5 sendmsg, 4 setsockopt");
     assert_eq!(calls(follower, leader, &mut append).unwrap(), "1 pwritev, 1 recvfrom, 1 sendto");
     let read =
-        |offset| assert_eq!(fetch(&mut connection, TOPIC, offset as i64, 20_000).error_code, ErrorCode::NONE);
+        |offset| assert_eq!(fetch(&mut connection, TOPIC, offset as i64, 40_000).error_code, ErrorCode::NONE);
     let for_consumer = calls(leader, leader, read).unwrap();
     // One read finds the next offset, and two test whether older records are cached. Without `RWF_NOWAIT`, the first is repeated.
     let (reads, others): (Vec<_>, Vec<_>) = for_consumer.split(", ").partition(|call| call.contains("pread"));
@@ -75,4 +75,12 @@ fn a_batch_needs_few_system_calls() {
     let reads: usize =
         reads.iter().map(|call| call.split_once(' ').unwrap().0.parse::<usize>().unwrap()).sum();
     assert!(reads <= 4, "{for_consumer}");
+
+    // A small response is read from the file, and sent in one call.
+    let append_small =
+        |_| assert_eq!(produce(&mut connection, TOPIC, batch(&[&[7; 1000]])).error_code, ErrorCode::NONE);
+    let as_leader = calls(leader, leader, append_small).unwrap();
+    let (reads, others): (Vec<_>, Vec<_>) = as_leader.split(", ").partition(|call| call.contains("pread"));
+    assert_eq!(others.join(", "), "1 pwritev, 3 recvfrom, 3 sendmsg");
+    assert!(reads.iter().all(|call| call.starts_with("2 ")), "{as_leader}");
 }

@@ -5,7 +5,8 @@ use millrace_protocol::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use millrace_protocol::messages::elect_leaders::ElectLeadersRequest;
-use millrace_tests::records::{PRODUCE_VERSION, batch, fetch, produce_request, read_all};
+use millrace_protocol::records::{BatchBuilder, BatchOptions};
+use millrace_tests::records::{PRODUCE_VERSION, fetch, now_ms, produce_request, read_all};
 use millrace_tests::{Connection, until};
 use rustix::process::{Pid, Signal, WaitOptions, waitpid};
 
@@ -39,7 +40,7 @@ fn rewrite_response() {
         });
     };
     brokers.create_topic(TOPIC, &[[a, b, c]], &[]);
-    write(&mut brokers.connect(a), -1, "x0");
+    write_large(&mut brokers.connect(a), -1, "x0");
 
     let socket = |id| network::socket(id, address(a, PORT));
     let has_unread_response = |id| socket(id).is_some_and(|socket| socket.unread_bytes > 0);
@@ -55,19 +56,19 @@ fn rewrite_response() {
     });
     until("the fetch of B expires", || has_unread_response(b).then_some(()));
     until("a fetch of C waits", || is_fetching(c).then_some(()));
-    write(&mut brokers.connect(a), 1, "x1");
+    write_large(&mut brokers.connect(a), 1, "x1");
     wait_stored(&brokers, c, &["x0", "x1"]);
     until("the next fetch of C waits", || is_fetching(c).then_some(()));
     pause(&mut brokers, c);
     // C reads the response before it learns of the new leader.
     network::cut(controller, c);
-    write(&mut brokers.connect(a), 1, "x2");
+    write_large(&mut brokers.connect(a), 1, "x2");
     until("the response is in the socket of C", || has_unread_response(c).then_some(()));
 
     elect(&brokers, controller, &[b, a, c]);
     brokers.signal(b, Signal::CONT);
     for value in ["y1", "y2"] {
-        write(&mut brokers.connect(b), 1, value);
+        write_large(&mut brokers.connect(b), 1, value);
     }
     let expected = ["x0", "y1", "y2"];
     wait_stored(&brokers, a, &expected);
@@ -81,7 +82,7 @@ fn rewrite_response() {
     brokers.wait_in_sync();
     assert_eq!(stored_values(&brokers, c), expected);
     elect(&brokers, controller, &[c, a, b]);
-    write(&mut brokers.connect(c), -1, "z3");
+    write_large(&mut brokers.connect(c), -1, "z3");
     assert_eq!(read(&mut brokers.connect(c)), ["x0", "y1", "y2", "z3"]);
     brokers.finish();
 }
@@ -136,7 +137,18 @@ fn pause(brokers: &mut Brokers, id: Host) {
 
 /// Produces a record, as soon as the broker knows that it leads.
 fn write(broker: &mut Connection, acks: i16, value: &str) {
-    let request = produce_request(TOPIC, 0, acks, Some(batch(&[value.as_bytes()])));
+    write_with_key(broker, acks, None, value);
+}
+
+/// Writes a record that the broker sends with `sendfile`. It would copy a small one.
+fn write_large(broker: &mut Connection, acks: i16, value: &str) {
+    write_with_key(broker, acks, Some(&[0; 24_000]), value);
+}
+
+fn write_with_key(broker: &mut Connection, acks: i16, key: Option<&[u8]>, value: &str) {
+    let mut batch = BatchBuilder::new(BatchOptions::default());
+    batch.append(now_ms(), key, Some(value.as_bytes()), &[]);
+    let request = produce_request(TOPIC, 0, acks, Some(batch.build().unwrap()));
     let error = until("the broker leads", || {
         let error = broker.request(&request, PRODUCE_VERSION).responses[0].partition_responses[0].error_code;
         (error != ErrorCode::NOT_LEADER_OR_FOLLOWER).then_some(error)
