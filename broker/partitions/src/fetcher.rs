@@ -1,12 +1,13 @@
-//! Copies the partitions that one other broker leads, with one connection and one Fetch in flight (Kafka's
+//! Copies partitions that one other broker leads, with one connection and one Fetch in flight (Kafka's
 //! `ReplicaFetcherThread`). The Fetch waits at the leader until there are records, and the next one acknowledges them.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use millrace_client::net::{Connection, RequestOptions};
+use millrace_client::net::{ExclusiveConnection, RequestOptions};
 use millrace_client::{Backoff, ClientError};
 use millrace_metadata::image::ClusterImage;
 use millrace_network::Peers;
@@ -17,6 +18,7 @@ use millrace_protocol::messages::fetch_local_start::FetchLocalStartRequest;
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::follower::FetchPosition;
+use millrace_runtime::Tasks;
 use millrace_runtime::rate_limit::RateLimited;
 use parking_lot::Mutex;
 use prometheus::IntCounter;
@@ -40,6 +42,8 @@ const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 const STREAMS_PAUSE: Duration = Duration::from_secs(1);
 /// How long the controller may take to decide about a leader that has closed its connection.
 const DECISION_MAX: Duration = Duration::from_secs(1);
+/// The limit of `num.replica.fetchers`. Each fetcher has a connection, and a response in memory.
+const FETCHERS_MAX: u32 = 32;
 /// The first version with `replica_state`.
 const FETCH_VERSION_MIN: i16 = 15;
 /// Special timestamps of ListOffsets.
@@ -50,6 +54,34 @@ static PARTITION_ERRORS: RateLimited = RateLimited::new(Duration::from_secs(10))
 
 /// Topic id and partition number.
 type Key = (Uuid, i32);
+
+/// The partitions of one fetcher: number `index` of the `count` parts of what a broker leads.
+#[derive(Debug, Clone, Copy)]
+struct Shard {
+    leader_id: i32,
+    index: u32,
+    count: u32,
+}
+
+impl Shard {
+    /// Uses Fibonacci hashing. A remainder would leave fetchers idle, because each of three brokers leads every third partition.
+    fn contains(self, (topic_id, partition): Key) -> bool {
+        let topic = u128::from_be_bytes(topic_id.0) as u32;
+        let hash = topic.wrapping_add_signed(partition).wrapping_mul(0x9e37_79b9);
+        (u64::from(hash) * u64::from(self.count)) >> 32 == u64::from(self.index)
+    }
+}
+
+/// What a fetcher keeps from one connection to the next.
+#[derive(Default)]
+struct ShardState {
+    session: FetchSession,
+    /// Errors since the last response or change of the partitions.
+    failures: u32,
+    /// Failed attempts to connect since the last successful one.
+    connect_failures: u32,
+    is_storing: Arc<AtomicBool>,
+}
 
 /// A partition that this broker follows.
 struct FollowedPartition {
@@ -64,7 +96,7 @@ struct FollowedPartition {
 struct Fetcher {
     node_id: i32,
     config: ReplicationConfig,
-    connection: Connection,
+    connection: ExclusiveConnection,
     session: FetchSession,
     followed: HashMap<Key, FollowedPartition>,
     /// Partitions whose position the next request must contain.
@@ -85,7 +117,7 @@ struct FetchSession {
     epoch: i32,
 }
 
-/// The fetchers of this broker, one for each leader (Kafka's `ReplicaFetcherManager`).
+/// The fetchers of this broker, `num.replica.fetchers` for each leader (Kafka's `ReplicaFetcherManager`).
 pub struct Fetchers {
     node_id: i32,
     partitions: Arc<Partitions>,
@@ -94,8 +126,10 @@ pub struct Fetchers {
     config: Box<dyn Fn() -> ReplicationConfig + Send + Sync>,
     /// The brokers whose partitions this one copies, and when they have closed the connection.
     leaders: Mutex<BTreeMap<i32, Option<Instant>>>,
-    /// By leader: whether its fetcher is storing a response.
-    storing: Mutex<BTreeMap<i32, Arc<AtomicBool>>>,
+    /// By leader: whether each of its fetchers is storing a response.
+    storing: Mutex<BTreeMap<i32, Vec<Arc<AtomicBool>>>>,
+    /// `num.replica.fetchers`.
+    count: watch::Sender<u32>,
 }
 
 impl Fetchers {
@@ -116,17 +150,54 @@ impl Fetchers {
             config,
             leaders: Mutex::default(),
             storing: Mutex::default(),
+            count: watch::Sender::new(1),
         }
     }
 
-    /// Copies the partitions that `leader_id` leads, until the broker stops.
+    /// Sets the number of fetchers that [`Fetchers::run_sharded`] runs for each leader, from 1 to 32.
+    pub fn set_count(&self, count: u32) {
+        let count = count.clamp(1, FETCHERS_MAX);
+        self.count.send_if_modified(|current| std::mem::replace(current, count) != count);
+    }
+
+    /// Copies the partitions that `leader_id` leads with a single fetcher, until the broker stops.
     pub async fn run(self: Arc<Self>, leader_id: i32) {
+        self.run_shard(Shard { leader_id, index: 0, count: 1 }).await;
+    }
+
+    /// Divides the partitions that `leader_id` leads among fetchers that run in `tasks`, until the broker stops.
+    pub async fn run_sharded(self: Arc<Self>, leader_id: i32, tasks: Tasks) {
+        let mut counts = self.count.subscribe();
+        let stop = watch::Sender::new(());
+        loop {
+            let count = *counts.borrow_and_update();
+            for index in 0..count {
+                let (fetchers, mut stopped) = (Arc::clone(&self), stop.subscribe());
+                tasks.spawn(async move {
+                    tokio::select! {
+                        biased;
+                        _ = stopped.changed() => {}
+                        () = fetchers.run_shard(Shard { leader_id, index, count }) => {}
+                    }
+                });
+            }
+            if counts.changed().await.is_err() {
+                return;
+            }
+            // All fetchers end before the next ones start, so that no partition ever has two.
+            stop.send_replace(());
+            stop.closed().await;
+            self.storing.lock().remove(&leader_id);
+        }
+    }
+
+    async fn run_shard(&self, shard: Shard) {
         let mut leaderships = self.partitions.leadership_changes();
-        let mut session = FetchSession::default();
-        let mut failures = 0;
+        let mut state = ShardState::default();
+        self.storing.lock().entry(shard.leader_id).or_default().push(Arc::clone(&state.is_storing));
         loop {
             leaderships.mark_unchanged();
-            let followed = followed_partitions(&self.partitions, leader_id);
+            let followed = followed_partitions(&self.partitions, shard);
             if followed.is_empty() {
                 if leaderships.changed().await.is_err() {
                     return;
@@ -136,24 +207,28 @@ impl Fetchers {
             // When the leader gets or loses partitions, the pending Fetch is abandoned with its connection, because it may wait
             // for up to `replica.fetch.wait.max.ms`.
             let is_changed = wait_for_change(&mut leaderships, change_interval(followed.len()), || {
-                !is_same(&followed_partitions(&self.partitions, leader_id), &followed)
+                !is_same(&followed_partitions(&self.partitions, shard), &followed)
             });
             tokio::select! {
                 biased;
-                () = is_changed => failures = 0,
-                error = fetch(leader_id, &self, &followed, &mut session, &mut failures) => {
-                    debug!(leader = leader_id, "cannot fetch from the leader: {error}");
+                () = is_changed => {
+                    state.is_storing.store(false, Ordering::Release);
+                    state.failures = 0;
+                }
+                error = fetch(shard.leader_id, self, &followed, &mut state) => {
+                    debug!(leader = shard.leader_id, "cannot fetch from the leader: {error}");
+                    state.is_storing.store(false, Ordering::Release);
                     let longest = (self.config)().fetch_backoff_max;
-                    tokio::time::sleep(backoff(failures, longest)).await;
-                    failures += 1;
+                    tokio::time::sleep(backoff(state.failures, longest)).await;
+                    state.failures += 1;
                 }
             }
         }
     }
 
-    /// Whether the fetcher for a leader is storing a response.
+    /// Whether a fetcher for a leader is storing a response.
     pub fn is_storing(&self, leader: i32) -> bool {
-        self.storing.lock().get(&leader).is_some_and(|flag| flag.load(Ordering::Acquire))
+        self.storing.lock().get(&leader).into_iter().flatten().any(|flag| flag.load(Ordering::Acquire))
     }
 
     /// Whether this broker copies partitions of others.
@@ -197,14 +272,15 @@ async fn wait_for_change(
     }
 }
 
-/// The partitions that this broker copies from `leader_id`, with their leader epochs. Excludes partitions on a disk that has
+/// The partitions that the fetcher of `shard` copies, with their leader epochs. Excludes partitions on a disk that has
 /// failed or is full, because the leader would wait for them, and those that are being repaired.
-fn followed_partitions(partitions: &Partitions, leader_id: i32) -> Vec<(Arc<Partition>, i32)> {
+fn followed_partitions(partitions: &Partitions, shard: Shard) -> Vec<(Arc<Partition>, i32)> {
     let mut followed = Vec::new();
     partitions.for_each(|partition| {
         let leadership = partition.leadership();
         let is_followed = !leadership.is_leader
-            && leadership.leader_id == leader_id
+            && leadership.leader_id == shard.leader_id
+            && shard.contains((partition.topic_id(), partition.index()))
             && !partition.data_dir().is_offline()
             && !partition.is_held();
         followed.extend(is_followed.then(|| (Arc::clone(partition), leadership.leader_epoch)));
@@ -225,17 +301,17 @@ fn backoff(failures: u32, longest: Duration) -> Duration {
     Backoff { first: BACKOFF, longest }.wait(failures.saturating_add(1), fastrand::f64())
 }
 
-/// Fetches until the connection fails. `failures` is reset by a successful response.
+/// Fetches until the connection fails.
 async fn fetch(
     leader_id: i32,
     fetchers: &Fetchers,
     followed: &[(Arc<Partition>, i32)],
-    session: &mut FetchSession,
-    failures: &mut u32,
+    state: &mut ShardState,
 ) -> ClientError {
-    let is_storing = Arc::clone(fetchers.storing.lock().entry(leader_id).or_default());
-    is_storing.store(false, Ordering::Release);
-    let connection = match fetchers.peers.connect(&(fetchers.image)(), leader_id).await {
+    let ShardState { session, failures, connect_failures, is_storing } = state;
+    let connected = fetchers.peers.connect_exclusive(&(fetchers.image)(), leader_id, *connect_failures).await;
+    *connect_failures = if connected.is_ok() { 0 } else { connect_failures.saturating_add(1) };
+    let connection = match connected {
         Ok(connection) => connection,
         Err(error) => return error,
     };
@@ -268,9 +344,18 @@ async fn fetch(
         throttled_bytes: 0,
         lost_records: fetchers.partitions.metrics().lost_records.clone(),
     };
+    // Counts throttled bytes, and returns whether they are copied too fast. The limit can change at any time.
+    let throttle = |bytes: usize| {
+        fetchers.partitions.copied_from_leaders().add(bytes, (fetchers.config)().follower_throttled_rate)
+    };
     loop {
+        fetcher.resume_partitions();
+        is_storing.store(true, Ordering::Release);
+        fetcher.flush().await;
+        is_storing.store(false, Ordering::Release);
         if let Some(until) = fetcher.all_paused_until() {
             tokio::time::sleep_until(until).await;
+            continue;
         }
         let image = (fetchers.image)();
         let options = RequestOptions {
@@ -280,14 +365,12 @@ async fn fetch(
         };
         // The broker may have registered again since the last request.
         let broker_epoch = image.broker(node_id).map_or(-1, |broker| broker.epoch);
-        // The limit may have changed as well.
-        let throttled_rate = (fetchers.config)().follower_throttled_rate;
-        let is_too_fast =
-            fetchers.partitions.copied_from_leaders().add(fetcher.throttled_bytes, throttled_rate);
-        fetcher.throttled_bytes = 0;
-        let request = fetcher.request(&image, broker_epoch, is_too_fast);
+        if fetcher.throttled_bytes > 0 {
+            throttle(std::mem::take(&mut fetcher.throttled_bytes));
+        }
+        let request = fetcher.request(&image, broker_epoch, || throttle(0));
         drop(image);
-        let response = match fetcher.connection.send_with(options, |_| request).await {
+        let response = match fetcher.connection.send_with(options, request).await {
             Ok(response) => response,
             Err(error) => {
                 if matches!(error, ClientError::Disconnected { .. }) {
@@ -299,7 +382,6 @@ async fn fetch(
         *failures = 0;
         is_storing.store(true, Ordering::Release);
         let handled = fetcher.handle(response).await;
-        is_storing.store(false, Ordering::Release);
         *session = fetcher.session;
         if let Err(error) = handled {
             return error;
@@ -314,19 +396,50 @@ impl Fetcher {
         (self.paused.len() == self.followed.len()).then_some(*until)
     }
 
-    /// The next request: the partitions whose position has changed, and those that the leader must leave out. These include
-    /// throttled ones if `is_too_fast`.
-    fn request(&mut self, image: &ClusterImage, broker_epoch: i64, is_too_fast: bool) -> FetchRequest {
-        let now = Instant::now();
-        while let Some((until, key)) = self.paused.first().copied().filter(|(until, _)| *until <= now) {
+    /// Ends the pauses whose time is over.
+    fn resume_partitions(&mut self) {
+        while let Some((until, key)) =
+            self.paused.first().copied().filter(|(until, _)| *until <= Instant::now())
+        {
             self.paused.remove(&(until, key));
             self.changed.insert(key);
         }
+    }
+
+    /// Flushes the records that the next request acknowledges, if `flush.messages` requires it. They may also come from an
+    /// earlier connection, whose flush has failed or is still running.
+    async fn flush(&mut self) {
+        let mut required = Vec::new();
+        for key in &self.changed {
+            if let Some(FollowedPartition { partition, .. }) = self.followed.get(key)
+                && partition.has_pending_flush()
+            {
+                required.push((*key, Arc::clone(partition)));
+            }
+        }
+        for (key, partition) in required {
+            if let Err(failure) = partition.flush_pending().await {
+                self.changed.remove(&key);
+                self.back_off(key, &describe(failure));
+            }
+        }
+    }
+
+    /// The next request: the partitions whose position has changed, and those that the leader must leave out. These include
+    /// throttled ones if `is_too_fast`.
+    fn request(
+        &mut self,
+        image: &ClusterImage,
+        broker_epoch: i64,
+        is_too_fast: impl Fn() -> bool,
+    ) -> FetchRequest {
+        // Most requests do not need the time.
+        let now = LazyCell::new(Instant::now);
         let mut topics: Vec<FetchTopic> = Vec::new();
         for (topic_id, index) in std::mem::take(&mut self.changed) {
             let Some(followed) = self.followed.get_mut(&(topic_id, index)) else { continue };
-            if is_too_fast && followed.partition.is_throttled_follower() {
-                self.paused.insert((now + THROTTLE_PAUSE, (topic_id, index)));
+            if followed.partition.is_throttled_follower() && is_too_fast() {
+                self.paused.insert((*now + THROTTLE_PAUSE, (topic_id, index)));
                 if followed.sent.take().is_some() {
                     self.forgotten.push((topic_id, index));
                 }
@@ -334,9 +447,14 @@ impl Fetcher {
             }
             let Some(position) = followed.partition.fetch_position() else {
                 // The metadata is being applied; afterwards the fetcher starts again.
-                self.paused.insert((now + BACKOFF, (topic_id, index)));
+                self.paused.insert((*now + BACKOFF, (topic_id, index)));
                 continue;
             };
+            // Checked after the position was read, because this broker may have appended as the leader since the flush.
+            if followed.partition.has_pending_flush() {
+                self.pause((topic_id, index), BACKOFF);
+                continue;
+            }
             let guarded = followed.partition.guarded_position(&position, image, self.node_id);
             followed.is_searching = guarded.is_some();
             let position = guarded.unwrap_or(position);
@@ -369,7 +487,7 @@ impl Fetcher {
                 topic.partitions.push(index);
             }
         }
-        let until_resumed = self.paused.first().map_or(Duration::MAX, |(until, _)| *until - now);
+        let until_resumed = self.paused.first().map_or(Duration::MAX, |(until, _)| *until - *now);
         let wait_max = self.config.fetch_wait_max.min(until_resumed);
         FetchRequest {
             replica_state: ReplicaState { replica_id: self.node_id, replica_epoch: broker_epoch },
@@ -475,11 +593,6 @@ impl Fetcher {
             }
             Err(failure) => Some(describe(failure)),
         };
-        // The next Fetch acknowledges the records.
-        let has_failed = match has_failed {
-            None => partition.flushed(partition.log().end_offset()).await.err().map(describe),
-            failed => failed,
-        };
         let Some(followed) = self.followed.get_mut(&key) else { return Ok(()) };
         match has_failed {
             None => {
@@ -491,19 +604,23 @@ impl Fetcher {
                     self.changed.insert(key);
                 }
             }
-            Some(reason) => {
-                let pause = backoff(followed.failures, self.config.fetch_backoff_max);
-                followed.failures += 1;
-                // The first errors are normal while the leader applies the same change of the metadata.
-                if followed.failures > 5
-                    && let Some(suppressed) = PARTITION_ERRORS.admit()
-                {
-                    warn!(partition = %partition.log().partition(), suppressed, "cannot copy a partition: {reason}");
-                }
-                self.pause(key, pause);
-            }
+            Some(reason) => self.back_off(key, &reason),
         }
         Ok(())
+    }
+
+    /// Pauses a partition after an error.
+    fn back_off(&mut self, key: Key, reason: &str) {
+        let Some(followed) = self.followed.get_mut(&key) else { return };
+        let pause = backoff(followed.failures, self.config.fetch_backoff_max);
+        followed.failures += 1;
+        // The first errors are normal while the leader applies the same change of the metadata.
+        if followed.failures > 5
+            && let Some(suppressed) = PARTITION_ERRORS.admit()
+        {
+            warn!(partition = %followed.partition.log().partition(), suppressed, "cannot copy a partition: {reason}");
+        }
+        self.pause(key, pause);
     }
 
     /// Leaves a partition out of the next requests.
@@ -517,7 +634,7 @@ impl Fetcher {
 
     /// The start or end of the leader's log.
     async fn list_offset(
-        &self,
+        &mut self,
         partition: &Partition,
         sent: &FetchPosition,
         timestamp: i64,
@@ -553,6 +670,21 @@ mod tests {
     };
 
     use super::*;
+
+    #[test]
+    fn the_partitions_of_a_leader_are_spread_over_all_fetchers() {
+        for (brokers, count) in [(1, 1), (3, 2), (3, 3), (4, 4), (6, 3), (3, 8)] {
+            let mut sizes = vec![0; count as usize];
+            for partition in (0..20 * count as i32).map(|number| number * brokers) {
+                let has_it =
+                    |&index: &u32| Shard { leader_id: 1, index, count }.contains((Uuid([7; 16]), partition));
+                let owners: Vec<_> = (0..count).filter(has_it).collect();
+                assert_eq!(owners.len(), 1, "partition {partition} of {count} fetchers");
+                sizes[owners[0] as usize] += 1;
+            }
+            assert!(sizes.iter().all(|size| (15..=25).contains(size)), "{brokers} brokers: {sizes:?}");
+        }
+    }
 
     #[test]
     fn the_controller_decides_about_brokers_that_have_closed_their_connection() {

@@ -153,10 +153,14 @@ impl Partition {
     }
 
     fn with_context<T>(&self, decide: impl FnOnce(&Context<'_>) -> T) -> T {
+        self.with_context_at(steady_ms(), decide)
+    }
+
+    fn with_context_at<T>(&self, now_ms: i64, decide: impl FnOnce(&Context<'_>) -> T) -> T {
         decide(&Context {
             log_end_offset: self.log.end_offset(),
             high_watermark: self.log.high_watermark(),
-            now_ms: steady_ms(),
+            now_ms,
             min_insync_replicas: self.min_insync_replicas.load(Ordering::Acquire),
             replica_lag_time_max_ms: self.isr_manager.lag_time_max_ms(),
             active_brokers: &self.isr_manager.active_brokers(),
@@ -165,8 +169,13 @@ impl Partition {
 
     /// Advances the high watermark if the followers allow it, and completes the requests that wait for it.
     fn advance_commits(&self, replicas: &mut Replicas) {
+        self.advance_commits_at(steady_ms(), replicas);
+    }
+
+    fn advance_commits_at(&self, now_ms: i64, replicas: &mut Replicas) {
         let before = self.log.high_watermark();
-        if let Some(offset) = self.with_context(|context| replicas.leader.high_watermark(context)) {
+        if let Some(offset) = self.with_context_at(now_ms, |context| replicas.leader.high_watermark(context))
+        {
             let uncommitted = self.log.end_offset() - before;
             let committed = self.log.advance_high_watermark(offset) - before;
             // Records have about the same size.
@@ -181,7 +190,7 @@ impl Partition {
         if replicas.waiting.is_empty() {
             return;
         }
-        self.with_context(|context| {
+        self.with_context_at(now_ms, |context| {
             let Replicas { leader, waiting, .. } = replicas;
             let is_done =
                 |(end, _): &mut (OffsetAndEpoch, _)| leader.check_committed(*end, context).is_some();
@@ -205,9 +214,10 @@ impl Partition {
     pub(super) fn appended_with_followers(&self, base_offset: i64, bytes: usize) {
         if let Some(replicas) = &mut *self.replicas.lock() {
             replicas.uncommitted_bytes += bytes;
-            replicas.leader.appended(base_offset, steady_ms());
+            let now_ms = steady_ms();
+            replicas.leader.appended(base_offset, now_ms);
             // The leader may be the only in-sync replica.
-            self.advance_commits(replicas);
+            self.advance_commits_at(now_ms, replicas);
             replicas.add_change(true);
         }
     }
@@ -296,7 +306,9 @@ impl Partition {
     ) -> Result<(), ErrorCode> {
         let mut replicas = self.replicas.lock();
         let replicas = replicas.as_mut().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let proposal = self.with_context(|context| replicas.leader.replica_fetched(fetch, context))?;
+        let now_ms = steady_ms();
+        let proposal =
+            self.with_context_at(now_ms, |context| replicas.leader.replica_fetched(fetch, context))?;
         if let Some(session) = session {
             match replicas.sessions.iter_mut().find(|(id, _)| *id == fetch.replica_id) {
                 Some((_, known)) if Arc::ptr_eq(known, session) => {}
@@ -305,7 +317,7 @@ impl Partition {
                 None => replicas.sessions.push((fetch.replica_id, Arc::clone(session))),
             }
         }
-        self.advance_commits(replicas);
+        self.advance_commits_at(now_ms, replicas);
         proposal.into_iter().for_each(|proposal| self.propose(proposal));
         Ok(())
     }
@@ -404,6 +416,20 @@ impl Partition {
         self.position(&self.read_leadership())
     }
 
+    /// Whether `flush.messages` requires a flush before a Fetch acknowledges the end of the log. It asks the log, because the
+    /// records may come from an earlier process.
+    pub(crate) fn has_pending_flush(&self) -> bool {
+        let unflushed = self.log.end_offset() - self.log.recovery_point();
+        unflushed > 0 && unflushed >= self.log.config().flush.messages
+    }
+
+    /// Runs the flush that [`Partition::has_pending_flush`] reports.
+    pub(crate) async fn flush_pending(self: &Arc<Self>) -> Result<(), Failure> {
+        let end_offset = self.log.end_offset();
+        self.flush_required_to.fetch_max(end_offset, Ordering::AcqRel);
+        self.flushed(end_offset).await
+    }
+
     /// Whether `follower.replication.throttled.rate` limits how fast this broker copies the partition.
     pub(crate) fn is_throttled_follower(&self) -> bool {
         self.throttled.lock().as_follower
@@ -422,8 +448,8 @@ impl Partition {
         })
     }
 
-    /// Applies the response to a Fetch that was sent with the position `sent`. Before the next Fetch, the caller must wait
-    /// for [`Partition::flushed`].
+    /// Applies the response to a Fetch that was sent with the position `sent`. Before the next Fetch, the caller must check
+    /// [`Partition::has_pending_flush`].
     pub(crate) fn handle_fetched(
         &self,
         sent: &FetchPosition,

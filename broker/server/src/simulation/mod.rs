@@ -12,6 +12,7 @@ mod bad_sectors;
 mod checks;
 mod cluster;
 mod faults;
+mod fetchers;
 mod files;
 mod handovers;
 mod leader_changes;

@@ -52,7 +52,7 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     tasks.spawn(watch_deleted_jobs(Arc::clone(&services.service)));
 }
 
-/// Starts a fetcher for each other broker when it is registered, and with the first one the tasks that only a cluster needs.
+/// Starts the fetchers for each other broker when it is registered, and with the first one the tasks that only a cluster needs.
 async fn follow_other_brokers(services: Arc<Services>, tasks: Tasks) {
     // Until this process is registered, the broker epoch in the metadata belongs to an earlier process with the same id,
     // which may still run. Leaders would count the records copied here as records of that process.
@@ -62,12 +62,13 @@ async fn follow_other_brokers(services: Arc<Services>, tasks: Tasks) {
     let mut leaders = HashSet::new();
     loop {
         metadata.borrow_and_update();
+        services.fetchers.set_count(services.config.load().replica_fetchers());
         for broker in services.metadata.load().brokers.values().filter(|broker| broker.id != node_id) {
             if leaders.is_empty() {
                 start_cluster_tasks(&services, &tasks);
             }
             if leaders.insert(broker.id) {
-                tasks.spawn(Arc::clone(&services.fetchers).run(broker.id));
+                tasks.spawn(Arc::clone(&services.fetchers).run_sharded(broker.id, tasks.clone()));
             }
         }
         if metadata.changed().await.is_err() {
@@ -107,10 +108,11 @@ pub(super) async fn maintain(services: &Services) {
     }
 }
 
-/// Applies settings that topics inherit from the broker, after the configuration was reloaded.
+/// Applies the number of fetchers and the settings that topics inherit from the broker, after the configuration was reloaded.
 async fn apply_reloads(services: Arc<Services>) {
     loop {
         services.config.reloaded().await;
+        services.fetchers.set_count(services.config.load().replica_fetchers());
         services.loader.publish_configs().await;
     }
 }

@@ -15,8 +15,8 @@ use millrace_protocol::messages::incremental_alter_configs::{
 use millrace_protocol::messages::list_config_resources::ListConfigResourcesRequest;
 use millrace_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
 use millrace_protocol::records::{BatchBuilder, BatchOptions};
-use millrace_tests::records::{batch, produce};
-use millrace_tests::{Connection, Millrace, paths, until};
+use millrace_tests::records::{PRODUCE_VERSION, batch, produce, produce_request};
+use millrace_tests::{Cluster, Connection, Millrace, local_address, metric, paths, until, wait_for_replicas};
 use rustix::process::Signal;
 
 const TOPIC: i8 = 2;
@@ -263,7 +263,7 @@ fn settings_without_effect_have_a_warning_and_are_listed_and_deleted() {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     let settings = [
-        ("num.replica.fetchers", "4", "4 sensitive=false"),
+        ("num.io.threads", "4", "4 sensitive=false"),
         ("log.preallocate", "true", "true sensitive=false"),
         ("listener.name.other.max.connections", "5", "5 sensitive=false"),
         ("listener.name.plaintext.ssl.keystore.password", "hunter2", "null sensitive=true"),
@@ -281,6 +281,33 @@ fn settings_without_effect_have_a_warning_and_are_listed_and_deleted() {
         assert_eq!(configs(&["--describe", entity]), before);
     }
     assert!(!broker.process.output().contains("hunter2"));
+}
+
+#[test]
+fn the_number_of_fetchers_changes_at_run_time() {
+    let https = [local_address(), local_address()];
+    let cluster = Cluster::start_with(2, |id| {
+        vec![format!("http.listen={}", https[id - 1]), "min.insync.replicas=2".to_owned()]
+    });
+    cluster.create_topic(1, "t", 32, 2);
+    wait_for_replicas(cluster.broker(1).address, "t", &[1, 2]);
+    let mut client = cluster.broker(1).connect();
+    let mut set = |count| alter(&mut client, BROKER, "", SET, "num.replica.fetchers", count).0;
+    // The leader may still have the previous session of each fetcher.
+    for (count, sessions) in [("4", 4.0..=8.0), ("1", 1.0..=2.0)] {
+        assert_eq!(set(count), ErrorCode::NONE);
+        until(&format!("the follower has {count} fetch sessions"), || {
+            metric(https[0], "millrace_fetch_sessions")
+                .is_some_and(|open| sessions.contains(&open))
+                .then_some(())
+        });
+        for partition in cluster.partitions(1, "t") {
+            let request = produce_request("t", partition.partition_index, -1, Some(batch(&[b"x"])));
+            let response = cluster.broker(partition.leader_id).connect().request(&request, PRODUCE_VERSION);
+            assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE);
+        }
+    }
+    assert_ne!(set("0"), ErrorCode::NONE);
 }
 
 #[test]

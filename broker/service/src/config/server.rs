@@ -71,6 +71,7 @@ pub struct ServerConfig {
     pub transactions: TransactionsConfig,
     /// The settings of leaders and followers.
     pub replication: ReplicationConfig,
+    replica_fetchers: u32,
     /// The backup, and the restore of a new cluster.
     pub object_storage: ObjectStorageConfig,
     /// The static configuration as text. Topics take their defaults from it.
@@ -291,6 +292,11 @@ fn authorizer(values: &Values<'_>, cluster: &ClusterConfig) -> Result<Option<Aut
 }
 
 impl ServerConfig {
+    /// `num.replica.fetchers`.
+    pub fn replica_fetchers(&self) -> u32 {
+        self.replica_fetchers
+    }
+
     /// Reads the effective values and checks rules between several keys.
     pub(super) fn read(
         values: &Values<'_>,
@@ -326,6 +332,7 @@ impl ServerConfig {
             listeners,
             http_listen: http_address(values, "http.listen")?,
             http_records: values.bool("http.records.enable")?,
+            replica_fetchers: values.number("num.replica.fetchers")?,
             topics: TopicsConfig::read(values)?,
             quotas: QuotasConfig::read(values)?,
             limits,

@@ -66,13 +66,8 @@ pub(in crate::config) static IGNORED: &[UnusedKeys] = &[
         names: &["replication.quota.window.num", "replication.quota.window.size.seconds"],
     },
     UnusedKeys {
-        reason: "each broker copies partitions through one connection to each other broker, with fixed timeouts",
-        names: &[
-            "num.replica.fetchers",
-            "replica.socket.receive.buffer.bytes",
-            "replica.socket.timeout.ms",
-            "request.timeout.ms",
-        ],
+        reason: "the connections between brokers choose their own buffer sizes and timeouts",
+        names: &["replica.socket.receive.buffer.bytes", "replica.socket.timeout.ms", "request.timeout.ms"],
     },
     UnusedKeys {
         reason: "the metadata quorum needs no tuning",

@@ -15,6 +15,15 @@ pub(super) static REPLICATION: &[ConfigDef] = &[
          Producers with acks=all wait for it until then. Kafka's default is 30000.",
     ),
     broker(
+        "num.replica.fetchers",
+        Int,
+        Some("1"),
+        AtLeast(1),
+        "Number of fetchers that copy the partitions of each other broker. Each has its own connection, and can use one \
+         core. Values above 32 count as 32.",
+    )
+    .dynamic(ClusterWide),
+    broker(
         "replica.fetch.wait.max.ms",
         Int,
         Some("500"),
@@ -42,7 +51,7 @@ pub(super) static REPLICATION: &[ConfigDef] = &[
         Int,
         Some("10485760"),
         AtLeast(0),
-        "Bytes that a follower copies from all partitions of one leader at a time. The first batch is copied even \
+        "Bytes that a follower copies from all partitions of one fetcher at a time. The first batch is copied even \
          if it is larger.",
     ),
     broker(
