@@ -15,6 +15,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::unreadable::{Blocks, Filled};
 use crate::LogError;
+use crate::changes::ChangedLogs;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::SYNC;
 use crate::names::{FileKind, Stage, segment_file};
@@ -32,6 +33,8 @@ pub struct FilePool {
     open_count: AtomicUsize,
     /// The broker is stopping: logs that are being opened return [`LogError::Interrupted`].
     is_stopping: AtomicBool,
+    /// The logs with files in this pool that need maintenance.
+    pub(crate) changed: ChangedLogs,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +55,7 @@ impl FilePool {
             clock: Mutex::default(),
             open_count: AtomicUsize::new(0),
             is_stopping: AtomicBool::new(false),
+            changed: ChangedLogs::default(),
         })
     }
 
@@ -136,7 +140,9 @@ impl FilePool {
             }
             MutexGuard::unlocked(&mut clock, move || {
                 // The file keeps the error for the next flush of its log.
-                let _ = self.run_blocking(|| dirty.sync_handle(&handle));
+                if self.run_blocking(|| dirty.sync_handle(&handle)).is_err() {
+                    self.changed.add_all();
+                }
             });
         }
         self.open_count.store(clock.files.len(), Ordering::Relaxed);

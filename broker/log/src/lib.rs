@@ -1,5 +1,6 @@
 //! The log of a partition in Kafka's file formats, and the data directories that contain many of them.
 
+mod changes;
 mod checkpoint;
 mod compaction;
 pub mod config;

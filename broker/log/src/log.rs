@@ -47,6 +47,7 @@ use self::flush::FlushState;
 use self::maintenance::MaintenanceLock;
 use self::tiering::TierState;
 use self::view::{PositionCache, View};
+use crate::changes::ChangeEntry;
 use crate::config::LogConfig;
 use crate::epochs::{EpochEnd, LeaderEpochs};
 use crate::files::FilePool;
@@ -74,6 +75,7 @@ pub struct Log {
     replicated_offset: AtomicI64,
     replica: ReplicaState,
     tier: TierState,
+    pub(crate) change_entry: ChangeEntry,
 }
 
 /// State for appends and truncation.
@@ -97,6 +99,11 @@ struct Writer {
 }
 
 impl Log {
+    /// Makes the next maintenance visit this log. Call it after a change, or while a lock hides the change.
+    pub(crate) fn mark_changed(&self) {
+        self.pool.changed.add(&self.change_entry);
+    }
+
     /// The partition.
     #[must_use]
     pub fn partition(&self) -> &TopicPartition {
@@ -123,6 +130,7 @@ impl Log {
             let ends_tiering = current.tiering.is_some() && config.tiering.is_none();
             *current = config;
             drop(current);
+            self.mark_changed();
             if ends_tiering {
                 self.end_tiering();
             }
@@ -198,7 +206,9 @@ impl Log {
     pub fn set_high_watermark(&self, offset: i64) -> i64 {
         let view = self.view.read();
         let offset = offset.clamp(view.start_offset, view.end_offset);
-        self.high_watermark.store(offset, Ordering::SeqCst);
+        if self.high_watermark.swap(offset, Ordering::SeqCst) != offset {
+            self.mark_changed();
+        }
         offset
     }
 
@@ -209,7 +219,11 @@ impl Log {
     pub fn advance_high_watermark(&self, offset: i64) -> i64 {
         let view = self.view.read();
         let offset = offset.clamp(view.start_offset, view.end_offset);
-        self.high_watermark.fetch_max(offset, Ordering::SeqCst).max(offset)
+        let before = self.high_watermark.fetch_max(offset, Ordering::SeqCst);
+        if before < offset {
+            self.mark_changed();
+        }
+        before.max(offset)
     }
 
     /// Every assigned replica has the records before this offset. It is `i64::MAX` until it is set.

@@ -324,6 +324,12 @@ impl LogManager {
         &self.pool
     }
 
+    /// A number that grows whenever [`Log::needs_repair`] becomes true for an open log.
+    #[must_use]
+    pub fn damage_reports(&self) -> u64 {
+        self.pool.changed.damage_reports.load(Ordering::Acquire)
+    }
+
     /// All open logs, in any order.
     #[must_use]
     pub fn logs(&self) -> Vec<Arc<Log>> {

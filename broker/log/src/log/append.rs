@@ -292,7 +292,7 @@ impl Log {
         }
         (writer.end_offset, writer.has_appended) = (last.next_offset(), true);
         let log_start_offset = {
-            let mut view = self.view.write();
+            let mut view = self.write_view();
             writer.active.set_size_bytes(position);
             view.end_offset = writer.end_offset;
             let high_watermark = self.high_watermark();
@@ -411,7 +411,7 @@ impl Log {
         self.flushed.file_created();
         let replaces_empty = old.size_bytes() == 0;
         {
-            let mut view = self.view.write();
+            let mut view = self.write_view();
             if replaces_empty {
                 view.segments.pop();
             }

@@ -140,6 +140,7 @@ impl Log {
             // The next call tries again. A full disk must not stop retention or a shutdown.
             Err(error) => {
                 tracing::debug!(path = %path.display(), %error, "cannot write the checksums");
+                self.mark_changed();
                 let _ = remove_if_exists(disk, &path.with_extension("tmp"));
             }
         }

@@ -59,7 +59,7 @@ impl Log {
     /// Interrupts a running compaction, waits for its end, and prevents further ones. A reader that takes long can otherwise
     /// get a value and miss its tombstone.
     pub fn pause_compaction(self: &Arc<Self>) -> CompactionPause {
-        let _maintenance = self.maintenance.lock();
+        let _maintenance = self.lock_maintenance();
         self.maintenance.pauses.fetch_add(1, Ordering::AcqRel);
         CompactionPause(Arc::clone(self))
     }
@@ -212,6 +212,7 @@ impl Log {
         result.first_dirty_offset = if result.incomplete { map_end } else { range.end };
         self.maintenance.restored_tombstone_bytes.store(tombstone_bytes, Ordering::Release);
         self.maintenance.set_first_dirty_offset(result.first_dirty_offset);
+        self.mark_changed();
         map.clear();
         self.save_checksums(false);
         self.list_segments(|_| true).map(|()| result)
@@ -345,7 +346,7 @@ impl Log {
         sync()?;
         let result = Arc::new(result);
         {
-            let mut view = self.view.write();
+            let mut view = self.write_view();
             let base_offset = result.base_offset();
             let at = view.segments.partition_point(|segment| segment.base_offset() < base_offset);
             view.segments.splice(at..at + group.len(), [Arc::clone(&result)]);

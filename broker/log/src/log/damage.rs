@@ -85,6 +85,7 @@ impl Log {
     pub fn set_replicated(&self, is_replicated: bool) {
         if self.replica.is_replicated.swap(is_replicated, Ordering::AcqRel) != is_replicated {
             self.set_replicated_offset(if is_replicated { 0 } else { i64::MAX });
+            self.mark_changed();
         }
     }
 
@@ -107,7 +108,9 @@ impl Log {
 
     /// Sets [`Log::is_incomplete`]. [`Log::update_segment_list`] saves it.
     pub fn set_incomplete(&self, is_incomplete: bool) {
-        self.replica.is_incomplete.store(is_incomplete, Ordering::Release);
+        if self.replica.is_incomplete.swap(is_incomplete, Ordering::AcqRel) != is_incomplete {
+            self.mark_changed();
+        }
     }
 
     /// The offset before which this log may have been copied from one whose tombstones were removed.
@@ -118,7 +121,10 @@ impl Log {
 
     /// Raises [`Log::cleaned_elsewhere`]. [`Log::update_segment_list`] saves it.
     pub fn raise_cleaned_elsewhere(&self, offset: i64) {
-        self.replica.cleaned_elsewhere.fetch_max(offset.min(self.end_offset()), Ordering::AcqRel);
+        let offset = offset.min(self.end_offset());
+        if self.replica.cleaned_elsewhere.fetch_max(offset, Ordering::AcqRel) < offset {
+            self.mark_changed();
+        }
     }
 
     /// Lets compaction read the records from `offset` on again: they will come from a replica that may not have compacted
@@ -127,6 +133,7 @@ impl Log {
         let is_lower = offset < self.first_dirty_offset();
         if is_lower {
             self.maintenance.set_first_dirty_offset(offset);
+            self.mark_changed();
         }
         is_lower
     }
@@ -141,6 +148,12 @@ impl Log {
     #[must_use]
     pub fn needs_repair(&self) -> bool {
         self.outdated_to().is_some() || self.has_failed_read() || !self.damage().is_empty()
+    }
+
+    /// Call this after each change that can make [`Log::needs_repair`] true.
+    fn report_damage(&self) {
+        self.pool.changed.damage_reports.fetch_add(1, Ordering::AcqRel);
+        self.mark_changed();
     }
 
     /// The damage after the start of the log.
@@ -163,6 +176,7 @@ impl Log {
     /// all records before `end_offset` are replaced with those of one other replica.
     pub fn mark_outdated(&self, end_offset: i64) {
         self.replica.outdated_to.fetch_max(end_offset, Ordering::AcqRel);
+        self.report_damage();
     }
 
     /// The end of the records that [`Log::mark_outdated`] has marked, if there are any.
@@ -174,6 +188,7 @@ impl Log {
     /// Ends [`Log::mark_outdated`], because the records are replaced, or other replicas are to copy them.
     pub fn clear_outdated(&self) {
         self.replica.outdated_to.store(-1, Ordering::Release);
+        self.mark_changed();
     }
 
     /// Forgets what is known about the records from `offset` on.
@@ -251,6 +266,7 @@ impl Log {
     pub(super) fn await_check(&self, file: &LogFile) {
         file.has_failed_read.store(true, Ordering::SeqCst);
         self.replica.has_failed_read.store(true, Ordering::SeqCst);
+        self.report_damage();
     }
 
     /// Reads the segments in which a read has failed, and records the batches in unreadable sectors as damage. Until then, reads
@@ -277,7 +293,7 @@ impl Log {
         let file = segment.log_file();
         let found = file.find_unreadable(segment.size_bytes());
         // Ends a compaction, which would give the filler a checksum.
-        let maintenance = self.maintenance.lock();
+        let maintenance = self.lock_maintenance();
         let is_current = {
             let view = self.view.read();
             view.generation == generation && view.segments.iter().any(|it| Arc::ptr_eq(it, segment))
@@ -303,7 +319,7 @@ impl Log {
     }
 
     fn add_damage(&self, segment: &Segment, damage: Damage, generation: u64) {
-        let view = self.view.write();
+        let view = self.write_view();
         // A truncation or a repair has changed the file meanwhile.
         if view.generation != generation {
             return;
@@ -311,6 +327,7 @@ impl Log {
         self.replica.may_be_damaged.store(true, Ordering::Release);
         let is_new = segment.add_damage(damage.clone());
         drop(view);
+        self.report_damage();
         if is_new {
             log_damage(segment, &damage);
         }

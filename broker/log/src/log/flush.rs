@@ -127,6 +127,7 @@ impl Log {
         *running = false;
         drop(running);
         self.flushed.finished.notify_all();
+        self.mark_changed();
         result
     }
 
@@ -190,8 +191,12 @@ impl Log {
         if is_dirty {
             let flush_ms = self.config().flush.ms;
             let waited_ms = now_ms.saturating_sub(self.flushed.last_flush_ms.load(Ordering::Relaxed));
+            if flush_ms == i64::MAX {
+                return Ok(false);
+            }
             // The time is negative if the clock was set back. Flushes must not stop then.
-            if flush_ms == i64::MAX || (0..flush_ms).contains(&waited_ms) {
+            if (0..flush_ms).contains(&waited_ms) {
+                self.mark_changed();
                 return Ok(false);
             }
             self.flush(i64::MAX)?;
@@ -215,7 +220,7 @@ impl Log {
     /// # Errors
     /// [`LogError::Storage`] or [`LogError::Offline`]: the next start must recover the log.
     pub fn close(&self) -> Result<(), LogError> {
-        let _maintenance = self.maintenance.lock();
+        let _maintenance = self.lock_maintenance();
         let mut writer = self.writer.lock();
         match writer.stopped.as_deref() {
             Some(LogError::Closed) => return Ok(()),
@@ -263,7 +268,7 @@ impl Log {
 
     /// Rejects appends from now on and closes the files, because the directory will be deleted.
     pub(crate) fn close_for_deletion(&self) {
-        let _maintenance = self.maintenance.lock();
+        let _maintenance = self.lock_maintenance();
         self.writer.lock().stopped = Some(Box::new(LogError::Closed));
         self.release_files();
     }

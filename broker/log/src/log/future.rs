@@ -175,7 +175,7 @@ impl FutureLog {
         moved: &Arc<Path>,
         new: &Arc<Path>,
     ) -> Result<(), LogError> {
-        let _maintenance = log.maintenance.lock();
+        let _maintenance = log.lock_maintenance();
         log.flushed.exclude(|| {
             let mut writer = log.writer.lock();
             writer.check_running()?;

@@ -36,7 +36,7 @@ impl Log {
             if segment.indexes_match()? {
                 return Ok(());
             }
-            let _maintenance = self.maintenance.lock();
+            let _maintenance = self.lock_maintenance();
             let writer = self.writer.lock();
             // The names of a segment that was removed or replaced may belong to other files.
             let is_live = self.view.read().segments.iter().any(|live| Arc::ptr_eq(live, segment));

@@ -76,7 +76,11 @@ impl Log {
     /// The maintenance lock, or `None` if it is taken or the log no longer accepts appends: its files are deleted or
     /// in an unknown state then.
     pub(super) fn try_lock_maintenance(&self) -> Option<MutexGuard<'_, DeletedFiles>> {
-        let guard = self.maintenance.deleted.try_lock()?;
+        let Some(guard) = self.maintenance.deleted.try_lock() else {
+            // The next maintenance does what the caller skips.
+            self.mark_changed();
+            return None;
+        };
         self.lock_writer().stopped.is_none().then_some(guard)
     }
 
@@ -112,7 +116,7 @@ impl Log {
 
     pub(super) fn advance_local_start(&self, offset: i64) -> Result<i64, LogError> {
         let start_offset = {
-            let mut view = self.view.write();
+            let mut view = self.write_view();
             let offset = offset.min(view.end_offset);
             if offset <= view.start_offset {
                 return Ok(view.start_offset);
@@ -209,7 +213,7 @@ impl Log {
         deleted: &[Arc<Segment>],
         now_ms: i64,
     ) -> Result<u64, LogError> {
-        self.view.write().segments.drain(..deleted.len());
+        self.write_view().segments.drain(..deleted.len());
         let remove_at_ms = now_ms.saturating_add(self.config().retention.file_delete_delay_ms);
         self.mark_deleted(deleted_files, deleted, remove_at_ms)?;
         self.remove_snapshots(deleted)?;
@@ -307,6 +311,9 @@ impl Log {
             deleted_files.swap_remove(at);
             removed += 1;
         }
+        if !deleted_files.is_empty() {
+            self.mark_changed();
+        }
         Ok(removed)
     }
 
@@ -323,6 +330,9 @@ impl Log {
     pub fn check_growth(&self) -> Result<(), LogError> {
         // Under the lock, so that the segment is still the active one.
         let quiet = self.view.read().segments.last().filter(|active| !active.check_busy()).cloned();
+        if quiet.is_none() {
+            self.mark_changed();
+        }
         quiet.map_or(Ok(()), |active| self.stop_padding(&active))
     }
 

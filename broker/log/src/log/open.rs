@@ -491,6 +491,7 @@ impl Loader<'_> {
             replicated_offset: AtomicI64::new(if leader_epoch.is_some() { 0 } else { i64::MAX }),
             replica: ReplicaState::new(leader_epoch.is_some(), is_new_dir, list),
             tier,
+            change_entry: Default::default(),
         }
     }
 }

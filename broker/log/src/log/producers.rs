@@ -69,7 +69,7 @@ impl Log {
         producers.forget_markers_before(snapshot_offset);
         unstable.oldest_ongoing = producers.oldest_transaction();
         (writer.producers, writer.snapshot_offset) = (producers, snapshot_offset);
-        self.view.write().unstable = unstable;
+        self.write_view().unstable = unstable;
     }
 
     /// Writes a snapshot of the producers at `offset`, the end of the log.

@@ -154,7 +154,7 @@ impl Repair {
         }
         if self.pending.len() > MEMORY_MAX {
             // Ends a compaction, which uses the same file names. No other one starts before the repair is over.
-            drop(self.log.maintenance.lock());
+            drop(self.log.lock_maintenance());
             self.write_pending()?;
         }
         Ok(self.next_offset > before)
@@ -223,7 +223,7 @@ impl Repair {
         }
         // A bad sector may stay unreadable after a write.
         let can_overwrite = self.is_damaged && file.unreadable().is_empty();
-        let _maintenance = log.maintenance.lock();
+        let _maintenance = log.lock_maintenance();
         log.writer.lock().check_running()?;
         let is_current = {
             let view = log.view.read();
@@ -293,7 +293,7 @@ impl Repair {
                 self.log.writer.lock().stop(error);
             }
         })?;
-        let mut view = self.log.view.write();
+        let mut view = self.log.write_view();
         self.segment.remove_damage(self.offsets.clone());
         view.invalidate();
         Ok(())
@@ -340,7 +340,7 @@ impl Repair {
         // Damaged segments stay in the list, which does not have their size.
         log.list_segments(|other| other != base_offset || self.is_damaged)?;
         {
-            let mut view = log.view.write();
+            let mut view = log.write_view();
             let at = view.segment_at(base_offset);
             view.segments[at] = Arc::clone(&staged);
             view.invalidate();

@@ -125,7 +125,7 @@ impl Log {
         if self.high_watermark() == end_offset || epoch <= self.epoch_at(end_offset - 1).saturating_add(1) {
             return Ok(());
         }
-        let _maintenance = self.maintenance.lock();
+        let _maintenance = self.lock_maintenance();
         *self.replica.led.lock() = Some((end_offset, epoch));
         self.list_segments(|_| true)
     }
@@ -214,6 +214,8 @@ impl Log {
         if self.replica.list_checksum.load(Ordering::Acquire) == checksum {
             return Ok(());
         }
+        // The write may fail, or leave out segments that stay.
+        self.mark_changed();
         if lines.is_empty() {
             remove_if_exists(disk, &path)?;
             disk.sync_dir(&self.dir).map_err(LogError::storage(SYNC, &self.dir))?;

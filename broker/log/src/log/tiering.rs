@@ -256,6 +256,7 @@ impl Log {
         if *saved != wanted {
             let (disk, path) = (self.pool.disk(), self.dir.join(FILE));
             *saved = Saved::Unknown;
+            self.mark_changed();
             if let Some(range) = &range {
                 match write_file(disk, &path, range.text().as_bytes(), true) {
                     Err(error)

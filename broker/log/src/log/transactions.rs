@@ -112,7 +112,7 @@ impl Log {
     ) -> Result<Vec<AbortedTransaction>, LogError> {
         self.collect_aborted(from, to, |segment| {
             self.pool.run_blocking(|| {
-                let _maintenance = self.maintenance.lock();
+                let _maintenance = self.lock_maintenance();
                 self.verify_txn_index(segment)
             })
         })

@@ -47,7 +47,7 @@ impl Log {
         truncate: impl Fn(&mut Writer) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
         self.pool.run_blocking(|| {
-            let _maintenance = self.maintenance.lock();
+            let _maintenance = self.lock_maintenance();
             let mut writer = self.writer.lock();
             writer.check_running()?;
             truncate(&mut writer).inspect_err(|error| writer.stop(error))
@@ -70,7 +70,7 @@ impl Log {
         self.flushed.truncate(offset);
         self.list_segments(|other| other < base_offset)?;
         let (kept, removed) = {
-            let mut view = self.view.write();
+            let mut view = self.write_view();
             let at = view.segment_at(offset);
             let removed = view.segments.split_off(at + 1);
             view.invalidate();
@@ -86,7 +86,7 @@ impl Log {
         let position = active.locate(offset, active.size_bytes())?.unwrap_or(active.size_bytes());
         active.truncate(position, offset)?;
         active.sync_log()?;
-        self.view.write().invalidate();
+        self.write_view().invalidate();
         writer.active = Arc::clone(active);
         writer.end_offset = offset;
         self.lower_recovery_point(offset)?;
@@ -112,7 +112,7 @@ impl Log {
         self.flushed.truncate(offset);
         self.list_segments(|_| false)?;
         let old = {
-            let mut view = self.view.write();
+            let mut view = self.write_view();
             view.invalidate();
             view.end_offset = offset;
             view.start_offset = offset;
@@ -128,7 +128,7 @@ impl Log {
         let segment = Arc::new(Segment::create(&self.pool, &self.dir, offset, Stage::Live, now_ms)?);
         self.flushed.file_created();
         {
-            let mut view = self.view.write();
+            let mut view = self.write_view();
             view.segments = vec![Arc::clone(&segment)];
             view.invalidate();
         }

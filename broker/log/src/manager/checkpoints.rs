@@ -100,14 +100,17 @@ impl Checkpoints {
 }
 
 impl LogManager {
-    /// Writes a checkpoint of all directories.
-    pub(super) fn write_checkpoint(&self, checkpoint: Checkpoint) {
+    /// Writes a checkpoint of all directories. Returns whether all writes have succeeded.
+    pub(super) fn write_checkpoint(&self, checkpoint: Checkpoint) -> bool {
+        let mut is_written = true;
         for (dir_index, directory) in self.directories.iter().enumerate() {
             let written = self.write_checkpoint_in(dir_index, checkpoint);
+            is_written &= written.is_ok();
             if directory.is_online() {
                 directory.set_failure(written.err());
             }
         }
+        is_written
     }
 
     /// Writes a checkpoint of one directory, if it has changed.

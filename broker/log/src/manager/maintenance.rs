@@ -8,7 +8,7 @@ use super::checkpoints::Checkpoint;
 use super::{Intervals, LogManager};
 use crate::{CleanableRange, Log, LogError, OffsetMap, TopicPartition};
 
-/// How often idle logs release memory.
+/// How often idle logs release memory. This is also the longest time between two visits of a log.
 const RELEASE_MEMORY_MS: i64 = 60_000;
 /// When a failed compaction is tried again. The disk may have been full.
 const COMPACTION_RETRY_MS: i64 = 10 * 60_000;
@@ -37,6 +37,8 @@ pub(super) struct Maintenance {
     producer_expiry: Timer,
     release_memory: Timer,
     checkpoints: [(Checkpoint, Timer); 3],
+    /// For each checkpoint: whether a log may have changed since it was written.
+    is_outdated: [bool; 3],
     /// Partitions whose last maintenance failed. Their errors are logged once.
     failing: HashSet<TopicPartition>,
 }
@@ -53,6 +55,7 @@ impl Maintenance {
                 (Checkpoint::LogStart, timer(intervals.start_checkpoint_ms)),
                 (Checkpoint::HighWatermark, timer(intervals.high_watermark_checkpoint_ms)),
             ],
+            is_outdated: [true; 3],
             failing: HashSet::new(),
         }
     }
@@ -75,7 +78,13 @@ impl LogManager {
         let expiry_ms = expiry_ms.unwrap_or(now_ms);
         let release_memory = state.release_memory.is_due(now_ms);
         let mut failed = Vec::new();
-        for log in self.logs() {
+        let changed = self.pool.changed.take().filter(|_| !(retention || producer_expiry || release_memory));
+        // After a failure only a write shows that a directory works again.
+        let has_failure = self.directories.iter().any(|directory| directory.failure().is_some());
+        if has_failure || changed.as_ref().is_none_or(|logs| !logs.is_empty()) {
+            state.is_outdated = [true; 3];
+        }
+        for log in changed.unwrap_or_else(|| self.logs()) {
             if producer_expiry {
                 log.expire_producers(expiry_ms);
             }
@@ -83,6 +92,7 @@ impl LogManager {
                 // The log was deleted.
                 Err(LogError::Closed) => {}
                 Err(error) => {
+                    log.mark_changed();
                     if state.failing.insert(log.partition().clone()) {
                         failed.push((log, error));
                     }
@@ -97,14 +107,16 @@ impl LogManager {
             tracing::error!(partition = %log.partition(), logs = failed.len(), %error, "log maintenance failed");
         }
         self.remove_deleted_dirs(now_ms);
-        for (checkpoint, timer) in &mut state.checkpoints {
-            if timer.is_due(now_ms) {
-                self.write_checkpoint(*checkpoint);
+        let Maintenance { checkpoints, is_outdated, .. } = &mut *state;
+        for ((checkpoint, timer), is_outdated) in checkpoints.iter_mut().zip(is_outdated) {
+            if timer.is_due(now_ms) && *is_outdated {
+                *is_outdated = !self.write_checkpoint(*checkpoint);
             }
         }
     }
 }
 
+/// A step that leaves work for later marks the log as changed.
 fn maintain(
     log: &Log,
     now_ms: i64,
@@ -155,7 +167,9 @@ impl LogManager {
     fn dirtiest_log(&self, cleaner: &Cleaner, now_ms: i64) -> Option<(Arc<Log>, CleanableRange)> {
         let mut logs = self.logs();
         // The copy of a log that moves would start again after each compaction.
-        logs.retain(|log| !self.states.lock().is_moving(log.partition()));
+        logs.retain(|log| {
+            log.config().retention.policy.compact && !self.states.lock().is_moving(log.partition())
+        });
         let cleanable = logs.into_iter().filter_map(|log| {
             let range = log.cleanable(now_ms).unwrap_or_else(|error| {
                 tracing::warn!(partition = %log.partition(), %error, "cannot determine the dirty ratio");

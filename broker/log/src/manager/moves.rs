@@ -106,6 +106,7 @@ impl LogStates {
         self.by_partition.insert(log.partition().clone(), LogState::Open(to, Arc::clone(log)));
         self.counts[from] -= 1;
         self.counts[to] += 1;
+        log.mark_changed();
     }
 
     pub(super) fn is_moving(&self, partition: &TopicPartition) -> bool {

@@ -191,6 +191,11 @@ impl LogManager {
     /// Sets the state of a busy partition. `None` means that it has no log.
     fn set_state(&self, partition: &TopicPartition, directory: usize, state: Option<LogState>) {
         let mut states = self.states.lock();
+        match &state {
+            Some(LogState::Open(_, log)) => self.pool.changed.track(log),
+            // The checkpoints may have to lose an entry.
+            _ => self.pool.changed.add_all(),
+        }
         match state {
             Some(state) => {
                 states.by_partition.insert(partition.clone(), state);

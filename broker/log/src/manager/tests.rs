@@ -1,6 +1,7 @@
 //! Tests of whole data directories on a simulated disk.
 
 mod disks;
+mod idle;
 mod moves;
 mod stops;
 
