@@ -1,5 +1,5 @@
 //! The schedule for flushes by time (`flush.ms`). A log is in the schedule while it has records to flush; one task
-//! flushes all logs. Intervals of 5 s and more are left to the maintenance task, which checks all logs once a second.
+//! flushes all logs. Intervals of 5 s and more are left to the maintenance task, which checks these logs once a second.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

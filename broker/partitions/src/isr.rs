@@ -1,8 +1,9 @@
 //! What the leaders of all partitions share: the brokers that may join an ISR, and the proposed ISR changes that wait for
 //! the controller (Kafka's `AlterPartitionManager`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -35,6 +36,9 @@ pub struct IsrManager {
     unreachable: ArcSwap<Vec<i32>>,
     proposals: Mutex<IsrProposals>,
     proposed: Notify,
+    /// The partitions whose followers the next check examines, by topic id and number.
+    unsettled: Mutex<BTreeSet<(Uuid, i32)>>,
+    health_reports: AtomicU64,
 }
 
 impl IsrManager {
@@ -48,6 +52,8 @@ impl IsrManager {
             unreachable: ArcSwap::default(),
             proposals: Mutex::default(),
             proposed: Notify::new(),
+            unsettled: Mutex::default(),
+            health_reports: AtomicU64::new(0),
         }
     }
 
@@ -97,6 +103,23 @@ impl IsrManager {
 
     pub(crate) fn has_just_left(&self, broker: i32) -> bool {
         self.left.lock().get(&broker).is_some_and(|since| since.elapsed() < LISTED_AFTER_LEAVING)
+    }
+
+    pub(crate) fn add_unsettled(&self, topic_id: Uuid, index: i32) {
+        self.unsettled.lock().insert((topic_id, index));
+    }
+
+    pub(crate) fn take_unsettled(&self) -> BTreeSet<(Uuid, i32)> {
+        std::mem::take(&mut *self.unsettled.lock())
+    }
+
+    /// Records that a replica may need a repair or a comparison before it can be in sync.
+    pub(crate) fn report_health(&self) {
+        self.health_reports.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(crate) fn health_reports(&self) -> u64 {
+        self.health_reports.load(Ordering::Acquire)
     }
 
     pub(crate) fn propose(&self, topic_id: Uuid, index: i32, proposal: IsrProposal) {

@@ -277,6 +277,21 @@ impl Partitions {
         found
     }
 
+    /// Calls [`Partition::check_replicas`] for the partitions that have changed or wait for a follower.
+    pub fn check_unsettled(&self) {
+        for (topic_id, index) in self.isr_manager.take_unsettled() {
+            if let Ok(partition) = self.replica(topic_id, index) {
+                partition.check_replicas();
+            }
+        }
+    }
+
+    /// A number that grows whenever a replica may have begun to need a repair or a comparison with the other replicas. A search that
+    /// has found no such replica need not be repeated until then. Read it before the search.
+    pub fn health_version(&self) -> u64 {
+        self.logs.damage_reports() + self.isr_manager.health_reports()
+    }
+
     /// The counters of all partitions.
     pub fn metrics(&self) -> &PartitionMetrics {
         &self.metrics
@@ -412,6 +427,7 @@ impl Partitions {
     /// Stops or continues to copy a partition, because of a repair.
     pub fn set_held(&self, partition: &Partition, is_held: bool) {
         partition.health().is_held.store(is_held, Ordering::Release);
+        self.isr_manager.report_health();
         self.update_fetchers();
     }
 
@@ -473,6 +489,7 @@ impl Partitions {
             };
             has_new_epochs |= replica.apply_to(partition);
         }
+        self.isr_manager.report_health();
         has_new_epochs |= !new.is_empty();
         // New partitions must not use up the reserve of a full disk, which is needed to delete topics.
         let has_space = self.data_dirs.iter().any(|data_dir| data_dir.can_hold_partitions(new.len()));
@@ -506,6 +523,13 @@ impl Partitions {
             }
         }
         self.table.store(Arc::new(table));
+        // Until now, the periodic checks could not find the new partitions.
+        self.isr_manager.report_health();
+        for replica in
+            replicas.iter().filter(|replica| replica.leadership.is_leader && replica.leadership.is_replicated)
+        {
+            self.isr_manager.add_unsettled(replica.topic_id, replica.index);
+        }
         if has_new_epochs {
             self.leaderships.send_replace(());
         }

@@ -337,6 +337,15 @@ impl Leader {
         (isr != self.partition.isr).then(|| self.propose(isr, context))
     }
 
+    /// Whether all replicas are in sync and have all records. Time alone then changes neither the ISR nor the high watermark.
+    #[must_use]
+    pub fn is_settled(&self, log_end_offset: i64) -> bool {
+        self.proposed.is_none()
+            && self.followers.iter().all(|(replica, progress)| {
+                progress.log_end_offset == log_end_offset && self.partition.isr.contains(replica)
+            })
+    }
+
     fn propose(&mut self, isr: Vec<i32>, context: &Context<'_>) -> IsrProposal {
         assert!(self.proposed.is_none(), "{isr:?} is proposed before {:?} is decided", self.proposed);
         let current = &self.partition.isr;

@@ -92,8 +92,17 @@ pub struct ThreadPool {
 impl ThreadPool {
     /// Starts at most `threads` threads, when there is work for them.
     pub fn new(threads: usize) -> Self {
+        Self::with_idle_max(threads, Duration::from_secs(1))
+    }
+
+    /// One thread that waits between the calls of a periodic task, instead of a new thread for each.
+    pub fn for_periodic_work() -> Self {
+        Self::with_idle_max(1, Duration::from_secs(60))
+    }
+
+    fn with_idle_max(threads: usize, idle_max: Duration) -> Self {
         let mut builder = Builder::new_current_thread();
-        builder.max_blocking_threads(threads).thread_keep_alive(Duration::from_secs(1));
+        builder.max_blocking_threads(threads).thread_keep_alive(idle_max);
         Self { permits: CpuPool::new(threads), runtime: builder.thread_name("millrace").build().ok() }
     }
 

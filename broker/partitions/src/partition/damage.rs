@@ -87,6 +87,7 @@ impl Partition {
         let header = blocking::in_place(read).and_then(|bytes| BatchHeader::parse(&bytes).ok());
         if header.is_some_and(|header| header.base_offset <= offset && header.leader_epoch == epoch) {
             self.health.has_wrong_epochs.store(true, Ordering::Release);
+            self.isr_manager.report_health();
         }
     }
 

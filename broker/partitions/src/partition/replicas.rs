@@ -36,6 +36,8 @@ pub(super) struct Replicas {
     waiting: Vec<(OffsetAndEpoch, oneshot::Sender<Result<(), ErrorCode>>)>,
     /// Size of the records above the high watermark, for fetches that wait for a number of bytes.
     uncommitted_bytes: usize,
+    /// Whether [`Partition::check_replicas`] will be called.
+    awaits_check: bool,
 }
 
 impl Replicas {
@@ -139,6 +141,7 @@ impl Partition {
             has_read_replicas: false,
             waiting: Vec::new(),
             uncommitted_bytes: 0,
+            awaits_check: false,
         };
         self.advance_commits(replicas.insert(Box::new(new)));
     }
@@ -173,6 +176,8 @@ impl Partition {
     }
 
     fn advance_commits_at(&self, now_ms: i64, replicas: &mut Replicas) {
+        // Each change of the log, the followers or the metadata gets here.
+        self.schedule_check(replicas);
         let before = self.log.high_watermark();
         if let Some(offset) = self.with_context_at(now_ms, |context| replicas.leader.high_watermark(context))
         {
@@ -365,7 +370,7 @@ impl Partition {
     }
 
     /// Proposes ISR changes that no Fetch triggers, such as the removal of a slow follower, and drops requests that have timed
-    /// out. Called regularly.
+    /// out. Called regularly after a change, until all followers are in sync and have all records.
     pub fn check_replicas(&self) {
         if !self.leadership().is_replicated {
             return;
@@ -375,6 +380,16 @@ impl Partition {
             self.advance_commits(replicas);
             let proposal = self.with_context(|context| replicas.leader.check_isr(context));
             proposal.into_iter().for_each(|proposal| self.propose(proposal));
+            replicas.awaits_check = false;
+            if !replicas.waiting.is_empty() || !replicas.leader.is_settled(self.log.end_offset()) {
+                self.schedule_check(replicas);
+            }
+        }
+    }
+
+    fn schedule_check(&self, replicas: &mut Replicas) {
+        if !std::mem::replace(&mut replicas.awaits_check, true) {
+            self.isr_manager.add_unsettled(self.topic_id, self.index());
         }
     }
 

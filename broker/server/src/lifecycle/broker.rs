@@ -22,6 +22,7 @@ use millrace_protocol::messages::broker_registration::{BrokerRegistrationRequest
 use millrace_protocol::messages::resign_replicas::{ResignReplicasRequest, ResignReplicasRequestReplica};
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::{ControllerError, Quorum, QuorumStatus};
+use millrace_runtime::clock::next_tick;
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_runtime::{Tasks, blocking};
 use millrace_service::config::LiveConfig;
@@ -496,7 +497,7 @@ impl BrokerLifecycle {
                 _ = offline_dirs.changed() => {}
                 () = self.metadata.wait_until(|| self.reports_cordoned_dirs()), if !reports_cordoned_dirs => {}
                 _ = applied.changed(), if needs_heartbeats => {}
-                () = tokio::time::sleep(interval), if needs_heartbeats => {}
+                () = next_tick(interval), if needs_heartbeats => {}
             }
         }
     }

@@ -7,10 +7,10 @@ use futures_util::future::join_all;
 use millrace_metadata::image::ClusterImage;
 use millrace_network::Peers;
 use millrace_partitions::{ClusterClock, Partitions};
-use millrace_runtime::clock::{now_ms, steady_ms};
+use millrace_runtime::clock::{next_tick, now_ms, steady_ms};
 use millrace_runtime::rate_limit::RateLimited;
 use millrace_service::metadata::MetadataView;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::warn;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ pub(crate) async fn compare_clocks(
                 warn!("no other broker has told its time, so records expire by the clock of this one");
                 clock.trust_own();
             }
-            sleep(if clock.confirmed_ms().is_some() { INTERVAL } else { FIRST_INTERVAL }).await;
+            next_tick(if clock.confirmed_ms().is_some() { INTERVAL } else { FIRST_INTERVAL }).await;
         }
     }
 }

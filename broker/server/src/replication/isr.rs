@@ -2,6 +2,7 @@
 //! request at a time, for all partitions (Kafka's `AlterPartitionManager`).
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use millrace_protocol::messages::alter_partition::{AlterPartitionRequest, AlterP
 use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::IsrResponse;
-use tokio::time::MissedTickBehavior;
+use millrace_runtime::clock::next_tick;
 use tracing::{debug, info, warn};
 
 use super::Replication;
@@ -22,14 +23,14 @@ const RETRY: Duration = Duration::from_millis(50);
 
 /// Runs until it is cancelled.
 pub(super) async fn run(replication: Arc<Replication>) {
-    let mut check = tokio::time::interval(CHECK_INTERVAL);
-    check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut check = pin!(tokio::time::sleep(Duration::ZERO));
     let mut waiting = IsrProposals::new();
     loop {
         tokio::select! {
             biased;
-            _ = check.tick() => {
-                replication.partitions.for_each(|partition| partition.check_replicas());
+            () = &mut check => {
+                check.set(next_tick(CHECK_INTERVAL));
+                replication.partitions.check_unsettled();
             }
             () = tokio::time::sleep(RETRY), if !waiting.is_empty() => {
                 waiting = propose(&replication, std::mem::take(&mut waiting)).await;

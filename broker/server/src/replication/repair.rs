@@ -2,6 +2,7 @@
 //! over, if another replica has the records.
 
 use std::collections::{HashMap, HashSet};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -19,10 +20,10 @@ use millrace_protocol::messages::describe_replicas::{
 use millrace_protocol::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use millrace_protocol::messages::resign_replicas::ResignReplicasRequestReplica;
 use millrace_runtime::blocking;
-use millrace_runtime::clock::now_ms;
+use millrace_runtime::clock::{next_tick, now_ms};
 use millrace_runtime::rate_limit::RateLimited;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use super::Replication;
@@ -82,13 +83,19 @@ pub(super) async fn run(replication: Arc<Replication>) {
     let (mut repairs, mut in_progress) = (JoinSet::new(), HashSet::new());
     let key = |partition: &Partition| (partition.topic_id(), partition.index());
     let mut waiting: Vec<Arc<Partition>> = Vec::new();
-    let mut check = tokio::time::interval(CHECK_INTERVAL);
-    check.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    // The health version at which no replica was held or damaged.
+    let mut healthy_version = None;
+    let mut check = pin!(tokio::time::sleep(Duration::ZERO));
     loop {
         tokio::select! {
             biased;
             Some(Ok(done)) = repairs.join_next() => drop(in_progress.remove(&done)),
-            _ = check.tick() => {
+            () = &mut check => {
+                check.set(next_tick(CHECK_INTERVAL));
+                let version = Some(replication.partitions.health_version());
+                if version == healthy_version {
+                    continue;
+                }
                 let held = replication.partitions.matching(|it| it.health().is_held.load(Ordering::Acquire));
                 let still_held = held.iter().filter_map(|partition| {
                     let has_leader = partition.leadership().leader_id != NO_LEADER;
@@ -102,7 +109,9 @@ pub(super) async fn run(replication: Arc<Replication>) {
                 held_since = still_held.collect();
                 if waiting.is_empty() {
                     let is_wrong = |it: &Partition| it.log().needs_repair() || it.health().has_wrong_epochs.load(Ordering::Acquire);
-                    waiting = replication.partitions.matching(|it| is_wrong(it) && !it.data_dir().is_offline() && !in_progress.contains(&key(it)));
+                    waiting = replication.partitions.matching(is_wrong);
+                    healthy_version = version.filter(|_| waiting.is_empty() && held.is_empty() && in_progress.is_empty());
+                    waiting.retain(|partition| !partition.data_dir().is_offline() && !in_progress.contains(&key(partition)));
                 }
             }
         }

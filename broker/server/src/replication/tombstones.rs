@@ -11,6 +11,7 @@ use millrace_metadata::image::{ClusterImage, PartitionImage};
 use millrace_partitions::Partition;
 use millrace_protocol::messages::describe_replicas::DescribeReplicasRequestReplica;
 use millrace_runtime::blocking;
+use millrace_runtime::clock::next_tick;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -61,10 +62,14 @@ pub(super) async fn run(replication: Arc<Replication>) {
         }
         // A log can also be opened later, when its disk works again.
         let due = Instant::now() + replication.config.load().log.cleaner.back_off;
+        let mut searched_version = None;
         loop {
-            tokio::time::sleep(INTERVAL_MIN).await;
+            next_tick(INTERVAL_MIN).await;
+            let version = replication.partitions.health_version();
+            let has_changed = searched_version.replace(version) != Some(version);
             if Instant::now() >= due
-                || !replication.partitions.matching(|partition| unchecked_end(partition) >= 0).is_empty()
+                || has_changed
+                    && !replication.partitions.matching(|partition| unchecked_end(partition) >= 0).is_empty()
             {
                 break;
             }

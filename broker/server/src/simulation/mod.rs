@@ -15,6 +15,7 @@ mod faults;
 mod fetchers;
 mod files;
 mod handovers;
+mod idle;
 mod leader_changes;
 mod network;
 mod recovery;

@@ -4,7 +4,8 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_runtime::clock::now_ms;
+use millrace_runtime::blocking::ThreadPool;
+use millrace_runtime::clock::{next_tick, now_ms};
 use millrace_runtime::{Tasks, blocking};
 use millrace_service::controller::run_elections;
 use millrace_service::coordinators;
@@ -15,10 +16,11 @@ use tracing::warn;
 
 use crate::replication::{Replication, compare_clocks};
 use crate::requests::Services;
-use crate::watchdog;
+use crate::{allocator, watchdog};
 
 /// How often the logs are checked. Less frequent work has its own interval.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
+const LOG_INTERVAL_MS: i64 = LOG_INTERVAL.as_millis() as i64;
 pub(crate) const METADATA_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of logs that are flushed at the same time.
 const FLUSHERS_MAX: usize = 8;
@@ -118,12 +120,16 @@ async fn apply_reloads(services: Arc<Services>) {
 }
 
 async fn maintain_logs(services: Arc<Services>) {
+    let thread = ThreadPool::for_periodic_work();
     loop {
-        tokio::time::sleep(LOG_INTERVAL).await;
+        next_tick(LOG_INTERVAL).await;
         end_overdue_holds(&services).await;
         let partitions = Arc::clone(&services.partitions);
-        let can_reopen_partitions = blocking::run(move || {
-            partitions.logs().maintenance_with_expiry(now_ms(), partitions.clock().confirmed_ms());
+        let can_reopen_partitions = thread.run(move || {
+            // Without the rounding, work would wait for another tick whenever the previous one was a millisecond late.
+            let tick_ms = now_ms() / LOG_INTERVAL_MS * LOG_INTERVAL_MS;
+            partitions.logs().maintenance_with_expiry(tick_ms, partitions.clock().confirmed_ms());
+            allocator::release_free_memory();
             partitions.check_disks()
         });
         if can_reopen_partitions.await {

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use millrace_network::ListenerTls;
-use millrace_runtime::blocking;
+use millrace_runtime::blocking::ThreadPool;
+use millrace_runtime::clock::next_tick;
 use millrace_service::config::ServerConfig;
 
 /// The files are compared by content. Kubernetes replaces a link to their directory, which inotify reports as a removal.
@@ -30,10 +31,11 @@ impl Certificates {
     }
 
     pub(super) async fn follow_files(self) {
+        let thread = ThreadPool::for_periodic_work();
         while !self.0.is_empty() {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
+            next_tick(RELOAD_INTERVAL).await;
             let all = self.0.clone();
-            blocking::run(move || all.iter().for_each(|tls| tls.reload())).await;
+            thread.run(move || all.iter().for_each(|tls| tls.reload())).await;
         }
     }
 }
