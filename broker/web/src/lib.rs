@@ -176,7 +176,13 @@ fn is_behind(partition: &PartitionImage, broker: i32) -> bool {
         && !partition.adding_replicas.contains(&broker)
 }
 
-async fn get_metrics(State(state): State<HttpState>) -> Response {
+async fn get_metrics(State(state): State<HttpState>, uri: axum::http::Uri) -> Response {
+    if uri.query() == Some("summary") {
+        let text = blocking::run(move || {
+            metrics::summary(&state.metrics, state.service.get().map(|service| &**service))
+        });
+        return ([(CONTENT_TYPE, prometheus::TEXT_FORMAT)], text.await).into_response();
+    }
     let mut record_times = Arc::clone(&state.record_times).lock_owned().await;
     let mut queues = Vec::new();
     if let Some(service) = state.service.get() {

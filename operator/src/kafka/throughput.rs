@@ -12,6 +12,8 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 
 const METRICS_PORT: u16 = 9644;
+/// Has only the metrics below and a few others. Earlier brokers ignore the query, and send all.
+const SUMMARY_PATH: &str = "/metrics?summary";
 /// For one broker.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -69,10 +71,13 @@ impl MetricsClient {
     ) -> anyhow::Result<Samples> {
         let mut sums = Sums { topics, groups, found: Samples::default() };
         for host in hosts {
-            tokio::time::timeout(TIMEOUT, self.read(host, |buffer| sums.take_lines(buffer)))
-                .await
-                .with_context(|| format!("{host}: no response in time"))?
-                .with_context(|| host.clone())?;
+            tokio::time::timeout(
+                TIMEOUT,
+                self.read_path(host, SUMMARY_PATH, |buffer| sums.take_lines(buffer)),
+            )
+            .await
+            .with_context(|| format!("{host}: no response in time"))?
+            .with_context(|| host.clone())?;
         }
         Ok(sums.found)
     }
@@ -81,10 +86,19 @@ impl MetricsClient {
     pub async fn read(
         &self,
         host: &str,
+        take_lines: impl FnMut(&mut Vec<u8>) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.read_path(host, "/metrics", take_lines).await
+    }
+
+    async fn read_path(
+        &self,
+        host: &str,
+        path: &str,
         mut take_lines: impl FnMut(&mut Vec<u8>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-        let url = format!("http://{host}:{METRICS_PORT}/metrics").parse()?;
+        let url = format!("http://{host}:{METRICS_PORT}{path}").parse()?;
         let (mut body, mut buffer) = (self.http.get(url).await?.into_body(), Vec::new());
         while let Some(frame) = body.frame().await {
             buffer.extend_from_slice(frame?.data_ref().map_or(&[][..], |data| data));

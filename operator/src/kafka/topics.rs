@@ -106,6 +106,21 @@ pub async fn describe(
     Ok(described.into_iter().map(|(name, result)| (name, ignore_unknown_topic(result))).collect())
 }
 
+/// As [`describe`], from the client's last metadata. `None` unless it has all topics with all their leaders.
+pub(super) fn describe_cached(
+    admin: &Admin,
+    names: &[String],
+) -> Option<BTreeMap<String, Result<Option<TopicView>, ClientError>>> {
+    let cluster = admin.client().cluster();
+    let described = names.iter().map(|name| {
+        let topic = cluster.topics.get(name.as_str())?;
+        let is_complete =
+            topic.error.is_ok() && topic.partitions.iter().all(|partition| partition.leader.is_some());
+        is_complete.then(|| (name.clone(), Ok(Some(TopicView::clone(topic)))))
+    });
+    described.collect()
+}
+
 /// The reassignments in progress of these topics.
 pub async fn reassignments(
     admin: &Admin,

@@ -107,6 +107,10 @@ fn metrics_show_throughput_and_offsets() {
     let bytes = five.len() as f64;
     assert_eq!(produce(&mut client, "shown", five).error_code, ErrorCode::NONE);
     let (status, metrics) = get(http, "/metrics");
+    let summary = get(http, "/metrics?summary").1;
+    let bytes_in = |line: &&str| line.starts_with("kafka_server_brokertopicmetrics_bytesin_total{");
+    assert_eq!(summary.lines().rfind(bytes_in).unwrap(), metrics.lines().rfind(bytes_in).unwrap());
+    assert!(summary.contains("millrace_share_group_refused_consumer") && !summary.contains("partition="));
     assert_eq!(status, 200);
     let expected = [
         ("kafka_server_brokertopicmetrics_messagesin_total{topic=\"shown\"}", 5.0),

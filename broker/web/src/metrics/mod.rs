@@ -86,6 +86,16 @@ pub(super) fn scrape(
     Ok(Body::from_stream(futures_util::stream::iter(pieces.map(Ok::<_, Infallible>))))
 }
 
+/// The metrics that the operator polls. They need no look at any partition.
+pub(super) fn summary(metrics: &Metrics, service: Option<&Service>) -> String {
+    let mut exposition = Exposition::default();
+    topics(&mut exposition, metrics);
+    if let Some(service) = service {
+        queues::write_refusals(&mut exposition, service);
+    }
+    exposition.into_text()
+}
+
 fn build_info(exposition: &mut Exposition) {
     exposition.start_gauge("millrace_build_info", "Version of the broker.");
     let version = Labels::new(&[("version", &env!("CARGO_PKG_VERSION"))]);

@@ -66,13 +66,7 @@ impl QueueMetrics {
             "Dead letters that this broker has stored for share groups.",
             statistics.dead_letters,
         );
-        out.start_gauge(
-            "millrace_share_group_refused_consumer",
-            "1 if a Kafka consumer has tried to join this share group in the last five minutes. It needs another group.id.",
-        );
-        for group in service.queues_with_refused_consumers() {
-            out.write_sample(&Labels::new(&[("group", &group)]), 1);
-        }
+        write_refusals(&mut out, service);
         write_problems(&mut out, service);
         Self { counters: out.into_text(), members, rows, led: statistics.partitions }
     }
@@ -125,6 +119,16 @@ impl QueueMetrics {
 impl Row {
     fn labels(&self) -> Labels {
         labels(&self.group, &self.position.topic, self.position.index)
+    }
+}
+
+pub(super) fn write_refusals(out: &mut Exposition, service: &Service) {
+    out.start_gauge(
+        "millrace_share_group_refused_consumer",
+        "1 if a Kafka consumer has tried to join this share group in the last five minutes. It needs another group.id.",
+    );
+    for group in service.queues_with_refused_consumers() {
+        out.write_sample(&Labels::new(&[("group", &group)]), 1);
     }
 }
 

@@ -49,6 +49,8 @@ pub(super) struct Poller {
     /// `None` as long as the cluster has one broker.
     replication: Option<ReplicationSummary>,
     partition_count: usize,
+    /// Whether this poll has read the metadata of all topics.
+    has_metadata: bool,
     faults: BrokerFaults,
     polls: u64,
 }
@@ -72,6 +74,7 @@ impl Poller {
             hanging: Detector::default(),
             replication: None,
             partition_count: 0,
+            has_metadata: false,
             faults,
             polls: 0,
         }
@@ -119,12 +122,14 @@ impl Poller {
     }
 
     async fn poll_replication(&mut self, brokers: usize) -> ReplicationSummary {
+        self.has_metadata = false;
         let is_behind = self.replication.as_ref().is_none_or(|replication| replication.under_replicated > 0);
         let is_due =
             self.polls.is_multiple_of(STATS_EVERY) || is_behind || self.partition_count <= FEW_PARTITIONS;
         if is_due && (brokers > 1 || self.replication.is_some()) {
             match cluster::replica_sets(&self.admin).await {
                 Ok(partitions) => {
+                    self.has_metadata = true;
                     let mut reassignments = BTreeMap::new();
                     if ReplicationSummary::new(&partitions).under_replicated > 0 {
                         // After an error, new replicas count as lagging, which is the safe side.
@@ -198,7 +203,12 @@ impl Poller {
         if names.is_empty() {
             return;
         }
-        let views = match topics::describe(&self.admin, names.clone()).await {
+        let cached = if self.has_metadata { topics::describe_cached(&self.admin, &names) } else { None };
+        let described = match cached {
+            Some(views) => Ok(views),
+            None => topics::describe(&self.admin, names.clone()).await,
+        };
+        let views = match described {
             Ok(views) => views,
             Err(error) => names.iter().map(|name| (name.clone(), Err(error.clone()))).collect(),
         };
