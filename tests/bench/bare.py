@@ -1,6 +1,7 @@
 """Runs tests/examples/bare_loop.rs with the requests that the Java client has sent to a broker."""
 
 import contextlib
+import os
 import platform
 import re
 import shutil
@@ -13,7 +14,8 @@ import compare
 import load
 
 PACKAGE = brokers.OUTPUT / "bare"
-PROGRAM = PACKAGE / "target/release/bare_loop"
+COMPILED = os.environ.get("MILLRACE_BARE_LOOP")
+PROGRAM = COMPILED or PACKAGE / "target/release/bare_loop"
 # A package of its own, because the example's package takes minutes to compile.
 MANIFEST = f"""
 package = {{ name = "bare_loop", edition = "2024" }}
@@ -39,7 +41,8 @@ class BareLoop(contextlib.ExitStack):
 
     def __init__(self, nodes: int) -> None:
         super().__init__()
-        build()
+        if not COMPILED:
+            build()
         self.directory = Path(self.enter_context(brokers.temporary_directory()))
         self.pids: list[int] = []
         ports: list[str] = []

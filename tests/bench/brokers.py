@@ -31,7 +31,7 @@ def temporary_directory(parent: Path = OUTPUT) -> tempfile.TemporaryDirectory[st
 class Cluster(contextlib.ExitStack):
     """Brokers on loopback that are also controllers. With `protocol`, each has a second listener.
 
-    After an error, the output of the brokers is in target/bench/failed-*.log.
+    A setting whose name is in capitals is an environment variable. After an error, the output of the brokers is in target/bench/failed-*.log.
     """
 
     def __init__(self, program: Path | None, nodes: int = 1, settings: Sequence[str] = (), protocol: str | None = None, parent: Path = OUTPUT) -> None:
@@ -48,12 +48,14 @@ class Cluster(contextlib.ExitStack):
                 broker = self.brokers[node] = compare.Kafka(home) if self.is_kafka else compare.Millrace(home, program=program)
                 broker.data, broker.log = self.directory / str(node), self.log
                 self.place(node, broker)
-            common = dict(line.split("=", 1) for line in [*self.common_settings(protocol), *settings])
+            variables = [line for line in settings if line.partition("=")[0].isupper()]
+            common = dict(line.split("=", 1) for line in [*self.common_settings(protocol), *settings] if line not in variables)
             second = {node: (broker.host, compare.free_port()) for node, broker in self.brokers.items()}
             for node, broker in self.brokers.items():
                 listeners = f"PLAINTEXT://{broker.bootstrap},CONTROLLER://{broker.host}:{broker.controller_port}"
                 listeners += ",SECOND://{}:{}".format(*second[node]) if protocol else ""
                 broker.overrides |= {"node.id": node, "listeners": listeners, **common}
+                broker.launcher += ("env", *variables)
                 if self.is_kafka:
                     broker.format()
             for broker in self.brokers.values():

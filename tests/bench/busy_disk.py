@@ -73,7 +73,7 @@ def run_uncached(client: load.Client, cluster: brokers.Cluster, job: Job) -> Win
 
 def measure_broker(client: load.Client, name: str, program: Path | None, root: Path, job: Job, arguments: argparse.Namespace) -> Window:
     scale = arguments.scale
-    with brokers.Cluster(program, settings=brokers.RETENTION, parent=root) as cluster:
+    with brokers.Cluster(program, settings=contenders.settings(arguments, name), parent=root) as cluster:
         client.store(cluster, job.consume)
         cluster.create(job.topic, load.PARTITIONS, TOPIC)
         client.stagger(cluster, scale, job.topic, SEGMENT_BYTES)

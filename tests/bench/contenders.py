@@ -1,9 +1,10 @@
-"""Millrace, its rival and the bare loop, which are started and warmed once and then take turns."""
+"""Millrace, its rivals and the bare loop, which are started and warmed once and then take turns."""
 
 import argparse
 import contextlib
 import dataclasses
 import functools
+import itertools
 import signal
 import subprocess
 import time
@@ -18,7 +19,7 @@ from cases import CASES, STORED_RECORDS, Case
 from load import Job, Window
 from report import progress
 
-MILLRACE, KAFKA, BARE = "Millrace", "Apache Kafka", "bare loop"
+MILLRACE, KAFKA, BASELINE, BARE = "Millrace", "Apache Kafka", "baseline", "bare loop"
 PAIRS_MIN, PAIRS = 3, 5
 # For one and three brokers: the case that warms Kafka first, its records at least, and the seconds at most.
 FIRST_WARM_UP = {1: ("baseline", 5_000_000, 70), 3: ("three", 5_000_000, 360)}
@@ -31,10 +32,33 @@ WINDOW_MAX_S = 6
 COMPILER_SHARE_MAX = 0.15
 
 
+def assignment(text: str) -> str:
+    if text.find("=") < 1:
+        raise argparse.ArgumentTypeError(f"{text} is not NAME=VALUE")
+    return text
+
+
+def parse_arguments(parser: argparse.ArgumentParser) -> argparse.Namespace:
+    """Adds the options that choose the contenders, and parses the command line."""
+    parser.add_argument("--baseline", type=Path, metavar="PROGRAM", help="compare with another build of millrace instead of Kafka")
+    kafka = parser.add_mutually_exclusive_group()
+    kafka.add_argument("--with-kafka", action="store_true", help="measure Kafka beside the baseline")
+    kafka.add_argument("--without-kafka", action="store_true", help="measure only Millrace and the bare loop")
+    for option, whose in {"--set": "Millrace", "--baseline-set": "the baseline, which is the same program by default"}.items():
+        text = f"a setting, or in capitals an environment variable, for {whose}; can be repeated"
+        parser.add_argument(option, type=assignment, action="append", default=[], metavar="NAME=VALUE", help=text)
+    return parser.parse_args()
+
+
 def programs(arguments: argparse.Namespace) -> dict[str, Path | None]:
-    """The rival is first, so that the client is warm when Millrace's turn comes."""
-    rival = {"baseline": arguments.baseline} if arguments.baseline else {} if arguments.without_kafka else {KAFKA: brokers.KAFKA}
-    return {**rival, MILLRACE: compare.MILLRACE}
+    """The rivals are first, so that the client is warm when Millrace's turn comes."""
+    baseline = {BASELINE: arguments.baseline or compare.MILLRACE} if arguments.baseline or arguments.baseline_set else {}
+    kafka = {KAFKA: brokers.KAFKA} if arguments.with_kafka or not (baseline or arguments.without_kafka) else {}
+    return {**kafka, **baseline, MILLRACE: compare.MILLRACE}
+
+
+def settings(arguments: argparse.Namespace, contender: str) -> list[str]:
+    return [*brokers.RETENTION, *{MILLRACE: arguments.set, BASELINE: arguments.baseline_set}.get(contender, [])]
 
 
 class Contenders(contextlib.ExitStack):
@@ -43,7 +67,7 @@ class Contenders(contextlib.ExitStack):
         self.client, self.arguments, self.has_stored = client, arguments, False
         with contextlib.ExitStack() as stack:
             self.clusters = {
-                name: stack.enter_context(brokers.Cluster(program, nodes, brokers.RETENTION, "SSL"))
+                name: stack.enter_context(brokers.Cluster(program, nodes, settings(arguments, name), "SSL"))
                 for name, program in programs(arguments).items()
             }
             self.bare = stack.enter_context(BareLoop(nodes))
@@ -143,11 +167,11 @@ class Contenders(contextlib.ExitStack):
             self.window(BARE, case, "warming ", seen)
 
         windows: dict[str, list[Window]] = {contender: [] for contender in self.servers}
-        started = time.monotonic()
+        started, orders = time.monotonic(), itertools.cycle(itertools.permutations(reversed(self.clusters)))
         for pair in range(self.arguments.pairs or PAIRS):
             if pair >= PAIRS_MIN and not self.arguments.pairs and time.monotonic() + (time.monotonic() - started) / pair > deadline:
                 break
-            for contender in list(self.clusters)[:: 1 if pair % 2 else -1]:
+            for contender in next(orders):
                 windows[contender].append(self.window(contender, case))
             if pair < PAIRS_MIN or self.arguments.pairs:
                 windows[BARE].append(self.window(BARE, case, seen=windows[MILLRACE][-1]))

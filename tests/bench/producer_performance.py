@@ -8,12 +8,11 @@ import os
 import re
 import statistics
 import subprocess
-from pathlib import Path
 
 import brokers
 import compare
 import load
-from contenders import BARE, COMPILER_SHARE_MAX, KAFKA, MILLRACE, Contenders
+from contenders import BARE, COMPILER_SHARE_MAX, KAFKA, MILLRACE, Contenders, parse_arguments
 from load import Job, Window
 from report import ratios, spread, table
 
@@ -60,10 +59,7 @@ def main() -> None:
     parser.add_argument("--warm-up", type=float, default=1, metavar="FACTOR", help="multiplies the longest time that Kafka is warmed")
     parser.add_argument("--scale", type=float, default=1, metavar="FACTOR", help="multiplies the records of each window")
     parser.add_argument("--perf", action="store_true", help="run `perf record -g` on Millrace and the bare loop in further windows")
-    rival = parser.add_mutually_exclusive_group()
-    rival.add_argument("--without-kafka", action="store_true", help="measure only Millrace and the bare loop")
-    rival.add_argument("--baseline", type=Path, metavar="PROGRAM", help="compare with another build of millrace instead of Kafka")
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser)
     if min(arguments.pairs, arguments.warm_up, arguments.scale) <= 0:
         parser.error("--pairs, --warm-up and --scale must be positive")
     arguments.warm_up *= WARM_UP_SHARE

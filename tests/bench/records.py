@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
 """Measures the CPU time per record and the latency of Millrace beside a warm Apache Kafka and a bare loop.
 
-Each case is saved in target/bench/records when it ends, so --only repeats single cases of an earlier run. Runs that change
-the rival, the load or the disk are saved in target/bench/trial. broker/docs/performance.md describes the method.
-$MILLRACE_BIN replaces target/release/millrace.
+Each case is saved in target/bench/records when it ends, so --only repeats single cases of an earlier run. Runs without Kafka,
+or with other settings, loads or disks, are saved in target/bench/trial. broker/docs/performance.md describes the method.
+$MILLRACE_BIN replaces target/release/millrace, and $MILLRACE_BARE_LOOP names a bare loop that is already compiled.
 """
 
 import argparse
@@ -22,7 +22,7 @@ import compare
 import load
 import records_report
 from cases import BUSY_DISK, CASES
-from contenders import Contenders, programs
+from contenders import KAFKA, Contenders, parse_arguments, programs
 from report import describe_failure, progress
 
 # In the order in which they run: all cases of one broker, then those of three. The busy disk has its own brokers.
@@ -84,10 +84,7 @@ def main() -> None:
     parser.add_argument("--disk-share", type=float, default=0.5, metavar="SHARE", help="of the busy disk's rate that the producer uses (default: 0.5)")
     parser.add_argument("--disk-seconds", type=int, default=300, metavar="SECONDS", help="for which the busy disk is measured (default: 300)")
     parser.add_argument("--perf", action="store_true", help="run `perf record -g` on Millrace and the bare loop in further windows")
-    rival = parser.add_mutually_exclusive_group()
-    rival.add_argument("--without-kafka", action="store_true", help="measure only Millrace and the bare loop")
-    rival.add_argument("--baseline", type=Path, metavar="PROGRAM", help="compare with another build of millrace instead of Kafka")
-    arguments = parser.parse_args()
+    arguments = parse_arguments(parser)
     if min(arguments.scale, arguments.warm_up, arguments.disk_share, arguments.disk_seconds, 1 if arguments.pairs is None else arguments.pairs) <= 0 or arguments.volume_rate < 0:
         parser.error("--scale, --warm-up, --disk-share, --disk-seconds and --pairs must be positive, and --volume-rate must not be negative")
     if arguments.disk_share > 1:
@@ -97,8 +94,8 @@ def main() -> None:
     for program in [] if arguments.saved else programs(arguments).values():
         if program and not os.access(program, os.X_OK):
             parser.error(f"cannot run {program}; `make broker` builds millrace")
-    changes = ["without_kafka", "baseline", "scale", "volume_rate", "disk_share", "disk_seconds"]
-    is_trial = any(getattr(arguments, name) != parser.get_default(name) for name in changes)
+    changes = ["set", "scale", "volume_rate", "disk_share", "disk_seconds"]
+    is_trial = KAFKA not in programs(arguments) or any(getattr(arguments, name) != parser.get_default(name) for name in changes)
     directory = brokers.OUTPUT / ("trial" if is_trial else "records")
     directory.mkdir(parents=True, exist_ok=True)
     names = [name for name in NAMES if name in (arguments.only or NAMES)]

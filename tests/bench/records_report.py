@@ -6,7 +6,7 @@ from pathlib import Path
 
 import charts
 from cases import BUSY_DISK, CASES
-from contenders import BARE, COMPILER_SHARE_MAX, KAFKA, MILLRACE
+from contenders import BARE, BASELINE, COMPILER_SHARE_MAX, KAFKA, MILLRACE
 from load import Window
 from report import ratios, spread, table
 
@@ -29,10 +29,6 @@ def median(result: dict, contender: str, figure: str) -> float:
 def is_steady(result: dict) -> bool:
     """The JVM may begin to compile again after its warm-up."""
     return result.get("is_steady", True) and statistics.median(values(result, KAFKA, "compiler_share") or [0]) < COMPILER_SHARE_MAX
-
-
-def rival(result: dict) -> str:
-    return "baseline" if "baseline" in result.get("windows", {}) else KAFKA
 
 
 def cpu_table(results: Results, other: str) -> str:
@@ -124,7 +120,8 @@ def page(saved: Results, directory: Path) -> str:
     """Returns the Markdown, and draws its charts in the directory."""
     cases = {name: result for name, result in saved.items() if name in CASES}
     passed = {name: result for name, result in cases.items() if "error" not in result}
-    other = min(map(rival, saved.values()), key=lambda name: name == KAFKA)
+    rivals = [name for name in [KAFKA, BASELINE] if any(name in result.get("windows", {}) for result in saved.values())] or [KAFKA]
+    other = rivals[0]
     parts = list(dict.fromkeys(result["note"] + (f" {result['kafka']}." if KAFKA in result.get("windows", {}) else "") for result in saved.values()))
     if passed:
         groups = {
@@ -134,16 +131,19 @@ def page(saved: Results, directory: Path) -> str:
         (directory / "performance-cpu.svg").write_text(charts.bars(f"CPU time per record{legend(groups)}", "µs", groups))
         parts.append("![CPU time per record in each case](performance-cpu.svg)")
     if cases:
-        parts.append(cpu_table(cases, other))
+        parts += [cpu_table(cases, rival) for rival in rivals]
     if passed:
-        parts.append(throughput_table(passed, other))
+        parts += [throughput_table(passed, rival) for rival in rivals]
 
     titles = {"three-paced": "three brokers, 10,000/s", BUSY_DISK: "busy disk"}
     timed = {name: saved[name] for name in titles if "windows" in saved.get(name, {})}
     if groups := {label: group for name, result in timed.items() for label, group in latencies(titles[name], result, other).items()}:
         (directory / "performance-latency.svg").write_text(charts.bars(f"Latency of a producer{legend(groups)}", "ms", groups))
-        rows = [[label, spread(group[MILLRACE], 1), spread(group[other], 1), spread(ratios(*group.values()), 3)] for label, group in groups.items()]
-        parts += ["![Latency of a producer](performance-latency.svg)", table([["latency, ms", MILLRACE, other, "ratio"], *rows])]
+        parts.append("![Latency of a producer](performance-latency.svg)")
+        for rival in rivals:
+            groups = {label: group for name, result in timed.items() for label, group in latencies(titles[name], result, rival).items()}
+            rows = [[label, spread(group[MILLRACE], 1), spread(group[rival], 1), spread(ratios(*group.values()), 3)] for label, group in groups.items()]
+            parts.append(table([["latency, ms", MILLRACE, rival, "ratio"], *rows]))
     if BUSY_DISK in saved:
         parts.append(busy_disk_note(saved[BUSY_DISK], other) if BUSY_DISK in timed else f"The case `{BUSY_DISK}` failed.")
     return "\n\n".join([*parts, *(conditions(passed, other) if passed else [])])
