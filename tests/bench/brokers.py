@@ -34,6 +34,8 @@ class Cluster(contextlib.ExitStack):
     A setting whose name is in capitals is an environment variable. After an error, the output of the brokers is in target/bench/failed-*.log.
     """
 
+    further_listeners: Sequence[str] = ()
+
     def __init__(self, program: Path | None, nodes: int = 1, settings: Sequence[str] = (), protocol: str | None = None, parent: Path = OUTPUT) -> None:
         super().__init__()
         self.is_kafka = program is KAFKA
@@ -54,6 +56,7 @@ class Cluster(contextlib.ExitStack):
             for node, broker in self.brokers.items():
                 listeners = f"PLAINTEXT://{broker.bootstrap},CONTROLLER://{broker.host}:{broker.controller_port}"
                 listeners += ",SECOND://{}:{}".format(*second[node]) if protocol else ""
+                listeners += "".join(f",{name}://{broker.host}:{compare.free_port()}" for name in self.further_listeners)
                 broker.overrides |= {"node.id": node, "listeners": listeners, **common}
                 broker.launcher += ("env", *variables)
                 if self.is_kafka:
@@ -146,3 +149,39 @@ class Cluster(contextlib.ExitStack):
             broker.close()
         if error:
             self.keep_log()
+
+
+class SecuredCluster(Cluster):
+    """Nodes use TLS with certificates on both sides, as with the operator. Clients use TLS and SCRAM, and need ACLs.
+
+    The plaintext listener carries no records. The benchmark creates topics through it.
+    """
+
+    further_listeners = ("BROKERS",)
+    LOGIN = "org.apache.kafka.common.security.scram.ScramLoginModule required"
+
+    def common_settings(self, protocol: str | None) -> list[str]:
+        return [
+            *super().common_settings(protocol),
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SECOND:SASL_SSL,BROKERS:SSL,CONTROLLER:SSL",
+            "inter.broker.listener.name=BROKERS",
+            *(f"listener.name.{name}.ssl.client.auth=required" for name in ["brokers", "controller"]),
+            "ssl.truststore.type=PEM",
+            f"ssl.truststore.location={self.certificate}",
+            "sasl.enabled.mechanisms=SCRAM-SHA-512",
+            f"listener.name.second.scram-sha-512.sasl.jaas.config={self.LOGIN};",
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "super.users=User:CN=broker;User:ANONYMOUS",
+        ]
+
+    def connection(self, is_tls: bool) -> dict[str, str]:
+        """Each job logs in over TLS."""
+        login = {"sasl.mechanism": "SCRAM-SHA-512", "sasl.jaas.config": f'{self.LOGIN} username="load" password="load-secret";'}
+        return super().connection(is_tls=True) | {"security.protocol": "SASL_SSL", **login}
+
+    def create(self, topic: str, partitions: int, configs: Sequence[str] = ()) -> None:
+        """Creates the user and its ACLs first, so that each broker that reports the topic knows them."""
+        where, password = ["--bootstrap-server", self.bootstrap], "SCRAM-SHA-512=[password=load-secret]"
+        compare.tool("kafka-configs", *where, "--alter", "--entity-type", "users", "--entity-name", "load", "--add-config", password)
+        compare.tool("kafka-acls", *where, "--add", "--allow-principal", "User:load", "--producer", "--consumer", "--topic", topic, "--group", "*")
+        super().create(topic, partitions, configs)

@@ -1,4 +1,4 @@
-"""The cases of records.py. Each differs from the baseline in one factor, except the last."""
+"""The cases of records.py. Those with one broker differ from the baseline in one factor."""
 
 import dataclasses
 
@@ -16,10 +16,21 @@ class Case:
     nodes: int = 1
     partitions: int = PARTITIONS
     is_uncached: bool = False
+    is_secured: bool = False
+
+    @property
+    def first(self) -> str:
+        """The first case that runs on the same brokers. Its load warms Kafka."""
+        return "secured" if self.is_secured else "baseline" if self.nodes == 1 else "three"
 
 
 def read(records: int, groups: int = 1, is_tls: bool = False) -> Job:
     return Job(topic="stored", producers=0, consume=records, groups=groups, is_tls=is_tls)
+
+
+def secured(title: str, records: int, rate: int = 0) -> Case:
+    job = Job(produce=records, rate=rate, consume=records, groups=1, read_topic="load", tail=True, settings={"compression.type": "lz4"}, is_tls=True)
+    return Case(title, job, 90, nodes=3, is_secured=True)
 
 
 # 64,000 records of 1 KiB fill a segment. With multiples of that, each window rolls, syncs and deletes the same amount.
@@ -40,5 +51,7 @@ CASES = {
     "three": Case("produce: three brokers", Job(produce=128_000), 45, nodes=3),
     "three-paced": Case("produce: three brokers, 10,000/s", Job(produce=30_000, rate=10_000), 60, nodes=3),
     "three-tls-lz4": Case("produce: three brokers, TLS, lz4", Job(produce=128_000, settings={"compression.type": "lz4"}, is_tls=True), 90, nodes=3),
+    "secured": secured("secured cluster", 128_000),
+    "secured-paced": secured("secured cluster, 10,000/s", 30_000, rate=10_000),
 }
 BUSY_DISK = "busy-disk"

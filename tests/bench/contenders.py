@@ -21,8 +21,8 @@ from report import progress
 
 MILLRACE, KAFKA, BASELINE, BARE = "Millrace", "Apache Kafka", "baseline", "bare loop"
 PAIRS_MIN, PAIRS = 3, 5
-# For one and three brokers: the case that warms Kafka first, its records at least, and the seconds at most.
-FIRST_WARM_UP = {1: ("baseline", 5_000_000, 70), 3: ("three", 5_000_000, 360)}
+# Kafka's first warm-up: its records at least, and its seconds at most for one and three brokers.
+FIRST_WARM_UP_RECORDS, FIRST_WARM_UP_MAX_S = 5_000_000, {1: 70, 3: 360}
 # Kafka is warmed again for each case, at most this long.
 WARM_UP_MAX_S = 75
 # In about 50,000 small fetches.
@@ -62,33 +62,36 @@ def settings(arguments: argparse.Namespace, contender: str) -> list[str]:
 
 
 class Contenders(contextlib.ExitStack):
-    def __init__(self, nodes: int, client: load.Client, arguments: argparse.Namespace) -> None:
+    def __init__(self, first: str, client: load.Client, arguments: argparse.Namespace) -> None:
         super().__init__()
         self.client, self.arguments, self.has_stored = client, arguments, False
+        self.first, case = first, CASES[first]
+        start = brokers.SecuredCluster if case.is_secured else brokers.Cluster
         with contextlib.ExitStack() as stack:
             self.clusters = {
-                name: stack.enter_context(brokers.Cluster(program, nodes, settings(arguments, name), "SSL"))
+                name: stack.enter_context(start(program, case.nodes, settings(arguments, name), "SSL"))
                 for name, program in programs(arguments).items()
             }
-            self.bare = stack.enter_context(BareLoop(nodes))
+            self.bare = stack.enter_context(BareLoop(case.nodes))
             self.servers: dict[str, load.Server] = {**self.clusters, BARE: self.bare}
-            self.first_warm_up = self.warm_first(nodes)
+            self.first_warm_up = self.warm_first(case)
             self.push(stack.pop_all())
 
-    def warm_first(self, nodes: int) -> list[Window]:
+    def warm_first(self, case: Case) -> list[Window]:
         """Lets Kafka's JVM compile, and fills the topic `load` until retention deletes. Returns Kafka's windows."""
-        name, records, seconds = FIRST_WARM_UP[nodes]
-        case, windows = CASES[name], []
+        windows = []
         for name, cluster in self.clusters.items():
             cluster.create("load", load.PARTITIONS, brokers.SMALL_SEGMENTS)
             if cluster.is_kafka:
                 # The compilers finish sooner if they may also use the load's CPU.
                 cpus = [compare.BROKER_CPU, compare.LOAD_CPU]
-                windows = self.warm(name, case, records, seconds * self.arguments.warm_up, cpus)[0]
+                windows = self.warm(name, case, FIRST_WARM_UP_RECORDS, FIRST_WARM_UP_MAX_S[case.nodes] * self.arguments.warm_up, cpus)[0]
             else:
                 self.client.run(cluster, Job(produce=load.PARTITIONS * brokers.SEGMENT_BYTES // 1024).scaled(self.arguments.scale))
             self.client.stagger(cluster, self.arguments.scale)
             processes.settle(cluster.pids, brokers.RETENTION_DELAY_S)
+        # A group of the warm-up has not read the last records, and would stay behind the tail by that many.
+        self.client.disconnect()
         self.bare.fill("load", round(load.PARTITIONS * brokers.SEGMENT_BYTES * self.arguments.scale))
         processes.settle(self.bare.pids, 0)
         return windows

@@ -67,7 +67,7 @@ def main() -> None:
     with contextlib.ExitStack() as stack:
         # The faster client of records.py warms Kafka first, and fills the topic until retention deletes.
         with contextlib.closing(load.Client()) as client:
-            contenders = stack.enter_context(Contenders(1, client, arguments))
+            contenders = stack.enter_context(Contenders("baseline", client, arguments))
         contenders.client = stack.enter_context(contextlib.closing(Tool()))
         result = contenders.compare("baseline", math.inf)
     print(compare.note(f"median and range of {arguments.pairs} rounds", "the broker"), f"{compare.kafka_name()}.\n")

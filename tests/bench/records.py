@@ -36,16 +36,16 @@ def run(names: list[str], arguments: argparse.Namespace) -> Iterator[tuple[str, 
     client, contenders, deadline = load.Client(), None, time.monotonic()
     try:
         for name in names:
-            nodes, started = CASES[name].nodes if name in CASES else 0, time.monotonic()
+            first, started = CASES[name].first if name in CASES else None, time.monotonic()
             try:
-                if contenders and len(contenders.bare.pids) != nodes:
+                if contenders and contenders.first != first:
                     contenders = contenders.close()
                 if name == BUSY_DISK:
                     result = busy_disk.measure(client, arguments)
                 else:
                     if not contenders:
-                        deadline += SETUP_S[nodes]
-                        contenders = Contenders(nodes, client, arguments)
+                        deadline += SETUP_S[CASES[name].nodes]
+                        contenders = Contenders(first, client, arguments)
                     deadline += CASES[name].seconds
                     result = contenders.compare(name, deadline)
             except (Exception, SystemExit) as error:  # noqa: BLE001

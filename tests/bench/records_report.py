@@ -103,9 +103,9 @@ def conditions(results: Results, other: str) -> list[str]:
     """Paragraphs about memory, and about what could have disturbed the windows."""
     paragraphs = []
     rows = [["highest resident memory under load, MiB", MILLRACE, other]]
-    for name, title in {"baseline": "one broker", "three": "three brokers together"}.items():
+    for name, title in {"baseline": "one broker", "three": "three brokers together", "secured": "secured cluster"}.items():
         if result := results.get(name):
-            alike = [found["resident_mib"] for case, found in results.items() if CASES[case].nodes == CASES[name].nodes]
+            alike = [found["resident_mib"] for case, found in results.items() if CASES[case].first == name]
             rows.append([title, *(f"{max(found[each] for found in alike):,.0f}" if each in result["resident_mib"] else "–" for each in [MILLRACE, other])])
     if len(rows) > 1:
         paragraphs.append(table(rows))
@@ -135,7 +135,7 @@ def page(saved: Results, directory: Path) -> str:
     if passed:
         parts += [throughput_table(passed, rival) for rival in rivals]
 
-    titles = {"three-paced": "three brokers, 10,000/s", BUSY_DISK: "busy disk"}
+    titles = {name: case.title for name, case in CASES.items() if case.job.rate} | {BUSY_DISK: "busy disk"}
     timed = {name: saved[name] for name in titles if "windows" in saved.get(name, {})}
     if groups := {label: group for name, result in timed.items() for label, group in latencies(titles[name], result, other).items()}:
         (directory / "performance-latency.svg").write_text(charts.bars(f"Latency of a producer{legend(groups)}", "ms", groups))
