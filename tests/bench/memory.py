@@ -68,8 +68,8 @@ class Broker(compare.Millrace):
 
     launcher = ()
 
-    def __init__(self, directory: Path, node: int) -> None:
-        super().__init__(directory / str(node))
+    def __init__(self, directory: Path, node: int, program: Path) -> None:
+        super().__init__(directory / str(node), program=program)
         self.node = node
 
     def argv(self) -> list[object]:
@@ -98,9 +98,9 @@ class Broker(compare.Millrace):
 
 
 @contextlib.contextmanager
-def cluster(directory: str) -> Iterator[list[Broker]]:
+def cluster(directory: str, program: Path = compare.MILLRACE) -> Iterator[list[Broker]]:
     """Three brokers that are also controllers."""
-    brokers = [Broker(Path(directory), node) for node in range(BROKERS)]
+    brokers = [Broker(Path(directory), node, program) for node in range(BROKERS)]
     with contextlib.ExitStack() as stack:
         for broker in brokers:
             broker.overrides = {
