@@ -49,7 +49,7 @@ def main() -> None:
         grow(connection)
         cpu_ms = (broker.cpu_us() - before_us) / 1000
     header = [f"a topic with {GROUPS:,} groups grows from {BEFORE} to {AFTER} partitions", "Millrace", "limit"]
-    print(compare.note("one run", "the broker"), end="\n\n")
+    print(compare.note("one run"), end="\n\n")
     print(report.table([header, ["CPU time, with an OffsetFetch of each group", f"{cpu_ms:.0f} ms", f"{CPU_MS_MAX:,} ms"]]))
     if cpu_ms > CPU_MS_MAX:
         raise SystemExit("the growth costs too much")

@@ -204,7 +204,7 @@ def main() -> None:
     # The store and the brokers inherit them.
     os.environ.update(KEYS)
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-    print(compare.note(f"median and range of {count} pairs", "the broker"))
+    print(compare.note(f"{count} pairs"))
     with contextlib.closing(load.Client()) as client:
 
         def restore() -> str:

@@ -87,6 +87,9 @@ class Cluster(contextlib.ExitStack):
             # Millrace's default, which also saves Kafka CPU time.
             "socket.send.buffer.bytes=-1",
         ]
+        if self.is_kafka:
+            # Millrace's default too. A baseline keeps its own default.
+            lines.append("socket.receive.buffer.bytes=-1")
         if protocol:
             request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=broker -out tls.crt -keyout -"
             request += " -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"

@@ -227,7 +227,7 @@ def main():
         if not arguments.only or arguments.only in name.lower():
             seen[name] = [measure(program, rounds)]
             print(name, json.dumps(seen[name][0]), file=sys.stderr, flush=True)
-    print(f"{compare.note('one pair of runs', 'the brokers')}\n\n{compare.table(seen)}")
+    print(f"{compare.note('one pair of runs')}\n\n{compare.table(seen)}")
 
 
 if __name__ == "__main__":

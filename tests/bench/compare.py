@@ -209,9 +209,9 @@ def machine():
     return f"{os.cpu_count()} CPUs ({model.strip()}), {memory_gib:.0f} GiB, Linux {platform.release().split('-')[0]}"
 
 
-def note(runs, brokers):
+def note(runs):
     """How the figures were measured."""
-    return f"Measured on {datetime.date.today()}, {runs}, {brokers} on one CPU, the load on another: {machine()}."
+    return f"Measured on {datetime.date.today()}, {runs}: {machine()}."
 
 
 def table(seen):
@@ -252,7 +252,7 @@ def main():
         for name, start in contenders.items():
             seen[name].append(measure(start, arguments))
     pairs = f"median of {arguments.pairs} pairs" if arguments.pairs > 1 else "one pair of runs"
-    print(f"{note(pairs, 'the broker')}\n\n{table(seen)}")
+    print(f"{note(pairs)}\n\n{table(seen)}")
 
 
 if __name__ == "__main__":

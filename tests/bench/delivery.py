@@ -95,7 +95,7 @@ def main() -> None:
             for kind in KINDS:
                 cluster.create(kind, load.PARTITIONS, brokers.SMALL_SEGMENTS)
         result = measure(stack.enter_context(contextlib.closing(Client(clusters))), arguments)
-    print(compare.note(f"median and range of {arguments.pairs} pairs", "the brokers"), f"{compare.kafka_name()}.\n\n{result}")
+    print(compare.note(f"{arguments.pairs} pairs"), f"{compare.kafka_name()}.\n\n{result}")
 
 
 if __name__ == "__main__":

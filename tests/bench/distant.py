@@ -79,7 +79,7 @@ def main() -> None:
                 progress(f"{title}, {buffer}: {rates[buffer][-1]:.1f} MiB/s, client {window['client_busy']:.0%} busy")
             automatic, fixed = (rates[buffer][1:] for buffer in BUFFERS)
             rows.append([title, spread(automatic, 1), spread(fixed, 1), spread(ratios(automatic, fixed))])
-    print(compare.note(f"{arguments.pairs} pairs", "the broker"), table(rows), sep="\n\n")
+    print(compare.note(f"{arguments.pairs} pairs"), table(rows), sep="\n\n")
 
 
 if __name__ == "__main__":

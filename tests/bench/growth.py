@@ -461,7 +461,7 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
     rows = [row(KINDS[name]) for name in arguments.only or KINDS]
-    print(compare.note(f"one run, for requests the median of {WINDOWS} windows", "the broker"), end="\n\n")
+    print(compare.note(f"one run, for requests the median of {WINDOWS} windows"), end="\n\n")
     print(table([["CPU time and added resident memory", *COLUMNS, "requests, µs"], *rows]))
 
 

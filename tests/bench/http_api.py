@@ -247,7 +247,7 @@ def main() -> None:
     os.sched_setaffinity(0, {int(compare.LOAD_CPU)})
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     plan = SHORT if arguments.short else FULL
-    print(compare.note("median and range of several windows", "the broker"), flush=True)
+    print(compare.note("several windows"), flush=True)
     run_parts({name: functools.partial(parts[name], plan) for name in arguments.only or parts})
 
 

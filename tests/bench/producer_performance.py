@@ -70,7 +70,7 @@ def main() -> None:
             contenders = stack.enter_context(Contenders("baseline", client, arguments))
         contenders.client = stack.enter_context(contextlib.closing(Tool()))
         result = contenders.compare("baseline", math.inf)
-    print(compare.note(f"median and range of {arguments.pairs} rounds", "the broker"), f"{compare.kafka_name()}.\n")
+    print(compare.note(f"{arguments.pairs} rounds"), f"{compare.kafka_name()}.\n")
     print(describe(result["windows"], result["is_steady"]))
 
 

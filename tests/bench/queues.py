@@ -202,8 +202,8 @@ def main() -> None:
     parser.add_argument("--without-kafka", "--millrace-only", action="store_true", help="measure only Millrace")
     arguments = parser.parse_args()
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-    runs = f"median and range of {arguments.pairs} pairs and of {arguments.kills} kills (Kafka: {min(arguments.kills, KAFKA_KILLS)}), memory of one run"
-    print(compare.note(runs, "the brokers"), f"{compare.kafka_name()}.")
+    runs = f"{arguments.pairs} pairs and of {arguments.kills} kills (Kafka: {min(arguments.kills, KAFKA_KILLS)}), memory of one run"
+    print(compare.note(runs), f"{compare.kafka_name()}.")
     with contextlib.closing(Client()) as client, Clusters(arguments, client) as clusters:
         run_parts({name: functools.partial(PARTS[name], clusters) for name in arguments.only or PARTS})
 

@@ -20,6 +20,7 @@ import brokers
 import busy_disk
 import compare
 import load
+import records_page
 import records_report
 from cases import BUSY_DISK, CASES
 from contenders import KAFKA, Contenders, parse_arguments, programs
@@ -76,6 +77,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=NAMES, metavar="CASE", action="append", help=f"can be repeated: {', '.join(NAMES)}")
     parser.add_argument("--saved", action="store_true", help="measure nothing, and print the saved results")
+    parser.add_argument("--write-docs", action="store_true", help="replace the rows of these cases in broker/docs/performance.md")
     parser.add_argument("--charts", type=Path, metavar="DIRECTORY", help="where to draw the charts (default: beside the results)")
     parser.add_argument("--pairs", type=int, help="of measured windows (default: 5, or 3 if the time for a case is over)")
     parser.add_argument("--warm-up", type=float, default=1, metavar="FACTOR", help="multiplies the longest time that Kafka is warmed")
@@ -96,6 +98,8 @@ def main() -> None:
             parser.error(f"cannot run {program}; `make broker` builds millrace")
     changes = ["set", "scale", "volume_rate", "disk_share", "disk_seconds"]
     is_trial = KAFKA not in programs(arguments) or any(getattr(arguments, name) != parser.get_default(name) for name in changes)
+    if is_trial and arguments.write_docs:
+        parser.error("--write-docs needs Kafka, and the default settings, load and disk")
     directory = brokers.OUTPUT / ("trial" if is_trial else "records")
     directory.mkdir(parents=True, exist_ok=True)
     names = [name for name in NAMES if name in (arguments.only or NAMES)]
@@ -106,7 +110,7 @@ def main() -> None:
                 signal.signal(number, signal.default_int_handler)
         resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
         os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-        setting = {"note": compare.note("median and range of alternating windows", "the brokers"), "kafka": compare.kafka_name()}
+        setting = {"note": compare.note("alternating windows"), "kafka": compare.kafka_name()}
         with contextlib.closing(run(names, arguments)) as results:
             for name, result in results:
                 (directory / f"{name}.json").write_text(json.dumps(setting | result, indent=1))
@@ -116,9 +120,9 @@ def main() -> None:
     saved = {name: json.loads(path.read_text()) for name, path in paths.items() if path.exists()}
     if not saved:
         raise SystemExit(f"{directory} has no results")
-    if arguments.saved and arguments.charts and not is_trial and (missing := [name for name in NAMES if name not in saved]):
-        raise SystemExit(f"the page needs all cases, but {directory} lacks {', '.join(missing)}")
     print(records_report.page(saved, arguments.charts or directory))
+    if arguments.write_docs:
+        records_page.update({name: result for name, result in saved.items() if name in names and "error" not in result})
     if failed := [name for name in names if "error" in saved.get(name, {})]:
         raise SystemExit(f"failed: {', '.join(failed)}")
 

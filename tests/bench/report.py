@@ -15,7 +15,7 @@ def spread(values: Sequence[float], digits: int = 2) -> str:
     """The median and the range."""
     if len(values) < 2:
         return f"{values[0]:,.{digits}f}" if values else "–"
-    return f"{statistics.median(values):,.{digits}f} ({min(values):,.{digits}f} to {max(values):,.{digits}f})"
+    return f"{statistics.median(values):,.{digits}f} ({min(values):,.{digits}f}–{max(values):,.{digits}f})"
 
 
 def ratios(first: Sequence[float], second: Sequence[float]) -> list[float]:

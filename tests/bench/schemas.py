@@ -124,9 +124,9 @@ def append_rows(broker, arguments):
             rounds.append(figures)
     other, plain, validated = zip(*rounds[1:], strict=True)
     return [
-        [f"CPU time for a record of {VALUE_BYTES} bytes without validation, µs", report.spread(plain, 3), ""],
-        ["the same, as a ratio to the baseline", report.spread(report.ratios(plain, other)), "1.00"],
-        ["with validated ids, as a ratio to that without", report.spread(report.ratios(validated, plain)), "1.10"],
+        [f"CPU time for a record of {VALUE_BYTES} bytes without validation, µs", report.spread(plain, 3)],
+        ["the same, as a ratio to the baseline", report.spread(report.ratios(plain, other))],
+        ["with validated ids, as a ratio to that without", report.spread(report.ratios(validated, plain))],
     ]
 
 
@@ -152,22 +152,22 @@ def main():
         resident, began = broker.resident_mib(), time.monotonic()
         call(http.client.HTTPConnection("127.0.0.1", port), f"/schemas/ids/{arguments.schemas}")
         rows = [
-            [f"{arguments.schemas:,} schemas of {len(schema(0)):,} bytes", "Millrace", "goal"],
-            ["time to load", f"{time.monotonic() - began:.2f} s", "1 s"],
-            ["resident memory added", f"{broker.resident_mib() - resident:.0f} MiB", "50 MiB"],
-            ["time for a registration", f"{register_ms:.1f} ms", ""],
-            ["its CPU time in the first and the last tenth", f"{tenths_ms[0]:.2f} and {tenths_ms[-1]:.2f} ms", "equal"],
+            [f"{arguments.schemas:,} schemas of {len(schema(0)):,} bytes", "Millrace"],
+            ["time to load", f"{time.monotonic() - began:.2f} s"],
+            ["resident memory added", f"{broker.resident_mib() - resident:.0f} MiB"],
+            ["time for a registration", f"{register_ms:.1f} ms"],
+            ["its CPU time in the first and the last tenth", f"{tenths_ms[0]:.2f} and {tenths_ms[-1]:.2f} ms"],
         ]
         first_ms = registration_cpu_ms(broker, http.client.HTTPConnection("127.0.0.1", port), range(arguments.schemas, arguments.schemas + 1))
-        rows.append(["CPU time of the first registration after a start", f"{first_ms:.0f} ms", ""])
+        rows.append(["CPU time of the first registration after a start", f"{first_ms:.0f} ms"])
         lookups = lookups_per_cpu_s(port, broker.process.pid, arguments.schemas, arguments.requests)
-        rows.append(["lookups by id for each second of CPU time", f"{lookups:,.0f}", ""])
+        rows.append(["lookups by id for each second of CPU time", f"{lookups:,.0f}"])
         rows += append_rows(broker, arguments)
-        print(compare.note("one run", "the broker"), end="\n\n")
+        print(compare.note("one run"), end="\n\n")
         print(report.table(rows), flush=True)
         if arguments.karapace:
             theirs = karapace_lookups_per_cpu_s(broker, arguments)
-            print(f"| lookups, as a ratio to Karapace's {theirs:,.0f} | {lookups / theirs:.1f} | 10 |")
+            print(f"| lookups, as a ratio to Karapace's {theirs:,.0f} | {lookups / theirs:.1f} |")
 
 
 if __name__ == "__main__":

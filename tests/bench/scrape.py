@@ -172,7 +172,7 @@ def main():
     arguments = parser.parse_args()
     results = [measure(arguments) for part, measure in parts.items() if arguments.only in (None, part)]
     header = [f"/metrics with {TOPICS * PARTITIONS:,} partitions, {PARTITIONS} offsets for each group", "Millrace", "limit"]
-    print(compare.note(f"one run, for the throughput {arguments.pairs} pairs", "the broker"), end="\n\n")
+    print(compare.note(f"one run, for the throughput {arguments.pairs} pairs"), end="\n\n")
     print(report.table([header, *(row for rows, _ in results for row in rows)]))
     if not all(holds for _, holds in results):
         raise SystemExit("a scrape costs too much")

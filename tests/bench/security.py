@@ -147,7 +147,7 @@ def main() -> None:
     arguments = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-    print(compare.note(f"median and range of {arguments.pairs} pairs of windows, memory of one run", "the broker"))
+    print(compare.note(f"{arguments.pairs} pairs of windows, memory of one run"))
     run_parts({name: functools.partial(PARTS[name], arguments) for name in arguments.only or PARTS})
 
 

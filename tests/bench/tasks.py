@@ -100,7 +100,7 @@ def main() -> None:
         enqueued, run, cpu = zip(*figures, strict=True)
         factor = "" if name == MILLRACE else spread(ratios(ours, run))
         rows.append([name, spread(enqueued, 0), spread(run, 0), spread(cpu, 0), factor])
-    print(f"Measured on {datetime.date.today()}, median and range of {arguments.rounds} rounds: {compare.machine()}.\n\n{table(rows)}")
+    print(f"Measured on {datetime.date.today()}, {arguments.rounds} rounds: {compare.machine()}.\n\n{table(rows)}")
 
 
 if __name__ == "__main__":

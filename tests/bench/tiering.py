@@ -149,7 +149,7 @@ def main() -> None:
     # The store and the brokers inherit them.
     os.environ.update(KEYS)
     os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-    print(compare.note(f"median and range of {pairs} pairs", "the brokers"), "The store is SeaweedFS on loopback.")
+    print(compare.note(f"{pairs} pairs"), "The store is SeaweedFS on loopback.")
     with contextlib.closing(load.Client()) as client:
         parts = {
             "cold": functools.partial(measure_cold_reads, client, pairs, arguments.cold_mib or cold_mib),
