@@ -152,6 +152,12 @@ fn message_or_default(message: Option<&str>, code: ErrorCode) -> String {
 }
 
 impl ClientError {
+    /// Whether the broker has accepted the connection, but has not completed the TLS handshake in time.
+    #[must_use]
+    pub fn is_handshake_timeout(&self) -> bool {
+        matches!(self, Self::Unreachable { reason, .. } if reason.starts_with(crate::net::HANDSHAKE_TIMED_OUT))
+    }
+
     /// The error code, if a broker returned one.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {

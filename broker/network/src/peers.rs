@@ -23,9 +23,9 @@ use crate::Identity;
 /// This timeout does not grow. The kernel accepts connections even for a busy process, and a long attempt would be slow to
 /// notice that a node is back or has a new address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Doubles with each failure, up to the default of Kafka's `socket.connection.setup.timeout.max.ms` (KIP-601). Otherwise an
-/// overloaded node would spend its time on TLS handshakes that were already abandoned.
-const HANDSHAKE_TIMEOUT: Backoff = Backoff::from_ms(2_000, 30_000);
+/// Doubles each time that it expires (KIP-601). Otherwise an overloaded node would spend its time on TLS handshakes that were
+/// already abandoned. The limit is below Kafka's 30 s, because an attempt at a frozen node delays the one at its replacement.
+const HANDSHAKE_TIMEOUT: Backoff = Backoff::from_ms(2_000, 8_000);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long [`Peers::refuses_connections`] waits for an answer.
 const DIAL_MAX: Duration = Duration::from_millis(300);
@@ -240,8 +240,8 @@ impl Peers {
         Connection::connect(self.known_address(image, node_id)?, &self.broker_options()).await
     }
 
-    /// As [`Peers::connect`], for a caller that sends one request after another. `failures` is the number of attempts that have
-    /// failed since the last success.
+    /// As [`Peers::connect`], for a caller that sends one request after another. `slow_handshakes` is the number of
+    /// consecutive attempts whose TLS handshake has timed out.
     ///
     /// # Errors
     /// As [`Peers::connect`].
@@ -249,10 +249,10 @@ impl Peers {
         &self,
         image: &ClusterImage,
         node_id: i32,
-        failures: u32,
+        slow_handshakes: u32,
     ) -> Result<ExclusiveConnection, ClientError> {
         let address = self.known_address(image, node_id)?;
-        let handshake_timeout = HANDSHAKE_TIMEOUT.exact_wait(failures.saturating_add(1));
+        let handshake_timeout = HANDSHAKE_TIMEOUT.exact_wait(slow_handshakes.saturating_add(1));
         ExclusiveConnection::connect(address, &self.broker_options(), handshake_timeout).await
     }
 

@@ -78,8 +78,8 @@ struct ShardState {
     session: FetchSession,
     /// Errors since the last response or change of the partitions.
     failures: u32,
-    /// Failed attempts to connect since the last successful one.
-    connect_failures: u32,
+    /// Consecutive attempts to connect whose TLS handshake has timed out.
+    slow_handshakes: u32,
     is_storing: Arc<AtomicBool>,
 }
 
@@ -215,7 +215,7 @@ impl Fetchers {
                     state.is_storing.store(false, Ordering::Release);
                     state.failures = 0;
                 }
-                error = fetch(shard.leader_id, self, &followed, &mut state) => {
+                error = fetch(shard, self, &followed, &mut state) => {
                     debug!(leader = shard.leader_id, "cannot fetch from the leader: {error}");
                     state.is_storing.store(false, Ordering::Release);
                     let longest = (self.config)().fetch_backoff_max;
@@ -303,14 +303,15 @@ fn backoff(failures: u32, longest: Duration) -> Duration {
 
 /// Fetches until the connection fails.
 async fn fetch(
-    leader_id: i32,
+    Shard { leader_id, count, .. }: Shard,
     fetchers: &Fetchers,
     followed: &[(Arc<Partition>, i32)],
     state: &mut ShardState,
 ) -> ClientError {
-    let ShardState { session, failures, connect_failures, is_storing } = state;
-    let connected = fetchers.peers.connect_exclusive(&(fetchers.image)(), leader_id, *connect_failures).await;
-    *connect_failures = if connected.is_ok() { 0 } else { connect_failures.saturating_add(1) };
+    let ShardState { session, failures, slow_handshakes, is_storing } = state;
+    let connected = fetchers.peers.connect_exclusive(&(fetchers.image)(), leader_id, *slow_handshakes).await;
+    let is_slow = connected.as_ref().is_err_and(ClientError::is_handshake_timeout);
+    *slow_handshakes = if is_slow { *slow_handshakes + 1 } else { 0 };
     let connection = match connected {
         Ok(connection) => connection,
         Err(error) => return error,
@@ -332,9 +333,12 @@ async fn fetch(
         })
         .collect();
     let node_id = fetchers.node_id;
+    let mut config = (fetchers.config)();
+    // The fetchers of a leader share the limit, so that their number does not multiply the memory.
+    config.response_bytes_max /= count as i32;
     let mut fetcher = Fetcher {
         node_id,
-        config: (fetchers.config)(),
+        config,
         connection,
         session: FetchSession { epoch: 0, ..*session },
         changed: followed.keys().copied().collect(),

@@ -37,6 +37,9 @@ use crate::error::ClientError;
 const READ_BYTES_MIN: usize = 8 * 1024;
 const READ_BYTES_MAX: usize = 64 * 1024;
 
+/// The start of the reason in [`ClientError::Unreachable`].
+pub(crate) const HANDSHAKE_TIMED_OUT: &str = "no answer to the TLS handshake";
+
 /// Options of a connection.
 #[derive(Debug, Clone)]
 pub struct ConnectionOptions {
@@ -526,7 +529,7 @@ async fn open_stream(
     let reason = match timeout(handshake_timeout, Box::pin(tls.connect(&address.host, stream))).await {
         Ok(Ok(secured)) => return Ok(Box::new(secured)),
         Ok(Err(reason)) => reason,
-        Err(_) => format!("no answer to the TLS handshake in {} ms", handshake_timeout.as_millis()),
+        Err(_) => format!("{HANDSHAKE_TIMED_OUT} in {} ms", handshake_timeout.as_millis()),
     };
     Err(ClientError::Unreachable { address: address.host_and_port(), reason, refused: false })
 }

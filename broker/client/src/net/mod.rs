@@ -14,6 +14,7 @@ use std::sync::Arc;
 use millrace_protocol::messages::api_versions::ApiVersionsResponse;
 use millrace_protocol::{ApiKey, VersionRange};
 
+pub(crate) use connection::HANDSHAKE_TIMED_OUT;
 pub use connection::{Connection, ConnectionOptions, ExclusiveConnection, RequestOptions};
 pub use connector::{ByteStream, Connecting, Connector};
 pub use issuer::{IssuerError, check_location, read_location};

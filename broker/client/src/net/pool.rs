@@ -44,6 +44,8 @@ pub enum ConnectionKind {
 struct Slot {
     connection: Option<Arc<Connection>>,
     failures: Failures,
+    /// Consecutive attempts whose TLS handshake has timed out.
+    slow_handshakes: u32,
 }
 
 impl Slot {
@@ -72,7 +74,7 @@ impl Pool {
         Self { config, handshake_timeout: None, slots: Mutex::new(Some(Slots::new())) }
     }
 
-    /// Gives TLS handshakes their own timeout, which grows with each failed attempt to connect.
+    /// Gives TLS handshakes their own timeout, which grows each time that it expires.
     #[must_use]
     pub fn with_handshake_timeout(self, timeout: Backoff) -> Self {
         Self { handshake_timeout: Some(timeout), ..self }
@@ -107,10 +109,13 @@ impl Pool {
             if let Some(retry_at) = slot.failures.retry_at(Instant::now()) {
                 tokio::time::sleep_until(retry_at).await;
             }
-            let (options, attempt) = (options(&config, &slot.failures), slot.failures.count() + 1);
+            let (options, attempt) = (options(&config, &slot.failures), slot.slow_handshakes + 1);
             let handshake_timeout =
                 handshake_timeout.map_or(options.connect_timeout, |timeout| timeout.exact_wait(attempt));
-            match Connection::open(address, &options, handshake_timeout).await {
+            let connected = Connection::open(address, &options, handshake_timeout).await;
+            let is_slow = connected.as_ref().is_err_and(ClientError::is_handshake_timeout);
+            slot.slow_handshakes = if is_slow { attempt } else { 0 };
+            match connected {
                 Ok(connection) => {
                     slot.failures.clear();
                     Ok(Arc::clone(slot.connection.insert(Arc::new(connection))))

@@ -15,11 +15,15 @@ fn address() -> NodeAddress {
 #[derive(Debug, Default)]
 struct Listener {
     greeting: Vec<u8>,
+    refuses: Mutex<bool>,
     accepted: Mutex<Vec<DuplexStream>>,
 }
 
 impl Connector for Listener {
     fn connect(&self, _: &NodeAddress) -> Connecting {
+        if *self.refuses.lock() {
+            return Box::pin(async { Err(ErrorKind::ConnectionRefused.into()) });
+        }
         let (client, mut server) = tokio::io::duplex(1 << 16);
         server.write_all(&self.greeting).now_or_never().unwrap().unwrap();
         self.accepted.lock().push(server);
@@ -76,18 +80,20 @@ async fn frames_that_follow_a_large_one_are_complete() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_timeout_of_a_handshake_grows_after_failures() {
+async fn the_timeout_of_a_handshake_grows_only_after_timeouts() {
     let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(rustls::RootCertStore::empty())
         .with_no_client_auth();
     let mut config = ClientConfig::new("");
-    config.connector = Some(Arc::new(Listener::default()));
+    let listener = Arc::new(Listener::default());
+    config.connector = Some(listener.clone());
     config.reconnect = Backoff::from_ms(20, 200);
     config.security.tls = Some(Arc::new(Tls::new(Arc::new(tls))));
     let pool = Pool::new(Arc::new(config)).with_handshake_timeout(Backoff::from_ms(2_000, 30_000));
-    for seconds in [2, 4, 8, 16, 30, 30] {
+    for seconds in [0, 0, 2, 4, 8, 16, 30, 30, 0, 2] {
+        *listener.refuses.lock() = seconds == 0;
         let started = Instant::now();
         let error = pool.get(&address(), ConnectionKind::Quorum).await.unwrap_err();
         assert_eq!(started.elapsed().as_secs(), seconds, "{error}");

@@ -20,7 +20,7 @@ pub(super) static REPLICATION: &[ConfigDef] = &[
         Some("1"),
         AtLeast(1),
         "Number of fetchers that copy the partitions of each other broker. Each has its own connection, and can use one \
-         core. Values above 32 count as 32.",
+         core. They share replica.fetch.response.max.bytes. Values above 32 count as 32.",
     )
     .dynamic(ClusterWide),
     broker(
@@ -51,7 +51,7 @@ pub(super) static REPLICATION: &[ConfigDef] = &[
         Int,
         Some("10485760"),
         AtLeast(0),
-        "Bytes that a follower copies from all partitions of one fetcher at a time. The first batch is copied even \
+        "Bytes that a follower copies from all partitions of one leader at a time. The first batch is copied even \
          if it is larger.",
     ),
     broker(
