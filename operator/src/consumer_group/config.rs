@@ -30,8 +30,7 @@ pub fn managed(group: &ValidatedGroup, before: &[String], actual: &Configs) -> V
 /// Adds to a refusal that the group keeps its dead-letter topic. Without that config, the brokers would drop failed jobs.
 pub(super) fn mention_dead_letters(mut refusal: Problem, managed: &[String]) -> Problem {
     if managed.iter().any(|name| name == DEAD_LETTER_TOPIC) {
-        refusal.message +=
-            ". Dead letters still go to the topic that was last accepted, even if another namespace has it now";
+        refusal.message += ". Dead letters still go to the topic that was last accepted, even if another namespace has it now";
     }
     refusal
 }

@@ -31,7 +31,9 @@ impl Service {
         self.warn_of_dead_letters(&deleted);
         let Ok(Ok(topics)) = timeout(SCHEDULED_TIMEOUT, self.scheduled_topics(&Principal::broker())).await
         else {
-            warn!("a permission to write was removed; check with `millrace scheduled list` whether jobs remain");
+            warn!(
+                "a permission to write was removed; check with `millrace scheduled list` whether jobs remain"
+            );
             return;
         };
         let affected = topics.iter().filter_map(|topic| Some((topic, former_writer(&deleted, &topic.name)?)));
