@@ -244,8 +244,9 @@ def test_removing_a_permission_warns_of_the_writes_that_continue(tmp_path: Path)
         broker.start()
         one.add("jobs", {"id": "report", "everyMs": DAY_MS})
         one.command("config set group workers errors.deadletterqueue.topic.name=dlq.jobs")
-        for operation, prefix in [("Read", "jobs"), ("Write", "other"), ("Write", "dlq."), ("All", "jobs")]:
-            acl = f"--allow-principal User:leaver --operation {operation} --topic {prefix} --resource-pattern-type prefixed"
+        harmless = [("allow", "Read", "jobs"), ("allow", "Write", "other")]
+        for kind, operation, prefix in [*harmless, ("allow", "Write", "dlq."), ("deny", "All", "jobs")]:
+            acl = f"--{kind}-principal User:leaver --operation {operation} --topic {prefix} --resource-pattern-type prefixed"
             one.command(f"kafka-acls --add {acl}")
             one.command(f"kafka-acls --remove --force {acl}")
         broker.stop()

@@ -1,13 +1,12 @@
 //! DescribeAcls, CreateAcls and DeleteAcls (Kafka's `AclApis`). The controller decides about changes.
 
-use millrace_metadata::acls::{Acl, AclFilter};
+use millrace_metadata::acls::{Acl, AclFilter, PermissionType};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::create_acls::{AclCreationResult, CreateAclsRequest, CreateAclsResponse};
 use millrace_protocol::messages::delete_acls::{
     DeleteAclsFilterResult, DeleteAclsRequest, DeleteAclsResponse,
 };
 use millrace_protocol::messages::describe_acls::{DescribeAclsRequest, DescribeAclsResponse};
-use millrace_service::controller::ControllerChannel;
 use millrace_service::metadata::MetadataView;
 
 use super::context::RequestContext;
@@ -40,19 +39,25 @@ pub(super) fn describe_acls(
 }
 
 pub(super) async fn create_acls(
-    controller: &ControllerChannel,
+    services: &Services,
     context: &RequestContext,
     request: &CreateAclsRequest,
 ) -> CreateAclsResponse {
     if !context.access.is_enforced() {
         return not_created(request, ErrorCode::SECURITY_DISABLED, NO_AUTHORIZER);
     }
-    let created = controller.forward(context.origin(), request).await;
+    let created = services.controller.forward(context.origin(), request).await;
     let response = created.unwrap_or_else(|error| not_created(request, error.code(), &error.to_string()));
+    let mut denials = Vec::new();
     for (creation, _) in
         request.creations.iter().zip(&response.results).filter(|(_, it)| it.error_code.is_ok())
     {
-        context.access.audit_acl("created", &creation.into());
+        let acl = Acl::from(creation);
+        context.access.audit_acl("created", &acl);
+        denials.extend((acl.permission == PermissionType::DENY).then_some(acl));
+    }
+    if !context.session.state.is_forwarded() {
+        services.warn_of_remaining_writes(denials).await;
     }
     response
 }
@@ -84,6 +89,7 @@ pub(super) async fn delete_acls(
         context.access.audit_acl("deleted", acl);
     }
     if !context.session.state.is_forwarded() {
+        acls.retain(|acl| acl.permission == PermissionType::ALLOW);
         services.warn_of_remaining_writes(acls).await;
     }
     response

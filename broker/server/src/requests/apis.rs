@@ -182,7 +182,7 @@ apis! {
     SaslHandshake:                All,        Never,    Debt,    Anyone,                    |_, _, r| H::done(disabled::sasl_handshake(&r));
     SaslAuthenticate:             All,        Never,    Debt,    Anyone,                    |_, _, r| H::done(disabled::sasl_authenticate(&r));
     DescribeAcls:                 All,        Never,    Debt,    Cluster(DESCRIBE),         |s, c, r| H::done(acls::describe_acls(&s.metadata, &c, &r));
-    CreateAcls:                   All,        Required, Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { acls::create_acls(&s.controller, &c, &r).await });
+    CreateAcls:                   All,        Required, Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { acls::create_acls(&s, &c, &r).await });
     DeleteAcls:                   All,        Required, Debt,    Cluster(ALTER),            |s, c, r| H::pending(async move { acls::delete_acls(&s, &c, &r).await });
     CreateDelegationToken:        All,        Allowed,  Debt,    Anyone,                    |_, c, r| H::done(disabled::create_delegation_token(&c, r));
     RenewDelegationToken:         All,        Allowed,  Debt,    Anyone,                    |_, _, r| H::done(disabled::renew_delegation_token(&r));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use millrace_metadata::acls::{Acl, Operation, PermissionType, ResourceKind};
+use millrace_metadata::acls::{Acl, Operation, ResourceKind};
 use millrace_metadata::config::DEAD_LETTER_TOPIC;
 use millrace_metadata::image::ResourceType;
 use tokio::time::timeout;
@@ -14,21 +14,20 @@ use crate::service::Service;
 
 /// The most groups, and the most topics, that one request logs.
 const LOGGED_MAX: usize = 100;
-/// The client waits this long for the coordinators of scheduled jobs. Its ACLs are already deleted.
+/// The client waits this long for the coordinators of scheduled jobs. Its ACLs are already changed.
 const SCHEDULED_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Service {
-    /// Logs the dead letters and scheduled jobs that still go to topics on which these deleted ACLs have allowed writing.
-    pub async fn warn_of_remaining_writes(&self, mut deleted: Vec<Acl>) {
-        deleted.retain(|acl| {
-            acl.kind == ResourceKind::TOPIC
-                && acl.permission == PermissionType::ALLOW
-                && [Operation::WRITE, Operation::ALL].contains(&acl.operation)
+    /// Logs the dead letters and scheduled jobs that still go to topics on which a principal has lost WRITE.
+    /// `revoked` has the deleted ACLs that allow something, or the new ones that deny it.
+    pub async fn warn_of_remaining_writes(&self, mut revoked: Vec<Acl>) {
+        revoked.retain(|acl| {
+            acl.kind == ResourceKind::TOPIC && [Operation::WRITE, Operation::ALL].contains(&acl.operation)
         });
-        if deleted.is_empty() {
+        if revoked.is_empty() {
             return;
         }
-        self.warn_of_dead_letters(&deleted);
+        self.warn_of_dead_letters(&revoked);
         let Ok(Ok(topics)) = timeout(SCHEDULED_TIMEOUT, self.scheduled_topics(&Principal::broker())).await
         else {
             warn!(
@@ -36,7 +35,7 @@ impl Service {
             );
             return;
         };
-        let affected = topics.iter().filter_map(|topic| Some((topic, former_writer(&deleted, &topic.name)?)));
+        let affected = topics.iter().filter_map(|topic| Some((topic, former_writer(&revoked, &topic.name)?)));
         for (topic, principal) in affected.take(LOGGED_MAX) {
             warn!(
                 ?principal,
@@ -47,12 +46,12 @@ impl Service {
         }
     }
 
-    fn warn_of_dead_letters(&self, deleted: &[Acl]) {
+    fn warn_of_dead_letters(&self, revoked: &[Acl]) {
         let image = self.metadata.load();
         let groups = image.configs.iter().filter(|(kind, ..)| *kind == ResourceType::Group);
         let affected = groups.filter_map(|(_, group, configs)| {
             let topic = Some(configs.get(DEAD_LETTER_TOPIC)?.trim()).filter(|name| !name.is_empty())?;
-            Some((group, topic, former_writer(deleted, topic)?))
+            Some((group, topic, former_writer(revoked, topic)?))
         });
         for (group, topic, principal) in affected.take(LOGGED_MAX) {
             warn!(
@@ -65,6 +64,6 @@ impl Service {
     }
 }
 
-fn former_writer<'a>(deleted: &'a [Acl], topic: &str) -> Option<&'a str> {
-    deleted.iter().find(|acl| acl.covers(topic)).map(|acl| acl.principal.as_str())
+fn former_writer<'a>(revoked: &'a [Acl], topic: &str) -> Option<&'a str> {
+    revoked.iter().find(|acl| acl.covers(topic)).map(|acl| acl.principal.as_str())
 }
