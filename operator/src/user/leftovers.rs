@@ -9,8 +9,8 @@ use crate::resource::ObjectKey;
 pub(super) fn rights(status: &UserStatus, cluster: &ObjectKey) -> Option<Problem> {
     let principal = status.principal.as_ref()?;
     let message = format!(
-        "BrokerCluster {cluster} is deleted, so the password and ACLs of {principal} stay on any volumes that it has left. If the \
-         cluster returns, apply this User and delete it again"
+        "BrokerCluster {cluster} is deleted or cannot be read, so the password and ACLs of {principal} stay on its brokers and \
+         volumes. When the cluster is back, apply this User and delete it again"
     );
     Some(Problem::new("RightsRemain", message))
 }

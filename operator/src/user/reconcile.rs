@@ -461,6 +461,7 @@ impl UserReconciler<'_> {
         }
         if !self.cluster_remains(key).await? {
             self.warn_of(leftovers::rights(&self.status, key)).await;
+            self.warn_of(leftovers::certificate(&self.status)).await;
             return Ok(());
         }
         // A successor that takes longer is queued when this User goes, and creates its ACLs then.
