@@ -1,9 +1,11 @@
 //! Compares the replicas of a partition on the simulated disks with each other, and with what was written.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use bytes::Bytes;
-use millrace_protocol::records::{Batch, Batches};
+use millrace_log::disk::read_file;
+use millrace_protocol::records::{Batch, Batches, crc32c};
 use millrace_tests::records::without_aborted;
 
 use super::cluster::Cluster;
@@ -20,15 +22,53 @@ pub(super) type Table = BTreeMap<Bytes, Bytes>;
 pub(super) enum Cleanup {
     Nothing,
     Compact,
-    /// Each replica may start at another offset.
+    /// Each replica may start at another offset. The deleted records before it stay in their segment, and are not repaired.
     Prune,
 }
 
 /// The batches of a replica, or its first damage.
 pub(super) fn valid_batches(cluster: &Cluster, id: HostId, partition: &str) -> Result<Vec<Batch>, String> {
+    valid_batches_from(cluster, id, &cluster.segments(id, partition), 0)
+}
+
+/// As [`valid_batches`], without the batches before the one that has the replica's start offset.
+fn undeleted_batches(cluster: &Cluster, id: HostId, partition: &str) -> Result<Vec<Batch>, String> {
+    let Some(start) = start_offset(cluster, id, partition) else {
+        return valid_batches(cluster, id, partition);
+    };
+    let has_start = |batch: Batch| {
+        batch.check_crc().is_ok() && batch.header.base_offset <= start && start < batch.header.next_offset()
+    };
+    let segments = cluster.segments(id, partition);
+    // The search goes backwards, because the length of a deleted batch may be damaged.
+    let found = segments.iter().enumerate().rev().find_map(|(index, segment)| {
+        let bytes = cluster.read(id, segment);
+        let batch_at = |position: usize| Batches::new(bytes.slice(position..)).next()?.ok();
+        Some((index, (0..bytes.len()).rfind(|position| batch_at(*position).is_some_and(has_start))?))
+    });
+    let (index, position) = found.unwrap_or_default();
+    valid_batches_from(cluster, id, &segments[index..], position)
+}
+
+/// The start offset in a replica's list of segments. Unlike the checkpoint, that file has a checksum.
+fn start_offset(cluster: &Cluster, id: HostId, partition: &str) -> Option<i64> {
+    let list =
+        read_file(cluster.disk(id), &cluster.partition_dir(id, partition)?.join("segment-list")).ok()?;
+    let (header, lines) = str::from_utf8(&list).ok()?.split_once('\n')?;
+    let is_intact = header == format!("0 {:08x}", crc32c(lines.as_bytes()));
+    lines.lines().find_map(|line| line.strip_suffix(" start")).filter(|_| is_intact)?.parse().ok()
+}
+
+/// `position` is in the first segment.
+fn valid_batches_from(
+    cluster: &Cluster,
+    id: HostId,
+    segments: &[PathBuf],
+    mut position: usize,
+) -> Result<Vec<Batch>, String> {
     let mut batches: Vec<Batch> = Vec::new();
-    for segment in cluster.segments(id, partition) {
-        for batch in Batches::new(cluster.read(id, &segment)) {
+    for segment in segments {
+        for batch in Batches::new(cluster.read(id, segment).slice(std::mem::take(&mut position)..)) {
             let (end, epoch) =
                 (end_offset(&batches), batches.last().map_or(0, |last| last.header.leader_epoch));
             let place = || format!("{} on broker {id} is damaged after offset {end}", segment.display());
@@ -88,7 +128,8 @@ pub(super) fn compare_replicas(
     replicas: &[HostId],
     cleanup: Cleanup,
 ) -> Result<(), String> {
-    let logs = replicas.iter().map(|id| valid_batches(cluster, *id, partition));
+    let read = if cleanup == Cleanup::Prune { undeleted_batches } else { valid_batches };
+    let logs = replicas.iter().map(|id| read(cluster, *id, partition));
     let logs = logs.collect::<Result<Vec<_>, _>>()?;
     for (index, log) in logs.iter().enumerate().skip(1) {
         let (previous, brokers) = (&logs[index - 1], &replicas[index - 1..=index]);

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use millrace_client::ResourceKind;
+use millrace_protocol::ErrorCode;
 use millrace_protocol::records::Batches;
 use millrace_tests::records::values;
 use tokio::time::sleep;
 
-use super::checks::{records, valid_batches};
+use super::checks::{Cleanup, compare_replicas, records, valid_batches};
 use super::cluster::{Cluster, Crash};
 use super::files::{Field, StoredBatch};
 use super::network::HostId;
@@ -67,6 +68,50 @@ fn deleted_segments_of_a_compacted_topic_are_copied_again() {
         "min.compaction.lag.ms=2000",
         "min.cleanable.dirty.ratio=0.01",
     ]);
+}
+
+/// No replica sends deleted records, so their repair leaves a gap, and later damage among them stays.
+#[test]
+fn replicas_may_differ_only_in_deleted_records() {
+    scenario(Nodes::Four, &[], async move |mut cluster| {
+        let mut topic = Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        topic.write(&mut cluster, seconds(1)).await;
+        let batches = cluster.stored_batches(2, PARTITION);
+        let (deleted, first) = (&batches[3], &batches[10]);
+        let start = first.batch.header.base_offset;
+        // The shutdown flushes the records, and the crash makes the next start read them.
+        cluster.stop_broker(4).await;
+        cluster.start_broker(4);
+        topic.in_sync().await;
+        cluster.crash_broker(4, Crash::Kill);
+        cluster.flip_field(4, deleted, Field::Records);
+        topic.wait_for(STEP_MAX, "4 offline", |state| state.offline.contains(&4)).await;
+        topic
+            .admin
+            .delete_records(vec![(topic.partition.clone(), start)])
+            .await
+            .unwrap()
+            .remove(0)
+            .1
+            .unwrap();
+        cluster.start_broker(4);
+        topic.in_sync().await;
+        assert_eq!(valid_batches(&cluster, 4, PARTITION).unwrap().len(), batches.len() - 1);
+        topic.move_leader(4).await;
+        sleep(seconds(1)).await;
+        assert_eq!(topic.fetch(4, start - 1).await.error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
+        assert_eq!(values(&topic.fetch(4, start).await)[0].0, start);
+
+        let compare = || compare_replicas(&cluster, PARTITION, &topic.replicas, Cleanup::Prune);
+        within(STEP_MAX, async || compare()).await;
+        for field in Field::ALL {
+            for (stored, is_tolerated) in [(deleted, true), (first, false), (&batches[11], false)] {
+                cluster.flip_field(2, stored, field);
+                assert_eq!(compare().is_ok(), is_tolerated, "{field:?} of {:?}", stored.batch.header);
+                cluster.flip_field(2, stored, field);
+            }
+        }
+    });
 }
 
 /// Writes while broker 4 is away, damages the leader, and lets broker 4 copy from it. Leadership has moved and returned, so a
