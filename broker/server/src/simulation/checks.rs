@@ -51,7 +51,7 @@ fn undeleted_batches(cluster: &Cluster, id: HostId, partition: &str) -> Result<V
 }
 
 /// The start offset in a replica's list of segments. Unlike the checkpoint, that file has a checksum.
-fn start_offset(cluster: &Cluster, id: HostId, partition: &str) -> Option<i64> {
+pub(super) fn start_offset(cluster: &Cluster, id: HostId, partition: &str) -> Option<i64> {
     let list =
         read_file(cluster.disk(id), &cluster.partition_dir(id, partition)?.join("segment-list")).ok()?;
     let (header, lines) = str::from_utf8(&list).ok()?.split_once('\n')?;

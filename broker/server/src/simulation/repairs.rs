@@ -9,11 +9,12 @@ use millrace_protocol::records::Batches;
 use millrace_tests::records::values;
 use tokio::time::sleep;
 
-use super::checks::{Cleanup, compare_replicas, records, valid_batches};
+use super::checks::{Cleanup, compare_replicas, records, start_offset, valid_batches};
 use super::cluster::{Cluster, Crash};
 use super::files::{Field, StoredBatch};
 use super::network::HostId;
 use super::topic::{COMPACTED, Nodes, PARTITION, SMALL_SEGMENTS, STEP_MAX, Topic, scenario, seconds, within};
+use super::workload::until;
 
 const FREQUENT_SCANS: &str = "log.scan.interval.ms=5000";
 const FREQUENT_CLEANING: &str = "log.cleaner.backoff.ms=500";
@@ -97,8 +98,10 @@ fn replicas_may_differ_only_in_deleted_records() {
         cluster.start_broker(4);
         topic.in_sync().await;
         assert_eq!(valid_batches(&cluster, 4, PARTITION).unwrap().len(), batches.len() - 1);
+        // As in Kafka, a follower joins the ISR with a Fetch, and learns the start offset only from the response.
+        until(async || start_offset(&cluster, 4, PARTITION)).await;
         topic.move_leader(4).await;
-        sleep(seconds(1)).await;
+        until(async || topic.fetch(4, start).await.error_code.is_ok().then_some(())).await;
         assert_eq!(topic.fetch(4, start - 1).await.error_code, ErrorCode::OFFSET_OUT_OF_RANGE);
         assert_eq!(values(&topic.fetch(4, start).await)[0].0, start);
 
