@@ -14,17 +14,17 @@ const SLOW: Duration = Duration::from_millis(8);
 const CHECKED_WRITES: u32 = 10_000;
 /// After a slow write that has slept, this many move the other tasks.
 const MOVING_WRITES: u32 = 2_000;
-/// Checking and moving also end after this time. Linux pauses a writer that is too fast several times a second.
-const PERIOD_MAX: Duration = Duration::from_secs(2);
+/// Checking and moving also end after this time. It spans the pauses of a journal that commits every 5 s.
+const PERIOD_MAX: Duration = Duration::from_secs(15);
 /// Writes within this time share one count of their thread's sleeps, as those of a request do.
 const COUNT_AGE_MAX: Duration = Duration::from_millis(1);
 /// A thread gives up its CPU after this many moves.
-const MOVES_IN_A_ROW_MAX: u32 = 8;
+const MOVES_PER_SLEEP: u32 = 8;
 
 thread_local! {
     /// The last result of [`sleeps`], and its time.
     static COUNTED: Cell<Option<(libc::c_long, Instant)>> = const { Cell::new(None) };
-    static MOVES_IN_A_ROW: Cell<u32> = const { Cell::new(0) };
+    static MOVES: Cell<u32> = const { Cell::new(0) };
 }
 
 /// Which of the next writes to a disk are checked, and which move the other tasks.
@@ -91,9 +91,9 @@ impl Period {
 /// Lets another thread take the moved tasks. If a write ends before that thread gets a CPU, tokio takes the tasks back, and
 /// starts a further thread for the next write. Once the tasks are taken, the remaining writes of a request move nothing.
 fn give_way() {
-    MOVES_IN_A_ROW.set(MOVES_IN_A_ROW.get() + 1);
-    if MOVES_IN_A_ROW.get() >= MOVES_IN_A_ROW_MAX {
-        MOVES_IN_A_ROW.set(0);
+    MOVES.set(MOVES.get() + 1);
+    if MOVES.get() >= MOVES_PER_SLEEP {
+        MOVES.set(0);
         before_sleep();
         // The scheduler may ignore `yield_now`.
         std::thread::sleep(Duration::from_micros(1));
