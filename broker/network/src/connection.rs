@@ -140,7 +140,8 @@ impl<H: Handler> Connection<H> {
     /// Serves the connection until the client closes it or causes an error. After `shutdown`, requests in progress are
     /// completed.
     pub(crate) async fn run(mut self, shutdown: &CancellationToken) -> Result<(), ConnectionError> {
-        // All connections share the token, so it is not registered again for each request.
+        // Each check of a token takes its lock, and all connections share the parent.
+        let shutdown = &shutdown.child_token();
         let mut cancelled = pin!(shutdown.cancelled());
         // Moving a timer to a later time takes no lock, unlike replacing it.
         let mut idle_timer = pin!(sleep(self.idle_max));
