@@ -7,6 +7,10 @@ use super::inputs::Settings;
 const QUEUED: &str = "queued.max.request.bytes";
 const REQUEST: &str = "socket.request.max.bytes";
 const DEDUPE: &str = "log.cleaner.dedupe.buffer.size";
+const RECEIVE: &str = "socket.receive.buffer.bytes";
+
+/// Below this limit, receive buffers have Kafka's fixed size. The kernel would let each grow to several MiB, outside all budgets.
+const AUTOTUNING_LIMIT_BYTES_MIN: u64 = 1 << 30;
 
 /// With this limit, a request can still have 2 MiB, which is enough for clients with default settings.
 const LIMIT_BYTES_MIN: u64 = 16 << 20;
@@ -24,6 +28,9 @@ pub(super) fn derive_budgets(settings: &mut Settings) {
     let Some(limit_bytes) = settings.memory_limit_bytes else { return };
     let eighth = limit_bytes.max(LIMIT_BYTES_MIN) / 8;
     lower(settings, DEDUPE, eighth);
+    if limit_bytes < AUTOTUNING_LIMIT_BYTES_MIN && settings.get(RECEIVE).is_none() {
+        settings.values.insert(RECEIVE.to_owned(), "102400".to_owned());
+    }
     if settings.get(QUEUED).is_none() {
         let batch_bytes = settings.get("message.max.bytes").and_then(|bytes| bytes.parse::<u64>().ok());
         lower(settings, REQUEST, eighth.max(batch_bytes.unwrap_or(0).saturating_add(1 << 20)));
@@ -52,6 +59,23 @@ mod tests {
         let limits = &config.limits;
         [limits.queued_request_bytes_max, limits.request_bytes_max, config.log.cleaner.dedupe_bytes_max]
             .map(|bytes| bytes >> 20)
+    }
+
+    #[test]
+    fn the_kernel_sizes_receive_buffers_unless_memory_is_small_or_a_size_is_set() {
+        for (limit_mib, set, expected) in [
+            (None, None, None),
+            (Some(1024_u64), None, None),
+            (Some(256), None, Some(102_400)),
+            (Some(256), Some(-1), None),
+            (None, Some(65_536), Some(65_536)),
+        ] {
+            let overrides = set.iter().map(|bytes| format!("socket.receive.buffer.bytes={bytes}")).collect();
+            let memory_limit_bytes = limit_mib.map(|mib| mib << 20);
+            let inputs = Inputs { overrides, memory_limit_bytes, ..Inputs::default() };
+            let config = LiveConfig::load_from(inputs).unwrap().0.load();
+            assert_eq!(config.socket.receive_buffer_bytes, expected, "{limit_mib:?} {set:?}");
+        }
     }
 
     #[test]
