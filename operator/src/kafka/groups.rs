@@ -288,6 +288,8 @@ pub(super) async fn list_offsets_with(
     let wanted = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
     let with_partition = |partition: &TopicPartition, error: ClientError| match error {
         ClientError::Api { .. } => error,
+        // The error must not depend on whether the time ran out during an attempt or between two.
+        ClientError::TimedOut { last: Some(last), .. } if matches!(*last, ClientError::Api { .. }) => *last,
         error => ClientError::Usage(format!("cannot read offsets of {partition}: {}", stable_text(&error))),
     };
     match admin.list_offsets(wanted, isolation).await {
