@@ -134,7 +134,7 @@ class Contenders(contextlib.ExitStack):
         while not windows or time.monotonic() < deadline:
             window = self.window(name, dataclasses.replace(case, job=case.job.scaled(share)), "warming ", cpus=cpus)
             windows.append(window | {"is_whole": share == 1})
-            share = min(share * max(WINDOW_MAX_S / window["seconds"], 1), 1)
+            share = min(share * max(WINDOW_MAX_S / window["seconds"], 1.2), 1)
             costs = [each["cpu_us"] for each in windows if each["is_whole"]]
             if sum(each["records"] for each in windows) >= records and load.is_steady(costs) and window["compiler_share"] < COMPILER_SHARE_MAX:
                 return windows, True
