@@ -12,7 +12,14 @@ import subprocess
 import brokers
 import compare
 import load
-from contenders import BARE, COMPILER_SHARE_MAX, KAFKA, MILLRACE, Contenders, parse_arguments
+from contenders import (
+    BARE,
+    COMPILER_SHARE_MAX,
+    KAFKA,
+    MILLRACE,
+    Contenders,
+    parse_arguments,
+)
 from load import Job, Window
 from report import ratios, spread, table
 
