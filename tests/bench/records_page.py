@@ -4,13 +4,12 @@ import re
 import statistics
 import subprocess
 
+import charts
 import compare
 from cases import BUSY_DISK, CASES
 from contenders import BARE, KAFKA, MILLRACE
 from records_report import Results, is_steady, legend, median, values
 from report import ratios, spread, table
-
-import charts
 
 PAGE = compare.ROOT / "broker/docs/performance.md"
 BOTH = [MILLRACE, KAFKA]

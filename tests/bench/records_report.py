@@ -4,12 +4,11 @@ import statistics
 from collections.abc import Callable
 from pathlib import Path
 
+import charts
 from cases import BUSY_DISK, CASES
 from contenders import BARE, BASELINE, COMPILER_SHARE_MAX, KAFKA, MILLRACE
 from load import Window
 from report import ratios, spread, table
-
-import charts
 
 # From this share of its CPU, a program is the limit of the throughput.
 SATURATED = 0.85
