@@ -36,7 +36,8 @@ pub(super) struct ReplicaState {
     outdated_to: AtomicI64,
     /// A repair has replaced transactions, so the `.txnindex` files must be rebuilt.
     pub(super) has_stale_transactions: AtomicBool,
-    pub(super) led: Mutex<Option<(i64, i32)>>,
+    /// Boxed, because few logs have it.
+    pub(super) led: Mutex<Option<Box<(i64, i32)>>>,
     /// The directory did not exist when the log was opened.
     is_new: bool,
     pub(super) is_incomplete: AtomicBool,
@@ -55,7 +56,7 @@ impl ReplicaState {
             has_failed_read: AtomicBool::new(false),
             outdated_to: AtomicI64::new(list.outdated_to.filter(|_| is_replicated).unwrap_or(-1)),
             has_stale_transactions: AtomicBool::new(list.has_stale_transactions),
-            led: Mutex::new(list.led),
+            led: Mutex::new(list.led.map(Box::new)),
             is_new,
             is_incomplete: AtomicBool::new(list.is_incomplete),
             lost_end: None,
@@ -193,7 +194,7 @@ impl Log {
 
     /// Forgets what is known about the records from `offset` on.
     pub(super) fn truncate_replica_state(&self, offset: i64) {
-        self.replica.led.lock().take_if(|(end_offset, _)| *end_offset > offset);
+        self.replica.led.lock().take_if(|led| led.0 > offset);
         self.replica.outdated_to.fetch_min(offset, Ordering::AcqRel);
         self.replica.cleaned_elsewhere.fetch_min(offset.max(0), Ordering::AcqRel);
         self.lower_first_dirty_offset(offset.max(0));

@@ -126,7 +126,7 @@ impl Log {
             return Ok(());
         }
         let _maintenance = self.lock_maintenance();
-        *self.replica.led.lock() = Some((end_offset, epoch));
+        *self.replica.led.lock() = Some(Box::new((end_offset, epoch)));
         self.list_segments(|_| true)
     }
 
@@ -137,7 +137,7 @@ impl Log {
     }
 
     fn led(&self) -> Option<(i64, i32)> {
-        let led = *self.replica.led.lock();
+        let led = self.replica.led.lock().as_deref().copied();
         led.filter(|(end_offset, _)| *end_offset == self.end_offset())
     }
 

@@ -18,8 +18,8 @@ pub struct Health {
     pub is_compaction_delayed: AtomicBool,
     /// The checkpoint of the leader epochs contradicts a batch, so a follower cannot get past it.
     pub has_wrong_epochs: AtomicBool,
-    /// The last Fetch whose response was refused because it began with a gap.
-    pub(super) refused_gap: Mutex<Option<FetchPosition>>,
+    /// The last Fetch whose response was refused because it began with a gap. Boxed, because that is rare.
+    pub(super) refused_gap: Mutex<Option<Box<FetchPosition>>>,
 }
 
 impl Health {

@@ -483,7 +483,9 @@ impl Partition {
                 let mut records = records_to_append(&records, sent.leader_epoch);
                 match unexpected_gap(&records, sent.fetch_offset, data.high_watermark) {
                     // The leader verifies what is fetched twice. Then the gap is real, and the high watermark is old.
-                    Some(0) if self.health.refused_gap.lock().replace(*sent) == Some(*sent) => {}
+                    Some(0)
+                        if self.health.refused_gap.lock().replace(Box::new(*sent)).as_deref()
+                            == Some(sent) => {}
                     Some(0) => return Ok(FetchOutcome::Failed(ErrorCode::CORRUPT_MESSAGE)),
                     Some(position) => records.truncate(position),
                     None => {}
