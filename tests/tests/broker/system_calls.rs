@@ -64,7 +64,8 @@ fn a_batch_needs_few_system_calls() {
 
     let Some(as_leader) = calls(leader, leader, &mut append) else { return };
     // A request and its response for the producer and each follower. The followers' responses have three parts, and are corked.
-    assert_eq!(as_leader, "1 pwritev, 3 recvfrom, 2 sendfile, 5 sendmsg, 4 setsockopt");
+    // A request of more than 16 KiB takes two reads.
+    assert_eq!(as_leader, "1 pwritev, 4 recvfrom, 2 sendfile, 5 sendmsg, 4 setsockopt");
     assert_eq!(calls(follower, leader, &mut append).unwrap(), "1 pwritev, 1 recvfrom, 1 sendto");
     let read =
         |offset| assert_eq!(fetch(&mut connection, TOPIC, offset as i64, 40_000).error_code, ErrorCode::NONE);
@@ -78,7 +79,7 @@ fn a_batch_needs_few_system_calls() {
 
     // A small response is read from the file, and sent in one call.
     let append_small =
-        |_| assert_eq!(produce(&mut connection, TOPIC, batch(&[&[7; 1000]])).error_code, ErrorCode::NONE);
+        |_| assert_eq!(produce(&mut connection, TOPIC, batch(&[&[7; 15_000]])).error_code, ErrorCode::NONE);
     let as_leader = calls(leader, leader, append_small).unwrap();
     let (reads, others): (Vec<_>, Vec<_>) = as_leader.split(", ").partition(|call| call.contains("pread"));
     assert_eq!(others.join(", "), "1 pwritev, 3 recvfrom, 3 sendmsg");
