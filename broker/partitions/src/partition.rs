@@ -390,11 +390,12 @@ impl Partition {
             } else {
                 self.advance_high_watermark(end.offset, bytes);
             }
-            if info.needs_flush {
-                self.flush_required_to.fetch_max(end.offset, Ordering::AcqRel);
-            }
             self.flushes.schedule(&self.scheduled_log, info.flush_within_ms);
             self.metrics.observe_append(end.offset - info.base_offset, bytes);
+        }
+        // This includes a duplicate, whose first append may have been before a restart.
+        if info.needs_flush {
+            self.flush_required_to.fetch_max(end.offset, Ordering::AcqRel);
         }
         AppendResult {
             base_offset: info.base_offset,

@@ -323,6 +323,22 @@ fn a_retried_append_waits_like_the_first_one() {
     assert!(partition.is_committed(retried.end));
 }
 
+/// The broker is killed between an append and its flush, so the record is only in the page cache.
+#[test]
+fn a_retry_after_a_restart_waits_for_the_flush() {
+    let disk = SimDisk::new();
+    for _start in 0..2 {
+        let partition = partition_on(disk.clone());
+        let mut config = LogConfig::default();
+        config.flush.messages = 1;
+        partition.log().update_config(Arc::new(config));
+        let batch = Batch::parse(&idempotent_batch(7, 0, 0, 1)).unwrap();
+        let appended = partition.append(batch, &mut { usize::MAX }).unwrap();
+        assert_eq!((appended.base_offset, partition.log().recovery_point()), (0, 0));
+        assert!(partition.requires_flush(appended.end.offset));
+    }
+}
+
 /// After UNKNOWN_SERVER_ERROR, Java's producer would send the records again with a new epoch, and they could be stored twice
 /// (KAFKA-14034).
 #[test]
