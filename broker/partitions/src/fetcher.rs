@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::{StreamExt as _, stream};
 use millrace_client::net::{ExclusiveConnection, RequestOptions};
 use millrace_client::{Backoff, ClientError};
 use millrace_metadata::image::ClusterImage;
@@ -44,6 +45,8 @@ const STREAMS_PAUSE: Duration = Duration::from_secs(1);
 const DECISION_MAX: Duration = Duration::from_secs(1);
 /// The limit of `num.replica.fetchers`. Each fetcher has a connection, and a response in memory.
 const FETCHERS_MAX: u32 = 32;
+/// How many partitions a fetcher flushes at once. After a failover, hundreds can need a flush before the first Fetch.
+const FLUSHES_MAX: usize = 16;
 /// The first version with `replica_state`.
 const FETCH_VERSION_MIN: i16 = 15;
 /// Special timestamps of ListOffsets.
@@ -418,11 +421,16 @@ impl Fetcher {
             if let Some(FollowedPartition { partition, .. }) = self.followed.get(key)
                 && partition.has_pending_flush()
             {
-                required.push((*key, Arc::clone(partition)));
+                let (key, partition) = (*key, Arc::clone(partition));
+                required.push(async move { (key, partition.flush_pending().await) });
             }
         }
-        for (key, partition) in required {
-            if let Err(failure) = partition.flush_pending().await {
+        if required.is_empty() {
+            return;
+        }
+        let mut flushes = stream::iter(required).buffer_unordered(FLUSHES_MAX);
+        while let Some((key, flushed)) = flushes.next().await {
+            if let Err(failure) = flushed {
                 self.changed.remove(&key);
                 self.back_off(key, &describe(failure));
             }
