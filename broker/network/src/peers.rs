@@ -73,11 +73,10 @@ impl Peers {
         client.reconnect = Backoff::from_ms(20, 200);
         client.connect = Backoff { first: CONNECT_TIMEOUT, longest: CONNECT_TIMEOUT };
         client.connector.clone_from(&connector);
-        let pool = |security| {
-            Pool::new(Arc::new(ClientConfig { security, ..client.clone() }))
-                .with_handshake_timeout(HANDSHAKE_TIMEOUT)
-        };
-        let (brokers, controllers) = (pool(security.brokers.clone()), pool(security.controllers.clone()));
+        let pool = |security| Pool::new(Arc::new(ClientConfig { security, ..client.clone() }));
+        let brokers = pool(security.brokers.clone()).with_handshake_timeout(HANDSHAKE_TIMEOUT);
+        // Votes and heartbeats must not wait behind a long handshake with a controller that has been replaced.
+        let controllers = pool(security.controllers.clone());
         Self { brokers, controllers, security, client_id, listener, connector }
     }
 
