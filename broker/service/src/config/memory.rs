@@ -10,7 +10,7 @@ const DEDUPE: &str = "log.cleaner.dedupe.buffer.size";
 const RECEIVE: &str = "socket.receive.buffer.bytes";
 
 /// Below this limit, receive buffers have Kafka's fixed size. The kernel would let each grow to several MiB, outside all budgets.
-const AUTOTUNING_LIMIT_BYTES_MIN: u64 = 1 << 30;
+const AUTOTUNING_LIMIT_BYTES_MIN: u64 = 4 << 30;
 
 /// With this limit, a request can still have 2 MiB, which is enough for clients with default settings.
 const LIMIT_BYTES_MIN: u64 = 16 << 20;
@@ -65,8 +65,8 @@ mod tests {
     fn the_kernel_sizes_receive_buffers_unless_memory_is_small_or_a_size_is_set() {
         for (limit_mib, set, expected) in [
             (None, None, None),
-            (Some(1024_u64), None, None),
-            (Some(256), None, Some(102_400)),
+            (Some(4096_u64), None, None),
+            (Some(1024), None, Some(102_400)),
             (Some(256), Some(-1), None),
             (None, Some(65_536), Some(65_536)),
         ] {
