@@ -258,7 +258,8 @@ fn idle_partitions_need_no_thread_or_descriptor_each() {
     let response = connection.request(&MetadataRequest { topics: None, ..Default::default() }, 9);
     assert_eq!(response.topics[0].partitions.len(), 1000);
     let files_after = broker.process.open_files();
-    until("there are no more threads than before", || (broker.process.threads() <= threads).then_some(()));
+    // The thread for the maintenance of all logs starts with the first tick, and stays.
+    until("at most one thread is new", || (broker.process.threads() <= threads + 1).then_some(()));
     assert!(files_after < files + 200, "{files} descriptors before, {files_after} with 1000 partitions");
 }
 
