@@ -58,8 +58,8 @@ fn idle_connections_are_cheap() {
     let (after_kib, _) = broker.memory_kib();
     let each = (after_kib.saturating_sub(before_kib)) * 1024 / count as u64;
     assert!(each < 8 * 1024, "{each} bytes for each of {count} idle connections");
-    // Threads for periodic work come and go.
-    until("there are no more threads than before", || (broker.process.threads() <= threads).then_some(()));
+    // Threads for periodic work come and go. That for the maintenance of logs starts with the first tick, and stays.
+    until("at most one thread is new", || (broker.process.threads() <= threads + 1).then_some(()));
     drop(idle);
     until("all are closed", || (broker.process.open_files() < 200).then_some(()));
     background.stop(Duration::from_secs(5));
