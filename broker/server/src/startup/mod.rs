@@ -284,8 +284,11 @@ async fn interrupt_recovery(logs: Arc<LogManager>, shutdown: CancellationToken) 
 async fn bind_all(settings: &ServerConfig) -> anyhow::Result<Sockets> {
     let bound = settings.listeners.iter().map(|listener| {
         let Listener { name, bind: address, .. } = listener;
+        // `--port` replaces all listeners with one that has no security.
+        let is_simple = settings.listeners.len() == 1 && name == "PLAINTEXT";
+        let advice = if is_simple { "use --port or set listeners" } else { "change it in listeners" };
         BoundListener::bind(listener, &settings.socket)
-            .with_context(|| format!("cannot listen on {name}://{address}; use --port or set listeners"))
+            .with_context(|| format!("cannot listen on {name}://{address}; {advice}"))
     });
     let listeners = bound.collect::<anyhow::Result<_>>()?;
     let http = match settings.http_listen {
