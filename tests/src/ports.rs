@@ -7,7 +7,9 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::sync::{LazyLock, Mutex};
 
-const PORTS: Range<u16> = 12_000..20_000;
+const PORTS: Range<u16> = 13_000..20_000;
+/// `make test` runs the operator's test programs beside the others.
+const OPERATOR_PORTS: Range<u16> = 12_000..12_900;
 static GIVEN: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
 
 /// A local address with a port that is not in use.
@@ -27,7 +29,9 @@ pub fn free_port() -> u16 {
 pub fn free_ports(count: u16) -> u16 {
     let mut given = GIVEN.lock().unwrap();
     let is_free = |port| !given.contains(&port) && TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
-    let mut candidates = std::iter::repeat_with(|| fastrand::u16(PORTS)).take(PORTS.len());
+    let is_operator = std::env::var("CARGO_PKG_NAME").is_ok_and(|name| name == "millrace-operator");
+    let ports = if is_operator { OPERATOR_PORTS } else { PORTS };
+    let mut candidates = std::iter::repeat_with(|| fastrand::u16(ports.clone())).take(ports.len());
     let first = candidates.find(|first| (*first..first + count).all(is_free)).expect("free ports");
     given.extend(first..first + count);
     first
