@@ -12,6 +12,9 @@ use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, Signal, kill_process, pi
 
 use crate::waiting::until;
 
+/// How much of a process's output a failing test prints.
+const REPORTED_BYTES: usize = 2000;
+
 /// A child process; killed when dropped.
 #[derive(Debug)]
 pub struct Process {
@@ -163,6 +166,14 @@ fn address(text: &str) -> SocketAddr {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        if std::thread::panicking() {
+            // The log is in a temporary directory, or on a machine of CI.
+            let status =
+                self.child.try_wait().ok().flatten().map_or("running".to_owned(), |it| it.to_string());
+            let output = std::fs::read(&self.log).unwrap_or_default();
+            let end = String::from_utf8_lossy(&output[output.len().saturating_sub(REPORTED_BYTES)..]);
+            eprintln!("the end of {} ({status}):\n{end}", self.log.display());
+        }
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
