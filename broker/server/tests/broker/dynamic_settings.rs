@@ -294,7 +294,7 @@ fn the_number_of_fetchers_changes_at_run_time() {
     let mut client = cluster.broker(1).connect();
     let mut set = |count| alter(&mut client, BROKER, "", SET, "num.replica.fetchers", count).0;
     // The leader may still have the previous session of each fetcher.
-    for (count, sessions) in [("4", 4.0..=8.0), ("1", 1.0..=2.0)] {
+    for (count, sessions) in [("4", 4.0..=8.0), ("-1", 1.0..=2.0), ("0", 1.0..=2.0), ("1", 1.0..=2.0)] {
         assert_eq!(set(count), ErrorCode::NONE);
         until(&format!("the follower has {count} fetch sessions"), || {
             metric(https[0], "millrace_fetch_sessions")
@@ -307,7 +307,7 @@ fn the_number_of_fetchers_changes_at_run_time() {
             assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NONE);
         }
     }
-    assert_ne!(set("0"), ErrorCode::NONE);
+    assert_ne!(set("many"), ErrorCode::NONE);
 }
 
 #[test]

@@ -332,7 +332,7 @@ impl ServerConfig {
             listeners,
             http_listen: http_address(values, "http.listen")?,
             http_records: values.bool("http.records.enable")?,
-            replica_fetchers: values.number("num.replica.fetchers")?,
+            replica_fetchers: values.number::<i32>("num.replica.fetchers")?.max(1).unsigned_abs(),
             topics: TopicsConfig::read(values)?,
             quotas: QuotasConfig::read(values)?,
             limits,

@@ -2,7 +2,7 @@
 
 use super::super::def::ConfigType::{Int, Long, String};
 use super::super::def::UpdateMode::ClusterWide;
-use super::super::def::Validator::{AtLeast, OneOf};
+use super::super::def::Validator::{Any, AtLeast, OneOf};
 use super::super::def::{ConfigDef, broker};
 
 pub(super) static REPLICATION: &[ConfigDef] = &[
@@ -18,9 +18,9 @@ pub(super) static REPLICATION: &[ConfigDef] = &[
         "num.replica.fetchers",
         Int,
         Some("1"),
-        AtLeast(1),
+        Any,
         "Number of fetchers that copy the partitions of each other broker. Each has its own connection, and can use one \
-         core. They share replica.fetch.response.max.bytes. Values above 32 count as 32.",
+         core. They share replica.fetch.response.max.bytes. The nearest value from 1 to 32 is used.",
     )
     .dynamic(ClusterWide),
     broker(
