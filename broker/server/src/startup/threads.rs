@@ -1,5 +1,6 @@
 //! The threads of a broker.
 
+use std::hash::{BuildHasher as _, RandomState};
 use std::num::NonZeroUsize;
 
 use crate::{allocator, watchdog};
@@ -30,10 +31,19 @@ fn workers_in_pod(usable_cores: usize, statistics: &str) -> usize {
     if has_limit { usable_cores } else { usable_cores.min(SHARED_HOST_WORKERS_MAX) }
 }
 
+/// fastrand seeds a thread with only its number and the time since boot. Two brokers can thus draw the same directory id, and
+/// the second one can never register. The keys of `RandomState` come from the operating system.
+fn seed_random_numbers() {
+    fastrand::seed(RandomState::new().hash_one(()));
+}
+
+/// Also seeds the random numbers of the calling thread, which formats the data directories.
 pub(crate) fn runtime() -> tokio::runtime::Builder {
+    seed_random_numbers();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     builder.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("millrace");
     builder.thread_keep_alive(allocator::THREAD_IDLE_MAX);
+    builder.on_thread_start(seed_random_numbers);
     builder.on_thread_park(|| {
         allocator::release_free_memory();
         watchdog::before_sleep();
@@ -44,6 +54,15 @@ pub(crate) fn runtime() -> tokio::runtime::Builder {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn brokers_that_start_with_the_same_seed_draw_different_ids() {
+        let first_id = || {
+            fastrand::seed(1);
+            runtime().worker_threads(1).build().unwrap().block_on(async { fastrand::u128(..) })
+        };
+        assert_ne!(first_id(), first_id());
+    }
 
     #[test]
     fn a_pod_uses_its_cpu_limit_or_at_most_eight_cores() {
