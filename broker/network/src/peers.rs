@@ -26,6 +26,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Doubles each time that it expires (KIP-601). Otherwise an overloaded node would spend its time on TLS handshakes that were
 /// already abandoned. The limit is below Kafka's 30 s, because an attempt at a frozen node delays the one at its replacement.
 const HANDSHAKE_TIMEOUT: Backoff = Backoff::from_ms(2_000, 8_000);
+/// How long a controller may take for ApiVersions, for a step of the login, or to acknowledge a packet.
+const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(5);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long [`Peers::refuses_connections`] waits for an answer.
 const DIAL_MAX: Duration = Duration::from_millis(300);
@@ -73,10 +75,12 @@ impl Peers {
         client.reconnect = Backoff::from_ms(20, 200);
         client.connect = Backoff { first: CONNECT_TIMEOUT, longest: CONNECT_TIMEOUT };
         client.connector.clone_from(&connector);
-        let pool = |security| Pool::new(Arc::new(ClientConfig { security, ..client.clone() }));
-        let brokers = pool(security.brokers.clone()).with_handshake_timeout(HANDSHAKE_TIMEOUT);
+        let pool = |client, security| Pool::new(Arc::new(ClientConfig { security, ..client }));
+        let brokers =
+            pool(client.clone(), security.brokers.clone()).with_handshake_timeout(HANDSHAKE_TIMEOUT);
         // Votes and heartbeats must not wait behind a long handshake with a controller that has been replaced.
-        let controllers = pool(security.controllers.clone());
+        client.timeouts.request = CONTROLLER_SILENCE_MAX;
+        let controllers = pool(client, security.controllers.clone());
         Self { brokers, controllers, security, client_id, listener, connector }
     }
 
@@ -292,6 +296,35 @@ impl Peers {
             pool.retain(|address| {
                 address.id.is_none_or(|id| self.address(image, id).as_ref() == Some(address))
             });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_connection_to_a_controller_is_replaced() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let to = NodeAddress {
+            id: Some(2),
+            host: "127.0.0.1".into(),
+            port: listener.local_addr().unwrap().port(),
+        };
+        let peers = Peers::new(1, "PLAINTEXT".to_owned(), None);
+        let ask = async {
+            for _ in 0..20 {
+                let (request, timeout) = (DescribeClusterRequest::default(), Duration::from_secs(1));
+                peers.call_controller(&to, ConnectionKind::Shared, request, timeout).await.unwrap_err();
+            }
+        };
+        tokio::select! {
+            () = ask => panic!("all requests have waited for the first connection"),
+            _ = async { (listener.accept().await.unwrap(), listener.accept().await.unwrap()) } => {}
         }
     }
 }
