@@ -120,6 +120,10 @@ impl Disk for ReservingDisk {
     fn write_pending_for(&self, dir: &Path) -> Duration {
         self.disk.write_pending_for(dir)
     }
+
+    fn run_blocking(&self, work: &mut dyn FnMut()) {
+        self.disk.run_blocking(work);
+    }
 }
 
 #[derive(Debug)]
