@@ -242,8 +242,9 @@ impl ActiveController {
 
     /// If this node has become the active controller, continues with the metadata of its predecessor.
     async fn continue_epoch(&self, written: &mut Written) -> Result<(), ControllerError> {
+        // The high watermark must be from the same status, or it could be that of the time before the election.
         let status = self.quorum.status();
-        if !self.quorum.is_active() {
+        if status.leader != Some(self.quorum.node_id()) || !status.has_caught_up {
             return Err(ControllerError::NotController);
         }
         if written.epoch == status.epoch {
