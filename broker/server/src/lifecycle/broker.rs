@@ -451,6 +451,8 @@ impl BrokerLifecycle {
         let mut applied = self.metadata.subscribe();
         let mut offline_dirs = self.offline_dirs.clone();
         let mut failing_since: Option<Instant> = None;
+        let is_fenced =
+            || self.metadata.load().broker(self.registration.node_id).is_some_and(|own| own.fenced);
         loop {
             applied.mark_unchanged();
             offline_dirs.mark_unchanged();
@@ -496,6 +498,8 @@ impl BrokerLifecycle {
                 }
                 _ = offline_dirs.changed() => {}
                 () = self.metadata.wait_until(|| self.reports_cordoned_dirs()), if !reports_cordoned_dirs => {}
+                // A new controller may have answered before it has applied the last records of its predecessor.
+                () = self.metadata.wait_until(is_fenced), if !needs_heartbeats => {}
                 _ = applied.changed(), if needs_heartbeats => {}
                 () = next_tick(interval), if needs_heartbeats => {}
             }
