@@ -13,10 +13,10 @@ pub(super) static GROUPS: &[ConfigDef] = &[
     broker(
         "group.initial.rebalance.delay.ms",
         Int,
-        Some("0"),
+        Some("500"),
         AtLeast(0),
-        "How long a new group waits for more members before its first rebalance. Kafka's default is 3000, \
-         which delays the first consumer of every group. Raise it if dozens of consumers start at once.",
+        "How long an empty group waits for more members before its first rebalance. Kafka's default is 3000. \
+         Raise it if dozens of consumers start at once. With 0, a consumer of kafka-python 3.0 can hang at its start.",
     ),
     broker(
         "group.added.partitions.earliest",
