@@ -111,7 +111,7 @@ class Broker(harness.Broker):
 
 class Millrace(Broker, harness.MillraceBroker):
     def __init__(self, directory, overrides=None, program=MILLRACE):
-        super().__init__(directory, {"http.listen": "", **(overrides or {})})
+        super().__init__(directory, {"http.listen": "", "group.initial.rebalance.delay.ms": 0, **(overrides or {})})
         self.program, self.controller_port = program, free_port()
 
 
