@@ -78,8 +78,6 @@ class Broker(Managed):
             "http.listen": f"{HOST}:{self._http_port}",
             "http.api.listen": api_address,
             "log.dirs": str(self._directory / "data"),
-            # With Kafka's default, each new group would wait three seconds for more members.
-            "group.initial.rebalance.delay.ms": 0,
             **(settings or {}),
         }
         """The settings for the next start."""
