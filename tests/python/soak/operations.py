@@ -169,6 +169,8 @@ def remove_an_object_of_the_backup(app: Application, choices: random.Random) -> 
 @operation
 def remove_the_root_of_the_backup(app: Application, _: random.Random) -> None:
     """The object `cluster` and the newest restore point are lost."""
+    # Directly after a restore, the newest point would be the only one. Without any, the brokers must suspect a wrong store.
+    app.command("backup now")
     directory = app.backup / app.json("backup now")["backup"]
     max(directory.glob("points/[0-9]*")).unlink()
     (directory / "cluster").unlink()
