@@ -26,7 +26,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Doubles each time that it expires (KIP-601). Otherwise an overloaded node would spend its time on TLS handshakes that were
 /// already abandoned. The limit is below Kafka's 30 s, because an attempt at a frozen node delays the one at its replacement.
 const HANDSHAKE_TIMEOUT: Backoff = Backoff::from_ms(2_000, 8_000);
-/// How long a controller may take for ApiVersions, for a step of the login, or to acknowledge a packet.
+/// How long a controller may take for ApiVersions, for the login, or to acknowledge a packet.
 const CONTROLLER_SILENCE_MAX: Duration = Duration::from_secs(5);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long [`Peers::refuses_connections`] waits for an answer.
