@@ -1,23 +1,48 @@
 //! Publishes Kubernetes Events. They report what happened; the state of a resource is in its status.
 
+use std::collections::VecDeque;
+
 use crc_fast::CrcAlgorithm;
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::Client;
 use kube::runtime::events::{Event, EventType, Recorder, Reporter};
+use parking_lot::Mutex;
 
 use super::error::is_namespace_terminating;
 
 /// The API server rejects longer notes.
 const NOTE_CHARS_MAX: usize = 1024 / 4;
+/// An Event that repeats one of this many recent ones is counted in its series. Otherwise it is a new object.
+const SERIES_MAX: usize = 128;
+
+/// The uid of a resource, and the action of its Event.
+type SeriesKey = (Option<String>, String);
 
 pub struct EventPublisher {
-    recorder: Recorder,
+    client: Client,
+    reporter: Reporter,
+    /// The most recently used is last. A single recorder would keep any number of Events, with some kilobytes for each.
+    series: Mutex<VecDeque<(SeriesKey, Recorder)>>,
 }
 
 impl EventPublisher {
     pub fn new(client: Client, instance: String) -> Self {
         let reporter = Reporter { controller: "millrace-operator".to_owned(), instance: Some(instance) };
-        Self { recorder: Recorder::new(client, reporter) }
+        Self { client, reporter, series: Mutex::default() }
+    }
+
+    fn recorder(&self, key: SeriesKey) -> Recorder {
+        let mut series = self.series.lock();
+        let position = series.iter().position(|(known, _)| *known == key);
+        let recorder = match position.and_then(|position| series.remove(position)) {
+            Some((_, recorder)) => recorder,
+            None => Recorder::new(self.client.clone(), self.reporter.clone()),
+        };
+        if series.len() == SERIES_MAX {
+            series.pop_front();
+        }
+        series.push_back((key, recorder.clone()));
+        recorder
     }
 
     /// A failure is only logged.
@@ -34,7 +59,8 @@ impl EventPublisher {
             note: Some(note),
             secondary: None,
         };
-        if let Err(error) = self.recorder.publish(&event, regarding).await
+        let recorder = self.recorder((regarding.uid.clone(), event.action.clone()));
+        if let Err(error) = recorder.publish(&event, regarding).await
             && !is_namespace_terminating(&error)
         {
             tracing::warn!(%error, reason, "cannot publish the Event");
