@@ -16,6 +16,9 @@ use tokio::sync::watch;
 
 use crate::resource::ManagedResource;
 
+/// Resources in one response to a list. They are large until [`drop_unused_fields`] has seen them.
+const PAGE_SIZE: u32 = 100;
+
 /// A resource, or the error if it does not match its type. One invalid resource does not stop the watch.
 pub type Guarded<K> = DeserializeGuard<K>;
 
@@ -39,7 +42,8 @@ pub fn resources<K: ManagedResource>(
     let (store, (listed, unlisted)) = (writer.as_reader(), watch::channel(apis.len()));
     let watches = apis.into_iter().map(|api| {
         let namespace = api.namespace().map(str::to_owned);
-        let events = log_errors(watcher(api, Config::default()).default_backoff().modify(drop_unused_fields));
+        let config = Config::default().page_size(PAGE_SIZE);
+        let events = log_errors(watcher(api, config).default_backoff().modify(drop_unused_fields));
         single_events(events, store.clone(), namespace, listed.clone()).boxed()
     });
     let changes = stream::select_all(watches)
@@ -87,7 +91,7 @@ fn single_events<K: ManagedResource>(
 
 /// Removes the fields that take the most memory.
 fn drop_unused_fields<K: ManagedResource>(object: &mut Guarded<K>) {
-    object.managed_fields_mut().clear();
+    object.meta_mut().managed_fields = None;
     object.annotations_mut().remove("kubectl.kubernetes.io/last-applied-configuration");
 }
 
