@@ -336,6 +336,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # Otherwise glibc keeps the highest memory use of each thread separately.
+            - name: MALLOC_ARENA_MAX
+              value: "1"
           ports:
             - name: metrics
               containerPort: 8080
