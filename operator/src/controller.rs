@@ -4,9 +4,9 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::StreamExt;
+use futures_util::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
@@ -49,6 +49,8 @@ const WAITING_MAX: Duration = Duration::from_secs(15);
 /// How long to wait for the initial list of resources in every namespace. A namespace that cannot be listed must not
 /// block the others.
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a resource checks whether that list is complete.
+const LIST_CHECK_PERIOD: Duration = Duration::from_millis(250);
 /// Every resource is reconciled at least this often.
 pub const RESYNC_PERIOD: Duration = Duration::from_secs(600);
 /// Delay before Topics and ConsumerGroups are reconciled again after their cluster was deleted.
@@ -128,8 +130,14 @@ pub fn start<C: Controller>(controller: &Arc<C>, stop: &CancellationToken) -> Ru
         .with_config(Config::default().concurrency(C::CONCURRENCY))
         .reconcile_on(queued)
         .graceful_shutdown_on(stop.clone().cancelled_owned());
-    let store = watch.store;
-    let reconcile = move |object, controller| reconcile::<C>(object, controller, store.clone());
+    let (store, unlisted, started) = (watch.store, watch.unlisted.clone(), Instant::now());
+    let reconcile = move |object, controller| {
+        // The owner of the resource's topic, group or user may be on a later page, or in another namespace.
+        if *unlisted.borrow() > 0 && started.elapsed() < LIST_TIMEOUT {
+            return std::future::ready(Ok(Action::requeue(LIST_CHECK_PERIOD))).left_future();
+        }
+        reconcile::<C>(object, controller, store.clone()).right_future()
+    };
     let results = controller.watch_children(runner).run(
         reconcile,
         |_, never: &Infallible, _| match *never {},
