@@ -124,6 +124,11 @@ class Cluster(contextlib.ExitStack):
         compare.tool("kafka-topics", "--bootstrap-server", self.bootstrap, "--topic", topic, "--delete", "--if-exists")
         compare.wait_for(lambda: not any(self.directory.glob(f"*/{topic}-*")), f"the deletion of {topic}")
 
+    def wait_for_logs(self, topic: str, partitions: int) -> None:
+        """Kafka reports leaders before it has created their logs, and looks idle while a slow disk creates them."""
+        replicas = partitions * len(self.brokers)
+        compare.wait_for(lambda: len(list(self.directory.glob(f"*/{topic}-*"))) >= replicas, f"the logs of {topic}")
+
     def wait_in_sync(self, topic: str) -> None:
         """Waits until all brokers report all replicas as in sync."""
 

@@ -156,7 +156,7 @@ class Contenders(contextlib.ExitStack):
         for contender, cluster in self.clusters.items():
             if case.job.topic == "wide":
                 cluster.create("wide", case.partitions)
-                # Kafka reports leaders before it has created their logs.
+                cluster.wait_for_logs("wide", case.partitions)
                 processes.settle(cluster.pids, 0, 30)
             if cluster.is_kafka:
                 if case.job.topic == "stored" and not case.is_uncached:
