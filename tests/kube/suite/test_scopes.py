@@ -151,6 +151,9 @@ def test_a_second_topic_changes_nothing_while_a_new_operator_has_not_listed_the_
         owner.wait_ready("topic/later")
         assert owner.partitions("orders") == 1
         assert rival.condition("topic orders", "Ready")["reason"] == "ResourceConflict"
+        # The operator's permissions end with the namespace.
+        for kafka in (rival, owner):
+            kafka.kubectl("delete topics --all --timeout=30s")
 
 
 def spec_fields(shell):
