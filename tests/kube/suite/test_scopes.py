@@ -138,7 +138,7 @@ def test_a_second_topic_changes_nothing_while_a_new_operator_has_not_listed_the_
         rival.wait_condition("topic orders", "Ready", "False", "ResourceConflict")
 
         role = f"role millrace-operator:{release.name}"
-        rules = json.dumps({"rules": owner.get(role)["rules"]})
+        rules = json.dumps({"rules": json.loads(owner.kubectl(f"get {role} -o json"))["rules"]})
         set_rules = lambda text: owner.kubectl(f"patch {role} --type merge --patch-file /dev/stdin", stdin=text)
         mark = audit.mark()
         set_rules(rules.replace('"topics", ', ""))
