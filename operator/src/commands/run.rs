@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use anyhow::Context as _;
 use clap::Args;
 use kube::{Client, Config};
-use millrace_crds::{ConsumerGroup, Schema, Topic, User};
+use millrace_crds::{ConsumerGroup, Schema, Topic};
 use millrace_http::LimitedListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -17,7 +17,7 @@ use crate::api::crds;
 use crate::api::events::EventPublisher;
 use crate::broker_cluster::reconcile::BrokerClusterController;
 use crate::context::Context;
-use crate::controller::start;
+use crate::controller::{Controller, Running, start};
 use crate::entity::EntityController;
 use crate::http;
 use crate::index::ResourceIndex;
@@ -159,20 +159,26 @@ async fn run_controllers(
     groups.listed().await;
     is_ready.store(true, Ordering::Release);
     tracing::info!("watching all resources");
-    let users = stop.run_until_cancelled(async {
-        crds::wait_for_kinds(&context.client, &[User::KIND]).await;
-        start(&Arc::new(UserController::new(Arc::clone(&context))), &stop)
-    });
-    let schemas = stop.run_until_cancelled(async {
-        crds::wait_for_kinds(&context.client, &[Schema::KIND]).await;
-        start(&Arc::new(EntityController::<Schema>::new(Arc::clone(&context))), &stop)
-    });
+    let users = start_when_served(UserController::new, &context, &stop);
+    let schemas = start_when_served(EntityController::<Schema>::new, &context, &stop);
     let (users, schemas) = tokio::join!(users, schemas);
     for controller in [clusters, topics, groups].into_iter().chain(users).chain(schemas) {
         if let Err(error) = controller.task.await {
             tracing::error!(%error, "a controller failed");
         }
     }
+}
+
+/// Starts the controller of a kind whose definition may be installed later. Returns `None` if `stop` comes first.
+async fn start_when_served<C: Controller>(
+    new: fn(Arc<Context>) -> C,
+    context: &Arc<Context>,
+    stop: &CancellationToken,
+) -> Option<Running> {
+    stop.run_until_cancelled(crds::wait_for_kinds(&context.client, &[C::Resource::KIND])).await?;
+    let mut running = start(&Arc::new(new(Arc::clone(context))), stop);
+    stop.run_until_cancelled(running.listed()).await;
+    Some(running)
 }
 
 fn stop_on_signals(stop: CancellationToken) -> std::io::Result<()> {

@@ -156,6 +156,27 @@ def test_a_second_topic_changes_nothing_while_a_new_operator_has_not_listed_the_
             kafka.kubectl("delete topics --all --timeout=30s")
 
 
+@pytest.mark.long
+def test_the_operator_logs_an_error_if_it_continues_without_a_list_of_users_or_schemas(shell, release):
+    with kafka_namespaces(shell, "unlisted") as (kafka,):
+        install(release, "'operator.watchNamespaces={unlisted}'")
+        role = f"role millrace-operator:{release.name}"
+        rules = json.loads(kafka.kubectl(f"get {role} -o json"))["rules"]
+        for rule in rules:
+            rule["resources"] = [name for name in rule["resources"] if name not in ("users", "schemas")]
+        kafka.kubectl(f"patch {role} --type merge --patch-file /dev/stdin", stdin=json.dumps({"rules": rules}))
+        release.kubectl("rollout restart deployment/millrace-operator")
+        release.kubectl("rollout status deployment/millrace-operator --timeout=60s")
+        release.wait_for("pods", "are only the new operator's", lambda pods: len(pods["items"]) == 1)
+
+        def reported():
+            lines = release.kubectl("logs deployment/millrace-operator").splitlines()
+            errors = "".join(line for line in lines if "ERROR" in line and "cannot list" in line)
+            return {kind for kind in ("Topic", "User", "Schema") if kind in errors}
+
+        until("both kinds are reported", lambda: reported() == {"User", "Schema"}, 90, 2)
+
+
 def spec_fields(shell):
     """The known fields of a Topic's spec."""
     crd = json.loads(shell.run(f"kubectl get crd {TOPICS} -o json"))
