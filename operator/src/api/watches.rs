@@ -56,36 +56,42 @@ pub fn resources<K: ManagedResource>(
 }
 
 /// Replaces the list at the start of a watch by `Apply` events, and by `Delete` events for objects that were
-/// deleted while the watch was interrupted.
+/// deleted while the watch was interrupted. They come after the last page, which may have the successor of a deleted resource.
 fn single_events<K: ManagedResource>(
     events: impl Stream<Item = Event<Guarded<K>>>,
     store: Store<Guarded<K>>,
     namespace: Option<String>,
     unlisted: watch::Sender<usize>,
 ) -> impl Stream<Item = Event<Guarded<K>>> {
-    let (mut listed, mut is_first) = (HashSet::new(), true);
+    let (mut pages, mut is_first) = (Vec::new(), true);
     events.flat_map(move |event| {
+        let is_first_list = matches!(event, Event::InitDone) && std::mem::take(&mut is_first);
         let events = match event {
             Event::Init => {
-                listed.clear();
+                pages.clear();
                 Vec::new()
             }
             Event::InitApply(object) => {
-                listed.insert(ObjectRef::from_obj(&object));
-                vec![Event::Apply(object)]
+                pages.push(object);
+                Vec::new()
             }
             Event::InitDone => {
-                if std::mem::take(&mut is_first) {
-                    unlisted.send_modify(|count| *count -= 1);
-                }
+                let listed: HashSet<_> = pages.iter().map(ObjectRef::from_obj).collect();
                 let known = store.state().into_iter();
                 let known = known.filter(|object| namespace.is_none() || object.namespace() == namespace);
                 let deleted = known.filter(|object| !listed.contains(&ObjectRef::from_obj(&**object)));
-                deleted.map(|object| Event::Delete((*object).clone())).collect()
+                let deleted = deleted.map(|object| Event::Delete((*object).clone()));
+                std::mem::take(&mut pages).into_iter().map(Event::Apply).chain(deleted).collect()
             }
             event => vec![event],
         };
-        stream::iter(events)
+        // The namespace counts as listed only when the index has all of its resources.
+        let mut unlisted = is_first_list.then(|| unlisted.clone());
+        let end = std::iter::from_fn(move || {
+            unlisted.take()?.send_modify(|count| *count -= 1);
+            None
+        });
+        stream::iter(events.into_iter().chain(end))
     })
 }
 
@@ -150,17 +156,10 @@ mod tests {
             writer.apply_watcher_event(&Event::Apply(topic("a", name)));
         }
         writer.apply_watcher_event(&Event::Apply(topic("b", "other")));
-        let list = [
-            Event::Init,
-            Event::InitApply(topic("a", "kept")),
-            Event::InitDone,
-            Event::Init,
-            Event::InitDone,
-        ];
+        let list = [Event::Init, Event::InitApply(topic("a", "kept")), Event::InitDone];
         let (listed, unlisted) = watch::channel(1);
         let events = single_events(stream::iter(list), writer.as_reader(), Some("a".into()), listed);
         let events: Vec<String> = events
-            .take(2)
             .map(|event| match event {
                 Event::Apply(object) => format!("apply {}", object.name_any()),
                 Event::Delete(object) => format!("delete {}", object.name_any()),
@@ -170,5 +169,19 @@ mod tests {
             .await;
         assert_eq!(events, ["apply kept", "delete deleted"]);
         assert_eq!(*unlisted.borrow(), 0);
+    }
+
+    #[tokio::test]
+    async fn an_incomplete_list_reports_nothing() {
+        let page = |name| [Event::Init, Event::InitApply(topic("a", name))];
+        let complete = |name| page(name).into_iter().chain([Event::InitDone]);
+        let lists = complete("first").chain(page("failed")).chain(complete("second")).chain(page("open"));
+        let (writer, (listed, unlisted)) = (Writer::default(), watch::channel(1));
+        let events = single_events(stream::iter(lists), writer.as_reader(), None, listed);
+        let seen = events.map(|event| match event {
+            Event::Apply(object) => (object.name_any(), *unlisted.borrow()),
+            _ => panic!("nothing was deleted"),
+        });
+        assert_eq!(seen.collect::<Vec<_>>().await, [("first".to_owned(), 1), ("second".to_owned(), 0)]);
     }
 }
