@@ -5,6 +5,7 @@
 //! and measures again, because later end offsets are always safe.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
@@ -52,7 +53,7 @@ impl EntityReconciler<'_, Topic> {
             let message = "the topic grows again when the partitions of the last growth are released";
             return Err(Problem::new("PartitionsHeld", message).into());
         }
-        if self.declared_groups(monitor, name).await.is_empty() {
+        if self.declared_groups(monitor, name).await?.is_empty() {
             let message = "keepKeyOrder waits only for groups with a ConsumerGroup, and none reads the topic; create them first";
             return Err(Problem::new("NoConsumerGroup", message).into());
         }
@@ -93,7 +94,7 @@ impl EntityReconciler<'_, Topic> {
                 let mut state = known.unwrap_or_else(|| new_state(hold));
                 let condition = match result {
                     Some(result) => result,
-                    None => self.measure(monitor, name, spec, hold, &mut state).await,
+                    None => self.measure(monitor, name, spec, hold, &mut state).await?,
                 };
                 let is_over = condition.status != ConditionStatus::Unknown;
                 // First, because nothing else shows the result once the hold is gone.
@@ -128,7 +129,7 @@ impl EntityReconciler<'_, Topic> {
         spec: &KeepKeyOrder,
         hold: Hold,
         state: &mut KeyOrderStatus,
-    ) -> Condition {
+    ) -> Result<Condition, ReconcileError> {
         // `grown_at` is rounded down to seconds.
         let waited =
             state.grown_at.parse::<Timestamp>().map_or(0, |grown| now_ms() / 1000 - grown.as_second());
@@ -145,7 +146,7 @@ impl EntityReconciler<'_, Topic> {
             state.end_offsets = ends.into_values().collect::<Result<Vec<_>, _>>().unwrap_or_default();
         }
         if !state.end_offsets.is_empty() {
-            let groups = self.declared_groups(monitor, name).await.into_iter();
+            let groups = self.declared_groups(monitor, name).await?.into_iter();
             let late = groups.filter(|(_, seen)| {
                 !seen.as_ref().is_some_and(|seen| has_passed(seen, name, &state.end_offsets))
             });
@@ -155,7 +156,7 @@ impl EntityReconciler<'_, Topic> {
                 state.waiting_for = late;
             }
         }
-        condition(state, hold.deadline_ms <= now_ms())
+        Ok(condition(state, hold.deadline_ms <= now_ms()))
     }
 
     /// The consumer groups with a resource that read the topic or may do so, with `None` if they cannot be observed. The
@@ -164,8 +165,11 @@ impl EntityReconciler<'_, Topic> {
         &self,
         monitor: &ClusterMonitor,
         topic: &str,
-    ) -> Vec<(String, Option<GroupObservation>)> {
+    ) -> Result<Vec<(String, Option<GroupObservation>)>, ReconcileError> {
         let (index, cluster) = (&self.context.index, self.object.entity().cluster);
+        if index.is_listing_groups.load(Ordering::Acquire) {
+            return Err(ReconcileError::busy());
+        }
         let mut declared = index.groups.targets();
         declared.retain(|group| group.cluster == cluster && index.owner(&index.groups, group).is_some());
         declared.sort();
@@ -206,7 +210,7 @@ impl EntityReconciler<'_, Topic> {
             };
             seen.as_ref().is_none_or(reads).then_some((query.group, seen))
         });
-        groups.collect()
+        Ok(groups.collect())
     }
 
     async fn record_growth(
