@@ -24,6 +24,7 @@ use crate::controller::{Controller, Reconciler};
 use crate::index::{Claim, Claims, ClusterEntry, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::cluster::ClusterObservation;
 use crate::kafka::monitor::{ClusterMonitor, Health};
+use crate::objects::ObjectState;
 use crate::problem::Problem;
 use crate::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
 use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
@@ -31,6 +32,8 @@ use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
 /// How long data is kept after its resource was deleted. Argo CD, for example, deletes a renamed object
 /// moments before it creates the new one, which then takes over the topic or group.
 pub const SUCCESSOR_WAIT: Duration = Duration::from_secs(3);
+/// How long a cleanup that fails may delay the deletion of its namespace. The operator or a broker restarts in this time.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// Requeue delay while a cluster has not responded yet. Its first response queues the resource earlier.
 const FIRST_RESPONSE_WAIT: Duration = Duration::from_secs(60);
 /// Requeue delay while it is unknown whether a cluster is being restored.
@@ -204,8 +207,7 @@ impl<E: EntityResource> Controller for EntityController<E> {
         }
         let entity = reconciler.object.entity();
         if reconciler.deletes(&entity).await? {
-            let deleted = reconciler.object.meta().deletion_timestamp.as_ref();
-            if deleted.is_some_and(|deleted| may_have_successor(deleted.0, Timestamp::now())) {
+            if reconciler.time_in_cleanup() < SUCCESSOR_WAIT {
                 return Ok(Action::requeue(SUCCESSOR_WAIT));
             }
             reconciler.delete(&entity).await?;
@@ -267,6 +269,15 @@ impl<C: Controller> Reconciler<'_, C> {
             Err(error) if has_code(&error, 403) => Ok(false),
             Err(error) => Err(error.into()),
         }
+    }
+
+    fn time_in_cleanup(&self) -> Duration {
+        self.context.objects.update(C::Resource::KIND, &self.key, ObjectState::time_in_cleanup)
+    }
+
+    /// Whether a cleanup that has failed is not tried again, so that the namespace can be deleted.
+    pub(crate) async fn abandons_cleanup(&self) -> Result<bool, ReconcileError> {
+        Ok(self.time_in_cleanup() >= CLEANUP_TIMEOUT && self.is_namespace_deleted().await?)
     }
 
     pub async fn is_namespace_deleted(&self) -> Result<bool, ReconcileError> {
@@ -343,7 +354,7 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
             Some(cluster) => {
                 let monitor = match self.context.monitors.get(&entity.cluster, &cluster) {
                     // The operator has no certificate for a secured cluster.
-                    Err(ClientError::Closed) if self.is_namespace_deleted().await? => return Ok(()),
+                    Err(ClientError::Closed) if self.abandons_cleanup().await? => return Ok(()),
                     monitor => monitor?,
                 };
                 if monitor.health() == Health::Unknown {

@@ -41,6 +41,7 @@ pub struct ObjectState {
     /// returned it yet.
     written: Option<(u64, String)>,
     warning: Option<(String, Instant)>,
+    cleanup_started: Option<Instant>,
     /// The type and reason of each condition that needs attention.
     pub(crate) warnings: Vec<(&'static str, String)>,
     /// Whether the resource is Ready.
@@ -91,6 +92,11 @@ impl ObjectState {
             self.warning = Some((warning.to_owned(), Instant::now()));
         }
         !known
+    }
+
+    /// The time since the first call. The deletion timestamp would also count the time in which the operator was away.
+    pub(crate) fn time_in_cleanup(&mut self) -> Duration {
+        self.cleanup_started.get_or_insert_with(Instant::now).elapsed()
     }
 
     /// The resource is managed and valid again.

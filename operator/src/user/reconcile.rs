@@ -143,7 +143,7 @@ impl Controller for UserController {
             && let Err(error) = reconciler.remove_user(&entity).await
         {
             let Some(problem) = error.problem() else { return Err(error) };
-            if !reconciler.is_namespace_deleted().await? {
+            if !reconciler.abandons_cleanup().await? {
                 let message = format!("the user cannot be removed from the brokers: {}", problem.message);
                 return reconciler.wait_for(Problem::new("DeletionBlocked", message)).await;
             }
