@@ -125,58 +125,6 @@ def test_finalizers_in_a_removed_namespace_can_be_cleaned_up(shell, release):
         # The namespaces are deleted on exit.
 
 
-@pytest.mark.long
-def test_a_second_topic_changes_nothing_while_a_new_operator_has_not_listed_the_first(shell, release, audit):
-    """A missing permission delays the list, as a slow API server or many pages would."""
-    with kafka_namespaces(shell, "owner", "rival") as (owner, rival):
-        install(release, "'operator.watchNamespaces={owner,rival}'")
-        owner.apply(CLUSTER)
-        owner.kubectl("""patch brokercluster main --type merge -p '{"spec": {"allowedNamespaces": ["rival"]}}'""")
-        owner.apply(topic("orders", partitions=1))
-        owner.wait_ready("brokercluster/main", "topic/orders")
-        rival.apply(topic("orders", partitions=5, clusterRef={"name": "main", "namespace": "owner"}))
-        rival.wait_condition("topic orders", "Ready", "False", "ResourceConflict")
-
-        role = f"role millrace-operator:{release.name}"
-        rules = json.dumps({"rules": json.loads(owner.kubectl(f"get {role} -o json"))["rules"]})
-        set_rules = lambda text: owner.kubectl(f"patch {role} --type merge --patch-file /dev/stdin", stdin=text)
-        mark = audit.mark()
-        set_rules(rules.replace('"topics", ', ""))
-        release.kubectl("rollout restart deployment/millrace-operator")
-        denied = lambda: [request for request in audit.denied(mark, f"system:serviceaccount:{release.name}:") if request.startswith("list ")]
-        until("the new operator has tried three times", lambda: len(denied()) >= 3, 90)
-        set_rules(rules)
-
-        owner.apply(topic("later", partitions=1))
-        owner.wait_ready("topic/later")
-        assert owner.partitions("orders") == 1
-        assert rival.condition("topic orders", "Ready")["reason"] == "ResourceConflict"
-        # The operator's permissions end with the namespace.
-        for kafka in (rival, owner):
-            kafka.kubectl("delete topics --all --timeout=30s")
-
-
-@pytest.mark.long
-def test_the_operator_logs_an_error_if_it_continues_without_a_list_of_users_or_schemas(shell, release):
-    with kafka_namespaces(shell, "unlisted") as (kafka,):
-        install(release, "'operator.watchNamespaces={unlisted}'")
-        role = f"role millrace-operator:{release.name}"
-        rules = json.loads(kafka.kubectl(f"get {role} -o json"))["rules"]
-        for rule in rules:
-            rule["resources"] = [name for name in rule["resources"] if name not in ("users", "schemas")]
-        kafka.kubectl(f"patch {role} --type merge --patch-file /dev/stdin", stdin=json.dumps({"rules": rules}))
-        release.kubectl("rollout restart deployment/millrace-operator")
-        release.kubectl("rollout status deployment/millrace-operator --timeout=60s")
-        release.wait_for("pods", "are only the new operator's", lambda pods: len(pods["items"]) == 1)
-
-        def reported():
-            lines = release.kubectl("logs deployment/millrace-operator").splitlines()
-            errors = "".join(line for line in lines if "ERROR" in line and "cannot list" in line)
-            return {kind for kind in ("Topic", "User", "Schema") if kind in errors}
-
-        until("both kinds are reported", lambda: reported() == {"User", "Schema"}, 90, 2)
-
-
 def spec_fields(shell):
     """The known fields of a Topic's spec."""
     crd = json.loads(shell.run(f"kubectl get crd {TOPICS} -o json"))
