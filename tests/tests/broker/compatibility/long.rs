@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use millrace_protocol::messages::init_producer_id::InitProducerIdRequest;
-use millrace_tests::{Connection, Kafka, Millrace, paths};
+use millrace_tests::{Connection, DEADLINE, Kafka, Millrace, paths};
 
 use super::transactions::run;
 use super::{compare, expected, expected_file, is_selected, run_all};
@@ -83,7 +83,8 @@ fn kafka_gives_the_expected_responses() {
         paths::report_skipped("kafka-compatibility", "Kafka's jars are not installed (run tests/setup)");
         return;
     };
-    let responses = run_all(kafka.address);
+    // Kafka needs 25 to 37 s for the share offset of a missing partition: it retries after 1, 2, 4, 8 and 16 s, each ±20 %.
+    let responses = run_all(kafka.address, 2 * DEADLINE);
     if std::env::var_os("MILLRACE_BLESS").is_some() {
         let mut all = expected();
         all.retain(|name, _| !is_selected(name));

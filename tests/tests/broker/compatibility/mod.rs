@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use millrace_protocol::ErrorCode;
-use millrace_tests::{Connection, Millrace, paths, records};
+use millrace_tests::{Connection, DEADLINE, Millrace, paths, records};
 
 mod configs;
 mod consumer_groups;
@@ -84,11 +84,12 @@ fn is_selected(name: &str) -> bool {
 }
 
 /// Runs all cases against a broker; returns the responses by case name.
-fn run_all(address: SocketAddr) -> BTreeMap<&'static str, String> {
+fn run_all(address: SocketAddr, response_timeout: Duration) -> BTreeMap<&'static str, String> {
     prepare(&mut Connection::open(address));
     let mut responses = BTreeMap::new();
     for (name, case) in cases() {
         let mut connection = Connection::open(address);
+        connection.stream().set_read_timeout(Some(response_timeout)).unwrap();
         let response = std::panic::catch_unwind(AssertUnwindSafe(|| case(&mut connection)));
         let response = response.unwrap_or_else(|_| "panic".to_owned());
         assert!(responses.insert(*name, response).is_none(), "duplicate case {name}");
@@ -145,5 +146,5 @@ fn compare(responses: &BTreeMap<&str, String>) {
 #[test]
 fn millrace_responds_like_kafka() {
     let broker = Millrace::start(&[]);
-    compare(&run_all(broker.address));
+    compare(&run_all(broker.address, DEADLINE));
 }
