@@ -596,7 +596,9 @@ fn reply_in_session(session: &mut Session, result: ReadResult, full: bool) -> Fe
         // An incremental response contains only partitions that have changed (KIP-227).
         let has_content = found.records.is_some() || data.diverging_epoch.epoch >= 0;
         let is_changed = partition.update(data, has_content);
-        if has_content || found.is_left_out || data.error_code.is_err() {
+        // A read can also be empty because its segment has just moved to the object store. No append may ever follow.
+        let is_behind = found.fetch_offset < found.upper_bound;
+        if has_content || is_behind || data.error_code.is_err() {
             // The follower normally sends a new position. If it does not, it gets the same response again.
             partition.keep_change();
         }

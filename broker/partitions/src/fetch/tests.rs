@@ -16,6 +16,7 @@ use crate::metrics::PartitionMetrics;
 use crate::{Leadership, Replica, Throttled};
 
 mod memory;
+mod tiering;
 
 const WAIT: Duration = Duration::from_secs(60);
 const BY_NAME: i16 = 12;
