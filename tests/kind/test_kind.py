@@ -96,7 +96,7 @@ def test_the_readme_works_on_four_nodes_of_which_one_is_drained_and_one_stopped(
 def disturb_nodes_under_load(user: User) -> None:
     """Drains the operator's node, and then kills the node of the active controller. Both nodes have a broker."""
     address = user.run("docker inspect --format '{{.NetworkSettings.Networks.kind.IPAddress}}' kind-control-plane").strip()
-    bootstrap = f"{address}:{NODE_PORT}"
+    bootstrap = ",".join(f"{address}:{NODE_PORT + broker}" for broker in range(3))
     listener = {"name": "outside", "type": "NodePort", "port": 9094, "advertisedHost": address, "nodePort": NODE_PORT, "insecure": True}
     user.run(f"kubectl patch brokercluster main --type merge --patch '{json.dumps({'spec': {'listeners': [listener]}})}'")
 
