@@ -196,7 +196,9 @@ def test_the_partitions_return_to_kafka_and_dedicated_controllers_are_replaced_a
 
     until(lambda: f"most partitions have moved: {it.kafka.get(CLUSTER)['status']}", is_half_done, 180, 0.5)
     it.change("Back", rebalance={"bytesPerSecond": 50_000_000})
+    # In rare runs, Kafka and librdkafka duplicate a record from here on (librdkafka#4953). The check below does not excuse that.
     it.wait("MovingBack")
+    until("an Event names the risk", lambda: any("can store a record twice" in note for _, note in it.kafka.events("main")), 60, 1)
     crash(operator)
     it.wait("Returned")
     assert sorted(it.brokers()) == [1, 2] and not it.kafka.all("pods --selector app.kubernetes.io/instance=main")

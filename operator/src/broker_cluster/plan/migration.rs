@@ -261,12 +261,19 @@ impl Decision<'_> {
             self.findings.splice(..0, findings);
             return Ok(Some(self.blocked()));
         }
-        let program = if targets.iter().all(|id| self.is_own(*id)) { "Millrace" } else { "Kafka" };
+        let (program, risk) = if targets.iter().all(|id| self.is_own(*id)) {
+            ("Millrace", "")
+        } else {
+            (
+                "Kafka",
+                "; librdkafka can store a record twice, unless it has max.in.flight.requests.per.connection=1",
+            )
+        };
         let awaited = moves::awaited(&self.state.moves, mixed).map(|(partition, broker)| {
             format!("; {partition} is not in sync on broker {broker} yet; if this lasts, raise rebalance.bytesPerSecond above what producers write")
         });
         let message = format!(
-            "{left} partitions still have to move to {program}'s brokers{}",
+            "{left} partitions still have to move to {program}'s brokers{risk}{}",
             awaited.unwrap_or_default()
         );
         Ok((left > 0 || !self.state.moves.is_empty()).then_some((reason, message)))

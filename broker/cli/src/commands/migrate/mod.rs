@@ -170,6 +170,12 @@ async fn migrate(session: &Session, args: &MigrateArgs, screen: &mut Screen<'_>)
     let steps = plan::plan(&survey, &journal, args.copy_only)?;
     let rate = args.throttle.or(journal.rate);
     show(&survey, &steps, rate, screen);
+    if args.back && !args.copy_only && !steps.is_empty() {
+        screen.warn(
+            "when a broker of Kafka becomes the leader, an idempotent producer of librdkafka or confluent-kafka can store a \
+             record twice; to prevent that, set max.in.flight.requests.per.connection=1 in it first",
+        );
+    }
     if args.dry_run {
         return Ok(());
     }

@@ -265,7 +265,7 @@ fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
     assert!(user.replicas().values().flatten().all(|replicas| replicas[0] == 1), "Kafka has deleted nothing");
     // The way back needs no broker of Millrace.
     brokers.values_mut().for_each(|broker| assert_eq!(broker.process.terminate(), Some(0)));
-    user.ok("migrate --yes --back");
+    assert!(user.ok("migrate --yes --back").contains("can store a record twice"));
     user.wait_until_all_are_on(&[1]);
     for broker in brokers.values_mut() {
         broker.restart();
