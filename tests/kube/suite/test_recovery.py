@@ -5,6 +5,7 @@ import re
 import pytest
 
 from harness.paths import REPOSITORY
+from harness.waiting import until
 from support.kafka import kafka_namespace, topic
 from test_incidents import quota_refuses
 
@@ -36,6 +37,9 @@ def test_a_cluster_continues_from_the_last_volume(kafka):
     kafka.wait_ready("topic/orders")
     kafka.produce("orders", *range(100))
     with quota_refuses(kafka, 0):
+        # The metadata lists a stopped broker for 5 more seconds, in which the list of groups counts as incomplete.
+        list_groups = f"kubectl -n {kafka.name} exec service/main-bootstrap -- millrace groups list"
+        until("broker 0 is no longer listed", lambda: kafka.shell.try_run(list_groups).code == 0, 30, 1)
         overview = kafka.shell.try_run(runbook_commands(kafka, "overview"))
         assert re.search(r"^orders +3 ", overview.out, re.M) and "/var/lib/millrace/data" in overview.out, str(overview)
         kafka.kubectl("delete pvc/data-main-broker-0 pvc/data-main-broker-1 pod/main-broker-1 --force --wait=false")
