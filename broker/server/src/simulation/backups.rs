@@ -185,8 +185,9 @@ async fn whole_points(seed: u64) {
             assert_eq!(commits(&copies), commits(&offsets), "point {number} has a torn transaction");
         }
         transactions.insert(commits(&offsets));
-        // The key of a position has the name of its topic, and its value has the offset after a version.
-        let is_position = |key: &Bytes| key.windows(8).any(|name| name == b"followed");
+        // The key of a position has the type 1 and the name of its topic, and its value has the offset after a version.
+        let is_position =
+            |key: &Bytes| key.starts_with(&[0, 1]) && key.windows(8).any(|name| name == b"followed");
         let written = offsets.iter().flat_map(records).filter(|it| it.key.as_ref().is_some_and(is_position));
         if let Some(position) = written.last().map(|it| it.value.unwrap().slice(2..).get_i64()) {
             let end = point.topic_named("followed").unwrap().partitions[0].end;
