@@ -4,12 +4,12 @@
 use std::collections::HashMap;
 use std::future::Future;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Namespace;
 use k8s_openapi::jiff::Timestamp;
-use kube::Api;
 use kube::runtime::controller::Action;
+use kube::{Api, ResourceExt};
 use millrace_client::{Admin, ClientError};
 use millrace_crds::BrokerCluster;
 use millrace_metadata::acls::ResourceKind;
@@ -24,7 +24,6 @@ use crate::controller::{Controller, Reconciler};
 use crate::index::{Claim, Claims, ClusterEntry, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::cluster::ClusterObservation;
 use crate::kafka::monitor::{ClusterMonitor, Health};
-use crate::objects::ObjectState;
 use crate::problem::Problem;
 use crate::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
 use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
@@ -272,7 +271,8 @@ impl<C: Controller> Reconciler<'_, C> {
     }
 
     fn time_in_cleanup(&self) -> Duration {
-        self.context.objects.update(C::Resource::KIND, &self.key, ObjectState::time_in_cleanup)
+        let (uid, now) = (self.object.uid(), Instant::now());
+        self.context.objects.update(C::Resource::KIND, &self.key, |state| state.time_in_cleanup(uid, now))
     }
 
     /// Whether a cleanup that has failed is not tried again, so that the namespace can be deleted.

@@ -41,7 +41,8 @@ pub struct ObjectState {
     /// returned it yet.
     written: Option<(u64, String)>,
     warning: Option<(String, Instant)>,
-    cleanup_started: Option<Instant>,
+    /// With the uid, because an interrupted watch does not report that another resource has got the name.
+    cleanup_started: Option<(Option<String>, Instant)>,
     /// The type and reason of each condition that needs attention.
     pub(crate) warnings: Vec<(&'static str, String)>,
     /// Whether the resource is Ready.
@@ -94,9 +95,11 @@ impl ObjectState {
         !known
     }
 
-    /// The time since the first call. The deletion timestamp would also count the time in which the operator was away.
-    pub(crate) fn time_in_cleanup(&mut self) -> Duration {
-        self.cleanup_started.get_or_insert_with(Instant::now).elapsed()
+    /// The time since the first call for `uid`. The deletion timestamp would also count the time in which the operator
+    /// was away.
+    pub(crate) fn time_in_cleanup(&mut self, uid: Option<String>, now: Instant) -> Duration {
+        self.cleanup_started.take_if(|(known, _)| *known != uid);
+        now - self.cleanup_started.get_or_insert((uid, now)).1
     }
 
     /// The resource is managed and valid again.
@@ -165,6 +168,16 @@ mod tests {
         assert!(fail("healthy") <= Duration::from_millis(1_200));
         states.update("Topic", &ObjectKey::new("n", "broken"), |state| state.succeeded(0.0));
         assert!(fail("broken") <= Duration::from_millis(1_200));
+    }
+
+    #[test]
+    fn a_resource_does_not_inherit_the_cleanup_time_of_an_earlier_one_with_its_name() {
+        let (mut state, start) = (ObjectState::default(), Instant::now());
+        let calls = [("old", 0), ("old", 5), ("new", 60), ("new", 62)];
+        let seconds = calls.map(|(uid, at)| {
+            state.time_in_cleanup(Some(uid.to_owned()), start + Duration::from_secs(at)).as_secs()
+        });
+        assert_eq!(seconds, [0, 5, 0, 2]);
     }
 
     #[test]
