@@ -71,6 +71,15 @@ def in_progress(text):
     return value(text, r'millrace_reconcile_in_progress\{kind="Topic"\}')
 
 
+def waiting_reconciles(operator):
+    """Reconciles that wait for a broker take seconds, others only a moment. The minimum in half a second excludes the latter."""
+    samples = []
+    for _ in range(10):
+        samples.append(in_progress(metrics(operator)))
+        time.sleep(0.05)
+    return min(samples)
+
+
 def count_requests(kafka, api=".*?"):
     """The number of requests that the broker receives during `COUNT_S`, by API."""
     series = rf'^millrace_request_duration_seconds_count\{{api="({api})"\}} (\S+)$'
@@ -288,9 +297,7 @@ def test_an_unresponsive_broker_does_not_delay_others(kafka, operator, shell, lo
             kafka.apply(topic(f"meanwhile-{number}", partitions=1))
             kafka.wait_ready(f"topic/meanwhile-{number}", deadline_s=15)
             print(f"Ready after {time.monotonic() - began:.1f} s")
-            # Reconciles that wait for the broker take seconds, others only a moment. The minimum of three samples
-            # excludes the latter.
-            busiest = max(busiest, min(in_progress(metrics(operator)) for _ in range(3)))
+            busiest = max(busiest, waiting_reconciles(operator))
         assert 0 < busiest <= CONCURRENCY_MAX / 2, "the broker's topics use up the concurrency limit"
         hanging.wait_condition("topic t-000", "Ready", "False", "ClusterNotReady")
         text = metrics(operator)
