@@ -333,11 +333,12 @@ def test_a_task_does_not_inherit_a_broken_database_connection(project, options):
     # django-q 76, django_dramatiq 19: "MySQL server has gone away" after an idle time.
     project.env["DATABASE_OPTIONS"] = json.dumps(options)
     project.worker()
-    project.shell("misbehave.enqueue('open transaction'); echo.enqueue('before')")
-    project.wait_for(2)
+    # Each queue has a child process. Until that has run a task, Django's checks may have a connection open in it.
+    project.shell("misbehave.enqueue('open transaction'); echo.enqueue('before'); echo.using(queue_name='mail').enqueue('before')")
+    project.wait_for(3)
     project.wait_until_finished()
     connections = f"SELECT id FROM information_schema.processlist WHERE db = '{project.database}'"
-    until("only persistent connections are open", lambda: len(project.mariadb.query(connections)) == (1 if options else 0))
+    until("only persistent connections are open", lambda: len(project.mariadb.query(connections)) == (2 if options else 0))
     for [id] in project.mariadb.query(connections):
         project.mariadb.query(f"KILL {id}")
     project.shell("echo.enqueue('after')")
