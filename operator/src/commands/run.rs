@@ -157,8 +157,9 @@ async fn run_controllers(
     let mut topics = start(&Arc::new(EntityController::<Topic>::new(Arc::clone(&context))), &stop);
     topics.listed().await;
     let mut groups = start(&Arc::new(EntityController::<ConsumerGroup>::new(Arc::clone(&context))), &stop);
+    let index = Arc::clone(&context.index);
+    groups.when_listed(move || index.is_listing_groups.store(false, Ordering::Release));
     groups.listed().await;
-    context.index.is_listing_groups.store(false, Ordering::Release);
     is_ready.store(true, Ordering::Release);
     tracing::info!("watching all resources");
     let users = start_when_served(UserController::new, &context, &stop);

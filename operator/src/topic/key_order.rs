@@ -31,6 +31,8 @@ const TIMEOUT_SECONDS: i32 = 3600;
 const NAMED_GROUPS_MAX: usize = 10;
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(5);
 const HOLD_REMOVED: &str = "HoldRemoved";
+const NO_CONSUMER_GROUP: &str = "NoConsumerGroup";
+const GROUPS_LISTED: &str = "the operator has listed the ConsumerGroups of all watched namespaces";
 
 impl EntityReconciler<'_, Topic> {
     /// With `keepKeyOrder`, holds the partitions that are about to be added. Fails with a problem if the order cannot be kept.
@@ -53,9 +55,14 @@ impl EntityReconciler<'_, Topic> {
             let message = "the topic grows again when the partitions of the last growth are released";
             return Err(Problem::new("PartitionsHeld", message).into());
         }
-        if self.declared_groups(monitor, name).await?.is_empty() {
+        if !self.knows_all_groups() {
+            return Err(
+                Problem::new(NO_CONSUMER_GROUP, format!("the topic grows when {GROUPS_LISTED}")).into()
+            );
+        }
+        if self.declared_groups(monitor, name).await.is_empty() {
             let message = "keepKeyOrder waits only for groups with a ConsumerGroup, and none reads the topic; create them first";
-            return Err(Problem::new("NoConsumerGroup", message).into());
+            return Err(Problem::new(NO_CONSUMER_GROUP, message).into());
         }
         let seconds = i64::from(spec.producer_refresh_seconds)
             + i64::from(spec.timeout_seconds.unwrap_or(TIMEOUT_SECONDS));
@@ -94,7 +101,7 @@ impl EntityReconciler<'_, Topic> {
                 let mut state = known.unwrap_or_else(|| new_state(hold));
                 let condition = match result {
                     Some(result) => result,
-                    None => self.measure(monitor, name, spec, hold, &mut state).await?,
+                    None => self.measure(monitor, name, spec, hold, &mut state).await,
                 };
                 let is_over = condition.status != ConditionStatus::Unknown;
                 // First, because nothing else shows the result once the hold is gone.
@@ -129,7 +136,7 @@ impl EntityReconciler<'_, Topic> {
         spec: &KeepKeyOrder,
         hold: Hold,
         state: &mut KeyOrderStatus,
-    ) -> Result<Condition, ReconcileError> {
+    ) -> Condition {
         // `grown_at` is rounded down to seconds.
         let waited =
             state.grown_at.parse::<Timestamp>().map_or(0, |grown| now_ms() / 1000 - grown.as_second());
@@ -145,8 +152,9 @@ impl EntityReconciler<'_, Topic> {
             .await;
             state.end_offsets = ends.into_values().collect::<Result<Vec<_>, _>>().unwrap_or_default();
         }
-        if !state.end_offsets.is_empty() {
-            let groups = self.declared_groups(monitor, name).await?.into_iter();
+        let knows_all_groups = self.knows_all_groups();
+        if knows_all_groups && !state.end_offsets.is_empty() {
+            let groups = self.declared_groups(monitor, name).await.into_iter();
             let late = groups.filter(|(_, seen)| {
                 !seen.as_ref().is_some_and(|seen| has_passed(seen, name, &state.end_offsets))
             });
@@ -156,7 +164,11 @@ impl EntityReconciler<'_, Topic> {
                 state.waiting_for = late;
             }
         }
-        Ok(condition(state, hold.deadline_ms <= now_ms()))
+        condition(state, knows_all_groups, hold.deadline_ms <= now_ms())
+    }
+
+    fn knows_all_groups(&self) -> bool {
+        !self.context.index.is_listing_groups.load(Ordering::Acquire)
     }
 
     /// The consumer groups with a resource that read the topic or may do so, with `None` if they cannot be observed. The
@@ -165,11 +177,8 @@ impl EntityReconciler<'_, Topic> {
         &self,
         monitor: &ClusterMonitor,
         topic: &str,
-    ) -> Result<Vec<(String, Option<GroupObservation>)>, ReconcileError> {
+    ) -> Vec<(String, Option<GroupObservation>)> {
         let (index, cluster) = (&self.context.index, self.object.entity().cluster);
-        if index.is_listing_groups.load(Ordering::Acquire) {
-            return Err(ReconcileError::busy());
-        }
         let mut declared = index.groups.targets();
         declared.retain(|group| group.cluster == cluster && index.owner(&index.groups, group).is_some());
         declared.sort();
@@ -210,7 +219,7 @@ impl EntityReconciler<'_, Topic> {
             };
             seen.as_ref().is_none_or(reads).then_some((query.group, seen))
         });
-        Ok(groups.collect())
+        groups.collect()
     }
 
     async fn record_growth(
@@ -264,11 +273,11 @@ fn has_passed(group: &GroupObservation, topic: &str, ends: &[i64]) -> bool {
     })
 }
 
-fn condition(state: &KeyOrderStatus, is_expired: bool) -> Condition {
+fn condition(state: &KeyOrderStatus, knows_all_groups: bool, is_expired: bool) -> Condition {
     let KeyOrderStatus { first_held_partition: first, held_until, .. } = state;
     let groups = state.waiting_for.join(", ");
     if is_expired {
-        let cause = match state.waiting_for.is_empty() {
+        let cause = match state.waiting_for.is_empty() || !knows_all_groups {
             true => "the operator had checked the groups".to_owned(),
             false => format!("group {groups} had committed the earlier records"),
         };
@@ -279,6 +288,8 @@ fn condition(state: &KeyOrderStatus, is_expired: bool) -> Condition {
     }
     let (reason, event) = if state.end_offsets.is_empty() {
         ("WaitingForProducers", "the producers use them".to_owned())
+    } else if !knows_all_groups {
+        ("WaitingForGroups", GROUPS_LISTED.to_owned())
     } else if !state.waiting_for.is_empty() {
         ("WaitingForGroups", format!("group {groups} has committed the earlier records"))
     } else {
