@@ -375,3 +375,6 @@ def test_offsets_expire_from_the_departure_of_the_last_member(tmp_path: Path) ->
         member.terminate()
         until("the group expires", lambda: not brokers.group("quiet"), DEADLINE_S, 1)
         assert brokers.group("listing")["partitions"][0]["committed"] == 0
+        logs = "".join(broker.log.read_text() for broker in brokers.brokers)
+        expired = re.findall(r'WARN .* committed offsets have expired.* group="(\w+)" topic="quiet"', logs)
+        assert sorted(expired) == ["quiet", "unused"]

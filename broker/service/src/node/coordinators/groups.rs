@@ -308,7 +308,9 @@ impl CoordinatorShard for GroupShard {
             let records = self.groups.update_topics(now).into_iter().map(Record::Topic).collect();
             return CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() };
         }
-        self.call(|groups| groups.tick(now))
+        let result = self.call(|groups| groups.tick(now));
+        losses::log_expired_offsets(&result.records);
+        result
     }
 
     fn unload(&mut self) -> Vec<(Token, Reply)> {

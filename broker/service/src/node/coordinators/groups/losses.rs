@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_coordinator::{Commit, Reply, Shard, TopicPositions};
+use millrace_coordinator::{Commit, GroupRecord, Reply, Shard, TopicPositions};
 use millrace_metadata::config::EARLIEST_TOPICS;
 use millrace_metadata::image::{ClusterImage, ResourceType};
 use millrace_protocol::messages::group_topics::GroupTopic;
@@ -34,6 +34,22 @@ pub(crate) struct Findings {
 
 fn is_at_risk(risks: &Risks, id: PartitionId, offset: i64) -> bool {
     risks.get(&id).is_some_and(|safe_from| offset < *safe_from)
+}
+
+/// Logs the offsets that the records of a timer delete, which only expiry does. There is no rate limit, because many groups
+/// expire at once, and nothing else remains of them.
+pub(super) fn log_expired_offsets(records: &[Record]) {
+    let expired = records.iter().filter_map(|record| match record {
+        Record::Group(GroupRecord::OffsetCommit(key, None)) => Some((&key.group, &key.topic)),
+        _ => None,
+    });
+    for (group, topic) in BTreeSet::from_iter(expired) {
+        warn!(
+            ?group,
+            ?topic,
+            "committed offsets have expired; if the group reads the topic again, auto.offset.reset decides where it starts"
+        );
+    }
 }
 
 impl Groups {
