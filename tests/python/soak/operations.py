@@ -128,7 +128,8 @@ def restart_a_quiet_consumer(app: Application, _: random.Random) -> None:
 @operation
 def let_unread_records_expire(app: Application, _: random.Random) -> None:
     """Millrace reports the loss, and a declared group gets all records that remain."""
-    # Nothing expires for a day after a restore.
+    # Nothing expires for a day after a restore. A group that has been empty since before it could expire with the end of that pause.
+    app.wait("all groups have members", lambda: all(group["members"] for group in app.groups(*app.services).values()))
     app.command("config set broker default object.storage.restore.retention.pause.ms=0")
     app.command("config set group avro consumer.earliest.topics=events")
     with app.without_traffic():
