@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import subprocess
 from collections import Counter
 
 import pytest
@@ -42,8 +43,12 @@ def pytest_runtest_makereport(item, call):
     report = yield
     item.stash[FAILED] = report.failed
     if report.failed and (shell := item.session.stash.get(SHELL, None)):
-        directory = save_diagnostics(shell, f"{item.name}-{report.when}")
-        report.sections.append(("diagnostics", f"saved in {directory}"))
+        try:
+            outcome = "saved in " + str(save_diagnostics(shell, f"{item.name}-{report.when}"))
+        except (subprocess.SubprocessError, OSError) as error:
+            # An exception in this hook would end the whole run, and hide the test's failure.
+            outcome = f"incomplete: {error}"
+        report.sections.append(("diagnostics", outcome))
     return report
 
 
