@@ -15,6 +15,9 @@ use crate::commands::units;
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 /// After this time, the command says why it still waits.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// How the controller's error ends if an upload takes longer than the interval. The upload continues, and the next point begins
+/// at once.
+const UNFINISHED: &str = "its upload has not finished";
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct NowArgs {
@@ -46,12 +49,13 @@ pub(super) async fn run(session: &Session, args: &NowArgs, screen: &mut Screen<'
             }
             return Ok(());
         }
+        let has_new_point = is_new(state.newest_point, state.newest_point_ms);
         match state.last_error {
-            Some(error) if state.is_fenced || is_new(state.newest_point, state.newest_point_ms) => {
+            Some(error) if state.is_fenced || has_new_point && !error.ends_with(UNFINISHED) => {
                 return Err(Failure::new(error));
             }
             error if began.elapsed() >= args.wait => {
-                let cause = error.unwrap_or_else(|| "its upload has not finished".to_owned());
+                let cause = error.unwrap_or_else(|| UNFINISHED.to_owned());
                 return Err(Failure::new(format!("there is no new restore point yet: {cause}")));
             }
             Some(error) if began.elapsed() >= SILENCE_MAX && shown.as_ref() != Some(&error) => {
