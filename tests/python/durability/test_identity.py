@@ -40,7 +40,7 @@ def nodes(tmp_path: Path) -> Iterator[list[MillraceBroker]]:
 
 
 def millrace(node: MillraceBroker, line: str, stdin: str = "", check: bool = True) -> subprocess.CompletedProcess[str]:
-    argv = [str(MILLRACE), *line.split(), "-b", node.bootstrap]
+    argv = [str(MILLRACE), *line.split(), "--bootstrap-server", node.bootstrap]
     return subprocess.run(argv, input=stdin, capture_output=True, text=True, check=check, timeout=DEADLINE_S)
 
 
@@ -53,6 +53,11 @@ def wait_for_health(node: MillraceBroker, status: int, text: str) -> str:
 
     until(lambda: f"the health has {text!r}: {seen[-1]}", matches, DEADLINE_S, 0.5)
     return seen[-1].stdout
+
+
+def unfenced_brokers(node: MillraceBroker) -> list[int]:
+    output = millrace(node, "kafka-broker-api-versions", check=False).stdout
+    return [int(number) for number in re.findall(r"\(id: (\d+) (?![^)]*isFenced: true)", output)]
 
 
 def grow(nodes: list[MillraceBroker]) -> str:
@@ -94,6 +99,9 @@ def test_health_reports_a_second_cluster_and_its_remedy_works(
         assert "two clusters use one address" in page.read().decode()
     # Until then, the only replica of a new topic can be placed on the lost broker.
     until("broker 0 is fenced", lambda: any(re.search("broker fenced.* broker=0", node.log.read_text()) for node in nodes[1:]), DEADLINE_S)
+    if has_fixed_id:
+        # The others can have registered with the second cluster before they elected a controller of their own.
+        until("the second cluster has fenced the others", lambda: unfenced_brokers(first) == [0], DEADLINE_S)
     # The requests of the other cluster stop neither side.
     for node in nodes[:2]:
         millrace(node, "produce greetings", "hello\n")
