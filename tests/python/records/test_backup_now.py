@@ -37,7 +37,7 @@ def test_the_command_waits_for_an_upload_that_outlasts_the_interval(broker_kind,
 
     (manifest,) = tmp_path.glob("*/topics/*/0/manifest")
     with manifest.open() as file:
-        until("nobody reads the manifest", lambda: delay_other_readers(file))
+        until("the broker has closed the manifest", lambda: delay_other_readers(file))
         commands.run("produce orders", "second\n")
         waiting = commands.start("backup now --wait 1m")
         until(waiting.log_tail, lambda: "orders-0 may lack records: its upload has not finished" in waiting.log_tail())
