@@ -674,10 +674,15 @@ impl Driver {
                         storage.commit(offset);
                     }
                     Action::ReportDataLoss { offset } => {
+                        if self.has_committed && is_recovered_between(storage.end().epoch, self.raft.epoch())
+                        {
+                            return Err(ControllerError::Recovered);
+                        }
                         if FAILED.admit().is_some() {
                             error!(
-                                "the active controller lacks committed records from offset {offset} on, because a \
-                                 majority of the controllers has lost its data; restart this node to follow it anyway"
+                                "this node does not follow the active controller, which lacks committed records from offset \
+                                 {offset} on; stop the controllers that have lost their data, and if they are a majority, see \
+                                 `millrace recover-quorum --help`; restart this node only after their repair, or it can lose topics"
                             );
                         }
                     }

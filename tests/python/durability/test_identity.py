@@ -141,3 +141,40 @@ def test_health_warns_of_a_dedicated_controller_that_names_only_itself(nodes: li
     controller.overrides["existing.cluster.id"] = re.findall(r"existing\.cluster\.id=([\w-]+)", health)[0]
     controller.launch()
     assert "second cluster" not in wait_for_health(broker, 0, "1 of 1")
+
+
+def test_a_broker_takes_no_metadata_from_a_second_cluster_with_the_same_id(
+    nodes: list[MillraceBroker], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CLUSTER_ID", OTHER_ID)
+    first, broker = nodes[:2]
+    broker.overrides |= {"process.roles": "broker", "listeners": f"PLAINTEXT://{broker.bootstrap}", SERVERS: first.overrides[SERVERS]}
+    first.start()
+    wait_for_health(broker.start(), 0, "2 of 2")
+    millrace(broker, "kafka-topics --create --topic orders --replica-assignment 1")
+    millrace(broker, "produce orders", RECORDS)
+
+    def refusals() -> int:
+        return broker.log.read_text().count("lacks committed records")
+
+    def topics() -> set[str]:
+        return set(millrace(broker, "kafka-topics --list").stdout.split())
+
+    lose_disk(first)
+    first.start()
+    until("the broker refuses the controller", refusals, DEADLINE_S)
+    # The new metadata log overtakes that of the broker, one record at a time.
+    for number in range(50):
+        millrace(first, f"config set broker default max.connections={100_000 + number}")
+    for name in ["orders", "foreign"]:
+        millrace(first, f"kafka-topics --create --topic {name} --replica-assignment 0")
+    earlier = refusals()
+    until("the broker has asked the controller again", lambda: refusals() > earlier or "foreign" in topics(), DEADLINE_S, 0.5)
+    first.stop()
+    assert millrace(broker, "consume orders --from-beginning --until-end").stdout == RECORDS
+    assert "foreign" not in topics()
+
+    # A refusal does not hide a recovery, after which the broker must restart.
+    subprocess.run([MILLRACE, "recover-quorum", *first.argv()[2:], "--yes"], check=True, timeout=DEADLINE_S)
+    first.start()
+    assert broker.process.wait(DEADLINE_S) != 0 and "recover-quorum has replaced" in broker.process.log_tail(3), broker.process.log_tail()

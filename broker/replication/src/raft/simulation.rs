@@ -184,6 +184,8 @@ pub(super) struct Simulation {
     pub(super) leaders: BTreeMap<i32, i32>,
     /// The voters that each node knows at its first start.
     configured: Vec<ReplicaKey>,
+    /// See [`Simulation::start_second_cluster`].
+    second_cluster: Option<usize>,
     cuts: Vec<(usize, usize)>,
     steps: BTreeMap<(u64, u64), Step>,
     calls: BTreeMap<u64, Call>,
@@ -214,6 +216,7 @@ impl Simulation {
             committed: Vec::new(),
             leaders: BTreeMap::new(),
             configured: configured.clone(),
+            second_cluster: None,
             cuts: Vec::new(),
             steps: BTreeMap::new(),
             calls: BTreeMap::new(),
@@ -292,6 +295,16 @@ impl Simulation {
         node.log = Log::new(configured);
         (node.state, node.synced_state) = Default::default();
         node.committed = 0;
+        self.second_cluster.take_if(|second| *second == index);
+    }
+
+    /// Restarts a node with an empty disk, as the only voter. Its epochs and records are not checked.
+    pub(super) fn start_second_cluster(&mut self, index: usize) {
+        self.crash(index);
+        self.replace_disk(index);
+        self.nodes[index].log = Log::new(vec![self.nodes[index].key]);
+        self.second_cluster = Some(index);
+        self.start(index);
     }
 
     pub(super) fn cut(&mut self, from: usize, to: usize) {
@@ -508,12 +521,15 @@ impl Simulation {
                 node.leads = Some(epoch);
                 node.log.append(Record { epoch, value: Value::LeaderChange(id) });
                 node.log.synced_offset = node.log.end().offset;
-                if let Some(other) = self.leaders.insert(epoch, id) {
+                if self.second_cluster != Some(index)
+                    && let Some(other) = self.leaders.insert(epoch, id)
+                {
                     return Err(format!("epoch {epoch} has two leaders: {other}, then {id}"));
                 }
                 return Ok(true);
             }
             Action::Follow { .. } => node.leads = None,
+            Action::Commit(offset) if self.second_cluster == Some(index) => node.committed = offset,
             Action::Commit(offset) => {
                 let (first, last) = (node.log.index(node.committed), node.log.index(offset));
                 if node.log.end().offset < offset {
@@ -532,6 +548,7 @@ impl Simulation {
                 }
                 node.committed = offset;
             }
+            Action::ReportDataLoss { .. } if self.second_cluster.is_some() => {}
             Action::ReportDataLoss { offset } => {
                 return Err(format!("node {index} must delete committed records from {offset} on"));
             }

@@ -1,5 +1,7 @@
 //! Elections, votes and the replication of the metadata log (Kafka's `KafkaRaftClient` and `QuorumState`).
 
+use std::collections::BTreeMap;
+
 use millrace_protocol::ErrorCode;
 
 use super::leader::{Leader, Progress, WaitingFetch};
@@ -73,6 +75,9 @@ pub struct Raft {
     election_at: u64,
     /// See [`Raft::postpone_candidacy`].
     candidate_from: u64,
+    /// The nodes that have led without committed records, and the first offset that each lacked. Such a log can grow until
+    /// its epochs and offsets match this one, so the node is not followed again until another leader has continued this log.
+    refused_leaders: BTreeMap<i32, i64>,
     reported: (i32, Option<i32>),
     actions: Vec<Action>,
 }
@@ -103,6 +108,7 @@ impl Raft {
             fetch_at: now,
             election_at: now,
             candidate_from: 0,
+            refused_leaders: BTreeMap::new(),
             reported: (0, None),
             actions: Vec::new(),
         };
@@ -163,6 +169,9 @@ impl Raft {
             self.tick_leader(log, now);
         } else {
             self.tick_follower(log, now);
+        }
+        if self.high_watermark > before.1 {
+            self.refused_leaders.clear();
         }
         assert!(
             self.state.epoch >= before.0,
@@ -407,7 +416,10 @@ impl Raft {
             && !has_leader
             && let Some(leader) = leader.filter(|leader| *leader != self.replica.id)
         {
-            self.change_role(Role::Follower { leader, has_fetched: false }, now);
+            match self.refused_leaders.get(&leader) {
+                Some(&offset) => self.actions.push(Action::ReportDataLoss { offset }),
+                None => self.change_role(Role::Follower { leader, has_fetched: false }, now),
+            }
         }
     }
 
@@ -572,6 +584,7 @@ impl Raft {
     }
 
     fn handle_fetched(&mut self, high_watermark: Option<i64>, result: Fetched, log: &impl LogView, now: u64) {
+        // An observer that has reached a refused leader asks another voter when its election timeout ends.
         let Role::Follower { leader, has_fetched } = &mut self.role else { return };
         let leader = *leader;
         *has_fetched = true;
@@ -594,22 +607,28 @@ impl Raft {
                 self.fetch = None;
                 self.fetch_at = now + RETRY_BACKOFF_MS;
             }
+            // A replica that has just started takes any snapshot, because the quorum may have been recovered.
+            Fetched::Snapshot(snapshot) if self.high_watermark > snapshot.offset.max(log.start_offset()) => {
+                self.refuse_leader(leader, snapshot.offset, now);
+            }
             Fetched::Snapshot(snapshot) => self.actions.push(Action::FetchSnapshot { leader, snapshot }),
             Fetched::Diverging(end) => {
                 let own = log.end_of_epoch(end.epoch);
                 let offset = if own.epoch == end.epoch { own.offset.min(end.offset) } else { own.offset };
                 if offset < self.high_watermark {
-                    // This node does not have the metadata of the leader.
-                    self.leader_high_watermark = 0;
-                    self.fetch = None;
-                    self.fetch_at = now + self.timeouts.fetch_ms;
-                    self.actions.push(Action::ReportDataLoss { offset });
+                    self.refuse_leader(leader, offset, now);
                 } else {
                     self.leader_high_watermark = 0;
                     self.actions.push(Action::Truncate(offset));
                 }
             }
         }
+    }
+
+    fn refuse_leader(&mut self, leader: i32, offset: i64, now: u64) {
+        self.refused_leaders.insert(leader, offset);
+        self.change_role(Role::Unattached, now);
+        self.actions.push(Action::ReportDataLoss { offset });
     }
 
     fn handle_failure(&mut self, request: &Request, refused: bool, log: &impl LogView, now: u64) {

@@ -619,3 +619,73 @@ fn two_of_three_voters_that_lost_their_disks_create_no_cluster() {
     two_lost_disks_create_no_cluster().unwrap();
     without(Rule::BootstrapByAll, two_lost_disks_create_no_cluster).unwrap_err();
 }
+
+/// Only the second cluster writes this.
+const FOREIGN: Value = Value::Number(7);
+
+/// The leader loses its disk and leads epoch 1 again. Its new log grows beyond those of the others, so that epochs and
+/// offsets show no difference any more. Returns that node.
+fn second_cluster_overtakes(simulation: &mut Simulation) -> Result<usize, String> {
+    (0..5).try_for_each(|_| simulation.commit_everywhere(3000))?;
+    let second = simulation.leader().ok_or("no leader")?;
+    simulation.start_second_cluster(second);
+    simulation.run_for(500)?;
+    (0..50).try_for_each(|_| simulation.write(second, FOREIGN))?;
+    simulation.run_for(5000)?;
+    Ok(second)
+}
+
+/// KAFKA-12460.
+#[test]
+fn an_observer_never_copies_from_a_leader_that_lacked_committed_records() {
+    let mut simulation = Simulation::new(1, 1, 1);
+    let second = second_cluster_overtakes(&mut simulation).unwrap();
+    simulation.crash(second);
+    simulation.start(second);
+    simulation.run_for(5000).unwrap();
+    assert!(simulation.committed.iter().all(|record| record.value != FOREIGN));
+    assert_eq!(simulation.nodes[1].raft.as_ref().unwrap().leader(), None);
+}
+
+#[test]
+fn voters_replace_a_leader_that_lacked_committed_records_and_follow_it_after_its_repair() {
+    for seed in 0..50 {
+        let mut simulation = Simulation::new(seed, 3, 1);
+        let keys: Vec<_> = simulation.nodes.iter().map(|node| node.key).collect();
+        let second = second_cluster_overtakes(&mut simulation).unwrap();
+        assert!(simulation.committed.iter().all(|record| record.value != FOREIGN), "seed {seed}");
+        assert!(has_other_leader(second)(&simulation), "seed {seed}");
+
+        simulation.crash(second);
+        simulation.replace_disk(second);
+        simulation.start(second);
+        let repaired = simulation.nodes[second].key;
+        let removals = (1..3).map(|next| VoterChange::Remove(keys[(second + next) % 3]));
+        for change in
+            [VoterChange::Remove(keys[second]), VoterChange::Add(repaired)].into_iter().chain(removals)
+        {
+            simulation.run_for(3000).unwrap();
+            change_voters(&mut simulation, change).unwrap();
+        }
+        simulation.run_for(3000).unwrap();
+        simulation.commit_everywhere(3000).unwrap();
+        assert_eq!(simulation.leader(), Some(second), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_snapshot_that_lacks_committed_records_is_refused() {
+    let mut simulation = Simulation::new(1, 1, 1);
+    (0..5).try_for_each(|_| simulation.commit_everywhere(3000)).unwrap();
+    let observer = &mut simulation.nodes[1];
+    let (raft, log) = (observer.raft.as_mut().unwrap(), &observer.log);
+    let request = Request::BeginQuorumEpoch { voter: observer.key, epoch: 2, leader: 0 };
+    let mut actions = raft.handle(Event::Request { id: 1, request }, log, simulation.now);
+    let Some(Action::Send { request, .. }) = actions.pop() else { panic!("{actions:?}") };
+    let result = Fetched::Snapshot(OffsetAndEpoch { offset: 3, epoch: 2 });
+    let content = Content::Fetched { high_watermark: Some(3), result };
+    let response = Response { error: ErrorCode::NONE, epoch: 2, leader: Some(0), content };
+    let actions = raft.handle(Event::Response { request, response }, log, simulation.now);
+    assert!(actions.contains(&Action::ReportDataLoss { offset: 3 }), "{actions:?}");
+    assert_eq!(raft.leader(), None);
+}
