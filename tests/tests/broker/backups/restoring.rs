@@ -448,6 +448,10 @@ fn a_restore_that_would_fill_a_disk_is_refused() {
     let node = Node::start(&store, &[&on(&disk)]);
     node.produce(0, 18_000);
     node.next_point();
+    // A broker measures its disks once a second.
+    until("the broker has measured the records", || {
+        node.status()["process"]["disks"][0]["free"].as_u64().filter(|&free| free < 16 << 20)
+    });
     node.fails("backup restore orders --as copy --dry-run", "Broker 1 needs about 18 MiB");
     Node::spawn(&store, &[RESTORE[0], &on(&smaller)]).refuses_to_restore("each broker needs about 18 MiB");
 }
