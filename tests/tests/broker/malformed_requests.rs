@@ -8,7 +8,7 @@ use millrace_protocol::messages::metadata::MetadataRequest;
 use millrace_protocol::messages::produce::ProduceRequest;
 use millrace_protocol::{ApiKey, encode_to_bytes};
 use millrace_tests::records::{batch, produce, produce_request};
-use millrace_tests::{BackgroundClient, Connection, DEADLINE, Millrace, until};
+use millrace_tests::{BackgroundClient, Connection, DEADLINE, Millrace, local_address, metric, until};
 
 const MIB: usize = 1 << 20;
 
@@ -109,8 +109,9 @@ fn announced_array_lengths_are_not_allocated() {
 
 #[test]
 fn queued_request_bytes_are_limited() {
-    let limit = 20 * MIB;
+    let (limit, http) = (20 * MIB, local_address());
     let broker = Millrace::start(&[
+        &format!("http.listen={http}"),
         &format!("queued.max.request.bytes={limit}"),
         &format!("socket.request.max.bytes={}", 8 * MIB),
         "message.max.bytes=8000000",
@@ -138,13 +139,19 @@ fn queued_request_bytes_are_limited() {
     let connections: Vec<_> = senders.into_iter().map(|sender| sender.join().unwrap()).collect();
     let (_, most_kib) = broker.memory_kib();
     assert!(most_kib < (limit / 1024 + 80 * 1024) as u64, "{most_kib} KiB at most");
-    // Small requests bypass the limit, and large ones succeed when memory is available again.
+    let reserved = || metric(http, "millrace_request_bytes").unwrap();
+    until("the requests use most of the memory", || (reserved() > limit as f64 / 2.0).then_some(()));
+    // Small requests bypass the limit.
     background.assert_progress();
     background.stop(Duration::from_secs(5));
-    let mut client = broker.connect();
-    let written = produce(&mut client, "large", batch(&[&value[..MIB]]));
-    assert_eq!(written.error_code, ErrorCode::NONE, "{written:?}");
+    until("the broker ends the wait of requests that block each other", || {
+        broker.process.output().contains("no memory for a frame").then_some(())
+    });
+    // The other senders get that memory, possibly all of it, and keep it until they leave or are too slow.
     drop(connections);
+    until("all memory is free again", || (reserved() == 0.0).then_some(()));
+    let written = produce(&mut broker.connect(), "large", batch(&[&value]));
+    assert_eq!(written.error_code, ErrorCode::NONE, "{written:?}");
 }
 
 #[test]
