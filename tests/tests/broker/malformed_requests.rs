@@ -121,6 +121,7 @@ fn queued_request_bytes_are_limited() {
     let value = vec![b'x'; 7 * MIB];
     let body = encode_to_bytes(&produce_request("large", 0, -1, Some(batch(&[&value]))), 9).unwrap();
     let half = body.len() / 2;
+    let (before_kib, _) = broker.memory_kib();
     // Without a limit, the 30 half requests need 105 MiB.
     let senders: Vec<_> = (0..30)
         .map(|_| {
@@ -138,7 +139,7 @@ fn queued_request_bytes_are_limited() {
         .collect();
     let connections: Vec<_> = senders.into_iter().map(|sender| sender.join().unwrap()).collect();
     let (_, most_kib) = broker.memory_kib();
-    assert!(most_kib < (limit / 1024 + 80 * 1024) as u64, "{most_kib} KiB at most");
+    assert!(most_kib < before_kib + 64 * 1024, "{before_kib} KiB before, {most_kib} KiB at most");
     let reserved = || metric(http, "millrace_request_bytes").unwrap();
     until("the requests use most of the memory", || (reserved() > limit as f64 / 2.0).then_some(()));
     // Small requests bypass the limit.
