@@ -138,15 +138,17 @@ fn queued_request_bytes_are_limited() {
         })
         .collect();
     let connections: Vec<_> = senders.into_iter().map(|sender| sender.join().unwrap()).collect();
-    let (_, most_kib) = broker.memory_kib();
-    assert!(most_kib < before_kib + 64 * 1024, "{before_kib} KiB before, {most_kib} KiB at most");
     let reserved = || metric(http, "millrace_request_bytes").unwrap();
     until("the requests use most of the memory", || (reserved() > limit as f64 / 2.0).then_some(()));
     // Small requests bypass the limit.
     background.assert_progress();
     background.stop(Duration::from_secs(5));
     until("the broker ends the wait of requests that block each other", || {
-        broker.process.output().contains("no memory for a frame").then_some(())
+        let has_ended = broker.process.output().contains("no memory for a frame");
+        // The senders finish before the broker has read their bytes, so one measurement could come too early.
+        let (_, most_kib) = broker.memory_kib();
+        assert!(most_kib < before_kib + 64 * 1024, "{before_kib} KiB before, {most_kib} KiB at most");
+        has_ended.then_some(())
     });
     // The other senders get that memory, possibly all of it, and keep it until they leave or are too slow.
     drop(connections);
