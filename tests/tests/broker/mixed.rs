@@ -1,6 +1,7 @@
 //! Brokers and controllers of Apache Kafka and Millrace in one cluster.
 
 mod consumer_groups;
+mod handovers;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -263,6 +264,7 @@ mod long {
         crate::quotas::check_in_mixed_cluster(brokers.kafka.address, brokers.millrace.address);
         brokers.follow_kafka();
         brokers.lead_kafka();
+        handovers::check_that_librdkafka_waits_for_kafka(&brokers);
         brokers.move_a_group();
         brokers.replace_the_controller_under_load();
     }

@@ -119,15 +119,15 @@ impl BrokerLifecycle {
     pub(crate) async fn start(
         self: &Arc<Self>,
         tasks: &Tasks,
-        before_partitions: Option<Arc<dyn MetadataPublisher>>,
+        before_partitions: Vec<Arc<dyn MetadataPublisher>>,
     ) -> Result<(), ControllerError> {
         // The log can grow faster than this node reads it, so the broker waits only for its own registration (KAFKA-13959).
         wait_for_majority(&self.quorum, QuorumStatus::follows_controller).await?;
         self.register().await?;
         // The settings come first, because topics inherit them.
-        let publishers: [Option<Arc<dyn MetadataPublisher>>; 3] =
-            [Some(Arc::clone(&self.config) as _), before_partitions, Some(Arc::clone(&self.partitions) as _)];
-        let publishers = publishers.into_iter().flatten().collect();
+        let mut publishers = vec![Arc::clone(&self.config) as _];
+        publishers.extend(before_partitions);
+        publishers.push(Arc::clone(&self.partitions) as _);
         let paused = self.loader.install(publishers).await;
         let incomplete = self.partitions.incomplete_replicas(&self.metadata.load());
         drop(paused);

@@ -35,8 +35,10 @@ pub(super) fn api_versions(
     if let Err(error_code) = check(&image.cluster_id, node_id, context, request) {
         return ApiVersionsResponse { error_code, ..ApiVersionsResponse::default() };
     }
-    let is_java_client = request.client_software_name == "apache-kafka-java";
-    context.session.state.is_java_client.store(is_java_client, Ordering::Relaxed);
+    let (state, software) = (&context.session.state, &request.client_software_name);
+    state.is_java_client.store(software == "apache-kafka-java", Ordering::Relaxed);
+    let is_librdkafka = software.contains("rdkafka") || software.starts_with("confluent-kafka");
+    state.is_librdkafka.store(is_librdkafka, Ordering::Relaxed);
     // Older clients reject a lowest level of 0 (KAFKA-17011).
     let supported = registered_features().filter(|(_, min, _)| *min > 0 || context.api_version >= 4);
     let supported = supported

@@ -19,6 +19,8 @@ pub(crate) struct SessionState {
     pub(super) number: ConnectionNumber,
     /// Whether the client has named itself as that of Apache Kafka in ApiVersions.
     pub(super) is_java_client: AtomicBool,
+    /// Whether the client has named itself as librdkafka, or as a library that contains it.
+    pub(super) is_librdkafka: AtomicBool,
     /// Whether the client has sent a heartbeat of a group while it had a quota.
     pub(super) has_heartbeats: AtomicBool,
     is_forwarded: AtomicBool,

@@ -78,7 +78,7 @@ fn correct_error(quorum: &Quorum, code: &mut ErrorCode) {
     }
 }
 
-const fn has_moved(code: ErrorCode) -> bool {
+pub(super) const fn has_moved(code: ErrorCode) -> bool {
     matches!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH) || is_unknown(code)
 }
 
