@@ -364,7 +364,8 @@ fn convert(
     for record in body.refs() {
         let record = record?;
         // In format v1, offsets in a wrapper are relative (KIP-31).
-        let offset = if magic == 0 { record.offset } else { record.offset - batch.header.base_offset };
+        let offset =
+            if magic == 0 { record.offset } else { record.offset.wrapping_sub(batch.header.base_offset) };
         write_message(&mut inner, &message_fields(&batch.header, magic, offset, &record));
         if inner.len() > limit_bytes {
             return Err(RecordsError::TooLarge { limit_bytes });

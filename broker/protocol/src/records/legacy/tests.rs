@@ -172,6 +172,13 @@ fn converted_messages_keep_their_offsets() {
     );
 }
 
+/// The checksum does not cover the base offset, so damage can give it any value.
+#[test]
+fn the_largest_base_offset_does_not_overflow() {
+    let set = from_batches(batch_at(i64::MAX, Compression::Gzip), 1, 0, &mut budget(1 << 20)).unwrap();
+    assert_eq!(plain(&converted(&set)), some_records());
+}
+
 #[test]
 fn incomplete_batches_are_dropped_and_zstd_is_rejected() {
     let whole = batch_at(0, Compression::None);
