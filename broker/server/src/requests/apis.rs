@@ -140,7 +140,7 @@ apis! {
     FindCoordinator:              Broker,     Never,    Window,  PerResource,               |s, c, r| H::pending(async move { coordinators::find_coordinator(&s.groups, &s.transactions, &s.share_states, &s.metadata, &s.fetchers, &c, r).await });
     JoinGroup:                    Broker,     Never,    Window,  Group(READ),               |s, c, r| H::pending(async move { groups::join_group(&s.groups, &c, r).await });
     SyncGroup:                    Broker,     Never,    Window,  Group(READ),               |s, c, r| H::pending(async move { groups::sync_group(&s.groups, &c, r).await });
-    Heartbeat:                    Broker,     Never,    Session, Group(READ),               |s, _, r| H::pending(async move { groups::heartbeat(&s.groups, r).await });
+    Heartbeat:                    Broker,     Never,    Session, Group(READ),               |s, c, r| H::pending(async move { groups::heartbeat(&s.groups, &c, r).await });
     LeaveGroup:                   Broker,     Never,    Window,  Group(READ),               |s, c, r| H::pending(async move { groups::leave_group(&s.groups, &c, r).await });
     ListGroups:                   Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(groups::list_groups(&s.groups, &c.access, &r));
     DescribeGroups:               Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(groups::describe_groups(&s.service, &c, r));

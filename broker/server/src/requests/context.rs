@@ -10,6 +10,8 @@ use millrace_service::controller::Origin;
 use millrace_service::quotas::Meter;
 use millrace_service::{ConnectionState, Principal};
 
+use super::rejoins::RejoinState;
+
 pub(crate) type Session = millrace_network::Session<SessionState>;
 
 /// What the handlers remember about a connection.
@@ -21,6 +23,7 @@ pub(crate) struct SessionState {
     pub(super) is_java_client: AtomicBool,
     /// Whether the client has named itself as librdkafka, or as a library that contains it.
     pub(super) is_librdkafka: AtomicBool,
+    pub(super) rejoin: RejoinState,
     /// Whether the client has sent a heartbeat of a group while it had a quota.
     pub(super) has_heartbeats: AtomicBool,
     is_forwarded: AtomicBool,

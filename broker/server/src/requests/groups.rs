@@ -48,6 +48,7 @@ pub(super) async fn join_group(
 ) -> JoinGroupResponse {
     let (group, member_id) = (request.group_id.clone(), request.member_id.clone());
     let client = Client { id: context.client_id.clone().unwrap_or_default(), host: context.client().host() };
+    context.session.state.rejoin.on_join(&request);
     let input = Input::Join { client: client.clone(), api_version: context.api_version, request };
     let mut response = coordinate!(groups, &group, input, Join).unwrap_or_else(|error_code| {
         JoinGroupResponse { error_code, member_id, ..JoinGroupResponse::default() }
@@ -68,19 +69,32 @@ pub(super) async fn sync_group(
     request: SyncGroupRequest,
 ) -> SyncGroupResponse {
     let group = request.group_id.clone();
-    let input = Input::Sync { api_version: context.api_version, request };
-    coordinate!(groups, &group, input, Sync)
-        .unwrap_or_else(|error_code| SyncGroupResponse { error_code, ..SyncGroupResponse::default() })
+    let rejoin = &context.session.state.rejoin;
+    let result = if rejoin.refuses_sync() {
+        Err(ErrorCode::REBALANCE_IN_PROGRESS)
+    } else {
+        coordinate!(groups, &group, Input::Sync { api_version: context.api_version, request }, Sync)
+    };
+    let response =
+        result.unwrap_or_else(|error_code| SyncGroupResponse { error_code, ..SyncGroupResponse::default() });
+    rejoin.on_response(response.error_code);
+    response
 }
 
-pub(super) async fn heartbeat(groups: &Groups, request: HeartbeatRequest) -> HeartbeatResponse {
+pub(super) async fn heartbeat(
+    groups: &Groups,
+    context: &RequestContext,
+    request: HeartbeatRequest,
+) -> HeartbeatResponse {
     let group = request.group_id.clone();
-    match coordinate!(groups, &group, Input::Heartbeat(request), Heartbeat) {
+    let response = match coordinate!(groups, &group, Input::Heartbeat(request), Heartbeat) {
         Ok(response) => response,
         // As in Kafka: loading a group restarts the session timeouts, so this heartbeat can be ignored.
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => HeartbeatResponse::default(),
         Err(error_code) => HeartbeatResponse { error_code, ..HeartbeatResponse::default() },
-    }
+    };
+    context.session.state.rejoin.on_response(response.error_code);
+    response
 }
 
 pub(super) async fn leave_group(

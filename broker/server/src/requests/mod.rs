@@ -32,6 +32,7 @@ mod partitions;
 mod permissions;
 mod produce;
 mod quotas;
+mod rejoins;
 mod replicas;
 mod schemas;
 mod services;
