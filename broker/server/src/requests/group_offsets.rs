@@ -46,6 +46,7 @@ pub(super) async fn offset_commit(
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
+    context.session.state.rejoin.on_offsets();
     let (group, has_ids) = (request.group_id.clone(), context.api_version >= FIRST_WITH_TOPIC_IDS);
     let send = |commit| groups.handle(&group, Input::Commit(commit));
     commit_known(metadata, context, request, has_ids, send).await
@@ -213,6 +214,7 @@ pub(super) async fn offset_fetch(
     context: &RequestContext,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
+    context.session.state.rejoin.on_offsets();
     let mut response = OffsetFetchResponse::default();
     if context.api_version >= FIRST_WITH_GROUPS {
         let mut described = HashSet::new();

@@ -77,7 +77,7 @@ pub(super) async fn sync_group(
     };
     let response =
         result.unwrap_or_else(|error_code| SyncGroupResponse { error_code, ..SyncGroupResponse::default() });
-    rejoin.on_response(response.error_code);
+    rejoin.on_sync(response.error_code);
     response
 }
 
@@ -93,7 +93,7 @@ pub(super) async fn heartbeat(
         Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) => HeartbeatResponse::default(),
         Err(error_code) => HeartbeatResponse { error_code, ..HeartbeatResponse::default() },
     };
-    context.session.state.rejoin.on_response(response.error_code);
+    context.session.state.rejoin.on_heartbeat(response.error_code);
     response
 }
 
