@@ -319,6 +319,26 @@ def test_kubectl_scale_refuses_several_brokers_without_storage(own):
     assert done.code != 0 and "several brokers need storage" in done.err, str(done)
 
 
+def wait_full_disks_named(kafka):
+    """Waits until too few brokers can write, and the status names exactly those whose logs report a full disk.
+
+    One broker can regain space when it truncates uncommitted records. It keeps that space, because a write needs two replicas."""
+
+    def is_full(broker):
+        changes = re.findall(r'"message":"disk full|can be written again', kafka.kubectl(f"logs main-broker-{broker}"))
+        return bool(changes) and changes[-1].endswith("disk full")
+
+    def observe():
+        full = [str(broker) for broker in range(3) if is_full(broker)]
+        return full, [kafka.condition(CLUSTER, kind).get("message", "") for kind in ["StorageWritable", "Ready"]]
+
+    def are_named():
+        full, messages = observe()
+        return len(full) >= 2 and all(f"are full: {', '.join(full)}." in message for message in messages)
+
+    until(lambda: f"the status names the full disks: {observe()}", are_named, DEADLINE_S, 0.5)
+
+
 def test_full_disks_are_named_until_they_have_space(own, local_node, tmp_path):
     with storage_class(own, tmp_path) as add_volume:
         paths = [add_volume() for _ in range(3)]
@@ -328,8 +348,9 @@ def test_full_disks_are_named_until_they_have_space(own, local_node, tmp_path):
         flags = f"--topic large --num-records {2 * DISK_MIB * 1024} --record-size 1024 --throughput -1"
         producer = own.shell.start("filling", MILLRACE, "kafka-producer-perf-test", *flags.split(), "--producer-props", f"bootstrap.servers={own.bootstrap}")
         try:
-            wait_cause(own, "StorageWritable", "DiskFull", "0, 1, 2", "spec.storage.size")
-            wait_cause(own, "Ready", "DiskFull", "0, 1, 2")
+            wait_cause(own, "StorageWritable", "DiskFull", "spec.storage.size")
+            wait_cause(own, "Ready", "DiskFull")
+            wait_full_disks_named(own)
         finally:
             producer.kill()
         # Takes the part of the storage driver.
