@@ -74,15 +74,16 @@ fn decodes_internal_topics() {
         assert_eq!(offsets["value"]["offset"], 1);
         let batches = dump(&segment(broker, "__cluster_metadata-0"), "--records");
         let records = records(&batches);
-        let find = |kind: &str, name: &str| {
+        // The log also has the topics and settings of other tests.
+        let find = |kind: &str, topic_field: &str| {
             let is_it = |record: &&&Value| {
-                record["decoded"]["type"] == kind && record["decoded"]["data"]["name"] == name
+                record["decoded"]["type"] == kind && record["decoded"]["data"][topic_field] == "decoded"
             };
             records.iter().find(is_it).map(|record| record["decoded"]["data"].clone())
         };
-        assert!(find("TopicRecord", "decoded").is_some());
-        let config = find("ConfigRecord", "retention.ms").unwrap();
-        assert_eq!((&config["resource_name"], &config["value"]), (&json!("decoded"), &json!("1234567")));
+        assert!(find("TopicRecord", "name").is_some());
+        let config = find("ConfigRecord", "resource_name").unwrap();
+        assert_eq!((&config["name"], &config["value"]), (&json!("retention.ms"), &json!("1234567")));
         let undecodable: Vec<&&Value> =
             records.iter().filter(|record| !record["decoded"]["undecodable"].is_null()).collect();
         assert!(undecodable.is_empty(), "{undecodable:?}");
