@@ -3,11 +3,11 @@
 use millrace_tests::until;
 use serde_json::{Value, json};
 
-use crate::support::{Broker, each_broker};
+use crate::support::{Broker, KEEP_OLD_RECORDS, each_broker};
 
 /// Produces ten records and consumes four of them as a group.
 fn prepare(broker: &Broker, name: &str) {
-    broker.run(&format!("topics create {name} -p 1")).ok();
+    broker.run(&format!("topics create {name} -p 1 {KEEP_OLD_RECORDS}")).ok();
     let lines: String = (0..10)
         .map(|n| format!("{{\"value\":\"{n}\",\"timestamp_ms\":{}}}\n", 1_700_000_000_000_i64 + n * 1000))
         .collect();

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use millrace_tests::{paths, until};
 use serde_json::json;
 
-use crate::support::{Broker, each_broker, kafka_tool};
+use crate::support::{Broker, KEEP_OLD_RECORDS, each_broker, kafka_tool};
 
 fn produce(broker: &Broker, topic: &str, lines: &str) {
     broker.run(&format!("topics create {topic} --if-not-exists")).ok();
@@ -39,7 +39,7 @@ fn consumes_lines_as_produced() {
 #[test]
 fn a_pipe_copies_a_topic() {
     each_broker(|broker| {
-        broker.run("topics create original copy -p 3").ok();
+        broker.run(&format!("topics create original copy -p 3 {KEEP_OLD_RECORDS}")).ok();
         let lines = concat!(
             r#"{"key":"k1","value":"text","partition":0,"timestamp_ms":1700000000000,"headers":{"h":"1"}}"#,
             "\n",
@@ -70,7 +70,7 @@ fn a_pipe_copies_a_topic() {
 #[test]
 fn starts_at_the_given_position() {
     each_broker(|broker| {
-        broker.run("topics create paths -p 1").ok();
+        broker.run(&format!("topics create paths -p 1 {KEEP_OLD_RECORDS}")).ok();
         let lines: String = (0..10)
             .map(|n| format!("{{\"value\":\"{n}\",\"timestamp_ms\":{}}}\n", 1_700_000_000_000_i64 + n * 1000))
             .collect();

@@ -8,6 +8,9 @@ use millrace_cli::{CliCommand, Io, Tool, run_tool, usage_error_text};
 use millrace_tests::{Kafka, Millrace, paths};
 use serde_json::Value;
 
+/// For a topic whose records have timestamps in the past. Without it, the broker's next check of the retention deletes them.
+pub(crate) const KEEP_OLD_RECORDS: &str = "-c retention.ms=-1";
+
 /// The command tree of the program, without the server's commands.
 #[derive(Debug, Parser)]
 #[command(name = "millrace")]
