@@ -26,6 +26,7 @@ use crate::kafka::cluster::ClusterObservation;
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::problem::Problem;
 use crate::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
+use crate::status_pace::{Figures, Turns, can_wait};
 use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
 
 /// How long data is kept after its resource was deleted. Argo CD, for example, deletes a renamed object
@@ -107,11 +108,12 @@ pub struct EntityController<E: EntityResource> {
     pub scaling: Mutex<HashMap<ObjectKey, E::Scaling>>,
     /// The last deleted resource of each entity, and its status. A new resource takes over from it.
     predecessors: Mutex<HashMap<KafkaEntity, (ObjectKey, E::Status)>>,
+    turns: Mutex<Turns>,
 }
 
 impl<E: EntityResource> EntityController<E> {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, scaling: Mutex::default(), predecessors: Mutex::default() }
+        Self { context, scaling: Mutex::default(), predecessors: Mutex::default(), turns: Mutex::default() }
     }
 
     /// The deleted resource from which a new one takes over the entity.
@@ -159,6 +161,7 @@ impl<E: EntityResource> Controller for EntityController<E> {
 
     fn deleted(&self, key: &ObjectKey, resource: Option<&E>) {
         self.scaling.lock().remove(key);
+        self.turns.lock().forget(key);
         E::update_references(key, None, &self.context.index);
         let claims = E::claims(&self.context.index);
         let removed = claims.remove(key);
@@ -291,6 +294,26 @@ impl<C: Controller> Reconciler<'_, C> {
 }
 
 impl<E: EntityResource> EntityReconciler<'_, E> {
+    /// Writes the status, unless only its figures have changed and the resource has to wait for its turn. Then returns the time
+    /// after which to reconcile it again.
+    pub(crate) async fn update_status_in_turn(
+        &mut self,
+        status: E::Status,
+    ) -> Result<Option<Duration>, ReconcileError>
+    where
+        E::Status: Figures,
+    {
+        let wait = if can_wait(&self.status, &status) {
+            self.controller.turns.lock().take_or_wait(&self.key, Instant::now())
+        } else {
+            self.controller.turns.lock().skip(&self.key, Instant::now());
+            None
+        };
+        // An unchanged status is not written, but the metrics get its conditions.
+        self.update_status(if wait.is_some() { self.status.clone() } else { status }).await?;
+        Ok(wait)
+    }
+
     /// In a secured cluster of another namespace, a resource manages only what a User next to it may name.
     pub fn check_scope(&self, is_creator: bool) -> Result<(), Problem> {
         match self.object.governing_topic() {

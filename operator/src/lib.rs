@@ -28,5 +28,6 @@ pub mod printable;
 pub mod problem;
 pub mod resource;
 pub mod schema;
+mod status_pace;
 pub mod topic;
 pub mod user;

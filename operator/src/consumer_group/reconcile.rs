@@ -165,7 +165,9 @@ impl EntityResource for ConsumerGroup {
             next_check = next_check.min(AUTOSCALING_PERIOD);
         }
         reconciler.publish_events(group, &status, &observation, reset.as_ref()).await;
-        reconciler.update_status(status).await?;
+        if let Some(wait) = reconciler.update_status_in_turn(status).await? {
+            next_check = next_check.min(wait);
+        }
         failure.map_or_else(
             || Ok(Action::requeue(requeue_after(group, &observation, now_ms()).min(next_check))),
             Err,

@@ -176,17 +176,18 @@ impl EntityResource for Topic {
             reconciler.record_creator(&status, Some(&reconciler.key.namespace)).await;
             reconciler.back_up_creator(monitor.admin(), outcome.topic.as_deref()).await;
         }
-        reconciler.update_status(status).await?;
+        let wait = reconciler.update_status_in_turn(status).await?;
         if let Some(error) = outcome.error {
             return Err(error.into());
         }
-        Ok(Action::requeue(match outcome.topic {
+        let period = match outcome.topic {
             None if outcome.problems.is_empty() => CREATING_PERIOD,
             _ if is_held => HOLD_PERIOD,
             _ if is_unconfirmed || outcome.problems.iter().any(needs_brokers) => BROKERS_PERIOD,
             _ if topic.autoscaling.is_some() => AUTOSCALING_PERIOD,
             _ => RESYNC_PERIOD,
-        }))
+        };
+        Ok(Action::requeue(wait.map_or(period, |wait| wait.min(period))))
     }
 
     fn deletes_entity(&self, status: &TopicStatus) -> bool {

@@ -22,6 +22,8 @@ ROUND_S = 5
 COUNT_S = 20
 ROUNDS_MAX = COUNT_S / ROUND_S + 2
 TOPICS_READY_WITHIN_S = 20
+# The limit of status writes that only change figures.
+REFRESHES_PER_S = 10
 # The limit of concurrent reconciles.
 CONCURRENCY_MAX = 64
 # Long enough for two retries.
@@ -164,13 +166,14 @@ def test_a_thousand_topics_can_be_deleted(kafka):
 
 
 @pytest.mark.long
-def test_a_thousand_groups(kafka, operator, local_node):
-    """The number of requests to the brokers does not grow with the number of groups."""
+def test_a_thousand_groups(kafka, operator, audit):
+    """Neither the requests to the brokers nor the refreshes of statuses grow with the number of groups."""
     kafka.apply(topic("read", partitions=1))
     kafka.wait_ready("topic/read")
     kafka.produce("read", *range(5))
     earliest = {"id": "start", "to": {"position": "Earliest"}}
     manifests = "\n".join(group(f"g-{number:04}", topics=["read"], offsetReset=earliest) for number in range(GROUPS))
+    mark, began = audit.mark(), time.monotonic()
     kafka.kubectl("create -f -", stdin=manifests, deadline_s=240)
     statuses = lambda: [one.get("status", {}) for one in kafka.all("consumergroups")]
     is_reset = lambda status: (status.get("offsetReset", {}).get("id"), status.get("lagRecords")) == ("start", 5)
@@ -181,6 +184,16 @@ def test_a_thousand_groups(kafka, operator, local_node):
     requests = count_requests(kafka, "OffsetFetch").get("OffsetFetch", 0)
     print(f"{requests:.0f} requests for the offsets of {GROUPS} groups in {COUNT_S} s")
     assert 0 < requests <= ROUNDS_MAX * GROUPS / 200
+
+    # The unread records get older, and each status has to show that.
+    shown = [status["lagSeconds"] for status in statuses()]
+    stale = lambda: sum(status["lagSeconds"] <= seconds for status, seconds in zip(statuses(), shown, strict=True))
+    until(lambda: f"all lags are refreshed, {stale()} are not", lambda: stale() == 0, 3 * GROUPS / REFRESHES_PER_S, ROUND_S)
+    writes = sum(count for what, count in audit.writes(mark, USER).items() if "consumergroups/status" in what)
+    took = time.monotonic() - began
+    print(f"{writes} status writes for {GROUPS} groups in {took:.0f} s")
+    # Three writes of a group cannot wait: the start of its reset, the end, and its first lag above 0 seconds.
+    assert writes <= 3 * GROUPS + REFRESHES_PER_S * (took + ROUND_S)
     assert peak_bytes(operator) < RESIDENT_BYTES_MAX
     kafka.kubectl("delete consumergroups --all --wait=false", deadline_s=150)
     until("all groups are deleted", lambda: not kafka.all("consumergroups"), 60, interval_s=0.5)
