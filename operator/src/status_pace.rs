@@ -83,7 +83,7 @@ mod tests {
     use crate::conditions::{LAGGING, is_true};
 
     fn keys(count: usize) -> Vec<ObjectKey> {
-        (0..count).map(|number| ObjectKey::new("shop", &number.to_string())).collect()
+        (0..count).map(|number| ObjectKey::new("shop", number.to_string())).collect()
     }
 
     #[test]
