@@ -26,7 +26,7 @@ use crate::kafka::cluster::ClusterObservation;
 use crate::kafka::monitor::{ClusterMonitor, Health};
 use crate::problem::Problem;
 use crate::resource::{ManagedResource, ManagedStatus, ObjectKey, is_deleted, is_paused};
-use crate::status_pace::{Figures, Turns, can_wait};
+use crate::status_rate_limit::{Figures, RateLimiter, can_wait};
 use crate::user::scope::{NOT_ALLOWED, Scope, prefixes};
 
 /// How long data is kept after its resource was deleted. Argo CD, for example, deletes a renamed object
@@ -108,12 +108,17 @@ pub struct EntityController<E: EntityResource> {
     pub scaling: Mutex<HashMap<ObjectKey, E::Scaling>>,
     /// The last deleted resource of each entity, and its status. A new resource takes over from it.
     predecessors: Mutex<HashMap<KafkaEntity, (ObjectKey, E::Status)>>,
-    turns: Mutex<Turns>,
+    status_limiter: Mutex<RateLimiter>,
 }
 
 impl<E: EntityResource> EntityController<E> {
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, scaling: Mutex::default(), predecessors: Mutex::default(), turns: Mutex::default() }
+        Self {
+            context,
+            scaling: Mutex::default(),
+            predecessors: Mutex::default(),
+            status_limiter: Mutex::default(),
+        }
     }
 
     /// The deleted resource from which a new one takes over the entity.
@@ -161,7 +166,7 @@ impl<E: EntityResource> Controller for EntityController<E> {
 
     fn deleted(&self, key: &ObjectKey, resource: Option<&E>) {
         self.scaling.lock().remove(key);
-        self.turns.lock().forget(key);
+        self.status_limiter.lock().forget(key);
         E::update_references(key, None, &self.context.index);
         let claims = E::claims(&self.context.index);
         let removed = claims.remove(key);
@@ -294,9 +299,9 @@ impl<C: Controller> Reconciler<'_, C> {
 }
 
 impl<E: EntityResource> EntityReconciler<'_, E> {
-    /// Writes the status, unless only its figures have changed and the resource has to wait for its turn. Then returns the time
+    /// Writes the status, unless only its figures have changed and the rate limit is reached. In that case, returns the time
     /// after which to reconcile it again.
-    pub(crate) async fn update_status_in_turn(
+    pub(crate) async fn update_status_rate_limited(
         &mut self,
         status: E::Status,
     ) -> Result<Option<Duration>, ReconcileError>
@@ -304,9 +309,9 @@ impl<E: EntityResource> EntityReconciler<'_, E> {
         E::Status: Figures,
     {
         let wait = if can_wait(&self.status, &status) {
-            self.controller.turns.lock().take_or_wait(&self.key, Instant::now())
+            self.controller.status_limiter.lock().take_or_wait(&self.key, Instant::now())
         } else {
-            self.controller.turns.lock().skip(&self.key, Instant::now());
+            self.controller.status_limiter.lock().skip(&self.key, Instant::now());
             None
         };
         // An unchanged status is not written, but the metrics get its conditions.

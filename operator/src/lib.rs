@@ -28,6 +28,6 @@ pub mod printable;
 pub mod problem;
 pub mod resource;
 pub mod schema;
-mod status_pace;
+mod status_rate_limit;
 pub mod topic;
 pub mod user;

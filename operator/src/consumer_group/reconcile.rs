@@ -165,7 +165,7 @@ impl EntityResource for ConsumerGroup {
             next_check = next_check.min(AUTOSCALING_PERIOD);
         }
         reconciler.publish_events(group, &status, &observation, reset.as_ref()).await;
-        if let Some(wait) = reconciler.update_status_in_turn(status).await? {
+        if let Some(wait) = reconciler.update_status_rate_limited(status).await? {
             next_check = next_check.min(wait);
         }
         failure.map_or_else(

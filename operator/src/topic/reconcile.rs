@@ -176,7 +176,7 @@ impl EntityResource for Topic {
             reconciler.record_creator(&status, Some(&reconciler.key.namespace)).await;
             reconciler.back_up_creator(monitor.admin(), outcome.topic.as_deref()).await;
         }
-        let wait = reconciler.update_status_in_turn(status).await?;
+        let wait = reconciler.update_status_rate_limited(status).await?;
         if let Some(error) = outcome.error {
             return Err(error.into());
         }

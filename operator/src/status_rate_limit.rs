@@ -1,5 +1,5 @@
 //! Limits the status writes that only refresh figures, such as a lag. The figures of all resources can change in each poll, and
-//! so many writes would overload the API server. Resources take turns, so none is left out.
+//! so many writes would overload the API server. Each write reserves the next free time slot, so no resource starves.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -8,9 +8,9 @@ use millrace_crds::{ConsumerGroupStatus, TopicStatus};
 
 use crate::resource::ObjectKey;
 
-/// The time between two turns.
+/// The time between two slots.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// How early a turn may be used. This is the time between two polls, so up to 50 resources do not wait.
+/// How early a slot may be used. This is the time between two polls, so up to 50 resources do not wait.
 const BURST: Duration = Duration::from_secs(5);
 
 /// A status with figures that change all the time.
@@ -43,33 +43,34 @@ pub(crate) fn can_wait<S: Figures>(before: &S, after: &S) -> bool {
     before == after && figures.all(|(old, new)| old == new || matches!((old, new), (Some(1..), Some(_))))
 }
 
-/// The turns of the resources of one kind. Each has at most one, which limits the wait to [`INTERVAL`] for each resource.
+/// The rate limiter of one resource kind. A resource reserves at most one slot, so the longest wait is [`INTERVAL`] times the
+/// number of resources.
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct RateLimiter {
     reserved: HashMap<ObjectKey, Instant>,
     last: Option<Instant>,
 }
 
-impl Turns {
-    /// Uses the resource's turn, or reserves one and returns the time until it comes.
+impl RateLimiter {
+    /// Uses the resource's slot, or reserves one and returns the time until it comes.
     pub(crate) fn take_or_wait(&mut self, key: &ObjectKey, now: Instant) -> Option<Duration> {
-        let turn = self
+        let slot = self
             .reserved
             .remove(key)
             .unwrap_or_else(|| *self.last.insert(self.last.unwrap_or(now).max(now) + INTERVAL));
-        let wait = turn.checked_duration_since(now + BURST).filter(|wait| !wait.is_zero())?;
-        self.reserved.insert(key.clone(), turn);
+        let wait = slot.checked_duration_since(now + BURST).filter(|wait| !wait.is_zero())?;
+        self.reserved.insert(key.clone(), slot);
         Some(wait)
     }
 
-    /// Drops a turn that has come and is not needed, because saved turns could all be used at once.
+    /// Drops a slot that has come and is not needed, because saved slots could all be used at once.
     pub(crate) fn skip(&mut self, key: &ObjectKey, now: Instant) {
-        if self.reserved.get(key).is_some_and(|turn| *turn <= now + BURST) {
+        if self.reserved.get(key).is_some_and(|slot| *slot <= now + BURST) {
             self.reserved.remove(key);
         }
     }
 
-    /// Drops the turn of a deleted resource. New turns follow the last one that remains.
+    /// Drops the slot of a deleted resource. New slots follow the last one that remains.
     pub(crate) fn forget(&mut self, key: &ObjectKey) {
         if self.reserved.remove(key).is_some() {
             self.last = self.reserved.values().max().copied();
@@ -103,37 +104,38 @@ mod tests {
 
     #[test]
     fn fifty_resources_do_not_wait() {
-        let (start, mut turns) = (Instant::now(), Turns::default());
+        let (start, mut limiter) = (Instant::now(), RateLimiter::default());
         for poll in 0..10 {
             let now = start + Duration::from_secs(5) * poll;
-            assert!(keys(50).iter().all(|key| turns.take_or_wait(key, now).is_none()), "in poll {poll}");
+            assert!(keys(50).iter().all(|key| limiter.take_or_wait(key, now).is_none()), "in poll {poll}");
         }
     }
 
     #[test]
-    fn unused_turns_are_not_saved_and_those_of_deleted_resources_are_free() {
-        let (start, mut turns, keys) = (Instant::now(), Turns::default(), keys(1000));
-        let writes =
-            |turns: &mut Turns, now| keys.iter().filter(|key| turns.take_or_wait(key, now).is_none()).count();
-        assert_eq!(writes(&mut turns, start), 50);
+    fn unused_slots_are_not_saved_and_those_of_deleted_resources_are_free() {
+        let (start, mut limiter, keys) = (Instant::now(), RateLimiter::default(), keys(1000));
+        let writes = |limiter: &mut RateLimiter, now| {
+            keys.iter().filter(|key| limiter.take_or_wait(key, now).is_none()).count()
+        };
+        assert_eq!(writes(&mut limiter, start), 50);
         let later = start + Duration::from_secs(100);
         for key in &keys {
-            turns.skip(key, later);
+            limiter.skip(key, later);
         }
-        assert_eq!(writes(&mut turns, later), 50);
+        assert_eq!(writes(&mut limiter, later), 50);
         for key in &keys {
-            turns.forget(key);
+            limiter.forget(key);
         }
-        assert_eq!(writes(&mut turns, later), 50);
+        assert_eq!(writes(&mut limiter, later), 50);
     }
 
     #[test]
     fn a_thousand_resources_share_ten_writes_per_second() {
-        let (start, mut turns, keys) = (Instant::now(), Turns::default(), keys(1000));
+        let (start, mut limiter, keys) = (Instant::now(), RateLimiter::default(), keys(1000));
         let mut writes = vec![0; keys.len()];
         for second in 0..=300 {
             for (key, writes) in keys.iter().zip(&mut writes) {
-                match turns.take_or_wait(key, start + Duration::from_secs(second)) {
+                match limiter.take_or_wait(key, start + Duration::from_secs(second)) {
                     None => *writes += 1,
                     Some(wait) => assert!(wait <= Duration::from_secs(100), "{wait:?}"),
                 }
