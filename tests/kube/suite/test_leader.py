@@ -1,5 +1,6 @@
 """Leader election with two operators."""
 
+import itertools
 import re
 import time
 from datetime import UTC, datetime
@@ -47,19 +48,36 @@ def successor(pair, first):
     return leader(pair)
 
 
-def test_the_lease_is_released_on_shutdown_and_expires_after_a_crash(kafka, pair):
+@pytest.fixture
+def holders(pair, shell):
+    """Returns the pods that have held the Lease, in order, with "" for a release."""
+    output = r'jsonpath=holder={.spec.holderIdentity}{"\n"}'
+    watch = shell.start("lease-holders", "kubectl", "-n", pair.name, "get", "lease", "millrace-operator", "--watch", "-o", output)
+
+    def read():
+        return [holder.rpartition("_")[0] for holder, _ in itertools.groupby(re.findall(r"holder=(.*)\n", watch.log.read_text()))]
+
+    try:
+        until("the watch has begun", read)
+        yield read
+    finally:
+        watch.kill()
+
+
+def test_the_lease_is_released_on_shutdown_and_expires_after_a_crash(kafka, pair, holders):
     first = leader(pair)
-    began = time.monotonic()
+    # The leader first finishes its running reconciles, which can take longer than the Lease needs to expire.
     pair.kubectl(f"delete pod {first} --wait=false")
     second = successor(pair, first)
-    # Without a release, the Lease expires after 15 s.
-    released = time.monotonic() - began < 10
+    until(lambda: f"the Lease was released: {holders()}", lambda: holders()[-3:] == [first, "", second])
     kafka.apply(topic("after-one", partitions=1))
     kafka.wait_ready("topic/after-one")
-    assert released, "the Lease was not released"
     pair.kubectl("rollout status deployment/millrace-operator --timeout=60s")
     assert crash(pair, delete_lease=False) == second
-    successor(pair, second)
+    third = successor(pair, second)
+    # Elsewhere, the tests cannot kill a process without a SIGTERM before.
+    if pair.shell.cluster.is_local:
+        until(lambda: f"the Lease has expired without a release: {holders()}", lambda: holders()[-2:] == [second, third])
     kafka.apply(topic("after-two", partitions=1))
     kafka.wait_ready("topic/after-two")
     pair.kubectl("rollout status deployment/millrace-operator --timeout=60s")
