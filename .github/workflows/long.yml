@@ -1,4 +1,5 @@
 # Runs all tests every night, with release builds and those that CI has no time for: `make test-all`.
+# It also compares the public interfaces with the last release.
 name: Long tests
 
 on:
@@ -27,6 +28,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           test "$(git rev-parse --is-shallow-repository)" = false
+      - run: make interfaces
       - run: make test-all
+        if: ${{ !cancelled() }}
       - name: The upgrade test was not left out
         run: test ! -e target/tests-output/left-out/upgrade && test ! -e target/tests-output/left-out/kubernetes
