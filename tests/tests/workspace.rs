@@ -132,6 +132,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("millrace-http", &[]),
+    ("millrace-test-features", &[]),
     ("millrace-crds", &[]),
     (
         "millrace-operator",
@@ -353,6 +354,29 @@ fn dependencies_use_workspace_versions() {
             let plain = line.trim().is_empty() || line.starts_with('#') || shared;
             assert!(plain, "{}: {line}", manifest.trim_start_matches(&root.display().to_string()));
         }
+    }
+}
+
+/// The libraries that the tests of these packages compile, each with its features.
+fn libraries(selection: &str) -> BTreeSet<String> {
+    let mut tree = Command::new(env!("CARGO"));
+    tree.args(["tree", selection, "--prefix=none", "--format={p} {f}"]).current_dir(paths::repository());
+    let output = tree.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+    let text = String::from_utf8(output.stdout).unwrap();
+    let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with("millrace"));
+    lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn the_tests_of_one_crate_reuse_the_libraries_of_the_workspace() {
+    let shared = libraries("--workspace");
+    // The libraries of a macro are compiled for the compiler, apart from the others.
+    for (name, _) in DEPENDENCIES.iter().filter(|(name, _)| *name != "millrace-protocol-derive") {
+        let own = libraries(&format!("--package={name}"));
+        let different = Vec::from_iter(own.difference(&shared));
+        assert!(different.is_empty(), "see tests/features; {name} would compile these again: {different:#?}");
     }
 }
 
