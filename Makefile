@@ -14,7 +14,7 @@ TOOL_LINKS := $(KAFKA_TOOLS:%=bin/kafka-%) $(KAFKA_TOOLS:%=bin/kafka-%.sh)
 COMPLETIONS := bash-completion/completions/millrace fish/vendor_completions.d/millrace.fish zsh/site-functions/_millrace
 
 .DEFAULT_GOAL := help
-.PHONY: help help-all run demo demo-down image broker build install uninstall archive wheel manual test test-all test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour life fuzz interfaces verify lint fix bench bench-kube setup
+.PHONY: help help-all run demo demo-down image broker build install uninstall archive wheel manual test test-all test-ci test-rest test-long test-rust test-clients test-frameworks test-migration test-kube test-container test-kind test-install simulate soak soak-hour life fuzz interfaces verify lint fix bench bench-kube setup
 
 list-targets = awk -F':.*\#\# ' '/^($(1)):.*\#\# /{printf "  make %-$(2)s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 help:
@@ -85,29 +85,107 @@ manual: ## build the manual as a site with search in target/manual
 setup: ## install the tools for the tests (Debian packages as root)
 	tests/setup
 
+# tests/README.md describes the tiers. The configurations of nextest and pytest select their tests.
+TOOLS = $(CURDIR)/target/tests-cache
+NEXTEST = PATH="$(TOOLS)/bin:$$PATH" .ci/with-huge-pages $(CARGO) nextest run --locked --workspace
+PYTEST = "$(TOOLS)/venvs/harness/bin/python" -m pytest
+KUBE = tests/kube/suite
+# Only local clusters can run side by side.
+KUBE_WORKERS = $$(if [ "$$(tests/kube/cluster kind)" = node ]; then echo 3; else echo 0; fi)
+QUICK_TARGETS = --exclude millrace-tests --tests
+LEFT_OUT = $(CURDIR)/target/tests-output/left-out
+
 AREA =
 LONG =
 test: ## run the quick tests, or those of an area: AREA=backup, rust, clients or kube
 	$(if $(LONG),$(if $(AREA),,$(error LONG needs an AREA; make test-long runs all long tests)))
-	tests/bin/test-all $(if $(AREA),--area '$(AREA)' $(if $(filter-out 0,$(LONG)),--long),--only quick)
+	@.ci/dependencies restore
+	@$(MAKE) --no-print-directory $(if $(AREA),test-area,test-quick)
+	@.ci/dependencies save
 
-test-all: build ## run all tests that this machine supports: also Kubernetes, the client matrix and the comparisons with Kafka
-	tests/bin/test-all
+.PHONY: test-quick test-area
+test-quick: export MILLRACE_PROFILE =
+test-quick:
+	tests/setup --quick >/dev/null & .ci/with-huge-pages $(CARGO) test --locked --workspace $(QUICK_TARGETS) --no-run && wait $$!
+	if PATH="$(TOOLS)/bin:$$PATH" command -v cargo-nextest; then $(NEXTEST) $(QUICK_TARGETS) --profile quick; \
+	else $(CARGO) test --locked --workspace --lib -- --skip long:: --skip simulation:: --skip those_of_kafka --skip seaweedfs; fi
+	$(PYTEST) -n 3 --junitxml=target/pytest/tutorial.xml tests/python/worked_example/test_tutorial.py
 
-test-rest: ## run the tests that CI adds to `make test`
-	tests/bin/test-all --only rest
+# nextest exits with 4 and pytest with 5 if no test matches. A word must match in one of them.
+with-long = $(if $(filter-out 0,$(LONG)),$(1))
+AREA_NEXTEST = $(NEXTEST) $(call with-long,--profile all)
+AREA_PYTEST = $(PYTEST) $(call with-long,-m '')
+test-area: setup
+	@case '$(AREA)' in \
+	rust) $(AREA_NEXTEST) ;; \
+	clients) $(AREA_PYTEST) -n 3 ;; \
+	kube) $(AREA_PYTEST) $(KUBE) -n $(KUBE_WORKERS) ;; \
+	kube/*) $(AREA_PYTEST) $(KUBE) -k '$(AREA:kube/%=%)' ;; \
+	*) $(AREA_NEXTEST) -E 'test(~$(AREA)) or binary_id(/$(subst :,:+,$(AREA))|^millrace-test-features$$/)'; rust=$$?; \
+		$(AREA_PYTEST) -n 3 -k '$(AREA)'; \
+		case $$rust,$$? in 0,0 | 0,5 | 4,0) ;; 4,5) echo 'no test matches $(AREA); LONG=1 adds the long tests'; false ;; *) false ;; esac ;; \
+	esac
 
-test-long: build ## run the tests that CI has no time for
-	tests/bin/test-all --only long
+# The parts of the later tiers. Each runs alone, because a build or a second suite would starve its clusters.
+.NOTPARALLEL:
+part-%: export MILLRACE_LEFT_OUT = $(LEFT_OUT)
+part-doctests:
+	$(CARGO) test --locked --workspace --no-fail-fast --doc
+part-rust-ci:
+	$(NEXTEST) --profile ci
+part-rust:
+	$(NEXTEST) --profile all -E 'not test(long::)'
+part-rust-long:
+	$(NEXTEST) --profile all -E 'test(long::)'
+part-clients-ci:
+	$(PYTEST) -n 3 -m ci --junitxml=target/pytest/clients.xml
+part-clients:
+	rm -rf target/tests-output/millrace
+	$(PYTEST) -n 3
+	tests/bin/client-matrix | tests/bin/generated-part broker/docs/clients.md client-matrix --check
+part-clients-long:
+	$(PYTEST) -n 3 -m long
+part-kube-ci:
+	$(PYTEST) $(KUBE) -m ci --junitxml=target/pytest/kube.xml
+part-kube:
+	$(PYTEST) $(KUBE) -n $(KUBE_WORKERS)
+part-kube-long:
+	$(PYTEST) $(KUBE) -n $(KUBE_WORKERS) -m long
+# The Kubernetes tests have packed the image, and need the same privileges.
+part-container:
+	if [ "$$(id -u)" = 0 ] && [ ! -e "$(LEFT_OUT)/kubernetes" ]; then MILLRACE_BIN=$$(tests/bin/programs) tests/container/run --short; \
+	else mkdir -p "$(LEFT_OUT)" && echo "needs root, and the image of the Kubernetes tests" >"$(LEFT_OUT)/container"; fi
 
-test-rust: build ## run all Rust tests
-	tests/bin/test-all --only rust
+# A file for each part that has passed on this commit. Uncommitted changes start from the beginning.
+PASSED = target/tests-passed/$(shell [ -z "$$(git status --porcelain)" ] && git rev-parse HEAD || echo uncommitted)
+target/tests-passed/%:
+	@$(MAKE) --no-print-directory part-$(@F)
+	@mkdir -p $(@D) && touch $@
+
+run-parts = $(MAKE) --no-print-directory --keep-going $(1); status=$$?; \
+	grep -rs '' "$(LEFT_OUT)" | sed 's|.*/left-out/|left out: |'; exit $$status
+test-all test-long test-rust test-clients test-kube test-frameworks test-migration: export MILLRACE_BIN ?= $(CURDIR)/$(BIN)
+
+test-all: setup build ## run all tests that this machine supports; on the same commit, continue after the parts that have passed
+	@rm -rf target/tests-passed/uncommitted; [ -d $(PASSED) ] || rm -rf "$(LEFT_OUT)"
+	@$(call run-parts,$(addprefix $(PASSED)/,doctests rust clients kube container rust-long clients-long kube-long))
+
+test-ci: setup ## run the tests that CI adds to `make test`
+	@rm -rf "$(LEFT_OUT)"
+	@$(call run-parts,part-doctests part-rust-ci part-clients-ci part-kube-ci part-container)
+test-rest: test-ci
+
+test-long: setup build ## run the long tests
+	@$(call run-parts,part-rust-long part-clients-long part-kube-long)
+
+test-rust: setup build ## run all Rust tests
+	@$(call run-parts,part-doctests part-rust part-rust-long)
 
 test-clients: setup build ## run the tests with client programs
-	tests/bin/test-all --only clients
+	@$(call run-parts,part-clients part-clients-long)
 
 test-frameworks: setup broker ## kill Kafka Connect and Flink while they write exactly once (downloads their jars)
-	tests/run --no-setup --jobs 1 -- frameworks
+	$(PYTEST) -m long tests/python/frameworks
 
 KAFKA ?= 4.4.0 3.9.2 4.0.2 4.1.1 4.2.2
 MEGABYTES ?= 5000
@@ -115,10 +193,10 @@ BROKERS ?= 3
 test-migration: setup broker ## move clusters of Kafka to Millrace and back while clients run (KAFKA=versions; for 4.4.0 MEGABYTES=5000, BROKERS=3)
 	tests/setup --kafka $(KAFKA)
 	MILLRACE_MIGRATION_KAFKA='$(KAFKA)' MILLRACE_MIGRATION_MEGABYTES=$(MEGABYTES) MILLRACE_MIGRATION_BROKERS=$(BROKERS) \
-		tests/run --no-setup --jobs 0 -- -s -v migration
+		$(PYTEST) --timeout=0 -m '' -s -v tests/python/migration
 
-test-kube: setup image ## run the Kubernetes tests (KUBECONFIG, kind or a local node)
-	tests/bin/test-all --only kube
+test-kube: setup build ## run the Kubernetes tests (KUBECONFIG, kind or a local node)
+	@$(call run-parts,part-kube part-kube-long)
 
 test-container: image ## run the container, Compose and Testcontainers on private engines of Docker and Podman (as root)
 	MILLRACE_BIN=$(CURDIR)/$(BIN) tests/container/run
@@ -144,17 +222,17 @@ soak: setup broker ## random faults for 15 minutes (SEED=n, SECONDS=300 each wit
 	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) $(CARGO) test --package millrace-tests --test faults -- --nocapture lose_nothing
 	MILLRACE_FAULTS_NONE=1 $(CARGO) test --package millrace-tests --test faults -- --nocapture three_brokers_lose_nothing
 	$(CARGO) test --package millrace-tests --test faults -- --nocapture defaults::
-	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) MILLRACE_STREAMS_KILLS=50 tests/run --no-setup --jobs 0 -- -s streams
+	$(if $(SEED),MILLRACE_FAULTS_SEED=$(SEED)) MILLRACE_STREAMS_KILLS=50 $(PYTEST) --timeout=0 -m '' -s tests/python/streams
 	$(MAKE) --no-print-directory soak-hour SECONDS=$(SECONDS)
 
 soak-hour: SECONDS = 3600
 soak-hour: setup broker ## kill brokers under all kinds of clients, and check that memory, open files and latency stay flat (SECONDS=3600)
-	CI=true MILLRACE_BIN=$(BIN) MILLRACE_SOAK_SECONDS=$(SECONDS) tests/run --no-setup --jobs 0 -- -s soak/test_soak.py
+	CI=true MILLRACE_BIN=$(BIN) MILLRACE_SOAK_SECONDS=$(SECONDS) $(PYTEST) --timeout=0 -m '' -s tests/python/soak/test_soak.py
 
 life: SECONDS = 1800
 life: setup broker ## an application with default clients under random operations and faults (SEED=n, SECONDS=1800, OPERATIONS=a,b)
 	CI=true MILLRACE_BIN=$(BIN) MILLRACE_LIFE_SEED=$(SEED) MILLRACE_LIFE_SECONDS=$(SECONDS) MILLRACE_LIFE_OPERATIONS=$(OPERATIONS) \
-		tests/run --no-setup --jobs 0 -- -s -m long soak/test_life.py
+		$(PYTEST) --timeout=0 -m long -s tests/python/soak/test_life.py
 
 fuzz: ## fuzz the parsers of requests, batches, segments, properties, certificates, logins and schemas (FUZZ_SECONDS=60 each)
 	tests/bin/fuzz
@@ -179,8 +257,8 @@ bench: broker ## run the benchmarks, and compare with Apache Kafka and MariaDB
 
 bench-kube: PROFILE = dist
 bench-kube: setup image ## measure three brokers on Kubernetes: with 10,000 partitions, and idle
-	MILLRACE_IMAGE_BINARIES=$(CURDIR)/target/$(PROFILE) tests/kube/run --no-setup -- -s bench_scale.py
-	MILLRACE_IMAGE_BINARIES=$(CURDIR)/target/$(PROFILE) tests/kube/run --no-setup -- -s bench_idle.py
+	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_scale.py
+	MILLRACE_BIN=$(BIN) $(PYTEST) --timeout=0 -s $(KUBE)/bench_idle.py
 
 help-all: ## list all targets
 	@$(call list-targets,[a-z-]+,15)

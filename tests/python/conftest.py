@@ -25,7 +25,7 @@ def broker_kind(pytestconfig):
     if kind == "kafka":
         require("kafka-libs")
     else:
-        assert MILLRACE.exists(), f"{MILLRACE} is not there: build it with `cargo build --release`"
+        assert MILLRACE.exists(), f"{MILLRACE}, which MILLRACE_BIN names, does not exist"
     return kind
 
 

@@ -29,7 +29,7 @@ pub use kafka::{CONTROLLER_ID, Kafka, KafkaBroker, MixedCluster};
 pub use millrace::Millrace;
 pub use object_store::ObjectStore;
 pub use pki::Pki;
-pub use ports::{free_port, free_ports, local_address};
+pub use ports::{free_port, free_ports, local_address, lock_file};
 pub use process::Process;
 pub use raw_producer::RawProducer;
 pub use waiting::{DEADLINE, until, until_within};

@@ -37,7 +37,7 @@ impl ObjectStore {
         Self { url, endpoint: None, variables: BTreeMap::new(), process: None, _directory: directory }
     }
 
-    /// A server with the bucket `backups`; `None` if `tests/setup` has not installed it.
+    /// A server with the bucket `backups`. The test fails if `tests/setup` has not installed it.
     #[must_use]
     pub fn seaweedfs() -> Option<Self> {
         Self::seaweedfs_with("test", &[])
@@ -67,7 +67,7 @@ impl ObjectStore {
         Some(Self { url, endpoint, variables, process: Some(process), _directory: directory })
     }
 
-    /// A server with the container `backups`; `None` if `tests/setup` has not installed it.
+    /// A server with the container `backups`. The test fails if `tests/setup` has not installed it.
     #[must_use]
     pub fn azurite() -> Option<Self> {
         let script = installed("azurite", "azurite/serve.mjs")?;
@@ -109,14 +109,12 @@ fn owned(variables: [(&str, &str); 2]) -> BTreeMap<String, String> {
     variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Panics instead of returning `None` if `CI` is set.
 fn installed(part: &str, file: &str) -> Option<PathBuf> {
     let path = paths::cache().join(file);
     if path.exists() && paths::cache().join("stamps").join(part).exists() {
         return Some(path);
     }
-    assert!(std::env::var_os("CI").is_none(), "CI is set and {} is not installed", path.display());
-    paths::report_skipped(part, "tests/setup has not installed it");
+    paths::missing_tool(part);
     None
 }
 

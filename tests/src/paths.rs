@@ -2,6 +2,8 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 /// The root directory of the repository.
 #[must_use]
@@ -9,17 +11,25 @@ pub fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent directory").to_owned()
 }
 
-/// The binary under test: `MILLRACE_BIN` (relative to the repository), or the most recent build.
+/// The binary under test: `MILLRACE_BIN` (relative to the repository), or a debug build of the current source.
 #[must_use]
 pub fn millrace() -> PathBuf {
-    if let Some(path) = env::var_os("MILLRACE_BIN") {
-        return repository().join(path);
-    }
-    let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| repository().join("target"), PathBuf::from);
-    let built = ["debug", "release"].map(|profile| target.join(profile).join("millrace"));
-    let age = |path: &PathBuf| path.metadata().and_then(|metadata| metadata.modified()).ok();
-    let newest = built.into_iter().filter(|path| path.exists()).max_by_key(age);
-    newest.expect("no binary to test: run `cargo build` first, or set MILLRACE_BIN")
+    static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
+        let mut build = Command::new(repository().join("tests/bin/programs"));
+        let output = build.stderr(Stdio::inherit()).output().unwrap();
+        assert!(output.status.success(), "the programs do not compile");
+        String::from_utf8(output.stdout).unwrap().trim_end().into()
+    });
+    env::var_os("MILLRACE_BIN").map_or_else(|| BUILT.clone(), |path| repository().join(path))
+}
+
+/// A program on the search path, or else the one that `tests/setup` has installed.
+#[must_use]
+pub fn tool(name: &str) -> PathBuf {
+    let search_path = env::var_os("PATH").unwrap_or_default();
+    let directories = env::split_paths(&search_path).chain([cache().join("bin")]);
+    let found = directories.map(|directory| directory.join(name)).find(|path| path.is_file());
+    found.unwrap_or_else(|| panic!("{name} is not installed; run make setup"))
 }
 
 /// The directory in which `tests/setup` installs tools.
@@ -29,8 +39,7 @@ pub fn cache() -> PathBuf {
         .map_or_else(|| repository().join("target").join("tests-cache"), PathBuf::from)
 }
 
-/// The directory with Kafka's jars; `None` if `tests/setup` has not installed them. Panics instead if `CI` is
-/// set.
+/// The directory with Kafka's jars; `None` if `tests/setup` has not installed them.
 #[must_use]
 pub fn kafka_libs() -> Option<PathBuf> {
     let directory =
@@ -45,19 +54,22 @@ pub fn kafka_4_1_libs() -> Option<PathBuf> {
 }
 
 fn installed(directory: PathBuf, version: &str) -> Option<PathBuf> {
-    let there = directory.join(format!("kafka_2.13-{version}.jar")).exists();
-    assert!(
-        there || env::var_os("CI").is_none(),
-        "CI is set and Kafka's jars are not in {}",
-        directory.display()
-    );
-    there.then_some(directory)
+    directory.join(format!("kafka_2.13-{version}.jar")).exists().then_some(directory)
 }
 
-/// Records that a test was skipped, and why. `tests/bin/test-all` lists these reasons at its end.
+/// Fails a test whose tool is missing. Rust's test runners have no result for a skipped test, and would count it as passed.
+#[track_caller]
+pub fn missing_tool(name: &str) {
+    panic!("this test needs {name}; run make setup");
+}
+
+/// Fails a test that this machine cannot run, for example without root. With `MILLRACE_LEFT_OUT`, it writes the reason to that
+/// directory instead, for the list at the end of `make verify` and `make test-all`.
+#[track_caller]
 pub fn report_skipped(part: &str, reason: &str) {
-    let directory = repository().join("target/tests-output/left-out");
-    let noted =
-        std::fs::create_dir_all(&directory).and_then(|()| std::fs::write(directory.join(part), reason));
-    eprintln!("left out: {part}: {reason}{}", if noted.is_ok() { "" } else { " (could not be noted)" });
+    let Some(directory) = env::var_os("MILLRACE_LEFT_OUT").map(PathBuf::from) else {
+        panic!("this machine cannot run the test: {reason}");
+    };
+    std::fs::create_dir_all(&directory).unwrap();
+    std::fs::write(directory.join(part), reason).unwrap();
 }

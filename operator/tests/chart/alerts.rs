@@ -9,17 +9,14 @@ use serde_yaml::Value;
 use crate::rendered::{template, text};
 
 fn promtool(directory: &Path, arguments: &[&str]) {
-    let output = Command::new("promtool").args(arguments).current_dir(directory).output().unwrap();
+    let output =
+        Command::new(paths::tool("promtool")).args(arguments).current_dir(directory).output().unwrap();
     let [out, err] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "{out}{err}");
 }
 
 /// Writes the rules of a release to a file; `None` if a tool is missing.
 fn write_rules(to: &Path, flags: &[&str]) -> Option<PathBuf> {
-    if Command::new("promtool").arg("--version").output().is_err() {
-        paths::report_skipped("alerts", "promtool is not there; run tests/setup");
-        return None;
-    }
     let flags = [&["--show-only", "templates/prometheusrule.yaml"], flags].concat();
     let rendered = text(&template(&flags)?);
     let rule: Value = serde_yaml::from_str(&rendered).unwrap();

@@ -57,7 +57,7 @@ fn lua(value: &Value) -> String {
 #[test]
 fn argo_cd_knows_the_health_of_each_kind() {
     if Command::new("lua5.1").arg("-v").output().is_err() {
-        return paths::report_skipped("argo-cd", "lua5.1 is not there; run tests/setup");
+        return paths::missing_tool("lua5.1");
     }
     let map = read("argocd-cm.yaml");
     for kind in kinds() {

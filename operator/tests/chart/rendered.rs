@@ -31,7 +31,7 @@ fn chart() -> PathBuf {
 /// `None` if helm is not installed.
 fn helm(arguments: &[&str]) -> Option<Output> {
     let Some(binary) = helm_binary() else {
-        paths::report_skipped("chart", "helm is not there; run tests/setup");
+        paths::missing_tool("helm");
         return None;
     };
     let output = Command::new(binary)

@@ -72,7 +72,7 @@ pub(crate) fn changes_need_confirmation(cluster: &Fixture) {
         piped.err
     );
     let Some(cancelled) = apply_on_terminal(cluster, "n\n") else {
-        return paths::report_skipped("operator-terminal", "script is not installed (Debian: bsdutils)");
+        return paths::missing_tool("script (Debian: bsdutils)");
     };
     assert!(cancelled.code == 1 && cancelled.out.contains("Nothing was changed"), "{}", cancelled.out);
     assert_eq!(cluster.partitions("confirmed"), 0);

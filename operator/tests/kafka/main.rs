@@ -73,7 +73,7 @@ fn against_kafka() {
     let state_topic = ["replication.factor", "min.isr", "num.partitions"];
     let settings = state_topic.map(|name| format!("share.coordinator.state.topic.{name}=1"));
     let Some(broker) = Kafka::start_at(local_address(), |_| settings.to_vec()) else {
-        paths::report_skipped("operator-against-kafka", "Kafka's jars are not there; run tests/setup");
+        paths::missing_tool("Kafka");
         return;
     };
     run_all(&broker.address.to_string());

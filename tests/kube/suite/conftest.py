@@ -1,13 +1,15 @@
 """Fixtures of the Kubernetes tests: cluster, operator, namespaces and clients."""
 
 import itertools
+import os
 import re
+import shutil
 import subprocess
 from collections import Counter
 
 import pytest
 
-from harness.paths import REPOSITORY, python_of
+from harness.paths import MILLRACE, OUTPUT, REPOSITORY, python_of, require
 from support import cluster as clusters
 from support.audit import Audit
 from support.operator import wait_for_deleted_namespaces
@@ -19,6 +21,46 @@ IMAGE_VALUES = "--set image.repository=millrace"
 SHELL = pytest.StashKey()
 FAILED = pytest.StashKey()
 _numbers = itertools.count(1)
+
+
+def obstacle():
+    """Why this machine can run no cluster, or None."""
+    if clusters.call(clusters.SCRIPT, "kind").strip() != "node":
+        return None
+    check = subprocess.run([clusters.SCRIPT, "check"], capture_output=True, text=True, check=False)
+    return f"{check.stderr.strip()}; set $KUBECONFIG or install kind" if check.returncode else None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_sessionstart(session):
+    """Packs the images once, before any worker starts."""
+    if hasattr(session.config, "workerinput") or session.config.option.collectonly:
+        return
+    if reason := obstacle():
+        (OUTPUT / "left-out").mkdir(parents=True, exist_ok=True)
+        (OUTPUT / "left-out" / "kubernetes").write_text(reason)
+        return
+
+    shutil.rmtree(OUTPUT / "kube", ignore_errors=True)
+    # The images stay on this machine, and each cluster would have to decompress them.
+    os.environ.setdefault("MILLRACE_IMAGE_COMPRESSION", "0")
+    # Kubernetes, kubectl and Helm collect garbage less often, which leaves more CPU time to the tests.
+    os.environ.setdefault("GOGC", "300")
+    if "MILLRACE_IMAGE_BINARIES" not in os.environ:
+        stripped = REPOSITORY / "target" / "image" / "programs"
+        clusters.call("install", "-D", "--strip", "-t", stripped, MILLRACE, f"{MILLRACE}-operator")
+        os.environ["MILLRACE_IMAGE_BINARIES"] = str(stripped)
+
+    for script in [".ci/image", "tests/kube/clients-image"]:
+        if subprocess.run([REPOSITORY / script], check=False).returncode != 0:
+            pytest.exit(f"{script} has failed; make setup installs its tools", returncode=1)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def supported_machine():
+    if reason := obstacle():
+        pytest.skip(reason)
+    require("helm", "kafka-python-2", "confluent-kafka")
 
 
 def pytest_report_header(config):

@@ -9,6 +9,8 @@ CACHE = Path(os.environ.get("MILLRACE_TESTS_CACHE") or REPOSITORY / "target" / "
 OUTPUT = REPOSITORY / "target" / "tests-output"
 PACKAGE = REPOSITORY / "broker" / "python"
 MILLRACE = REPOSITORY / (os.environ.get("MILLRACE_BIN") or "target/release/millrace")
+# tests/setup leaves no stamp for these parts if the system has them.
+SYSTEM_PARTS = {"debian-packages", "kcat", "mariadb", "promtool"}
 # No test may reach a cluster that the developer has saved.
 os.environ["MILLRACE_PROFILE"] = ""
 
@@ -24,15 +26,18 @@ def python_of(environment: str) -> str:
 
 
 def require(*parts: str) -> None:
-    """Skips the test if `tests/setup` could not install one of `parts`. With CI set, the test fails instead."""
+    """Skips the test if `tests/setup` has not installed one of `parts`. With CI set, the test fails instead."""
     # The benchmarks use this module in environments without pytest.
     import pytest
 
     for part in parts:
-        reason_file = CACHE / "left-out" / part
-        if not reason_file.exists():
+        if (CACHE / "stamps" / part).exists():
             continue
-        reason = f"tests/setup left out {part}: {reason_file.read_text().strip()}"
+        reason_file = CACHE / "left-out" / part
+        if not reason_file.exists() and part in SYSTEM_PARTS:
+            continue
+        cause = reason_file.read_text().strip() if reason_file.exists() else "run make setup"
+        reason = f"tests/setup has not installed {part}: {cause}"
         if os.environ.get("CI"):
             pytest.fail(reason, pytrace=False)
         pytest.skip(reason)

@@ -1,26 +1,35 @@
 """Free ports below the ephemeral range. A client that reconnects to an ephemeral port of a stopped broker can be
 assigned that port itself, which blocks the broker's restart."""
 
+import fcntl
 import os
 import random
 import socket
+import tempfile
 
-_FIRST, _SLICE, _SLICES = 20000, 1000, 12
+_FIRST, _END = 20000, 32000
+# Each byte of this file is the lock of one port. These locks exclude only other processes.
+_locks = os.open(f"{tempfile.gettempdir()}/millrace-test-ports-{os.getuid()}", os.O_CREAT | os.O_WRONLY, 0o600)
 _given = set()
 
 
 def free_port(count: int = 1) -> int:
-    """A port that is not in use, or the first of `count` consecutive ones. It is never returned twice, and each pytest worker
-    has its own range."""
-    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0")[2:]) % _SLICES
-    first = _FIRST + worker * _SLICE
-    for _ in range(_SLICE):
-        port = random.randrange(first, first + _SLICE - count + 1)
+    """A port that is not in use, or the first of `count` consecutive ones. It is reserved until this process ends."""
+    for _ in range(_END - _FIRST):
+        port = random.randrange(_FIRST, _END - count + 1)
         ports = range(port, port + count)
-        if all(map(_is_free, ports)):
+        if _given.isdisjoint(ports) and _reserve(ports) and all(map(_is_free, ports)):
             _given.update(ports)
             return port
-    raise AssertionError(f"no free port from {first} to {first + _SLICE}")
+    raise AssertionError(f"no free port from {_FIRST} to {_END}")
+
+
+def _reserve(ports: range) -> bool:
+    try:
+        fcntl.lockf(_locks, fcntl.LOCK_EX | fcntl.LOCK_NB, len(ports), ports.start)
+    except (BlockingIOError, PermissionError):
+        return False
+    return True
 
 
 def _is_free(port: int) -> bool:
@@ -30,4 +39,4 @@ def _is_free(port: int) -> bool:
             probe.bind(("127.0.0.1", port))
         except OSError:
             return False
-    return port not in _given
+    return True

@@ -200,7 +200,7 @@ fn new_log_directories_need_a_flag_or_variable() {
 #[test]
 fn data_of_apache_kafka_is_rejected_without_changes() {
     let Some(kafka) = Kafka::start() else {
-        paths::report_skipped("kafka-directories", "Kafka's jars are not installed");
+        paths::missing_tool("Kafka");
         return;
     };
     let mut connection = millrace_tests::Connection::open(kafka.address);

@@ -360,7 +360,7 @@ fn commands_log_in_to_apache_kafka() {
         ]
     };
     let Some(_kafka) = Kafka::start_at(plaintext, settings) else {
-        return paths::report_skipped("logins-kafka", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let password = run(sasl, ["PLAIN", "admin", "a"], "users create billing", "").unwrap();
     let [sha_256, sha_512] =

@@ -44,7 +44,7 @@ const MILLRACE: i32 = 11;
 fn controllers_of_millrace_continue_without_that_of_kafka() {
     let addresses = [1, 2].map(|id| (id, local_address()));
     let Some(mut kafka) = MixedCluster::start_with_voters(&addresses, SETTINGS) else {
-        return report_skipped();
+        return paths::missing_tool("Kafka");
     };
     // Kafka's controller wins the first election, because the others wait longer.
     let settings = ["controller.quorum.election.timeout.ms=5000"];
@@ -64,10 +64,6 @@ fn controllers_of_millrace_continue_without_that_of_kafka() {
     assert!(cluster.partition(2, "without-2").is_some());
 }
 
-fn report_skipped() {
-    paths::report_skipped("mixed", "Kafka's jars are not installed");
-}
-
 struct Brokers {
     cluster: MixedCluster,
     /// The address of a controller of Millrace, which is not started at first.
@@ -81,7 +77,7 @@ impl Brokers {
     fn start() -> Option<Self> {
         let controller = local_address();
         let Some(cluster) = MixedCluster::start(controller, SETTINGS) else {
-            report_skipped();
+            paths::missing_tool("Kafka");
             return None;
         };
         let kafka = cluster.start_kafka(KAFKA);

@@ -13,7 +13,7 @@ use millrace_tests::{Millrace, paths};
 #[test]
 fn the_tables_have_all_keys_in_kafkas_jars() {
     let Some(libs) = paths::kafka_libs() else {
-        return paths::report_skipped("setting-keys", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-cp"]).arg(libs.join("*"));

@@ -123,7 +123,7 @@ mod long {
     #[test]
     fn kafka_keeps_its_replicas_while_a_streams_group_has_members() {
         let Some(cluster) = MixedCluster::start_4_4(local_address(), SETTINGS) else {
-            return paths::report_skipped("streams-groups", "Kafka's jars are not installed");
+            return paths::missing_tool("Kafka");
         };
         let broker = cluster.start_kafka(1);
         let kafka = broker.address;

@@ -14,7 +14,7 @@ const BATCHES: usize = 300;
 /// per step. `None` if it cannot be traced.
 fn calls(broker: &Millrace, leader: &Millrace, step: impl FnMut(usize)) -> Option<String> {
     if Command::new("strace").arg("-V").output().is_err() {
-        paths::report_skipped("system-calls", "strace is missing: run tests/setup");
+        paths::missing_tool("strace");
         return None;
     }
     let directory = tempfile::tempdir().unwrap();

@@ -34,7 +34,7 @@ fn colours_and_progress_appear_only_on_a_terminal() {
     let server = format!("--bootstrap-server {}", broker.address);
     let describe = format!("topics describe seen {server}");
     let Some(shown) = on_a_terminal(&describe, &[]) else {
-        return paths::report_skipped("terminal", "script is not installed (Debian: bsdutils)");
+        return paths::missing_tool("script (Debian: bsdutils)");
     };
     assert!(shown.contains("seen") && shown.contains(ESCAPE), "{shown:?}");
     let plain = on_a_terminal(&describe, &[("NO_COLOR", "1")]).unwrap();

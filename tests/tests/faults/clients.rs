@@ -113,8 +113,7 @@ fn installed(path: PathBuf) -> Option<PathBuf> {
     if path.exists() {
         return Some(path);
     }
-    assert!(std::env::var_os("CI").is_none(), "CI is set and {} is missing", path.display());
-    paths::report_skipped("faults-clients", &format!("tests/setup has not installed {}", path.display()));
+    paths::missing_tool(&path.display().to_string());
     None
 }
 

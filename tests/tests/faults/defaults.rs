@@ -67,7 +67,7 @@ mod long {
         }
         network::connect(0);
         let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
-            return paths::report_skipped("defaults", "Kafka's jars are not installed");
+            return paths::missing_tool("Kafka");
         };
         let mut kafka = [1, 2, 3].map(|id| cluster.start_kafka(id));
         let directory = paths::repository().join("target/tests-output/faults/defaults-kafka");

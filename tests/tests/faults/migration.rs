@@ -14,7 +14,7 @@ const MILLRACE: [i32; 3] = [11, 12, 13];
 
 fn migrate() {
     let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
-        return paths::report_skipped("migration", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let mut kafka = KAFKA.map(|id| cluster.start_kafka(id));
     let partitions = PARTITIONS.to_string();

@@ -3,7 +3,6 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::process::Command;
-use std::sync::{Mutex, PoisonError};
 
 use millrace_tests::paths;
 
@@ -19,9 +18,6 @@ pub(super) type Host = i32;
 /// The host on which all clients run.
 pub(super) const CLIENTS: Host = 254;
 
-/// These tests start many processes, so they run one after the other.
-static TURN: Mutex<()> = Mutex::new(());
-
 /// Runs its arguments as process 1 of a new process namespace. A process that waits for a frozen file system cannot be killed,
 /// so a shell outside of the namespace thaws the test's disks when process 1 has ended. See `Disk::freeze`.
 const IN_PROCESS_NAMESPACE: &str = r#"
@@ -36,7 +32,9 @@ pub(super) fn isolate(test: &str) -> bool {
         std::fs::write(confirmation, test).unwrap();
         return true;
     }
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    // These tests start many processes, so they run one after the other, also with `cargo test`.
+    let turn = millrace_tests::lock_file("faults");
+    turn.lock().unwrap();
     if !can_isolate() {
         return false;
     }
@@ -44,6 +42,7 @@ pub(super) fn isolate(test: &str) -> bool {
     let mut command = unshare();
     command.args(["sh", "-c", IN_PROCESS_NAMESPACE, "sh"]).arg(std::env::current_exe().unwrap());
     command.args(["--exact", test, "--nocapture"]).env(ISOLATED, confirmation.path());
+    command.env("MILLRACE_BIN", paths::millrace());
     assert!(command.status().unwrap().success(), "see above");
     assert_eq!(std::fs::read_to_string(confirmation).unwrap(), test, "no test has this name");
     false

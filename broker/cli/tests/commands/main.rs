@@ -1,6 +1,5 @@
-//! The `millrace` commands against Apache Kafka, if its jars are installed, and against Millrace, if
-//! `MILLRACE_BIN` is set or Kafka is missing. Each test is a short session. The tests share the brokers, but
-//! no topics or groups.
+//! The `millrace` commands against Millrace, and in nextest's profile `all` also against Apache Kafka. Each test is a short
+//! session. The tests share that Kafka, but no topics or groups.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod support;

@@ -166,10 +166,10 @@ fn the_console_consumer_warns_about_a_missing_topic() {
     });
 }
 
-/// Runs the real binary in a pipe, if there is one.
+/// Runs the real binary in a pipe.
 #[test]
 fn a_closed_pipe_is_not_a_failure() {
-    let Some(binary) = std::env::var_os("MILLRACE_BIN").map(|_| paths::millrace()) else { return };
+    let binary = paths::millrace();
     each_broker(|broker| {
         broker.run("topics create endless -p 1").ok();
         let lines: String =
@@ -196,7 +196,7 @@ fn a_closed_pipe_is_not_a_failure() {
 /// After an interrupt the consumer commits the printed records and leaves its group.
 #[test]
 fn an_interrupted_consumer_leaves_its_group() {
-    let Some(binary) = std::env::var_os("MILLRACE_BIN").map(|_| paths::millrace()) else { return };
+    let binary = paths::millrace();
     each_broker(|broker| {
         produce(broker, "interrupted", "a\nb\n");
         let mut child = Command::new(&binary)

@@ -1,11 +1,10 @@
-//! Runs command lines in this process, on brokers that all tests share.
+//! Runs command lines in this process.
 
 use std::ffi::OsString;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use clap::Parser;
 use millrace_cli::{CliCommand, Io, Tool, run_tool, usage_error_text};
-use millrace_tests::{Kafka, Millrace, paths};
+use millrace_tests::Millrace;
 use serde_json::Value;
 
 /// For a topic whose records have timestamps in the past. Without it, the broker's next check of the retention deletes them.
@@ -122,46 +121,13 @@ impl Broker {
     }
 }
 
-/// The brokers, which stop when no test uses them.
-#[derive(Debug)]
-struct Brokers {
-    brokers: Vec<Broker>,
-    _kafka: Option<Kafka>,
-    _millrace: Option<Millrace>,
-}
-
-static SHARED: Mutex<Weak<Brokers>> = Mutex::new(Weak::new());
-
-/// Calls `test` with each broker.
+/// Calls `test` with a new Millrace, and with the Kafka that the tests of nextest's profile `all` share.
 pub(crate) fn each_broker(test: impl Fn(&Broker)) {
-    let brokers = {
-        let mut shared = SHARED.lock().unwrap_or_else(PoisonError::into_inner);
-        match shared.upgrade() {
-            Some(brokers) => brokers,
-            None => {
-                let brokers = Arc::new(start());
-                *shared = Arc::downgrade(&brokers);
-                brokers
-            }
-        }
-    };
-    for broker in &brokers.brokers {
-        println!("on {}", broker.name);
-        test(broker);
-    }
-}
+    let millrace = Millrace::start(&[]);
+    test(&Broker { name: "Millrace", address: millrace.address.to_string() });
 
-fn start() -> Brokers {
-    let kafka = Kafka::start();
-    if kafka.is_none() {
-        paths::report_skipped("commands-on-kafka", "Kafka's jars are missing: run tests/setup");
+    if let Ok(address) = std::env::var("MILLRACE_SHARED_KAFKA") {
+        println!("on Kafka");
+        test(&Broker { name: "Kafka", address });
     }
-    let needs_millrace = kafka.is_none() || std::env::var_os("MILLRACE_BIN").is_some();
-    let millrace = needs_millrace.then(|| Millrace::start(&[]));
-    let addresses = [
-        ("Kafka", kafka.as_ref().map(|broker| broker.address.to_string())),
-        ("Millrace", millrace.as_ref().map(|broker| broker.address.to_string())),
-    ];
-    let named = |(name, address): (&'static str, Option<String>)| Some(Broker { name, address: address? });
-    Brokers { brokers: addresses.into_iter().filter_map(named).collect(), _kafka: kafka, _millrace: millrace }
 }

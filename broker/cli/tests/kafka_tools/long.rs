@@ -61,7 +61,7 @@ const EPOCHS: &str = r"
 
 #[test]
 fn share_groups_are_read_and_changed() {
-    let Some(mut brokers) = Brokers::start_4_4() else { return };
+    let mut brokers = Brokers::start_4_4();
     brokers.compare(&[("offsets.csv", "jobs,0,2\n")], SCRIPT);
     let prepare = async |address: &str| create(&admin(address), "jobs", 1).await;
     brokers.compare_in_place(prepare, |()| EPOCHS.to_owned(), async |()| {});

@@ -1,5 +1,5 @@
-//! Compares the tools with Kafka's own: both run the same commands on Apache Kafka and, if `MILLRACE_BIN` is
-//! set, on Millrace. The reference is Kafka 4.1, whose options and output the tools have; later versions differ.
+//! Compares the tools with Kafka's own: both run the same commands on Apache Kafka and
+//! on Millrace. The reference is Kafka 4.1, whose options and output the tools have; later versions differ.
 //! The tools for share groups follow Kafka 4.4.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 

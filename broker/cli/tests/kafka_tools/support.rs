@@ -2,8 +2,8 @@
 //! compares the exit status and the normal output.
 
 use std::fmt;
-use std::path::PathBuf;
-use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use millrace_cli::{Io, Tool, run_tool};
@@ -32,129 +32,42 @@ pub(crate) struct Brokers {
     /// Runs Millrace's tools.
     pub(crate) runtime: Runtime,
     brokers: Vec<(&'static str, String)>,
-    _kafka: Kafka,
-    _millrace: Option<Millrace>,
+    _own_kafka: Option<Kafka>,
+    _millrace: Millrace,
 }
 
-/// Maximum number of tests at a time. Each needs its own brokers, because tools list all topics and groups.
-const POOL_SIZE: usize = 4;
+const NO_KAFKA: &str = "this test needs Kafka; run make setup";
 
-/// Brokers that are started when they are needed and stopped after the last test.
-#[derive(Default)]
-struct Pool {
-    state: Mutex<State>,
-    returned: Condvar,
-}
-
-#[derive(Default)]
-struct State {
-    started: usize,
-    idle: Vec<Brokers>,
-}
-
-static POOL: Mutex<Weak<Pool>> = Mutex::new(Weak::new());
-
-/// Runs a test with its own brokers. Skips it with a message if Kafka's jars are missing.
+/// Runs a test with brokers that no other test uses meanwhile, because tools list all topics and groups. With nextest, the tests
+/// take turns on one Kafka.
 pub(crate) fn with_brokers(test: impl FnOnce(&mut Brokers)) {
-    let pool = {
-        let mut shared = lock(&POOL);
-        shared.upgrade().unwrap_or_else(|| {
-            let pool = Arc::default();
-            *shared = Arc::downgrade(&pool);
-            pool
-        })
+    let libs = paths::kafka_4_1_libs().expect(NO_KAFKA);
+    let mut brokers = match std::env::var("MILLRACE_SHARED_KAFKA_4_1") {
+        Ok(address) => Brokers::start(&libs, address, None),
+        Err(_) => {
+            let kafka = Kafka::start_4_1().expect(NO_KAFKA);
+            Brokers::start(&libs, kafka.address.to_string(), Some(kafka))
+        }
     };
-    let Some(brokers) = pool.take() else { return };
-    let mut lease = Lease { pool, brokers: Some(brokers) };
-    test(lease.brokers.as_mut().unwrap());
-}
-
-impl Pool {
-    fn take(&self) -> Option<Brokers> {
-        let mut state = lock(&self.state);
-        loop {
-            if let Some(brokers) = state.idle.pop() {
-                return Some(brokers);
-            }
-            if state.started < POOL_SIZE {
-                state.started += 1;
-                drop(state);
-                let mut slot = Slot { pool: self, is_taken: false };
-                let brokers = Brokers::start();
-                slot.is_taken = brokers.is_some();
-                return brokers;
-            }
-            state = self.returned.wait(state).unwrap_or_else(PoisonError::into_inner);
-        }
-    }
-
-    fn free_slot(&self) {
-        lock(&self.state).started -= 1;
-        self.returned.notify_one();
-    }
-}
-
-/// A slot in the pool, which is freed if the brokers could not be started.
-struct Slot<'a> {
-    pool: &'a Pool,
-    is_taken: bool,
-}
-
-impl Drop for Slot<'_> {
-    fn drop(&mut self) {
-        if !self.is_taken {
-            self.pool.free_slot();
-        }
-    }
-}
-
-/// Returns the brokers to the pool. After a failed test they are stopped, because their state is unknown.
-struct Lease {
-    pool: Arc<Pool>,
-    brokers: Option<Brokers>,
-}
-
-impl Drop for Lease {
-    fn drop(&mut self) {
-        let brokers = self.brokers.take();
-        if std::thread::panicking() {
-            drop(brokers);
-            self.pool.free_slot();
-        } else {
-            lock(&self.pool.state).idle.extend(brokers);
-            self.pool.returned.notify_one();
-        }
-    }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    test(&mut brokers);
 }
 
 impl Brokers {
-    fn start() -> Option<Self> {
-        Self::start_with(paths::kafka_4_1_libs(), Kafka::start_4_1())
-    }
-
     /// With the broker and the tools of Kafka 4.4.
-    pub(crate) fn start_4_4() -> Option<Self> {
-        Self::start_with(paths::kafka_libs(), Kafka::start())
+    pub(crate) fn start_4_4() -> Self {
+        let kafka = Kafka::start().expect(NO_KAFKA);
+        Self::start(&paths::kafka_libs().expect(NO_KAFKA), kafka.address.to_string(), Some(kafka))
     }
 
-    fn start_with(libs: Option<PathBuf>, kafka: Option<Kafka>) -> Option<Self> {
-        let (Some(libs), Some(kafka)) = (libs, kafka) else {
-            paths::report_skipped("kafka-tools", "Kafka's jars are missing: run tests/setup");
-            return None;
-        };
-        let java = JavaTools::start(&libs);
-        let millrace = std::env::var_os("MILLRACE_BIN").map(|_| Millrace::start(&[]));
-        let mut brokers = vec![("Kafka", kafka.address.to_string())];
-        brokers.extend(millrace.as_ref().map(|millrace| ("Millrace", millrace.address.to_string())));
+    fn start(libs: &Path, kafka_address: String, own_kafka: Option<Kafka>) -> Self {
+        let java = JavaTools::start(libs);
+        let millrace = Millrace::start(&[]);
+        let brokers = vec![("Kafka", kafka_address), ("Millrace", millrace.address.to_string())];
         let runtime = Runtime::new().unwrap();
         for (_, address) in &brokers {
             runtime.block_on(commit_once(&admin(address)));
         }
-        Some(Self { java, runtime, brokers, _kafka: kafka, _millrace: millrace })
+        Self { java, runtime, brokers, _own_kafka: own_kafka, _millrace: millrace }
     }
 
     /// Names and addresses of the brokers.

@@ -1,4 +1,4 @@
-//! The client against real brokers: Millrace and, if its jars are installed, Apache Kafka. The same scenarios
+//! The client against real brokers: Millrace and Apache Kafka. The same scenarios
 //! run against both, several at a time, each with its own topics and groups.
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -82,8 +82,7 @@ fn against_millrace() {
 #[test]
 fn against_kafka() {
     let Some(cluster) = Cluster::kafka() else {
-        let reason = "Kafka's jars are not there; run tests/setup";
-        return millrace_tests::paths::report_skipped("client-against-kafka", reason);
+        return millrace_tests::paths::missing_tool("Kafka");
     };
     run_all(&[SCENARIOS, TRANSACTIONS].concat(), &cluster.broker);
     run_all(ALONE, &cluster.broker);

@@ -51,10 +51,7 @@ pub(crate) async fn java_members_share_partitions_with_ours(broker: TestBroker) 
         wait_until("our member has all partitions", || ours.state.lock().assignment.len() == 4).await;
         let Some(java) = java_member(&broker, &topic, assignor, directory.path()) else {
             ours.stop().await;
-            return paths::report_skipped(
-                "client-mixed-groups",
-                "Kafka's jars are not there; run tests/setup",
-            );
+            return paths::missing_tool("Kafka");
         };
         wait_until("the Java member has half", || ours.state.lock().assignment.len() == 2).await;
         send_numbers(&broker, &topic, 4, 0..400, |_| {}).await;

@@ -168,7 +168,7 @@ fn accepts_timestamps(sent: &BatchHeader, kafka: &Answer, millrace: &Answer) -> 
 
 #[test]
 fn invalid_headers_are_corrected_or_rejected_as_in_kafka() {
-    let Some(java) = Java::find() else { return };
+    let java = Java::find();
     let mut cases: Vec<_> = TOPICS.iter().map(|topic| (topic, singles())).collect();
     cases[0].1.extend(pairs());
     let mut input = String::new();

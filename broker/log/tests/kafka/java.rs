@@ -1,16 +1,9 @@
-//! Runs Java with Kafka's jars in `MILLRACE_KAFKA_LIBS` (see `tests/setup --env`).
+//! Runs Java with Kafka's jars, which `tests/setup` installs.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::sync::OnceLock;
 
 use crate::logs::Fixture;
-
-const LEFT_OUT: &str = "left out: MILLRACE_KAFKA_LIBS names no directory (eval \"$(tests/setup --env)\")\n";
-
-/// The compiled `LogOracle`.
-static CLASSES: OnceLock<tempfile::TempDir> = OnceLock::new();
 
 fn compile(libs: &str) -> tempfile::TempDir {
     let classes = tempfile::tempdir().unwrap();
@@ -26,6 +19,7 @@ fn compile(libs: &str) -> tempfile::TempDir {
 /// A Java runtime with Kafka's classes.
 pub(crate) struct Java {
     class_path: String,
+    _classes: tempfile::TempDir,
 }
 
 /// The output and errors of `DumpLogSegments`.
@@ -35,23 +29,14 @@ pub(crate) struct Dump {
 }
 
 impl Java {
-    /// Returns `None` if Kafka's jars are not installed. In CI that is an error.
-    pub(crate) fn find() -> Option<Self> {
-        match std::env::var("MILLRACE_KAFKA_LIBS") {
-            Ok(libs) if Path::new(&libs).is_dir() => {
-                let classes = CLASSES.get_or_init(|| compile(&libs));
-                Some(Self { class_path: format!("{libs}/*:{}", classes.path().display()) })
-            }
-            found => {
-                assert!(
-                    std::env::var_os("CI").is_none(),
-                    "MILLRACE_KAFKA_LIBS names no directory in CI: {found:?}"
-                );
-                // The test harness hides the output of `eprintln!`.
-                let _ = std::io::stderr().write_all(LEFT_OUT.as_bytes());
-                None
-            }
-        }
+    /// Compiles `LogOracle`.
+    pub(crate) fn find() -> Self {
+        let installed = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tests-cache/kafka-libs");
+        let libs = std::env::var("MILLRACE_KAFKA_LIBS").unwrap_or_else(|_| installed.to_owned());
+        assert!(Path::new(&libs).is_dir(), "this test needs Kafka; run make setup");
+
+        let classes = compile(&libs);
+        Self { class_path: format!("{libs}/*:{}", classes.path().display()), _classes: classes }
     }
 
     fn run(&self, args: &[&str]) -> Output {

@@ -27,7 +27,7 @@ fn golden_files_of_kafka_are_read() {
 
 #[test]
 fn logs_of_kafka_are_read_and_continued() {
-    let Some(java) = Java::find() else { return };
+    let java = Java::find();
     let fixture = Fixture::new();
     let expected = java.oracle(&["write", &fixture.dir_text()]);
     assert_same("written by Kafka", &describe(&fixture.open(true)), &expected);
@@ -43,7 +43,7 @@ fn logs_of_kafka_are_read_and_continued() {
 
 /// Fills a log and compares its contents according to Kafka and Millrace.
 fn check(name: &str, is_compacted: bool, fill: impl Fn(&Fixture)) {
-    let Some(java) = Java::find() else { return };
+    let java = Java::find();
     let fixture = Fixture::new();
     fill(&fixture);
     let ours = describe(&fixture.open(true));
@@ -169,7 +169,7 @@ fn a_recovered_log() {
 
 #[test]
 fn kafka_recovers_a_busy_log_with_padding() {
-    let Some(java) = Java::find() else { return };
+    let java = Java::find();
     let fixture = Fixture::new();
     let log = fixture.open_with(false, |config| config.segment.bytes = 1 << 30);
     logs::fill_busy(&log);

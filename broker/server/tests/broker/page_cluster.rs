@@ -282,7 +282,7 @@ fn a_page_shows_the_groups_and_records_of_apache_kafka() {
     let page = local_address();
     let settings = ["offsets.topic.num.partitions=1", "offsets.topic.replication.factor=1"];
     let Some(cluster) = MixedCluster::start(local_address(), &settings) else {
-        return paths::report_skipped("page-kafka", "Kafka's jars are not installed: run tests/setup");
+        return paths::missing_tool("Kafka");
     };
     let kafka = cluster.start_kafka(1);
     create(kafka.address, "on-1", &[1]);

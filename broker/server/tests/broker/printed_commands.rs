@@ -76,7 +76,7 @@ fn the_command_of_serve_writes_records() {
             free_port(),
         );
         if Command::new("script").arg("--version").output().is_err() {
-            return paths::report_skipped("terminal", "script is not installed (Debian: bsdutils)");
+            return paths::missing_tool("script (Debian: bsdutils)");
         }
         let mut command = Command::new("script");
         command.args(["--quiet", "--flush", "--command", &serve, "/dev/null"]).current_dir(directory.path());

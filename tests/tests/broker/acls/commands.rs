@@ -21,7 +21,7 @@ fn millrace(arguments: &str, broker: &Millrace) -> (bool, String) {
 #[test]
 fn kafka_acls_has_the_output_and_the_effect_of_kafkas_tool() {
     let Some(libs) = paths::kafka_libs() else {
-        return paths::report_skipped("kafka-acls", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let [ours, theirs] = [(); 2].map(|()| Millrace::start(&[AUTHORIZER, "super.users=User:ANONYMOUS"]));
     // The order of Kafka's tool is that of hash sets, and its first entry has a space more.

@@ -147,7 +147,7 @@ fn random_decisions_equal_those_of_kafka_and_of_a_list() {
     assert!((2000..8000).contains(&allowed), "{allowed} of 10,000 are allowed");
 
     let Some(libs) = paths::kafka_libs() else {
-        return paths::report_skipped("authorizer", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let input = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&input, script).unwrap();

@@ -956,7 +956,7 @@ fn a_listener_for_controllers_serves_only_what_kafkas_does() {
         Vec::new()
     };
     let Some(_kafka) = Kafka::start_at(local_address(), settings) else {
-        return paths::report_skipped("acls", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let theirs = served(&mut Connection::open(of_kafka.unwrap()));
     let differs = |key: &&ApiKey| key.is_kafkas() && ours.contains(key) != theirs.contains(key);
@@ -970,7 +970,7 @@ mod long {
     fn kafka_refuses_with_the_same_errors() {
         let settings = |_: &str| vec![AUTHORIZER.to_owned(), OPEN_AT_FIRST.to_owned()];
         let Some(kafka) = Kafka::start_at(local_address(), settings) else {
-            return paths::report_skipped("acls", "Kafka's jars are not installed");
+            return paths::missing_tool("Kafka");
         };
         let (broker, _) = start();
         let mut sides = [kafka.address, broker.address]

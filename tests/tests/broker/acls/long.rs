@@ -37,7 +37,7 @@ fn outcomes(libs: &Path, addresses: [SocketAddr; 2]) -> Vec<String> {
 #[test]
 fn javas_clients_throw_the_same_exceptions_as_with_kafka() {
     let Some(libs) = paths::kafka_libs() else {
-        return paths::report_skipped("acls", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let [of_kafka, of_millrace] = [(); 2].map(|()| [local_address(), local_address()]);
     let _kafka = Kafka::start_at(of_kafka[0], |controller| settings(of_kafka, &format!(",{controller}")));

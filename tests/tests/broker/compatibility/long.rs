@@ -62,10 +62,7 @@ fn responses(address: SocketAddr) -> [String; CASES.len()] {
 #[test]
 fn the_last_epoch_ends_as_in_kafka() {
     let Some(kafka) = Kafka::start() else {
-        return paths::report_skipped(
-            "kafka-compatibility",
-            "Kafka's jars are not installed (run tests/setup)",
-        );
+        return paths::missing_tool("Kafka");
     };
     let broker = Millrace::start(&[]);
     let (ours, mut kafkas) = (responses(broker.address), responses(kafka.address));
@@ -80,7 +77,7 @@ fn the_last_epoch_ends_as_in_kafka() {
 #[test]
 fn kafka_gives_the_expected_responses() {
     let Some(kafka) = Kafka::start() else {
-        paths::report_skipped("kafka-compatibility", "Kafka's jars are not installed (run tests/setup)");
+        paths::missing_tool("Kafka");
         return;
     };
     // Kafka needs 25 to 37 s for the share offset of a missing partition: it retries after 1, 2, 4, 8 and 16 s, each ±20 %.

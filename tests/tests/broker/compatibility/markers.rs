@@ -187,10 +187,7 @@ mod long {
     #[test]
     fn kafka_compacts_and_joins_transactions_as_expected() {
         let Some(kafka) = Kafka::start_at(local_address(), |_| SETTINGS.map(str::to_owned).into()) else {
-            return paths::report_skipped(
-                "kafka-compatibility",
-                "Kafka's jars are not installed (run tests/setup)",
-            );
+            return paths::missing_tool("Kafka");
         };
         expected().assert_eq(&with_settings(kafka.address));
     }

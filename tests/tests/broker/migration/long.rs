@@ -14,7 +14,7 @@ fn coordinators_move_between_kafka_and_millrace() {
     let heartbeats =
         ["group.consumer.heartbeat.interval.ms=500", "group.consumer.min.heartbeat.interval.ms=500"];
     let Some(cluster) = MixedCluster::start(local_address(), &[SETTINGS, &heartbeats].concat()) else {
-        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let kafka = cluster.start_kafka(KAFKA);
     let _millrace = cluster.start_millrace(MILLRACE);
@@ -66,7 +66,7 @@ fn coordinators_move_between_kafka_and_millrace() {
 #[test]
 fn consumers_read_the_same_transactions_as_from_kafka() {
     let Some(cluster) = MixedCluster::start(local_address(), SETTINGS) else {
-        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let kafka = cluster.start_kafka(KAFKA);
     let mut writer = Client::start("TransactionalClient", &["write"], kafka.address);

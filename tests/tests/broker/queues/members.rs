@@ -155,7 +155,7 @@ mod long {
             "group.share.session.timeout.ms=600000",
         ];
         let Some(cluster) = MixedCluster::start_4_4(local_address(), &settings) else {
-            return paths::report_skipped("queues", "Kafka's jars are not installed");
+            return paths::missing_tool("Kafka");
         };
         let kafka = cluster.start_kafka(KAFKA);
         let mut coordinator = Connection::open(kafka.address);

@@ -253,7 +253,7 @@ mod long {
             "share.coordinator.snapshot.update.records.per.snapshot=2",
         ];
         let Some(mixed) = MixedCluster::start_4_4(local_address(), &[&SMALL[..], &own].concat()) else {
-            return paths::report_skipped("queues", "Kafka's jars are not installed");
+            return paths::missing_tool("Kafka");
         };
         let kafka = mixed.start_kafka(1);
         let mut queue = Queue::new(kafka.address, "jobs", &[1], "dlq.jobs");

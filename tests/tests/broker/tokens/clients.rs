@@ -109,7 +109,7 @@ fn commands_get_their_token_from_a_file_or_an_endpoint() {
 #[test]
 fn apache_kafka_decides_alike_with_the_same_settings_and_accepts_the_commands() {
     let Some(libs) = paths::kafka_libs() else {
-        return paths::report_skipped("tokens-kafka", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let (issuer, [plaintext, sasl, controller]) = (Issuer::start(), [(); 3].map(|()| local_address()));
     let (pki, jwks) = (&issuer.pki, issuer.file_url("jwks.json"));
@@ -212,7 +212,7 @@ fn producers_lose_nothing_while_their_tokens_expire() {
         confluent.args(["-c", CONFLUENT_PRODUCER, &address]).arg(issuer.pki.path("token"));
         commands.extend([("java", java), ("confluent", confluent)]);
     } else {
-        paths::report_skipped("tokens-clients", "Kafka's jars or confluent-kafka are not installed");
+        paths::missing_tool("Kafka and confluent-kafka");
     }
     commands.iter().for_each(|(topic, _)| secured.broker.create_topic(topic, &[]));
     rotate();

@@ -49,7 +49,7 @@ mod long {
         ];
         let (controller, http) = (local_address(), local_address());
         let Some(cluster) = MixedCluster::start_at_release("3.8", controller, &settings) else {
-            return paths::report_skipped("unsupported", "Kafka's jars are not installed");
+            return paths::missing_tool("Kafka");
         };
         let kafka = cluster.start_kafka(1);
         let properties = std::fs::read_to_string(kafka.data.with_extension("properties")).unwrap();

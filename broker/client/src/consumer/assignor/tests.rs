@@ -218,7 +218,7 @@ fn assert_balanced(counts: &PartitionCounts, members: &[GroupMember], assignment
 #[test]
 fn plans_are_at_least_as_good_as_those_of_kafka() {
     let Some(libs) = paths::kafka_libs() else {
-        return paths::report_skipped("assignors-of-kafka", "Kafka's jars are not there; run tests/setup");
+        return paths::missing_tool("Kafka");
     };
     let seed = std::env::var("SEED").map_or_else(|_| fastrand::u64(..), |seed| seed.parse().unwrap());
     println!("SEED={seed}");

@@ -27,7 +27,7 @@ values = [next(consumer).value for _ in range(3000)]
 #[test]
 fn real_clients_produce_and_consume_with_client_certificates() {
     let Some(libs) = paths::kafka_libs() else {
-        return paths::report_skipped("tls-clients", "Kafka is not installed");
+        return paths::missing_tool("Kafka");
     };
     let secured =
         Secured::start(&["ssl.client.auth=required", r"ssl.principal.mapping.rules=RULE:^CN=(\w+)$/$1/U"]);
@@ -75,7 +75,7 @@ fn the_commands_speak_tls_to_apache_kafka() {
             pki.setting("ssl.truststore.location", "ca.crt"),
         ]
     });
-    let Some(_kafka) = kafka else { return paths::report_skipped("tls-kafka", "Kafka is not installed") };
+    let Some(_kafka) = kafka else { return paths::missing_tool("Kafka") };
     let (alice, records) = (properties(&pki, Some("alice")), write_records(&pki, 3000));
     millrace("topics create t --partitions 1", tls, &alice).unwrap();
     millrace(&format!("produce t --file {}", pki.path("records").display()), tls, &alice).unwrap();
@@ -231,7 +231,7 @@ public class Principals {
 fn principals_are_those_of_kafka() {
     let libs = paths::kafka_libs().filter(|_| Command::new("javac").arg("-version").output().is_ok());
     let Some(libs) = libs else {
-        return paths::report_skipped("tls-principals", "Kafka or javac is not installed");
+        return paths::missing_tool("Kafka and javac");
     };
     let subjects = [
         "/C=DE/ST=Bayern/L=München/O=Acme, Inc./OU=ServiceUsers/CN=Alice",

@@ -50,7 +50,7 @@ fn assert_commands_work(output: &str) {
             std::fs::set_permissions(script, std::fs::Permissions::from_mode(0o755)).unwrap();
         }
         None => {
-            paths::report_skipped("dev-secure", "Kafka's jars or kcat are not installed");
+            paths::missing_tool("Kafka and kcat");
             commands.truncate(commands.len() - 2);
             expected = "hello\n";
         }

@@ -42,7 +42,7 @@ const SUBJECTS: [&str; 6] = [
 fn patterns_mean_what_they_mean_in_java() {
     let libs = paths::kafka_libs().filter(|_| Command::new("javac").arg("-version").output().is_ok());
     let Some(libs) = libs else {
-        return paths::report_skipped("tls-patterns", "Kafka or javac is not installed");
+        return paths::missing_tool("Kafka and javac");
     };
     // The second alternative makes each rule match, so that the name shows every match of the first one.
     let marks = |pattern| format!("RULE:({pattern})|(?s:.)+?/<$1>/,DEFAULT");

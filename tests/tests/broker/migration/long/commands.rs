@@ -186,7 +186,7 @@ fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
     let settings =
         ["log.retention.check.interval.ms=500", "log.cleaner.backoff.ms=500", "log.retention.hours=1000"];
     let Some(kafka) = Kafka::start_at(local_address(), |_| settings.map(str::to_owned).to_vec()) else {
-        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let user = User::new(kafka.address);
     user.ok("topics create large transactions purged deleted");
@@ -307,7 +307,7 @@ fn a_migration_survives_interruptions_notices_a_wrong_copy_and_returns() {
 #[test]
 fn only_one_command_runs_and_only_with_the_plan_of_an_administrator() {
     let Some(kafka) = Kafka::start() else {
-        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let user = User::new(kafka.address);
     user.ok("topics create large");
@@ -388,7 +388,7 @@ fn the_check_finds_logins_groups_and_what_it_may_not_see() {
             "allow.everyone.if.no.acl.found=true".to_owned(),
         ]
     }) else {
-        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let user = User::new(kafka.address);
     user.ok("topics create words unreadable hidden");
@@ -439,7 +439,7 @@ fn the_check_finds_logins_groups_and_what_it_may_not_see() {
 #[test]
 fn the_check_finds_old_messages_and_partitions_without_replicas() {
     let Some(cluster) = MixedCluster::start_4_4(local_address(), SETTINGS) else {
-        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let (mut kafka, mut millrace) = (cluster.start_kafka(1), cluster.start_millrace(11));
     let user = User::new(kafka.address);

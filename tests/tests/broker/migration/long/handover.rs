@@ -21,7 +21,7 @@ fn a_commit_at_the_former_coordinator_is_not_fatal() {
     // Clients send their reassignments to the broker with the lowest id.
     let (kafka_id, millrace_id) = (2, 1);
     let Some(cluster) = MixedCluster::start_4_4(local_address(), SETTINGS) else {
-        return paths::report_skipped("mixed", "Kafka's jars are not installed");
+        return paths::missing_tool("Kafka");
     };
     let kafka = cluster.start_kafka(kafka_id);
     let [first, second, third] =
