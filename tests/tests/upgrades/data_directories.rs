@@ -14,7 +14,7 @@ use millrace_tests::{Cluster, Millrace, local_address, paths, until, wait_for_re
 
 use crate::contents::{contents, leader};
 use crate::recording::{IDEMPOTENT_BATCHES, idempotent_batch, new_producer};
-use crate::{features, run};
+use crate::{features, run, schedules};
 
 pub(crate) fn archive(name: &str) -> PathBuf {
     paths::repository().join(format!("tests/tests/upgrades/data/{name}.tar.gz"))
@@ -74,10 +74,14 @@ fn opens_whole(name: &str, controllers: &[SocketAddr]) {
     run(Command::new("tar").arg("-xzf").arg(archive(name)).arg("-C").arg(directory.path()));
     let read = |file: &str| std::fs::read_to_string(directory.path().join(file)).unwrap();
     let has_features = directory.path().join("features.txt").exists();
+    let has_schedules = directory.path().join("schedules.txt").exists();
     let assert_same = |cluster: &Cluster| {
         assert_lines("contents.txt", &contents(cluster), &read("contents.txt"));
         if has_features {
             assert_lines("features.txt", &features::contents(cluster), &read("features.txt"));
+        }
+        if has_schedules {
+            assert_lines("schedules.txt", &schedules::contents(cluster), &read("schedules.txt"));
         }
     };
     let settings: &[&str] = if has_features { &features::SETTINGS } else { &[] };
@@ -108,6 +112,9 @@ fn opens_whole(name: &str, controllers: &[SocketAddr]) {
     assert_eq!(send(IDEMPOTENT_BATCHES), (ErrorCode::NONE, next));
     assert_eq!(produce(&mut connection, "idempotent", batch(&[b"new"])).base_offset, next + 1);
     assert!(new_producer(&cluster) > producer, "a producer id is used twice");
+    if has_schedules {
+        schedules::continue_to_work(&cluster);
+    }
     if has_features { features::continue_to_work(&cluster) } else { enable_features(&cluster) }
 }
 
@@ -153,4 +160,9 @@ fn three_brokers_of_174a233() {
 #[test]
 fn three_brokers_of_6758108() {
     opens_whole("6758108", &[local_address(), local_address(), local_address()]);
+}
+
+#[test]
+fn three_brokers_of_4689ac53() {
+    opens_whole("4689ac53", &[local_address(), local_address(), local_address()]);
 }

@@ -5,6 +5,7 @@ mod contents;
 mod data_directories;
 mod features;
 mod recording;
+mod schedules;
 
 use std::process::Command;
 

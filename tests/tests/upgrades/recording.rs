@@ -1,5 +1,5 @@
 //! Makes an archive in `data/` with the binary of a released version: the data directories after a clean shutdown, and
-//! in `contents.txt` and `features.txt` what that version served. `tests/README.md` has the command.
+//! in text files what that version served. `tests/README.md` has the command.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -15,7 +15,7 @@ use millrace_tests::{Cluster, free_port, local_address, paths, until};
 
 use crate::contents::{contents, coordinator, leader};
 use crate::data_directories::{archive, start, wait_in_sync};
-use crate::{features, run};
+use crate::{features, run, schedules};
 
 pub(crate) const IDEMPOTENT_BATCHES: i32 = 8;
 /// In the year 2100, so that neither records nor producers expire.
@@ -169,6 +169,7 @@ fn record() {
     let mut cluster = start(&LAUNCHER, directory.path(), &controllers, &settings);
     let producer = fill(&cluster, directory.path());
     features::fill(&cluster);
+    schedules::fill(&cluster);
     wait_in_sync(&cluster, &[1, 2, 3]);
     // Each replica is compacted separately.
     for broker in &cluster.brokers {
@@ -184,6 +185,7 @@ fn record() {
         "the clocks are not in 2100; install libfaketime:\n{reported}"
     );
     std::fs::write(directory.path().join("features.txt"), reported).unwrap();
+    std::fs::write(directory.path().join("schedules.txt"), schedules::contents(&cluster).join("\n")).unwrap();
     std::fs::write(directory.path().join("producer.txt"), producer.to_string()).unwrap();
     for broker in &mut cluster.brokers {
         assert_eq!(broker.process.terminate(), Some(0));
@@ -194,7 +196,7 @@ fn record() {
     let mut tar = Command::new("tar");
     tar.args(["--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-czf"]).arg(archive(&name));
     run(tar
-        .args(["contents.txt", "features.txt", "producer.txt"])
+        .args(["contents.txt", "features.txt", "schedules.txt", "producer.txt"])
         .args(directories)
         .current_dir(directory.path()));
 }
