@@ -175,6 +175,14 @@ fn recovery_writes_only_changed_files() {
 
 #[test]
 fn idle_logs_release_memory() {
+    // The first log that writes this much allocates the write-back queue, which the whole process shares.
+    let other_dir = tempfile::tempdir().unwrap();
+    let other_logs = open(&CountingDisk::default(), other_dir.path(), 100);
+    let other = one_log(&other_logs);
+    for bytes in std::iter::repeat_n(batch(100, None), 1_500) {
+        other.append(bytes, &CLIENT).unwrap();
+    }
+
     let (disk, dir) = (CountingDisk::default(), tempfile::tempdir().unwrap());
     let logs = open(&disk, dir.path(), 100);
     let log = one_log(&logs);
