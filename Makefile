@@ -87,7 +87,9 @@ setup: ## install the tools for the tests (Debian packages as root)
 
 # tests/README.md describes the tiers. The configurations of nextest and pytest select their tests.
 TOOLS = $(CURDIR)/target/tests-cache
-NEXTEST = PATH="$(TOOLS)/bin:$$PATH" .ci/with-huge-pages $(CARGO) nextest run --locked --workspace
+# Tests wait for a part of their time.
+TEST_THREADS = $$(($$(getconf _NPROCESSORS_ONLN) + 1))
+NEXTEST = PATH="$(TOOLS)/bin:$$PATH" .ci/with-huge-pages $(CARGO) nextest run --locked --workspace --test-threads $(TEST_THREADS)
 PYTEST = "$(TOOLS)/venvs/harness/bin/python" -m pytest
 KUBE = tests/kube/suite
 # Only local clusters can run side by side.

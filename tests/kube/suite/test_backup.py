@@ -89,6 +89,7 @@ def check_that_a_tiered_topic_keeps_its_store(shop):
     assert brokers() == before
 
 
+@pytest.mark.ci
 def test_a_broker_without_a_volume_comes_back_from_its_backup(shop: KafkaNamespace) -> None:
     spec = {"objectStorage": object_storage(), "podTemplate": POD_TEMPLATE}
     cluster = json.dumps({"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec})

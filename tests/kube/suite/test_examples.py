@@ -87,6 +87,7 @@ def test_queue(kafka):
     until("a worker has done the job", lambda: "cat.png" in kafka.shell.try_run(f"kubectl -n {kafka.name} logs deployment/thumbnails").out, DEADLINE_S, 1)
 
 
+@pytest.mark.ci
 def test_a_pool_joins_the_production_cluster_and_is_drained(kafka: KafkaNamespace) -> None:
     spec = kafka.get("brokercluster main")["spec"] | {"pools": [{"name": "extra", "firstId": 100, "replicas": 1, "resources": {"requests": {"memory": "128Mi"}}}]}
     with_pool = {"apiVersion": "millrace.dev/v1alpha1", "kind": "BrokerCluster", "metadata": {"name": "main"}, "spec": spec}

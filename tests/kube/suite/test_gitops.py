@@ -49,6 +49,7 @@ def visible(kafka, settings, directory, address=None):
     return set(done.out.split()) if done.code == 0 else done.err
 
 
+@pytest.mark.ci
 def test_a_cluster_adopts_the_objects_that_its_predecessor_has_left(kafka):
     manifest = cluster(security={}, storage={"size": "1Gi", "retainOnDelete": False})
     kafka.apply(manifest)

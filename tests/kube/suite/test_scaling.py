@@ -112,6 +112,7 @@ def kill_broker(kafka: KafkaNamespace, broker: int) -> None:
     raise AssertionError(f"broker {broker} has no process")
 
 
+@pytest.mark.ci
 def test_growth_and_scaling_from_zero_deliver_every_record_despite_crashes(kafka: KafkaNamespace, operator: Namespace) -> None:
     deploy(kafka, "sleeping", "logss", 0, tutorial_consumer())
     kafka.apply(topic("logss", partitions=1) + group("sleeping", topics=["logss"], autoscaling=scaled("sleeping")))

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from harness.paths import MILLRACE
 from harness.waiting import until
 from support.kafka import KafkaNamespace, kafka_namespace, schema, topic, user
@@ -22,6 +24,7 @@ def order(*fields, money="shop-money", **spec):
     return schema("orders-value", text, clusterRef=MAIN, references=[{"name": "Money", "subject": money}], deletionPolicy="Delete", **spec)
 
 
+@pytest.mark.ci
 def test_a_namespace_manages_the_schemas_of_its_topics(operator, shell, local_node, tmp_path, request):
     with kafka_namespace(shell, "schemas", CLUSTER) as kafka:
         shell.run("kubectl create namespace schemas-shop")

@@ -17,6 +17,7 @@ def kafka(operator, shell):
         yield kafka
 
 
+@pytest.mark.ci
 def test_create_grow_configure_and_delete(kafka):
     kafka.apply(topic("orders", partitions=1, config={"retention.ms": 60000, "preallocate": True}))
     kafka.wait_ready("topic/orders")

@@ -115,6 +115,7 @@ def pod(name):
     })  # fmt: skip
 
 
+@pytest.mark.ci
 def test_pods_with_the_mounted_secret_can_use_only_their_own_topics(secured):
     secured.apply("\n".join(map(pod, LOGINS)))
     for name in LOGINS:

@@ -84,6 +84,7 @@ def check_files(broker, reports):
 
 
 @pytest.mark.parametrize("client", CLIENTS, ids=[client.name for client in CLIENTS])
+@pytest.mark.ci
 def test_client(client, new_broker, output):
     require(*client.needs)
     broker = new_broker(client.name, **client.overrides).start()

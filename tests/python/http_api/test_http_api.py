@@ -66,6 +66,7 @@ def test_bad_requests_store_nothing(cluster):
     assert cluster.call("/queues/bad/receive", {"topic": "bad", "waitMs": 20_001})[0] == 422
 
 
+@pytest.mark.ci
 def test_a_job_is_renewed_delayed_and_rejected_with_its_reason(cluster):
     cluster.ok("/queues/q", {"topic": "jobs", "defaults": DEAD_LETTERS}, method="PUT")
     cluster.ok("/topics/jobs", {"records": [{"value": {"n": 1}}]}, JSON)

@@ -79,6 +79,7 @@ def one(tmp_path: Path) -> Iterator[Brokers]:
         yield brokers
 
 
+@pytest.mark.ci
 def test_jobs_are_listed_in_order_replaced_and_cancelled(three: Brokers) -> None:
     names = [f"für/{number} 🏔" for number in range(2500)]
     three.add("pages", *({"id": name, "value": "x" * 1000, "delayMs": DAY_MS - number} for number, name in enumerate(names)))

@@ -57,6 +57,7 @@ def millrace(broker, *arguments, stdin="", code=0):
     assert done.returncode == code, f"{arguments}: {done.returncode}\n{done.stdout[-2000:]}{done.stderr[-2000:]}"
 
 
+@pytest.mark.ci
 def test_a_consumer_group_that_is_behind(broker, prometheus):
     behind = {"MillraceConsumerGroupBehind"}
     millrace(broker, "topics", "create", "orders", "--partitions", "4")

@@ -27,6 +27,7 @@ def command(broker, *arguments, stdin=""):
     return subprocess.run(argv, input=stdin, capture_output=True, text=True, check=True, timeout=60).stdout
 
 
+@pytest.mark.ci
 def test_the_tests_of_the_manual_pass(millrace, tmp_path):
     require("kafka-python-3")
     page = (REPOSITORY / "broker" / "docs" / "testing.md").read_text()

@@ -22,6 +22,7 @@ def saved(cluster):
     return cluster.directory / "orders.jsonl"
 
 
+@pytest.mark.ci
 def test_a_copy_to_another_cluster_is_exact_and_continues_once_it_is_allowed(cluster, orders, secured):
     admin, shop = secured
     copy = f"topics copy orders orders --target-bootstrap-server {shop.options[1]} --target-command-config {shop.options[3]}"

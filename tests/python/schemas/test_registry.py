@@ -65,6 +65,7 @@ def call(url, route, body=None):
         return None
 
 
+@pytest.mark.ci
 def test_the_serializers_of_confluent_kafka(addresses):
     assert script("serializers.py", *addresses).splitlines() == ["avro ok", "json_schema ok", "protobuf ok"]
 

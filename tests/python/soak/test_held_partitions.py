@@ -52,6 +52,7 @@ def check_that_the_hold_is_shown(app: Application, directory: Path) -> None:
     assert max(metric(broker, "held_until_seconds", partition="2") for broker in app.cluster.brokers) == YEAR_2100_MS // 1000
 
 
+@pytest.mark.ci
 def test_40_keys_keep_their_order_while_a_topic_grows(app: Application, tmp_path: Path) -> None:
     app.launch(LIBRARIES)
     app.command("topics create orders --partitions 2")

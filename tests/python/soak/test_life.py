@@ -45,6 +45,7 @@ def live(app: Application, names: list[str], choices: random.Random) -> None:
     print(time.strftime("%T"), f"all {len(app.ledger.records):,} records are accounted for", flush=True)
 
 
+@pytest.mark.ci
 def test_a_short_life(app: Application) -> None:
     """The seed is fixed, so that each run of CI takes the same steps. The quiet time of the last one overlaps with the others."""
     choices = random.Random(1)

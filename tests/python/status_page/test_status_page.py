@@ -75,6 +75,7 @@ def page(fixture, browser):
     context.close()
 
 
+@pytest.mark.ci
 def test_it_says_whether_the_broker_works_and_who_is_behind(page):
     wait_until_healthy(page, "The broker")
     page.get_by_text("1 group is behind.").wait_for()

@@ -97,6 +97,7 @@ def project(environment, new_brokers, mariadb, tmp_path, broker_kind):
         print(brokers.log())
 
 
+@pytest.mark.ci
 def test_the_guide_to_tasks_works_as_written(broker_kind, tmp_path):
     if broker_kind != "millrace":
         pytest.skip("needs `millrace dev`")
