@@ -26,7 +26,7 @@ operator:
   watchNamespaces: []
   # Whether the operator applies its CustomResourceDefinitions at start, because Helm does not upgrade them (default: true if it
   # watches all namespaces). If false, apply them before each upgrade:
-  #   kubectl apply --server-side -f charts/millrace/crds
+  #   kubectl apply --server-side --force-conflicts -f charts/millrace/crds
   installCrds: null
   autoscaling:
     # Permission to scale Deployments, for ConsumerGroups with spec.autoscaling.
