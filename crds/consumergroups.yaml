@@ -62,7 +62,7 @@ spec:
                 description: 'Limits for scaling the Deployment of the group''s members by lag (default: disabled).'
                 properties:
                   lagPerReplica:
-                    description: Records of lag for each member. A partition counts for at most one member, except in a share group.
+                    description: Records of lag for each member, as an alternative to targetSeconds. Except in a share group, a single lagging partition counts for one member, and the result is rounded up to divide the partitions evenly.
                     format: int64
                     minimum: 1
                     type: integer
@@ -100,8 +100,13 @@ spec:
                     required:
                     - name
                     type: object
+                  targetSeconds:
+                    description: Seconds for which a record may wait. The operator measures the write rates and the members' speed, and chooses the number of members from them. A share group needs lagPerReplica instead.
+                    format: int32
+                    maximum: 86400
+                    minimum: 10
+                    type: integer
                 required:
-                - lagPerReplica
                 - maxReplicas
                 - targetRef
                 type: object
@@ -109,6 +114,8 @@ spec:
                 - fieldPath: .maxReplicas
                   message: maxReplicas must not be below minReplicas
                   rule: 'self.maxReplicas >= (has(self.minReplicas) ? self.minReplicas : 1)'
+                - message: exactly one of targetSeconds and lagPerReplica is required
+                  rule: has(self.targetSeconds) != has(self.lagPerReplica)
               clusterRef:
                 description: BrokerCluster that the group belongs to. Cannot change.
                 properties:
@@ -208,9 +215,9 @@ spec:
                     - message: exactly one of position, timestamp, offset and shiftBy is required
                       rule: '[has(self.position), has(self.timestamp), has(self.offset), has(self.shiftBy)].exists_one(isSet, isSet)'
                   topics:
-                    description: 'Names of the topics to reset (default: spec.topics, or without it, all topics for which the group committed offsets). An entry such as "orders:3" resets only that partition.'
+                    description: 'Names of the topics to reset (default: spec.topics, or without it, all topics for which the group committed offsets). An entry such as "orders:3" resets only that partition. With "orders:3@1207", the reset is applied only while the group is at offset 1207 there.'
                     items:
-                      maxLength: 260
+                      maxLength: 280
                       minLength: 1
                       type: string
                     maxItems: 256
@@ -255,6 +262,8 @@ spec:
               rule: '!has(self.deadLetterTopic) || (has(self.type) && self.type == ''Share'')'
             - message: offsetReset.stopMembers needs autoscaling.targetRef
               rule: '!has(self.offsetReset) || !has(self.offsetReset.stopMembers) || !self.offsetReset.stopMembers || has(self.autoscaling)'
+            - message: 'type: Share scales by autoscaling.lagPerReplica, not by targetSeconds'
+              rule: '!has(self.autoscaling) || !has(self.autoscaling.targetSeconds) || !has(self.type) || self.type != ''Share'''
           status:
             default:
               observedGeneration: -1
@@ -264,7 +273,7 @@ spec:
                 description: Assignment strategy of the members (partition.assignment.strategy), or with group.protocol=consumer the brokers' assignor (group.remote.assignor).
                 type: string
               conditions:
-                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. StartKnown: partitions without a commit are read from their first record. Stalled: exists while a partition does not advance. RecordsAtRisk: exists while retention is about to delete unread records, or a commit is beyond the end of its partition. RecordsLost: exists for a day after unread records were deleted. RecordsHeld: exists while a Topic''s keepKeyOrder holds partitions back. DeadLettersReady: the brokers can write to spec.deadLetterTopic. ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. StartKnown: partitions without a commit are read from their first record. Stalled: exists while a partition does not advance; it is named PartitionStalled if Helm or Flux manages the resource. RecordsAtRisk: exists while retention is about to delete unread records, or a commit is beyond the end of its partition. RecordsLost: exists for a day after unread records were deleted. RecordsHeld: exists while a Topic''s keepKeyOrder holds partitions back. DeadLettersReady: the brokers can write to spec.deadLetterTopic. ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -332,6 +341,10 @@ spec:
                 items:
                   type: string
                 type: array
+              memberCapacity:
+                description: Approximate records per second that one member can read, for autoscaling.targetSeconds. It is measured while members have a backlog, and expires after four hours.
+                format: double
+                type: number
               members:
                 description: Number of members.
                 format: int32

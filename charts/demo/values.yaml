@@ -37,8 +37,7 @@ groups:
       targetRef:
         name: store-logs
       maxReplicas: 8
-      lagPerReplica: 1000
-      stabilizationSeconds: 30
+      targetSeconds: 30
   # A queue: it has more workers than its topic has partitions, and none while there are no jobs.
   thumbnails:
     type: Share

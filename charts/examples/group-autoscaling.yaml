@@ -1,4 +1,4 @@
-# Consumers of the topic in topic-autoscaling.yaml, whose number follows their lag.
+# Consumers of the topic in topic-autoscaling.yaml, whose number follows the load.
 apiVersion: millrace.dev/v1alpha1
 kind: ConsumerGroup
 metadata:
@@ -14,9 +14,9 @@ spec:
     minReplicas: 2
     # There are never more members than partitions.
     maxReplicas: 12
-    # One member for every 10,000 records of lag.
-    lagPerReplica: 10000
-    # Members are added at once, and removed after five minutes.
+    # A record should wait for at most a minute. The operator measures how many members that takes.
+    targetSeconds: 60
+    # Members are removed when fewer have been sufficient for five minutes.
     stabilizationSeconds: 300
 ---
 apiVersion: apps/v1

@@ -64,6 +64,9 @@ use crate::{ClusterRef, Condition, DeletionPolicy, Scalar};
 #[x_kube(validation = Rule::new(
     "!has(self.offsetReset) || !has(self.offsetReset.stopMembers) || !self.offsetReset.stopMembers || has(self.autoscaling)"
 ).message("offsetReset.stopMembers needs autoscaling.targetRef"))]
+#[x_kube(validation = Rule::new(
+    "!has(self.autoscaling) || !has(self.autoscaling.targetSeconds) || !has(self.type) || self.type != 'Share'"
+).message("type: Share scales by autoscaling.lagPerReplica, not by targetSeconds"))]
 pub struct ConsumerGroupSpec {
     /// BrokerCluster that the group belongs to. Cannot change.
     #[x_kube(validation = Rule::new("self == oldSelf")
@@ -159,9 +162,10 @@ pub struct OffsetReset {
     /// Target position: exactly one of position, timestamp, offset and shiftBy.
     pub to: OffsetTarget,
     /// Names of the topics to reset (default: spec.topics, or without it, all topics for which the group
-    /// committed offsets). An entry such as "orders:3" resets only that partition.
+    /// committed offsets). An entry such as "orders:3" resets only that partition. With "orders:3@1207", the
+    /// reset is applied only while the group is at offset 1207 there.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 260)))]
+    #[schemars(length(min = 1, max = 256), inner(length(min = 1, max = 280)))]
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub topics: Option<Vec<String>>,
     /// Whether the operator scales autoscaling.targetRef to zero for the reset, and starts it again afterwards
@@ -208,6 +212,8 @@ pub enum OffsetPosition {
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = Rule::new("self.maxReplicas >= (has(self.minReplicas) ? self.minReplicas : 1)")
     .message("maxReplicas must not be below minReplicas").field_path(".maxReplicas"))]
+#[x_kube(validation = Rule::new("has(self.targetSeconds) != has(self.lagPerReplica)")
+    .message("exactly one of targetSeconds and lagPerReplica is required"))]
 pub struct GroupAutoscaling {
     /// Deployment of the members, in the namespace of this resource. Remove spec.replicas from its
     /// manifest, and do not use it with a HorizontalPodAutoscaler. If several ConsumerGroups have the same
@@ -222,13 +228,25 @@ pub struct GroupAutoscaling {
     /// idle. A share group has at most the brokers' group.share.max.size instead, by default 200.
     #[schemars(range(min = 1, max = 10_000))]
     pub max_replicas: i32,
-    /// Records of lag for each member. A partition counts for at most one member, except in a share group.
+    /// Seconds for which a record may wait. The operator measures the write rates and the members' speed, and
+    /// chooses the number of members from them. A share group needs lagPerReplica instead.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 10, max = 86_400))]
+    pub target_seconds: Option<i32>,
+    /// Records of lag for each member, as an alternative to targetSeconds. Except in a share group, a single
+    /// lagging partition counts for one member, and the result is rounded up to divide the partitions evenly.
+    #[serde(default, skip_serializing_if = "is_unset")]
     #[schemars(range(min = 1))]
     pub lag_per_replica: i64,
     /// Seconds for which fewer members must be sufficient before some are removed (default: 300).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 86_400))]
     pub stabilization_seconds: Option<i32>,
+}
+
+/// In Rust, a `lag_per_replica` of 0 means that the field is absent.
+fn is_unset(records: &i64) -> bool {
+    *records == 0
 }
 
 /// An object to scale.
@@ -302,10 +320,15 @@ pub struct ConsumerGroupStatus {
     /// Number of members that the lag requires, within the limits of spec.autoscaling.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub desired_replicas: Option<i32>,
+    /// Approximate records per second that one member can read, for autoscaling.targetSeconds. It is measured
+    /// while members have a backlog, and expires after four hours.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member_capacity: Option<f64>,
     /// Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds
     /// spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader.
     /// StartKnown: partitions without a commit are read from their first record.
-    /// Stalled: exists while a partition does not advance. RecordsAtRisk: exists while retention is about to
+    /// Stalled: exists while a partition does not advance; it is named PartitionStalled if Helm or Flux manages
+    /// the resource. RecordsAtRisk: exists while retention is about to
     /// delete unread records, or a commit is beyond the end of its partition.
     /// RecordsLost: exists for a day after unread records were deleted. RecordsHeld: exists while a Topic's
     /// keepKeyOrder holds partitions back.

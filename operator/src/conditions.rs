@@ -38,6 +38,8 @@ pub const MIGRATED: &str = "Migrated";
 pub const CONSUMER_REFUSED: &str = "ConsumerRefused";
 pub(crate) const START_KNOWN: &str = "StartKnown";
 pub(crate) const STALLED: &str = "Stalled";
+/// Replaces [`STALLED`] in resources of Helm and Flux.
+pub(crate) const PARTITION_STALLED: &str = "PartitionStalled";
 pub(crate) const RECORDS_AT_RISK: &str = "RecordsAtRisk";
 pub(crate) const RECORDS_LOST: &str = "RecordsLost";
 pub(crate) const RECORDS_HELD: &str = "RecordsHeld";
@@ -142,6 +144,11 @@ pub fn update_conditions<S: ManagedStatus>(
 
 pub fn find<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a Condition> {
     conditions.iter().find(|condition| condition.type_ == type_)
+}
+
+/// Like [`find`], but finds [`STALLED`] under both of its names. Events and metrics use only the first.
+pub(crate) fn find_warning<'a>(conditions: &'a [Condition], type_: &str) -> Option<&'a Condition> {
+    find(conditions, type_).or_else(|| find(conditions, PARTITION_STALLED).filter(|_| type_ == STALLED))
 }
 
 pub fn has(conditions: &[Condition], type_: &str, status: ConditionStatus) -> bool {

@@ -99,6 +99,9 @@ pub trait EntityResource: ManagedResource {
         std::future::ready(())
     }
 
+    /// Called instead of `apply` while the resource is paused.
+    fn while_paused(_: &EntityReconciler<'_, Self>) {}
+
     /// Stops monitoring the entity.
     fn forget(monitor: &ClusterMonitor, name: &str);
 }
@@ -205,6 +208,7 @@ impl<E: EntityResource> Controller for EntityController<E> {
     /// A resource that is paused from its start is never checked, so it must not hold a name.
     async fn pause(reconciler: &mut Reconciler<'_, Self>) -> Result<(), ReconcileError> {
         E::claims(&reconciler.context.index).refuse(&reconciler.key);
+        E::while_paused(reconciler);
         Ok(())
     }
 

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::conditions::{
     AUTOSCALING_BLOCKED, CLAIM_DELETED, KEY_ORDER_KEPT, LAGGING, PERSISTENT_STORAGE, READY, RECORDS_AT_RISK,
-    RECORDS_LOST, STALLED, START_KNOWN, find, has,
+    RECORDS_LOST, STALLED, START_KNOWN, find, find_warning, has,
 };
 use crate::resource::{ManagedResource, ObjectKey};
 
@@ -75,7 +75,7 @@ impl ObjectState {
         let warnings = WARNINGS.into_iter().filter_map(|(type_, good)| {
             Some((
                 type_,
-                find(conditions, type_).filter(|condition| condition.status != good)?.reason.clone(),
+                find_warning(conditions, type_).filter(|condition| condition.status != good)?.reason.clone(),
             ))
         });
         self.warnings = warnings.collect();

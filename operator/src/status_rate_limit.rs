@@ -22,6 +22,7 @@ pub(crate) trait Figures: Clone + PartialEq {
 impl Figures for ConsumerGroupStatus {
     fn take_figures(&mut self) -> Vec<Option<i64>> {
         self.worst_partition = None;
+        self.member_capacity = None;
         vec![self.lag_records.take(), self.lag_seconds.take()]
     }
 }

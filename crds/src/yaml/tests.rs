@@ -233,7 +233,6 @@ fn required_fields() {
         Topic.autoscaling.maxPartitions
         Topic.clusterRef.name
         Topic.keepKeyOrder.producerRefreshSeconds
-        ConsumerGroup.autoscaling.lagPerReplica
         ConsumerGroup.autoscaling.maxReplicas
         ConsumerGroup.autoscaling.targetRef
         ConsumerGroup.autoscaling.targetRef.name

@@ -116,6 +116,25 @@ fn validation_rules() {
 }
 
 #[test]
+fn autoscaling_has_exactly_one_rule() {
+    let scaled = |rule: &str| format!("autoscaling: {{targetRef: {{name: d}}, maxReplicas: 2, {rule}}}");
+    for rule in ["targetSeconds: 60", "lagPerReplica: 1"] {
+        check(&group(&scaled(rule)), "", expect![""]);
+    }
+    for rule in ["", "targetSeconds: 60, lagPerReplica: 1"] {
+        let refused = expect![[r#"
+            m.yaml ConsumerGroup shop/readers spec.autoscaling: exactly one of targetSeconds and lagPerReplica is required
+        "#]];
+        check(&group(&scaled(rule)), "", refused);
+    }
+
+    let refused = expect![[r#"
+        m.yaml ConsumerGroup shop/readers spec: type: Share scales by autoscaling.lagPerReplica, not by targetSeconds
+    "#]];
+    check(&group(&format!("type: Share, topics: [a], {}", scaled("targetSeconds: 60"))), "", refused);
+}
+
+#[test]
 fn share_groups() {
     let queue = group("type: Share, topics: [jobs], deadLetterTopic: dlq.jobs");
     check(&queue, &queue, expect![""]);

@@ -7,16 +7,46 @@ use std::time::{Duration, Instant};
 
 use millrace_crds::GroupAutoscaling;
 
+use super::scale::Size;
 use crate::kafka::groups::{GroupObservation, STABLE};
+
+mod by_rate;
+mod measure;
+#[cfg(test)]
+mod simulation;
+
+use by_rate::RateRule;
 
 const STABILIZATION_SECONDS: i32 = 300;
 
-/// The recommendations of the stabilization window that are not followed by a larger one. The first is the
-/// largest.
+/// What autoscaling remembers about a group.
 #[derive(Debug, Clone, Default)]
-pub struct Recommendations(VecDeque<(Instant, i32)>);
+pub struct Recommendations {
+    /// The recommendations of the stabilization window that are not followed by a larger one. The first is the largest.
+    window: VecDeque<(Instant, i32)>,
+    /// The last result.
+    decided: Option<i32>,
+    by_rate: RateRule,
+    /// How the last reconcile left the Deployment; `None` if that is uncertain.
+    pub(super) applied: Option<Size>,
+}
 
 impl Recommendations {
+    /// Continues with the capacity from the status.
+    pub(super) fn resume(capacity: Option<f64>, now: Instant) -> Self {
+        let mut resumed = Self::default();
+        resumed.by_rate.capacity =
+            capacity.filter(|capacity| *capacity > 0.0).map(|capacity| (capacity, now));
+        resumed
+    }
+
+    /// The capacity for the status, with three digits. `shown` remains if it differs by at most a tenth.
+    pub(super) fn capacity(&self, shown: Option<f64>) -> Option<f64> {
+        let (capacity, _) = self.by_rate.capacity?;
+        let similar = shown.filter(|shown| (capacity - shown).abs() <= shown / 10.0);
+        similar.or_else(|| format!("{capacity:.2e}").parse().ok())
+    }
+
     /// Returns how many replicas the Deployment should have. `current` is the first recommendation, so that a
     /// restart of the operator does not remove members at once.
     pub fn update(
@@ -26,37 +56,80 @@ impl Recommendations {
         current: i32,
         now: Instant,
     ) -> i32 {
+        let wanted = if let Some(seconds) = spec.target_seconds {
+            let target = Duration::from_secs(seconds.unsigned_abs().into());
+            // The Deployment has another size if it was stopped for a reset, or scaled by another client.
+            let members = self.decided.unwrap_or(current);
+            self.by_rate.recommend(target, group, members, useful_members(spec, group, current), now)
+        } else {
+            self.by_rate = RateRule::default();
+            members_for_lag(spec.lag_per_replica, group)
+        };
+
+        let replicas = self.stabilize(spec, group, current, wanted, now);
+        *self.decided.insert(replicas)
+    }
+
+    /// Applies the limits and the stabilization window to a recommendation.
+    fn stabilize(
+        &mut self,
+        spec: &GroupAutoscaling,
+        group: &GroupObservation,
+        current: i32,
+        wanted: i32,
+        now: Instant,
+    ) -> i32 {
         let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
-        if self.0.is_empty() {
-            self.0.push_back((now, current.clamp(min, max)));
+        if self.window.is_empty() {
+            self.window.push_back((now, current.clamp(min, max)));
         }
-        // Outside share groups, only one member can read a partition, however large its lag is.
-        let limit = if group.share.is_some() { i64::MAX } else { spec.lag_per_replica };
-        let members =
-            group.unread_records_up_to(limit).unsigned_abs().div_ceil(spec.lag_per_replica.unsigned_abs());
-        let wanted = i32::try_from(members).unwrap_or(i32::MAX).clamp(min, max);
-        while self.0.back().is_some_and(|(_, last)| *last <= wanted) {
-            self.0.pop_back();
+        let wanted = wanted.clamp(min, max);
+        while self.window.back().is_some_and(|(_, last)| *last <= wanted) {
+            self.window.pop_back();
         }
-        self.0.push_back((now, wanted));
+        self.window.push_back((now, wanted));
+
         let seconds = spec.stabilization_seconds.unwrap_or(STABILIZATION_SECONDS).unsigned_abs();
         let window = Duration::from_secs(seconds.into());
-        while self.0.front().is_some_and(|(at, _)| now.duration_since(*at) > window) {
-            self.0.pop_front();
+        while self.window.front().is_some_and(|(at, _)| now.duration_since(*at) > window) {
+            self.window.pop_front();
         }
-        let largest = self.0.front().map_or(wanted, |(_, largest)| *largest);
+
+        let largest = self.window.front().map_or(wanted, |(_, largest)| *largest);
         let replicas = largest.min(useful_members(spec, group, current));
         // The lag of a partition that cannot be observed is unknown, so that no member is removed.
         if group.is_complete() { replicas } else { replicas.max(current.min(max)) }
     }
 }
 
+/// The rule of `lagPerReplica`.
+fn members_for_lag(lag_per_replica: i64, group: &GroupObservation) -> i32 {
+    // Only one member can read a partition, however large its lag is. With several lagging partitions, it can take more
+    // members than that to separate them, because the range assignor puts neighbours together.
+    let known = group.counted().filter(|(partition, position)| group.knows_start(partition, position));
+    let excesses = known.map(|(_, position)| position.unread() - lag_per_replica);
+    let excesses = Vec::from_iter(excesses.filter(|excess| *excess > 0));
+    let records = match excesses.len() {
+        _ if group.share.is_some() => group.unread_records(),
+        0 | 1 => group.unread_records_up_to(lag_per_replica),
+        _ => group.unread_records_up_to(lag_per_replica) + excesses.iter().sum::<i64>(),
+    };
+    let mut members = records.unsigned_abs().div_ceil(lag_per_replica.unsigned_abs());
+
+    // With 7 to 11 members for 12 partitions, one member still has two partitions, as with 6 members.
+    let partitions = u64::from(group.partitions.unwrap_or(0).unsigned_abs());
+    if group.share.is_none() && members > 0 && partitions > 0 {
+        members = partitions.div_ceil(partitions / members.min(partitions));
+    }
+    i32::try_from(members).unwrap_or(i32::MAX)
+}
+
 /// Keeps only the fullest of the partitions whose start is unknown, so that together they need one member. The members may have
 /// started at their end, and then never read these records.
 pub(super) fn limit_unknown_starts(group: &mut Cow<'_, GroupObservation>) {
-    let unknown = group.counted().filter(|(partition, position)| {
-        position.share.is_none() && position.committed.is_none() && !group.starts_at_beginning(partition)
-    });
+    let unknown = group
+        .counted()
+        .filter(|(partition, position)| position.share.is_none() && !group.knows_start(partition, position));
     let mut unknown =
         Vec::from_iter(unknown.map(|(partition, position)| (position.unread(), partition.clone())));
     unknown.sort();
@@ -118,15 +191,15 @@ mod tests {
         let mut at = |second: u64, lags: &[i64]| {
             recommendations.update(&spec, &group(lags), 0, start + Duration::from_secs(second))
         };
-        assert_eq!((at(0, &[0, 0, 0, 0]), at(5, &[100, 100, 1, 0])), (1, 3));
-        assert_eq!((at(30, &[10, 0, 0, 0]), at(50, &[100, 50, 0, 0])), (3, 3));
-        assert_eq!(at(66, &[0, 0, 0, 0]), 2, "the 3 of second 5 left the window");
+        assert_eq!((at(0, &[0, 0, 0, 0]), at(5, &[100, 100, 1, 0])), (1, 4));
+        assert_eq!((at(30, &[10, 0, 0, 0]), at(50, &[100, 50, 0, 0])), (4, 4));
+        assert_eq!(at(66, &[0, 0, 0, 0]), 2, "the 4 of second 5 left the window");
         assert_eq!(at(111, &[0, 0, 0, 0]), 1);
     }
 
     #[test]
     fn partitions_with_an_unknown_start_need_one_member_together() {
-        let mut seen = group(&[500, 0, 500, 500, 0]);
+        let mut seen = group(&[500, 0, 500, 500, 0, 0]);
         seen.positions.values_mut().skip(1).for_each(|position| position.committed = None);
         let mut limited = Cow::Borrowed(&seen);
         limit_unknown_starts(&mut limited);
@@ -189,6 +262,43 @@ mod tests {
         let mut group = group(&[0]);
         group.positions.values_mut().for_each(|one| (one.committed, one.end) = (None, 250));
         assert_eq!(first(&spec(0, 1), &group, 0), 1);
+    }
+
+    #[test]
+    fn members_are_rounded_up_to_a_number_that_helps() {
+        let members = |max, lag| first(&spec(0, max), &group(&[lag; 12]), 0);
+        assert_eq!(
+            [0, 8, 16, 25, 33, 41, 50, 58, 900].map(|lag| members(20, lag)),
+            [0, 1, 2, 3, 4, 6, 6, 12, 12]
+        );
+        assert_eq!(members(9, 58), 9);
+
+        let queue = GroupObservation { share: Some(ShareSupport::default()), ..group(&[58; 12]) };
+        assert_eq!(first(&spec(0, 20), &queue, 0), 7);
+    }
+
+    #[test]
+    fn target_seconds_allows_for_the_assignor_and_for_held_partitions() {
+        // A member can read three of these partitions.
+        let members = |assignor: &str, topics: &[&str], partitions| {
+            let spec = GroupAutoscaling { target_seconds: Some(60), lag_per_replica: 0, ..spec(1, 12) };
+            let start = Instant::now();
+            let mut recommendations = Recommendations::resume(Some(100.0), start);
+            let mut seen =
+                GroupObservation { assignor: assignor.into(), partitions: Some(partitions), ..group(&[]) };
+
+            (0..300_u32).step_by(5).fold(partitions, |current, second| {
+                let end = i64::from(second) * 28;
+                let position = Position { committed: Some(end), end, ..Position::default() };
+                for topic in topics {
+                    seen.positions
+                        .extend((0..6).map(|number| (TopicPartition::new(*topic, number), position.clone())));
+                }
+                recommendations.update(&spec, &seen, current, start + Duration::from_secs(second.into()))
+            })
+        };
+        assert_eq!((members("roundrobin", &["a", "b"], 12), members("range", &["a", "b"], 12)), (4, 6));
+        assert_eq!((members("range", &["a"], 6), members("range", &["a"], 12)), (2, 4));
     }
 
     #[test]

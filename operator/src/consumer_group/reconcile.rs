@@ -9,13 +9,14 @@ use kube::runtime::controller::Action;
 use millrace_client::{Admin, ClientError};
 use millrace_crds::{
     Condition, ConditionStatus, ConsumerGroup, ConsumerGroupStatus, DeletionPolicy, GroupType,
+    PAUSE_ANNOTATION,
 };
 use millrace_metadata::acls::ResourceKind;
 use tokio::sync::Semaphore;
 
 use super::autoscale::{Recommendations, limit_unknown_starts};
 use super::reset::{self, ResetState};
-use super::scale::{replicas, set_replicas};
+use super::scale::{Size, set_replicas, size};
 use super::start::{self, START_UNKNOWN};
 use super::status::{
     DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
@@ -26,7 +27,7 @@ use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
     CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, RECORDS_AT_RISK, RECORDS_LOST,
-    STALLED, START_KNOWN, find, has, replace_condition,
+    STALLED, START_KNOWN, find, find_warning, has, replace_condition,
 };
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
@@ -146,6 +147,7 @@ impl EntityResource for ConsumerGroup {
             problem: problem.as_ref(),
         };
         let mut status = status(&reconciler.status, &input, Timestamp::now());
+        status.member_capacity = reconciler.member_capacity(group);
         replace_condition(
             &mut status.conditions,
             &reconciler.status.conditions,
@@ -154,7 +156,17 @@ impl EntityResource for ConsumerGroup {
             input.generation,
         );
         let stalled_after = warnings::stalled_after(&reconciler.object.spec).filter(|_| !group.is_share);
-        warnings::add(&mut status, &reconciler.status, monitor, group, &observation, stalled_after).await;
+        let stalled_type = warnings::stalled_type(reconciler.object);
+        warnings::add(
+            &mut status,
+            &reconciler.status,
+            monitor,
+            group,
+            &observation,
+            stalled_after,
+            stalled_type,
+        )
+        .await;
         // The monitor reports changes, and a partition that stalls has none.
         let may_stall =
             observation.members > 0 && observation.unread_records() > 0 && status.stalled_partition.is_none();
@@ -186,6 +198,11 @@ impl EntityResource for ConsumerGroup {
 
     async fn delete(admin: &Admin, name: &str) -> Result<(), ClientError> {
         groups::delete(admin, name).await
+    }
+
+    /// The user may scale the Deployment now, and autoscaling continues from that size.
+    fn while_paused(reconciler: &EntityReconciler<'_, Self>) {
+        reconciler.controller.scaling.lock().remove(&reconciler.key);
     }
 
     fn forget(monitor: &ClusterMonitor, name: &str) {
@@ -364,6 +381,32 @@ impl EntityReconciler<'_, ConsumerGroup> {
         }
     }
 
+    fn with_scaling<T>(&self, access: impl FnOnce(&mut Recommendations) -> T) -> T {
+        let resume = || Recommendations::resume(self.status.member_capacity, Instant::now());
+        access(self.controller.scaling.lock().entry(self.key.clone()).or_insert_with(resume))
+    }
+
+    fn member_capacity(&self, group: &ValidatedGroup) -> Option<f64> {
+        group.autoscaling.as_ref()?.target_seconds?;
+        self.with_scaling(|scaling| scaling.capacity(self.status.member_capacity))
+    }
+
+    /// Warns if the size that the operator has just replaced came from another client.
+    async fn warn_if_overridden(&self, deployment: &str, applied: Option<Size>, found: &Size) {
+        let has_changed =
+            applied.is_some_and(|applied| applied.uid == found.uid && applied.replicas != found.replicas);
+        // Another operator may have managed the namespace in the meantime.
+        if has_changed && self.status.desired_replicas != Some(found.replicas) {
+            let note = format!(
+                "another client, such as kubectl or a HorizontalPodAutoscaler, scaled Deployment {deployment} to {}, and \
+                 autoscaling has overridden that; to choose the replicas yourself, annotate this ConsumerGroup with \
+                 {PAUSE_ANNOTATION}=true, or remove spec.autoscaling",
+                found.replicas
+            );
+            self.warn("ReplicasOverridden", note).await;
+        }
+    }
+
     /// Scales the Deployment. Returns the desired number of replicas, and the problem if it cannot be scaled.
     async fn scale(
         &self,
@@ -373,7 +416,10 @@ impl EntityReconciler<'_, ConsumerGroup> {
         reset: Option<&ResetState>,
         start_known: Option<ConditionStatus>,
     ) -> Result<(Option<i32>, Option<Problem>), ReconcileError> {
-        let Some(spec) = &group.autoscaling else { return Ok((None, None)) };
+        let Some(spec) = &group.autoscaling else {
+            self.controller.scaling.lock().remove(&self.key);
+            return Ok((None, None));
+        };
         let deployment = ObjectKey::new(&self.key.namespace, &spec.target_ref.name);
         let owner = self.context.index.scale_targets.owner(&deployment, |_| true);
         if let Some(owner) = owner.filter(|owner| *owner != self.key) {
@@ -381,20 +427,20 @@ impl EntityReconciler<'_, ConsumerGroup> {
             let message = format!("Deployment {} is scaled by ConsumerGroup {}", deployment.name, owner.name);
             return Ok((None, Some(Problem::new("ScaleTargetTaken", message))));
         }
+
         let client = &self.context.client;
-        let current = match replicas(client, &deployment).await {
-            Ok(current) => current,
+        let found = match size(client, &deployment).await {
+            Ok(found) => found,
             Err(ReconcileError::Rejected(problem)) => {
                 let desired = Recommendations::default().update(spec, observation, 0, Instant::now());
                 return Ok((Some(desired), Some(problem)));
             }
             Err(error) => return Err(error),
         };
-        let mut desired = {
-            let mut scaling = self.controller.scaling.lock();
-            let recommendations = scaling.entry(self.key.clone()).or_default();
-            recommendations.update(spec, observation, current, Instant::now())
-        };
+        let current = found.replicas;
+
+        let mut desired =
+            self.with_scaling(|scaling| scaling.update(spec, observation, current, Instant::now()));
         match start_known {
             // The first member waits for the decision, because it could skip records.
             Some(ConditionStatus::Unknown) if !observation.exists() => desired = desired.min(current),
@@ -420,14 +466,23 @@ impl EntityReconciler<'_, ConsumerGroup> {
             let busy = busy_workers::protect(client, admin, &group.id, &deployment).await;
             desired = desired.max(busy.unwrap_or(current).min(current).min(spec.max_replicas));
         }
+
         if desired == current {
+            self.with_scaling(|scaling| scaling.applied = Some(found));
             return Ok((Some(desired), None));
         }
+        // A request that fails may still have changed the Deployment.
+        let applied = self.with_scaling(|scaling| scaling.applied.take());
         match set_replicas(client, &deployment, desired).await {
             Ok(()) => {}
             Err(ReconcileError::Rejected(problem)) => return Ok((Some(desired), Some(problem))),
             Err(error) => return Err(error),
         }
+        if stop.is_none() {
+            self.warn_if_overridden(&deployment.name, applied, &found).await;
+        }
+        self.with_scaling(|scaling| scaling.applied = Some(Size { replicas: desired, ..found }));
+
         let (records, partitions) = (observation.unread_records(), observation.counted().count());
         let cause = match stop {
             Some(reset) => format!("the members stop for the reset {}", reset.id),
@@ -461,8 +516,8 @@ impl EntityReconciler<'_, ConsumerGroup> {
             self.event("CaughtUp", format!("the group is {lag} records behind")).await;
         }
         for type_ in [CONSUMER_REFUSED, STALLED, RECORDS_AT_RISK, RECORDS_LOST] {
-            if let Some(warning) = find(&status.conditions, type_)
-                && find(&self.status.conditions, type_).is_none()
+            if let Some(warning) = find_warning(&status.conditions, type_)
+                && find_warning(&self.status.conditions, type_).is_none()
             {
                 self.warn(type_, warning.message.clone()).await;
             }

@@ -37,7 +37,7 @@ pub enum ResetState {
     WaitingForMembers(i32),
     /// A partition cannot be observed because of this error.
     WaitingForPartitions(String),
-    /// The topics do not exist, or the group has no offsets.
+    /// The topics do not exist, the group has no offsets, or it is not at an offset that the reset requires.
     NothingToReset,
     Ready(BTreeSet<TopicPartition>),
 }
@@ -61,6 +61,9 @@ pub fn state(reset: &ValidatedReset, status: &ConsumerGroupStatus, group: &Group
     if let Some((topic, number)) = named.find(is_absent) {
         return ResetState::WaitingForPartitions(format!("the group has no partition {topic}:{number}"));
     }
+    if started.is_none() && unmet_offset(reset, group).is_some() {
+        return ResetState::NothingToReset;
+    }
     if started.is_none() && group.members > 0 {
         return ResetState::WaitingForMembers(group.members);
     }
@@ -70,10 +73,21 @@ pub fn state(reset: &ValidatedReset, status: &ConsumerGroupStatus, group: &Group
     if started.is_some_and(|started| group.members > 0 || started.committed != checksum(reset, group)) {
         return ResetState::Interrupted;
     }
-    if partitions.is_empty() {
+    if partitions.is_empty() || unmet_offset(reset, group).is_some() {
         return ResetState::NothingToReset;
     }
     ResetState::Ready(partitions.into_iter().map(|(partition, _)| partition.clone()).collect())
+}
+
+/// An offset that the reset requires, and at which the group is not.
+pub(super) fn unmet_offset(
+    reset: &ValidatedReset,
+    group: &GroupObservation,
+) -> Option<(TopicPartition, i64)> {
+    reset.required_offsets().find(|(partition, offset)| {
+        let position = group.positions.get(partition);
+        position.is_some_and(|position| position.committed.unwrap_or(0).max(position.start) != *offset)
+    })
 }
 
 /// Whether the reset could be applied if the group had no members. Otherwise, stopping them would only cause an outage.
@@ -289,6 +303,18 @@ mod tests {
         assert_eq!(state(&all, &new, &group(0)), ready(&[("a", 0), ("a", 1), ("b", 0)]));
         assert_eq!(state(&reset("again", Some(&["b"])), &new, &group(0)), ready(&[("b", 0)]));
         assert_eq!(state(&reset("again", Some(&["c"])), &new, &group(0)), ResetState::NothingToReset);
+    }
+
+    #[test]
+    fn members_need_not_stop_for_a_reset_whose_offset_they_have_left() {
+        let (skip, new) = (reset("skip", Some(&["a:0@50", "a:1@0"])), ConsumerGroupStatus::default());
+        assert_eq!(state(&skip, &new, &group(2)), ResetState::WaitingForMembers(2));
+        assert_eq!(state(&skip, &new, &group(0)), ready(&[("a", 0), ("a", 1)]));
+        assert_eq!(state(&skip, &new, &committed(&group(2), 51, "")), ResetState::NothingToReset);
+        assert_eq!(
+            state(&skip, &new, &committed(&group(2), 51, &metadata("skip"))),
+            ResetState::Committed(1)
+        );
     }
 
     #[test]

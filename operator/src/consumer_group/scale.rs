@@ -9,11 +9,23 @@ use crate::api::error::ReconcileError;
 use crate::problem::Problem;
 use crate::resource::{FIELD_MANAGER, ObjectKey};
 
+/// The replicas of a Deployment.
+#[derive(Debug, Clone)]
+pub(super) struct Size {
+    /// Tells the Deployment from an earlier one with its name.
+    pub(super) uid: Option<String>,
+    pub(super) replicas: i32,
+}
+
 pub async fn replicas(client: &Client, deployment: &ObjectKey) -> Result<i32, ReconcileError> {
+    Ok(size(client, deployment).await?.replicas)
+}
+
+pub(super) async fn size(client: &Client, deployment: &ObjectKey) -> Result<Size, ReconcileError> {
     let api: Api<Deployment> = Api::namespaced(client.clone(), &deployment.namespace);
     let scale =
         api.get_scale(&deployment.name).await.map_err(|error| scale_error(error, &deployment.name))?;
-    Ok(scale.spec.and_then(|spec| spec.replicas).unwrap_or(0))
+    Ok(Size { uid: scale.metadata.uid, replicas: scale.spec.and_then(|spec| spec.replicas).unwrap_or(0) })
 }
 
 pub async fn set_replicas(

@@ -1,11 +1,12 @@
 //! Creates the status of a ConsumerGroup. Has no side effects.
 
 use k8s_openapi::jiff::Timestamp;
+use millrace_client::TopicPartition;
 use millrace_crds::{Condition, ConditionStatus, ConsumerGroupStatus, WorstPartition};
 use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 
 use super::ValidatedGroup;
-use super::reset::{ResetState, status_after};
+use super::reset::{ResetState, status_after, unmet_offset};
 use super::validate::ValidatedReset;
 use crate::conditions::{
     CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, find, has, is_false, is_true,
@@ -56,7 +57,7 @@ pub fn status(before: &ConsumerGroupStatus, input: &StatusInput<'_>, now: Timest
     let mut after = before.clone();
     if let (Some(reset), Some(state)) = (&group.reset, input.reset) {
         after = status_after(before, reset, state, now);
-        conditions.push(offsets_reset(reset, state, &after));
+        conditions.push(offsets_reset(reset, state, observation, &after));
     }
     ConsumerGroupStatus {
         observed_generation: input.generation,
@@ -243,7 +244,12 @@ fn unknown_partitions(observation: &GroupObservation) -> Option<String> {
     Some(format!("cannot read the offsets of all partitions of {topic}{others}: {}", error_text(error)))
 }
 
-fn offsets_reset(reset: &ValidatedReset, state: &ResetState, after: &ConsumerGroupStatus) -> Condition {
+fn offsets_reset(
+    reset: &ValidatedReset,
+    state: &ResetState,
+    observation: &GroupObservation,
+    after: &ConsumerGroupStatus,
+) -> Condition {
     let id = &reset.id;
     let waiting = |reason, message| is_false(OFFSETS_RESET, reason, message);
     match state {
@@ -270,10 +276,18 @@ fn offsets_reset(reset: &ValidatedReset, state: &ResetState, after: &ConsumerGro
             PARTITIONS_UNKNOWN,
             format!("the offsets are reset when all partitions can be read: {error}"),
         ),
-        ResetState::NothingToReset => waiting(
-            "NothingToReset",
-            "the group has no offsets in these topics; name existing topics in spec.topics".to_owned(),
-        ),
+        ResetState::NothingToReset => match unmet_offset(reset, observation) {
+            Some((TopicPartition { topic, partition }, offset)) => waiting(
+                "NotAtOffset",
+                format!(
+                    "the group is not at offset {offset} of {topic}:{partition}, so no offset is moved; remove offsetReset"
+                ),
+            ),
+            None => waiting(
+                "NothingToReset",
+                "the group has no offsets in these topics; name existing topics in spec.topics".to_owned(),
+            ),
+        },
         ResetState::Ready(_) => waiting("Pending", "the offsets have not been reset yet".to_owned()),
     }
 }

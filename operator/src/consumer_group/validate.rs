@@ -32,7 +32,7 @@ pub struct ValidatedGroup {
 pub struct ValidatedReset {
     pub id: String,
     pub to: ResetTarget,
-    /// Each entry is `TOPIC` or `TOPIC:PARTITION`; `None` for all topics whose lag counts.
+    /// Each entry is `TOPIC`, `TOPIC:PARTITION` or `TOPIC:PARTITION@OFFSET`; `None` for all topics whose lag counts.
     pub topics: Option<BTreeSet<String>>,
 }
 
@@ -60,14 +60,36 @@ impl ValidatedReset {
 
     /// The named topics, each with its partition if the entry has one.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (&str, Option<i32>)> {
+        self.parsed_entries().map(|entry| (entry.topic, entry.partition))
+    }
+
+    /// The offsets at which the group has to be for this reset.
+    pub(crate) fn required_offsets(&self) -> impl Iterator<Item = (TopicPartition, i64)> {
+        self.parsed_entries()
+            .filter_map(|entry| Some((TopicPartition::new(entry.topic, entry.partition?), entry.offset?)))
+    }
+
+    fn parsed_entries(&self) -> impl Iterator<Item = ResetEntry<'_>> {
         self.topics.iter().flatten().filter_map(|entry| parse_entry(entry))
     }
 }
 
-fn parse_entry(entry: &str) -> Option<(&str, Option<i32>)> {
-    let Some((topic, number)) = entry.split_once(':') else { return Some((entry, None)) };
+struct ResetEntry<'a> {
+    topic: &'a str,
+    partition: Option<i32>,
+    offset: Option<i64>,
+}
+
+fn parse_entry(entry: &str) -> Option<ResetEntry<'_>> {
+    let Some((topic, place)) = entry.split_once(':') else {
+        return (!entry.contains('@')).then_some(ResetEntry { topic: entry, partition: None, offset: None });
+    };
+    let (number, offset) = match place.split_once('@') {
+        Some((number, offset)) => (number, Some(offset.parse::<i64>().ok().filter(|offset| *offset >= 0)?)),
+        None => (place, None),
+    };
     let number: i32 = number.parse().ok()?;
-    (number >= 0 && !topic.is_empty()).then_some((topic, Some(number)))
+    (number >= 0 && !topic.is_empty()).then_some(ResetEntry { topic, partition: Some(number), offset })
 }
 
 impl ValidatedGroup {
@@ -89,7 +111,7 @@ impl ValidatedGroup {
         }
     }
 
-    /// All topics that the spec names. Those of the reset can end with `:PARTITION`.
+    /// All topics that the spec names. Those of the reset can end with a partition and an offset.
     pub fn named_topics(&self) -> impl Iterator<Item = &String> {
         let reset = self.reset.iter().flat_map(|reset| reset.topics.iter().flatten());
         self.topics.iter().flatten().chain(reset).chain(&self.dead_letter_topic)
@@ -110,12 +132,8 @@ pub fn validate(object_name: &str, spec: &ConsumerGroupSpec) -> Result<Validated
     if id.is_empty() {
         return Err(Problem::new("InvalidName", "groupId must not be empty"));
     }
-    if let Some(autoscaling) = &spec.autoscaling {
-        let min = autoscaling.min_replicas.unwrap_or(1);
-        if min < 0 || autoscaling.max_replicas < min.max(1) || autoscaling.lag_per_replica < 1 {
-            let message = "autoscaling needs 0 <= minReplicas <= maxReplicas and a positive lagPerReplica";
-            return Err(Problem::new("InvalidAutoscaling", message));
-        }
+    if let Some(message) = autoscaling_error(spec) {
+        return Err(Problem::new("InvalidAutoscaling", message));
     }
     if stops_members(spec) && spec.autoscaling.is_none() {
         return Err(Problem::new(
@@ -152,6 +170,22 @@ pub fn validate(object_name: &str, spec: &ConsumerGroupSpec) -> Result<Validated
     })
 }
 
+fn autoscaling_error(spec: &ConsumerGroupSpec) -> Option<&'static str> {
+    let autoscaling = spec.autoscaling.as_ref()?;
+    let min = autoscaling.min_replicas.unwrap_or(1);
+    if min < 0 || autoscaling.max_replicas < min.max(1) {
+        return Some("autoscaling needs 0 <= minReplicas <= maxReplicas");
+    }
+
+    match (autoscaling.target_seconds, autoscaling.lag_per_replica) {
+        (Some(_), _) if spec.type_ == Some(GroupType::Share) => {
+            Some("type: Share scales by autoscaling.lagPerReplica, not by targetSeconds")
+        }
+        (Some(10..), 0) | (None, 1..) => None,
+        _ => Some("autoscaling needs either a targetSeconds of at least 10 or a positive lagPerReplica"),
+    }
+}
+
 fn configs(spec: &ConsumerGroupSpec, is_share: bool) -> Result<BTreeMap<String, Option<String>>, String> {
     let mut configs = BTreeMap::new();
     for (name, value) in spec.config.iter().flatten() {
@@ -178,7 +212,7 @@ fn reset(spec: &OffsetReset) -> Result<ValidatedReset, Problem> {
     let to = target(&spec.to).map_err(|message| Problem::new("InvalidOffsetReset", message))?;
     if let Some(entry) = spec.topics.iter().flatten().find(|entry| parse_entry(entry).is_none()) {
         let message = format!(
-            "offsetReset.topics: {entry:?} is neither a topic nor one partition, such as \"orders:3\""
+            "offsetReset.topics: {entry:?} is neither a topic nor one partition, such as \"orders:3\" or \"orders:3@1207\""
         );
         return Err(Problem::new("InvalidOffsetReset", message));
     }
@@ -227,6 +261,14 @@ mod tests {
             assert_eq!(target(invalid), Err("InvalidOffsetReset"), "{invalid}");
         }
         assert_eq!(check("groupId: ''"), Err("InvalidName"));
+    }
+
+    #[test]
+    fn only_a_partition_can_have_a_required_offset() {
+        for entry in ["a@5", "a:@5", "a:1@", "a:1@-1", "a:1@x", "a:1@2@3"] {
+            let yaml = format!("offsetReset: {{id: a, to: {{offset: 1}}, topics: ['{entry}']}}");
+            assert_eq!(check(&yaml), Err("InvalidOffsetReset"), "{entry}");
+        }
     }
 
     #[test]

@@ -4,18 +4,22 @@
 use std::time::Duration;
 
 use k8s_openapi::jiff::Timestamp;
+use kube::ResourceExt;
 use millrace_client::{GroupTopic, TopicPartition};
-use millrace_crds::{Condition, ConsumerGroupSpec, ConsumerGroupStatus, StalledPartition};
+use millrace_crds::{Condition, ConsumerGroup, ConsumerGroupSpec, ConsumerGroupStatus, StalledPartition};
 
 use super::ValidatedGroup;
 use crate::conditions::{
-    RECORDS_AT_RISK, RECORDS_HELD, RECORDS_LOST, STALLED, is_true, rfc3339, set_conditions,
+    PARTITION_STALLED, RECORDS_AT_RISK, RECORDS_HELD, RECORDS_LOST, STALLED, is_true, rfc3339, set_conditions,
 };
 use crate::kafka::groups::GroupObservation;
 use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::kafka::topics::single_result;
 
 const STALLED_AFTER_SECONDS: i32 = 120;
+/// With the value `true`, a resource of Helm or Flux gets the condition Stalled like any other.
+const STALLED_ANNOTATION: &str = "millrace.dev/stalled-condition";
+const FLUX_LABELS: [&str; 2] = ["kustomize.toolkit.fluxcd.io/name", "helm.toolkit.fluxcd.io/name"];
 /// For finding the client of a stalled partition.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -23,6 +27,16 @@ const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) fn stalled_after(spec: &ConsumerGroupSpec) -> Option<Duration> {
     let seconds = spec.stalled_after_seconds.unwrap_or(STALLED_AFTER_SECONDS);
     (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs().into()))
+}
+
+/// The type of the condition for a stalled partition. Helm 4 and Flux read `Stalled` as a failed resource (kstatus), and would
+/// roll back the release that repairs the consumer.
+pub(super) fn stalled_type(resource: &ConsumerGroup) -> &'static str {
+    let labels = resource.labels();
+    let is_in_release = labels.get("app.kubernetes.io/managed-by").is_some_and(|manager| manager == "Helm")
+        || FLUX_LABELS.iter().any(|label| labels.contains_key(*label));
+    let is_requested = resource.annotations().get(STALLED_ANNOTATION).is_some_and(|value| value == "true");
+    if is_in_release && !is_requested { PARTITION_STALLED } else { STALLED }
 }
 
 /// Adds the warnings to a status that has none. `before` is the previous status.
@@ -33,6 +47,7 @@ pub(super) async fn add(
     group: &ValidatedGroup,
     seen: &GroupObservation,
     stalled_after: Option<Duration>,
+    stalled_type: &str,
 ) {
     status.stalled_partition =
         stalled_after.and_then(|limit| stalled_partition(before, monitor, &group.id, seen, limit));
@@ -42,7 +57,8 @@ pub(super) async fn add(
     }
     let lost: i64 = topics(group, seen).map(|topic| topic.lost_records).sum();
     status.lost_records = (lost > 0).then_some(lost);
-    let mut warnings = Vec::from_iter(status.stalled_partition.as_ref().map(stalled));
+    let mut warnings =
+        Vec::from_iter(status.stalled_partition.as_ref().map(|partition| stalled(stalled_type, partition)));
     warnings.extend(retention(group, seen).chain(held(monitor, seen)));
     status.conditions.extend(set_conditions(
         &before.conditions,
@@ -91,7 +107,7 @@ async fn client_of(monitor: &ClusterMonitor, group: &str, partition: &TopicParti
     Some(format!("{:.200} at {}", member.client_id, member.host.trim_start_matches('/')))
 }
 
-fn stalled(stalled: &StalledPartition) -> Condition {
+fn stalled(type_: &str, stalled: &StalledPartition) -> Condition {
     let StalledPartition { topic, partition, offset, .. } = stalled;
     let owner = match &stalled.client {
         Some(client) => format!("read the log of client {client}"),
@@ -99,7 +115,7 @@ fn stalled(stalled: &StalledPartition) -> Condition {
     };
     let message =
         format!("partition {topic}:{partition} has unread records, but stays at offset {offset}; {owner}");
-    is_true(STALLED, "NoProgress", message)
+    is_true(type_, "NoProgress", message)
 }
 
 fn topics<'a>(group: &'a ValidatedGroup, seen: &'a GroupObservation) -> impl Iterator<Item = &'a GroupTopic> {
@@ -147,4 +163,33 @@ fn held(monitor: &ClusterMonitor, seen: &GroupObservation) -> Option<Condition> 
 
 fn listed(items: impl Iterator<Item = String>) -> Option<String> {
     items.reduce(|list, item| format!("{list}, {item}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::objects::ObjectState;
+
+    #[test]
+    fn helm_and_flux_get_another_condition_and_the_same_metric() {
+        for (metadata, expected) in [
+            ("labels: {app.kubernetes.io/managed-by: kustomize}", STALLED),
+            ("labels: {app.kubernetes.io/managed-by: Helm}", PARTITION_STALLED),
+            ("labels: {kustomize.toolkit.fluxcd.io/name: shop}", PARTITION_STALLED),
+            ("labels: {helm.toolkit.fluxcd.io/name: shop}", PARTITION_STALLED),
+            (
+                "labels: {app.kubernetes.io/managed-by: Helm}\nannotations: {millrace.dev/stalled-condition: 'true'}",
+                STALLED,
+            ),
+        ] {
+            let resource =
+                ConsumerGroup { metadata: serde_yaml::from_str(metadata).unwrap(), ..Default::default() };
+            let condition = stalled(stalled_type(&resource), &StalledPartition::default());
+            assert_eq!(condition.type_, expected, "{metadata}");
+
+            let mut state = ObjectState::default();
+            state.set_conditions(&[condition]);
+            assert_eq!(state.warnings, [(STALLED, "NoProgress".to_owned())]);
+        }
+    }
 }

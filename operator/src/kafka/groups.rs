@@ -219,6 +219,10 @@ fn observation(
     if let Found::Group(group) = group {
         seen.members = count(group.members.len());
         seen.subscribed = subscribed(&group);
+        for mut member in group.members.into_iter().filter(|_| !query.is_share) {
+            member.assignment.sort();
+            seen.assignments.insert(member.assignment);
+        }
         (seen.state, seen.assignor) = (group.state, group.protocol);
     }
     seen

@@ -80,6 +80,13 @@ pub(crate) fn a_reset_can_name_one_partition(cluster: &Fixture) {
         assert_eq!(reset("['poisoned:1']").code, 0);
         assert_eq!(cluster.committed("skippers", "poisoned"), [4, 5]);
     }
+
+    for elsewhere in ["['poisoned:0@3']", "['poisoned:0@5']"] {
+        assert!(row(&reset(elsewhere), "skippers").contains("NotAtOffset"));
+        assert_eq!(cluster.committed("skippers", "poisoned"), [4, 5]);
+    }
+    assert_eq!(reset("['poisoned:0@4']").code, 0);
+    assert_eq!(cluster.committed("skippers", "poisoned"), [5, 5]);
 }
 
 pub(crate) fn a_topic_that_keeps_key_order_does_not_grow_without_kubernetes(cluster: &Fixture) {

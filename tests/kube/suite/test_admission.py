@@ -43,12 +43,13 @@ def autoscaled(**spec):
     return group(autoscaling={"targetRef": {"name": "d"}, "maxReplicas": 3, "lagPerReplica": 1, **spec})
 
 
+BY_RATE = {"targetRef": {"name": "d"}, "maxReplicas": 3, "targetSeconds": 60}
 VALID = [
     topic(), topic(partitions=1, config={"retention.ms": 1, "preallocate": True, "segment.bytes": None}),
     topic(autoscaling={"maxPartitions": 8, "lagPerPartition": 1}), topic(topicName="With_All.of-them"), topic(deletionPolicy="Retain"),
     group(type="Share", topics=["a"], deadLetterTopic="dlq.a", config={"share.delivery.count.limit": 3}), group(type="Consumer"),
     group(), group(maxLag={"seconds": 1}), offset_reset(position="Latest"), offset_reset(offset=0), offset_reset(shiftBy=-5), autoscaled(minReplicas=0),
-    offset_reset(timestamp="2026-07-01T06:00:00Z"),
+    offset_reset(timestamp="2026-07-01T06:00:00Z"), group(autoscaling=BY_RATE),
     cluster(), cluster(replicas=1, storage={"size": "1.5Gi"}), cluster(replicas=3, storage={"size": "1Gi"}), cluster(listeners=[NODE_PORT]), cluster(listeners=[LOAD_BALANCER]),
     cluster(listeners=[{**NODE_PORT, "nodePort": 30000, "advertisedPort": 1}]), cluster(config={"log.retention.hours": 1}),
     cluster(podTemplate={"env": [{"name": "MILLRACE_LOG_LEVEL", "value": "debug"}]}), cluster(allowedNamespaces=["*"]),
@@ -73,6 +74,8 @@ INVALID = [
     topic(replicationFactor=0),
     group(type="Share"), group(type="Share", topics=[]), group(type="Streams"), group(deadLetterTopic="dlq.a"),
     group(maxLag={}), offset_reset(), offset_reset(offset=1, shiftBy=1), offset_reset(position="earliest"), offset_reset(timestamp="yesterday"), offset_reset(offset=-1),
+    autoscaled(targetSeconds=60), autoscaled(lagPerReplica=None), group(autoscaling={**BY_RATE, "targetSeconds": 9}),
+    group(type="Share", topics=["a"], autoscaling=BY_RATE),
     autoscaled(minReplicas=5), autoscaled(lagPerReplica=0), group(groupId=""), group(topics=["a", "a"]),
     cluster(replicas=0), cluster(replicas=3), cluster(storage={"size": "large"}), cluster(storage={"size": "0"}),
     cluster(listeners=[{**NODE_PORT, "insecure": None}]), cluster(listeners=[{**LOAD_BALANCER, "insecure": False}]),

@@ -216,6 +216,7 @@ def test_autoscaling_waits_for_a_reset_and_has_one_owner(kafka):
     kafka.wait_condition("consumergroup redoers", "OffsetsReset", "True", "Done")
     kafka.wait_for("deployment reader", "is scaled up for the 20 records", lambda one: one["spec"]["replicas"] > 0)
     kafka.wait_for("consumergroup redoers", "has read them again", lambda one: one["status"].get("lagRecords") == 0)
+    assert "ReplicasOverridden" not in dict(kafka.events("redoers")), "the reset has asked for the stop"
     kafka.kubectl("delete consumergroup redoers --timeout=30s")
     kafka.kubectl("delete deployment reader other")
 
@@ -352,3 +353,4 @@ def test_a_deployment_is_scaled_by_lag(kafka, operator):
     assert lag_of(kafka, "workers") == 0
     notes = lambda: " ".join(note for reason, note in kafka.events("workers") if reason == "Scaled")
     until(notes, lambda: re.search(r"from 1 to 2: \d+ records wait", notes()) and "to 0: 0 records wait" in notes())
+    assert "ReplicasOverridden" not in dict(kafka.events("workers"))

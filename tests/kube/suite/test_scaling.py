@@ -41,6 +41,33 @@ for record in consumer:
     print("INFO", number)
     consumer.commit()
 """
+# It reads ten records per second, with the default commits and the range assignor.
+SLOW = """
+import signal, sys, time
+from confluent_kafka import Consumer
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+consumer = Consumer({"bootstrap.servers": "localhost:9092", "group.id": "parse-logs", "topic.metadata.refresh.interval.ms": 5000})
+consumer.subscribe(["logss"])
+try:
+    while True:
+        if consumer.poll(0.2) is not None:
+            time.sleep(0.1)
+finally:
+    consumer.close()
+"""
+# It writes 45 records per second.
+STEADY = """
+import itertools, time
+from confluent_kafka import Producer
+
+producer = Producer({"bootstrap.servers": "localhost:9092"})
+start = time.monotonic()
+for number in itertools.count():
+    producer.produce("logss", "line", str(number))
+    producer.poll(0)
+    time.sleep(max(0, start + number / 45 - time.monotonic()))
+"""
 
 
 @pytest.fixture(scope="module")
@@ -58,13 +85,17 @@ def tutorial_consumer() -> str:
     return program
 
 
-def deploy(kafka: KafkaNamespace, name: str, topic_name: str, replicas: int, program: str) -> None:
-    """Creates a Deployment of members of the group `name`."""
+def deployment(kafka: KafkaNamespace, name: str, topic_name: str, replicas: int, program: str) -> str:
+    """The manifest of a Deployment of members of the group `name`."""
     program = program.replace("localhost:9092", kafka.bootstrap).replace("parse-logs", name).replace("logss", topic_name)
     container = {"name": "app", "image": "millrace-clients:1", "imagePullPolicy": "IfNotPresent", "command": ["python3", "-c", program]}
     pod = {"metadata": {"labels": {"app": name}}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}}
     spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": pod}
-    kafka.apply(json.dumps({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec}))
+    return json.dumps({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec})
+
+
+def deploy(kafka: KafkaNamespace, name: str, topic_name: str, replicas: int, program: str) -> None:
+    kafka.apply(deployment(kafka, name, topic_name, replicas, program))
 
 
 def scaled(name: str) -> dict[str, Any]:
@@ -161,11 +192,115 @@ def test_a_stalled_partition_is_named_and_only_its_record_is_skipped(kafka: Kafk
     kafka.apply(group("fragile", **spec, offsetReset={**skip, "topics": ["jobs:7"]}))
     assert "no partition jobs:7" in kafka.wait_condition("consumergroup fragile", "OffsetsReset", "False", "PartitionsUnknown")["message"]
     assert kafka.get("deployment fragile")["spec"]["replicas"] == 1
-    kafka.apply(group("fragile", **spec, offsetReset={**skip, "topics": ["jobs:1"]}))
+    kafka.apply(group("fragile", **spec, offsetReset={**skip, "topics": ["jobs:1@0"]}))
     wait_received(kafka, "fragile", range(100))
     wait_status(kafka, "consumergroup fragile", lagRecords=0)
     assert kafka.condition("consumergroup fragile", "Stalled") == {}
+
+    generation = kafka.get("deployment fragile")["metadata"]["generation"]
+    kafka.apply(group("fragile", **spec, offsetReset={**skip, "id": "late", "to": {"offset": 1}, "topics": ["jobs:1@0"]}))
+    kafka.wait_condition("consumergroup fragile", "OffsetsReset", "False", "NotAtOffset")
+    assert kafka.get("deployment fragile")["metadata"]["generation"] == generation, "the members were stopped"
+    assert kafka.get("consumergroup fragile")["status"]["offsetReset"]["id"] == "skip"
+    assert "ReplicasOverridden" not in dict(kafka.events("fragile"))
     kafka.kubectl("delete consumergroup/fragile deployment/fragile")
+
+
+def test_a_helm_release_repairs_a_stalled_consumer(kafka: KafkaNamespace, operator: Namespace, tmp_path: Path) -> None:
+    """Helm reads the conditions from version 4 on."""
+    templates = tmp_path / "templates"
+    templates.mkdir()
+    (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: app, version: 1.0.0}")
+    (templates / "group.yaml").write_text(group("released", topics=["mail"], stalledAfterSeconds=10))
+
+    def release(program: str) -> None:
+        (templates / "members.yaml").write_text(deployment(kafka, "released", "mail", 1, program))
+        kafka.shell.run(f"helm upgrade --install app {tmp_path} --namespace {kafka.name} --wait --timeout 90s", deadline_s=DEADLINE_S)
+
+    kafka.apply(topic("mail", partitions=1))
+    kafka.wait_ready("topic/mail", deadline_s=DEADLINE_S)
+    release(FRAGILE)
+    kafka.wait_ready("consumergroup/released", deadline_s=DEADLINE_S)
+    produce(kafka, "mail", [-1, 0])
+    kafka.wait_condition("consumergroup released", "PartitionStalled", "True", "NoProgress", DEADLINE_S)
+    assert kafka.condition("consumergroup released", "Stalled") == {}
+    assert 'millrace_resource_warning{condition="Stalled",kind="ConsumerGroup",name="released"' in metrics(operator)
+    until("the stall has an Event", lambda: "Stalled" in dict(kafka.events("released")))
+
+    kafka.kubectl("annotate consumergroup released millrace.dev/stalled-condition=true")
+    kafka.wait_condition("consumergroup released", "Stalled", "True", "NoProgress")
+    kafka.kubectl("annotate consumergroup released millrace.dev/stalled-condition-")
+    kafka.wait_condition("consumergroup released", "PartitionStalled", "True", "NoProgress")
+
+    release(FRAGILE.replace("number == -1", "False"))
+    wait_status(kafka, "consumergroup released", lagRecords=0)
+    assert kafka.condition("consumergroup released", "PartitionStalled") == {}
+    kafka.shell.run(f"helm uninstall app --namespace {kafka.name}")
+
+
+def test_scaling_by_hand_gets_a_warning_unless_the_group_is_paused(kafka: KafkaNamespace) -> None:
+    def wait_scaled_back(replicas: int) -> None:
+        until(f"{replicas} replicas are set back", lambda: any(f"from {replicas} to 1" in note for _, note in kafka.events("manual")), 60)
+
+    deploy(kafka, "manual", "quiet", 0, SLOW)
+    kafka.apply(topic("quiet", partitions=1) + group("manual", topics=["quiet"], autoscaling={**scaled("manual"), "minReplicas": 1}))
+    wait_scaled_back(0)
+    kafka.kubectl("annotate consumergroup manual millrace.dev/pause=true")
+    kafka.wait_condition("consumergroup manual", "Paused", "True", "Annotated")
+    kafka.kubectl("scale deployment manual --replicas 2")
+    kafka.kubectl("annotate consumergroup manual millrace.dev/pause-")
+    wait_scaled_back(2)
+    assert "ReplicasOverridden" not in dict(kafka.events("manual"))
+
+    kafka.kubectl("scale deployment manual --replicas 3")
+    wait_scaled_back(3)
+    assert "millrace.dev/pause" in dict(kafka.events("manual"))["ReplicasOverridden"]
+    kafka.kubectl("delete consumergroup/manual deployment/manual")
+
+
+@pytest.mark.parametrize("rule", ["lagPerReplica", "targetSeconds"])
+def test_each_backlog_keeps_its_own_member_when_the_topic_grows(kafka: KafkaNamespace, rule: str) -> None:
+    name = rule.lower()
+
+    def has_four_busy_members(partitions: int) -> bool:
+        described = kafka.tool(f"kafka-consumer-groups --describe --group {name}")
+        owners = dict(re.findall(rf"^{name} +{name} +(\d+) .*? (rdkafka-\S+)", described, re.MULTILINE))
+        return len(owners) == partitions and len({owners.get(number) for number in "0123"}) == 4
+
+    deploy(kafka, name, name, 0, SLOW)
+    kafka.apply(topic(name, partitions=4) + group(name, topics=[name], autoscaling={"targetRef": {"name": name}, "maxReplicas": 8, rule: 60}))
+    kafka.wait_ready(f"topic/{name}", f"consumergroup/{name}", deadline_s=DEADLINE_S)
+    for partition in range(4):
+        produce(kafka, f"{name} --partition {partition}", range(10_000))
+    wait_status(kafka, f"consumergroup {name}", members=4)
+    until("each partition has its own member", lambda: has_four_busy_members(4), DEADLINE_S, 1)
+    assert ("memberCapacity" in kafka.get(f"consumergroup {name}")["status"]) == (rule == "targetSeconds")
+
+    kafka.apply(topic(name, partitions=8))
+    until("the old partitions have four members again", lambda: has_four_busy_members(8), DEADLINE_S, 1)
+    kafka.kubectl(f"delete consumergroup/{name} deployment/{name}")
+
+
+def test_a_steady_group_changes_its_size_at_most_twice_in_20_minutes(kafka: KafkaNamespace, operator: Namespace) -> None:
+    deploy(kafka, "steady", "views", 0, SLOW)
+    autoscaling = {"targetRef": {"name": "steady"}, "maxReplicas": 12, "targetSeconds": 60}
+    kafka.apply(topic("views", partitions=12) + group("steady", topics=["views"], autoscaling=autoscaling))
+    kafka.wait_ready("topic/views", "consumergroup/steady", deadline_s=DEADLINE_S)
+    deploy(kafka, "writer", "views", 1, STEADY)
+    kafka.wait_for("consumergroup steady", "has a capacity", lambda found: "memberCapacity" in found["status"], DEADLINE_S)
+
+    # Each change of the replicas is a new generation.
+    first = kafka.get("deployment steady")["metadata"]["generation"]
+    for minute in range(20):
+        if minute == 10:
+            crash(operator)
+        time.sleep(60)
+        assert kafka.get("deployment steady")["metadata"]["generation"] - first <= 2, kafka.events("steady")
+
+    status = kafka.get("consumergroup steady")["status"]
+    assert status["members"] == 6 and status["lagSeconds"] <= 60 and "memberCapacity" in status, status
+    assert "ReplicasOverridden" not in dict(kafka.events("steady"))
+    kafka.kubectl("delete consumergroup/steady deployment/steady deployment/writer")
 
 
 def test_keys_keep_their_order_or_the_late_group_is_named(kafka: KafkaNamespace, operator: Namespace) -> None:

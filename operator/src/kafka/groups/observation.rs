@@ -45,6 +45,8 @@ pub struct GroupObservation {
     pub members: i32,
     /// Topics that members subscribed to or have partitions of.
     pub subscribed: BTreeSet<Arc<str>>,
+    /// The sorted partitions of each member of a consumer group.
+    pub assignments: BTreeSet<Vec<TopicPartition>>,
     pub positions: BTreeMap<TopicPartition, Position>,
     /// Partitions of the topics whose lag counts and, if the query names none, of those that the group
     /// subscribed to; `None` if unknown.
@@ -183,6 +185,11 @@ impl GroupObservation {
     pub(crate) fn starts_at_beginning(&self, partition: &TopicPartition) -> bool {
         let topic = self.topics.iter().flatten().find(|topic| *topic.name == *partition.topic);
         topic.is_some_and(|topic| topic.is_listed || topic.from_start.contains(&partition.partition))
+    }
+
+    /// Whether it is known where a member starts to read a partition.
+    pub(crate) fn knows_start(&self, partition: &TopicPartition, position: &Position) -> bool {
+        position.committed.is_some() || self.starts_at_beginning(partition)
     }
 
     /// The partitions that have a lag. Without a commit, all records count, unless the group does not exist and its start is

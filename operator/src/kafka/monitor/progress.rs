@@ -33,7 +33,7 @@ impl GroupProgress {
             self.sampled_at.replace(now).map(|before| now.duration_since(before).min(INTERVAL_MAX));
         let interval = interval.filter(|_| group.members > 0).unwrap_or_default();
         let known = group.counted().filter(|(partition, position)| {
-            position.share.is_none() && (position.committed.is_some() || group.starts_at_beginning(partition))
+            position.share.is_none() && group.knows_start(partition, position)
         });
         let sampled = known.map(|(partition, position)| {
             let mut after = PartitionProgress {
