@@ -132,7 +132,6 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("millrace-http", &[]),
-    ("millrace-test-features", &[]),
     ("millrace-crds", &[]),
     (
         "millrace-operator",
@@ -147,6 +146,9 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
 ];
+
+/// Gives the tests of each crate the same features.
+const TEST_FEATURES: &str = "millrace-test-features";
 
 /// The modules of the service. Each may use only those before it.
 const SERVICE_MODULES: &[&str] = &[
@@ -249,7 +251,9 @@ fn crate_dependencies_are_allowed() {
     let allowed_dependencies: BTreeMap<_, _> = DEPENDENCIES.iter().copied().collect();
     let unknown: Vec<_> = crates(&metadata)
         .into_iter()
-        .filter(|name| name != TESTS && !allowed_dependencies.contains_key(&**name))
+        .filter(|name| {
+            ![TESTS, TEST_FEATURES].contains(&&**name) && !allowed_dependencies.contains_key(&**name)
+        })
         .collect();
     assert!(unknown.is_empty(), "missing in ARCHITECTURE.md and in this test: {unknown:?}");
 
@@ -258,7 +262,8 @@ fn crate_dependencies_are_allowed() {
         let allowed = user == TESTS
             || allowed_dependencies[&*user].contains(&&*used)
             || (for_tests_only
-                && [TESTS, "millrace-protocol", "millrace-log", "millrace-metadata"].contains(&&*used));
+                && [TESTS, TEST_FEATURES, "millrace-protocol", "millrace-log", "millrace-metadata"]
+                    .contains(&&*used));
         if !allowed {
             forbidden.push(format!("{user} -> {used}"));
         }
