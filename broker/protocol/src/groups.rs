@@ -1,6 +1,17 @@
-//! The kinds of group and the definition of lag, which the broker, its clients and the operator share.
+//! The kinds of group, the definition of lag and the verdict on it, which the broker, its clients and the operator share.
+
+mod judge;
+mod sample;
+mod track;
+mod trend;
+mod verdict;
 
 use std::ops::Range;
+
+pub use self::judge::{History, judge};
+pub use self::sample::{MemberSample, PartitionSample, Sample, TopicSample};
+pub use self::verdict::Verdict;
+pub use crate::messages::group_topics::{GroupVerdict, LagPoint, TopicVerdict};
 
 /// The protocol of a group. Streams groups (KIP-1071) are not served, so they have no kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

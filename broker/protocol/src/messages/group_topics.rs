@@ -23,6 +23,11 @@ pub struct OffsetFetchRequest {
     pub require_stable: bool,
     #[field(versions = "8+", tag = 10000)]
     pub include_group_topics: bool,
+    #[field(versions = "8+", tag = 10001)]
+    pub include_verdicts: bool,
+    /// Whether the verdicts have their charts.
+    #[field(versions = "8+", tag = 10002)]
+    pub include_charts: bool,
 }
 
 impl OffsetFetchRequest {
@@ -35,6 +40,11 @@ impl OffsetFetchRequest {
             include_group_topics: true,
             ..Self::default()
         }
+    }
+
+    /// Asks for the verdicts on groups, and for no offsets.
+    pub fn for_verdicts_on(groups: impl IntoIterator<Item = String>) -> Self {
+        Self { include_group_topics: false, include_verdicts: true, ..Self::for_topics_of(groups) }
     }
 }
 
@@ -53,6 +63,9 @@ pub struct OffsetFetchResponse {
     /// One for each group without an error, if the request has asked for them.
     #[field(versions = "8+", tag = 10000)]
     pub group_topics: Vec<GroupTopics>,
+    /// One for each group without an error, if the request has asked for them.
+    #[field(versions = "8+", tag = 10001)]
+    pub verdicts: Vec<GroupVerdict>,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -126,6 +139,11 @@ pub struct GroupTopicValue {
     pub lost_timestamp_ms: i64,
     /// Sorted by partition.
     pub settled: Vec<SettledOffsets>,
+    #[field(tag = 0)]
+    pub verdict: StoredVerdict,
+    /// Whether the group was deleted, and has this topic only because it is in `consumer.earliest.topics`.
+    #[field(tag = 1)]
+    pub is_group_deleted: bool,
 }
 
 /// Offsets whose deletion is no new loss: they were counted already, or have no records.
@@ -135,4 +153,73 @@ pub struct SettledOffsets {
     pub partition: i32,
     pub start_offset: i64,
     pub end_offset: i64,
+}
+
+/// The result of [`judge`](crate::groups::judge()).
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct GroupVerdict {
+    pub group_id: String,
+    pub has_members: bool,
+    /// The verdicts on a share group name no partition, offset or client.
+    pub is_queue: bool,
+    pub topics: Vec<TopicVerdict>,
+}
+
+/// The verdict on a group in one topic, with the details of its worst partition.
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct TopicVerdict {
+    pub name: String,
+    /// The number of the [`Verdict`](crate::groups::Verdict).
+    pub code: i8,
+    /// How many partitions have this verdict.
+    pub partitions: i32,
+    /// The worst partition.
+    pub partition: i32,
+    /// The offset at which the group continues there.
+    pub offset: i64,
+    /// The `client.id` and address of its owner; empty if it has none.
+    pub client: String,
+    /// Whether `held.partitions` withholds its records.
+    pub is_held: bool,
+    /// For how long records have waited at its commit.
+    pub still_ms: i64,
+    /// The longest time for which the records of any partition wait for their commit.
+    pub wait_ms: i64,
+    /// The estimated time until the group has caught up, or -1.
+    #[field(default = -1)]
+    pub catch_up_ms: i64,
+    /// Whether the rates are known. They are averages over up to two minutes.
+    pub has_rates: bool,
+    pub read_per_second: f64,
+    pub written_per_second: f64,
+    /// If the request has asked for it: a point for each of the last 60 minutes, the oldest first.
+    pub chart: Vec<LagPoint>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct LagPoint {
+    /// The lag in records, or -1 if this point is not known.
+    #[field(default = -1)]
+    pub lag: i64,
+    pub read_per_second: f64,
+    pub written_per_second: f64,
+}
+
+/// What the next coordinator needs to continue the verdict on a topic.
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct StoredVerdict {
+    /// The number of a verdict that needs attention, or 0. The next five fields describe its worst partition.
+    pub code: i8,
+    pub partition: i32,
+    pub committed: i64,
+    pub wait_ms: u32,
+    pub departures: i16,
+    pub timestamp_ms: i64,
+    /// The last long pause between two commits, or 0.
+    pub pause_ms: u32,
+    pub learned_patience_ms: u32,
 }

@@ -1,0 +1,483 @@
+//! Simulated groups on twelve partitions. Each situation runs with one member and with three, and with a sample every 15 seconds
+//! and every 2.
+
+use super::Verdict::*;
+use super::*;
+
+const MINUTE: i64 = 60;
+const HOUR: i64 = 3600;
+
+#[derive(Clone, Copy, Default)]
+struct Log {
+    start: i64,
+    end: i64,
+    position: i64,
+    committed: Option<i64>,
+    has_read: bool,
+    /// The consumer does not get past this offset.
+    stuck_at: Option<i64>,
+    open_transaction: Option<i64>,
+    is_quiet: bool,
+    is_offline: bool,
+}
+
+#[derive(Default)]
+struct Group {
+    logs: [Log; 12],
+    size: usize,
+    generation: usize,
+    is_stopped: bool,
+    assigns_by_hand: bool,
+    is_listed: bool,
+    /// Records per second and partition.
+    writes: i64,
+    reads: i64,
+    /// Whether a member finishes a partition before it reads the next one.
+    reads_in_order: bool,
+    commit_interval: i64,
+    sample_interval: i64,
+    patience: Option<Duration>,
+    now: i64,
+    committed_at: i64,
+    departed: Vec<MemberSample>,
+    history: History,
+    stored: StoredVerdict,
+    stores: usize,
+    last: GroupVerdict,
+    bad_since: Option<i64>,
+    has_alerted: bool,
+}
+
+fn situation(story: impl Fn(&mut Group)) {
+    for (size, sample_interval) in [(1, 15), (3, 15), (1, 2), (3, 2)] {
+        println!("{size} members, a sample every {sample_interval} seconds");
+        let logs = [Log { committed: Some(0), ..Log::default() }; 12];
+        story(&mut Group {
+            logs,
+            size,
+            sample_interval,
+            writes: 12,
+            reads: 240,
+            commit_interval: 5,
+            ..Group::default()
+        });
+    }
+}
+
+impl Group {
+    fn members(&self) -> Vec<MemberSample> {
+        let share = 12 / self.size as i32;
+        let members = (0..self.size as i32).map(|at| {
+            let partitions = vec![("orders".to_owned(), (at * share..(at + 1) * share).collect())];
+            MemberSample::new(
+                &format!("{at}-{}", self.generation),
+                &format!("app-{at}"),
+                "/10.0.0.1",
+                partitions,
+            )
+        });
+        members.collect()
+    }
+
+    fn sample(&self) -> Sample {
+        let partitions = self.logs.iter().zip(0..).map(|(log, index)| PartitionSample {
+            is_blocked: log.open_transaction.is_some() && log.open_transaction == log.committed,
+            reads_from_start: self.is_listed,
+            ..PartitionSample::new(index, log.committed, (!log.is_offline).then_some(log.start..log.end))
+        });
+        let members = if self.is_stopped || self.assigns_by_hand { Vec::new() } else { self.members() };
+        let mut topic = TopicSample::new("orders", !members.is_empty(), partitions.collect());
+        (topic.is_listed, topic.commit_age_ms) =
+            (self.is_listed, Some((self.now - self.committed_at) * 1000));
+        Sample::new(self.now * 1000, members, vec![topic])
+    }
+
+    fn consume(&mut self) {
+        for (logs, member) in self.logs.chunks_mut(12 / self.size).zip(0..) {
+            let mut budget = self.reads * logs.len() as i64;
+            for log in logs {
+                let unread = log.stuck_at.or(log.open_transaction).unwrap_or(log.end) - log.position;
+                let read = unread.min(if self.reads_in_order { budget } else { self.reads });
+                budget -= read;
+                log.position += read;
+                log.has_read |= read > 0;
+                if log.has_read
+                    && (self.now + 1 + member * (self.commit_interval / 3)) % self.commit_interval == 0
+                {
+                    (log.committed, self.committed_at) = (Some(log.position), self.now);
+                }
+            }
+        }
+    }
+
+    /// Returns the verdicts in their order, without repetitions. A caught-up group counts as keeping up.
+    fn run(&mut self, seconds: i64) -> Vec<Verdict> {
+        let mut verdicts = Vec::new();
+        for _ in 0..seconds {
+            self.now += 1;
+            self.logs.iter_mut().filter(|log| !log.is_quiet).for_each(|log| log.end += self.writes);
+            if !self.is_stopped {
+                self.consume();
+            }
+            if self.now % self.sample_interval == 0 {
+                let verdict = self.judge();
+                verdicts.push(if verdict == CaughtUp { KeepingUp } else { verdict });
+            }
+        }
+        verdicts.dedup();
+        verdicts
+    }
+
+    fn judge(&mut self) -> Verdict {
+        let sample = Sample { departed: std::mem::take(&mut self.departed), ..self.sample() };
+        self.history.resume(&sample.topics[0], &self.stored, sample.now_ms);
+        self.last = judge(&mut self.history, &sample, self.patience);
+        if let Some(stored) = self.history.to_store("orders", &self.stored, sample.now_ms) {
+            (self.stored, self.stores) = (stored, self.stores + 1);
+        }
+
+        // The condition of MillraceConsumerGroupBehind.
+        let verdict = self.last.verdict();
+        let is_bad = verdict == Crashing || (verdict.is_problem() && self.last.wait_seconds() > 300.0);
+        self.bad_since = is_bad.then(|| self.bad_since.unwrap_or(self.now));
+        self.has_alerted |= self.bad_since.is_some_and(|since| self.now - since >= 5 * MINUTE);
+        verdict
+    }
+
+    fn stop_for(&mut self, seconds: i64) -> Vec<Verdict> {
+        self.departed.extend(self.members());
+        self.is_stopped = true;
+        let verdicts = self.run(seconds);
+        (self.is_stopped, self.generation) = (false, self.generation + 1);
+        verdicts
+    }
+
+    fn run_batch(&mut self) -> Vec<Verdict> {
+        let mut verdicts = [self.stop_for(55 * MINUTE), self.run(5 * MINUTE)].concat();
+        verdicts.dedup();
+        verdicts
+    }
+
+    /// Restarts the members as Kubernetes does. Each lives for `lifetime` seconds.
+    fn crash(&mut self, delays: &[i64], lifetime: i64) -> Vec<Verdict> {
+        let mut verdicts: Vec<_> =
+            delays.iter().flat_map(|delay| [self.run(lifetime), self.stop_for(*delay)].concat()).collect();
+        verdicts.dedup();
+        verdicts
+    }
+
+    fn start_without_commits(&mut self, position: i64, end: i64) {
+        self.logs = [Log { position, end, ..Log::default() }; 12];
+    }
+
+    fn move_coordinator(&mut self) {
+        self.history = History::default();
+    }
+}
+
+#[test]
+fn a_steady_group_keeps_up_and_a_quiet_one_is_caught_up() {
+    situation(|group| {
+        assert_eq!(group.run(HOUR + 10 * MINUTE), [NotMeasured, KeepingUp]);
+        let (read, written) = group.last.rates().unwrap();
+        assert!((read - 144.0).abs() < 10.0 && written == 144.0, "{read} {written}");
+        let chart = group.history.chart("orders");
+        assert_eq!((chart.len(), chart[0].written_per_second), (60, 144.0));
+
+        group.writes = 0;
+        assert_eq!(group.run(HOUR), [KeepingUp]);
+        assert_eq!((group.last.verdict(), group.stores), (CaughtUp, 0));
+    });
+}
+
+#[test]
+fn deploys_with_a_gap_of_45_seconds_keep_up() {
+    situation(|group| {
+        group.run(MINUTE);
+        assert_eq!(group.crash(&[45; 5], 2 * MINUTE + 7), [KeepingUp]);
+    });
+}
+
+#[test]
+fn an_hourly_batch_keeps_up_after_two_pauses_until_it_misses_a_run() {
+    situation(|group| {
+        group.run(MINUTE);
+        for _ in 0..2 {
+            let verdicts = group.run_batch();
+            assert!(verdicts.contains(&NoMembers) && !verdicts.contains(&Stalled), "{verdicts:?}");
+            assert!(std::mem::take(&mut group.has_alerted));
+        }
+        assert_eq!([group.run_batch(), group.run_batch()], [[KeepingUp]; 2]);
+
+        group.move_coordinator();
+        assert_eq!(group.run_batch(), [NotMeasured, KeepingUp]);
+        assert_eq!(group.stop_for(2 * HOUR), [KeepingUp, NoMembers]);
+        assert!(group.has_alerted);
+    });
+}
+
+#[test]
+fn a_configured_patience_applies_at_once_and_is_never_lengthened() {
+    situation(|group| {
+        group.patience = Some(Duration::from_secs(5400));
+        group.run(MINUTE);
+        assert_eq!([group.run_batch(), group.run_batch()], [[KeepingUp]; 2]);
+        group.patience = Some(Duration::from_secs(120));
+        assert!(group.run_batch().contains(&NoMembers));
+    });
+}
+
+#[test]
+fn rare_commits_are_learned_and_forgotten() {
+    situation(|group| {
+        (group.assigns_by_hand, group.commit_interval) = (true, 5 * MINUTE);
+        group.run(16 * MINUTE);
+        assert_eq!(group.run(HOUR), [KeepingUp]);
+        assert!(!group.has_alerted);
+
+        group.commit_interval = 5;
+        assert_eq!(group.run(20 * MINUTE), [KeepingUp]);
+        group.logs[3].stuck_at = Some(group.logs[3].end);
+        assert_eq!(group.run(2 * MINUTE), [KeepingUp, Stalled]);
+    });
+}
+
+#[test]
+fn transactions_of_three_minutes_block_until_they_are_learned() {
+    situation(|group| {
+        group.run(MINUTE);
+        for round in 0..8 {
+            group.logs.iter_mut().for_each(|log| log.open_transaction = Some(log.end));
+            let verdicts = group.run(3 * MINUTE);
+            match round {
+                0 | 1 => assert_eq!(verdicts.into_iter().max(), Some(Blocked)),
+                2 => assert_eq!(verdicts.last(), Some(&KeepingUp)),
+                _ => assert_eq!(verdicts, [KeepingUp]),
+            }
+        }
+        assert!(!group.has_alerted);
+    });
+}
+
+#[test]
+fn a_hanging_transaction_blocks() {
+    situation(|group| {
+        group.run(MINUTE);
+        group.logs[2].open_transaction = Some(720);
+        assert_eq!(group.run(12 * MINUTE), [KeepingUp, Blocked]);
+        assert!(group.has_alerted);
+    });
+}
+
+#[test]
+fn a_new_group_that_starts_after_old_records_keeps_up() {
+    situation(|group| {
+        group.start_without_commits(500, 500);
+        group.logs[1..].iter_mut().for_each(|log| log.is_quiet = true);
+        assert!(!group.run(30).into_iter().any(Verdict::is_problem));
+        assert_eq!([group.run(HOUR), group.crash(&[5; 4], 20)], [[KeepingUp]; 2]);
+
+        (group.logs[7].stuck_at, group.logs[7].end) = (Some(500), 501);
+        assert_eq!(group.run(2 * MINUTE), [KeepingUp, Stalled]);
+        assert_eq!(group.last.topics[0].offset, 500);
+    });
+}
+
+#[test]
+fn a_group_that_never_commits_has_no_offsets() {
+    situation(|group| {
+        group.start_without_commits(0, 0);
+        group.commit_interval = 1000 * HOUR;
+        assert_eq!(group.crash(&[0; 6], 5 * MINUTE), [NoOffsets]);
+    });
+}
+
+#[test]
+fn a_member_that_hangs_on_its_first_record_is_stalled_only_in_a_listed_topic() {
+    situation(|group| {
+        group.start_without_commits(0, 10);
+        group.reads = 0;
+        assert_eq!(group.run(HOUR), [NoOffsets]);
+        group.is_listed = true;
+        assert_eq!(group.run(12 * MINUTE), [NotMeasured, Stalled]);
+        assert!(group.has_alerted);
+    });
+}
+
+#[test]
+fn a_burst_or_a_rewind_is_caught_up_one_partition_after_another() {
+    let burst: fn(&mut Log) = |log| log.end += 14_400;
+    let rewind: fn(&mut Log) = |log| (log.position, log.committed) = (0, Some(0));
+    for change in [burst, rewind] {
+        situation(|group| {
+            (group.reads, group.reads_in_order) = (24, true);
+            group.run(20 * MINUTE);
+            group.logs.iter_mut().for_each(change);
+            assert_eq!(group.run(10 * MINUTE), [KeepingUp, CatchingUp]);
+            assert!((group.last.topics[0].catch_up_ms - 600_000).abs() < 30_000, "{:?}", group.last);
+            assert_eq!(group.run(15 * MINUTE), [CatchingUp, KeepingUp]);
+        });
+    }
+}
+
+#[test]
+fn a_new_group_catches_up_with_its_first_backlog() {
+    for writes in [0, 12] {
+        situation(|group| {
+            group.start_without_commits(0, 14_400);
+            (group.writes, group.reads, group.reads_in_order) = (writes, writes + 12, true);
+            assert!(!group.run(90).into_iter().any(|verdict| verdict.is_problem() || verdict.is_good()));
+            let verdicts = group.run(17 * MINUTE);
+            assert!(
+                verdicts.iter().all(|verdict| [CatchingUp, NotMeasured].contains(verdict)),
+                "{verdicts:?}"
+            );
+            assert_eq!(group.run(10 * MINUTE), [CatchingUp, KeepingUp]);
+        });
+    }
+}
+
+#[test]
+fn a_slow_consumer_and_a_constant_backlog_fall_behind() {
+    for (reads, backlog) in [(5, 12 * 24 * HOUR), (12, 12 * 10 * MINUTE)] {
+        situation(|group| {
+            group.logs.iter_mut().for_each(|log| log.end = backlog);
+            (group.reads, group.commit_interval) = (reads, 7);
+            assert_eq!(group.run(HOUR), [NotMeasured, FallingBehind]);
+            assert!(group.has_alerted && group.stores < 20, "{}", group.stores);
+
+            let bad_since = group.bad_since;
+            group.move_coordinator();
+            assert_eq!((group.run(20 * MINUTE), group.bad_since), (vec![FallingBehind], bad_since));
+        });
+    }
+}
+
+#[test]
+fn one_stuck_partition_is_stalled() {
+    situation(|group| {
+        group.run(MINUTE);
+        group.logs[3].stuck_at = Some(720);
+        assert_eq!(group.run(12 * MINUTE), [KeepingUp, Stalled]);
+        let words = group.last.explain();
+        assert!(words.starts_with("Has not advanced for 11m"), "{words}");
+        assert!(words.ends_with("at offset 720 of orders-3, read by app-0 (10.0.0.1)"), "{words}");
+        assert_eq!(
+            group.last.record_command().unwrap(),
+            "millrace consume orders:3 --from 720 --count 1 --verbose"
+        );
+        assert_eq!((group.has_alerted, group.stores), (true, 1));
+
+        let bad_since = group.bad_since;
+        group.move_coordinator();
+        // Retention is no progress.
+        group.logs[3].start = 5000;
+        assert_eq!((group.run(MINUTE), group.bad_since), (vec![Stalled], bad_since));
+
+        group.logs[3].stuck_at = None;
+        assert_eq!(group.run(2 * MINUTE).last(), Some(&KeepingUp));
+        assert_eq!(group.stored.code, 0);
+    });
+}
+
+#[test]
+fn a_crash_loop_is_crashing_also_before_the_first_commit() {
+    // A member leaves at once, commits its other partitions first, or is killed and stays until its session ends.
+    for (lifetime, has_commits) in [(0, true), (6, true), (45, true), (0, false), (45, false)] {
+        situation(|group| {
+            if has_commits {
+                group.run(MINUTE);
+                group.logs[0].stuck_at = Some(720);
+            } else {
+                group.start_without_commits(0, 10);
+                group.reads = 0;
+            }
+            group.crash(&[10, 20, 40, 80], lifetime);
+            assert_eq!(group.crash(&[160, 300, 300, 300], lifetime), [Crashing], "{lifetime} {has_commits}");
+            assert!(group.has_alerted);
+            // Only progress in the other partitions shows which one has the record.
+            let TopicVerdict { partition, offset, partitions, .. } = group.last.topics[0];
+            if has_commits && lifetime > 0 {
+                assert_eq!((partition, offset, partitions), (0, 720, 1));
+            } else {
+                assert_eq!(partitions, 12);
+            }
+
+            (group.logs[0].stuck_at, group.reads) = (None, 240);
+            assert_eq!(group.run(5 * MINUTE).last(), Some(&KeepingUp));
+        });
+    }
+}
+
+#[test]
+fn a_stopped_group_has_no_members_and_is_unused_after_a_day() {
+    situation(|group| {
+        group.run(MINUTE);
+        assert_eq!(group.stop_for(HOUR), [KeepingUp, NoMembers]);
+        assert!(group.has_alerted);
+        group.now += 22 * HOUR + 50 * MINUTE;
+        assert_eq!(group.stop_for(20 * MINUTE), [NoMembers, Unused]);
+        group.is_listed = true;
+        assert_eq!(group.stop_for(MINUTE), [NoMembers]);
+    });
+}
+
+#[test]
+fn a_partition_without_a_leader_is_unknown_and_that_time_does_not_count() {
+    situation(|group| {
+        group.run(MINUTE);
+        group.logs[5] =
+            Log { is_offline: true, is_quiet: true, stuck_at: Some(720), end: 730, ..group.logs[5] };
+        assert_eq!(group.run(HOUR), [Unknown]);
+        group.logs[5].is_offline = false;
+        assert_eq!(group.run(30), [KeepingUp]);
+    });
+}
+
+#[test]
+fn an_overtaken_sample_changes_nothing() {
+    situation(|group| {
+        let old = group.sample();
+        group.run(MINUTE);
+        let before = format!("{:?}", group.history);
+        judge(&mut group.history, &old, None);
+        assert_eq!(format!("{:?}", group.history), before);
+    });
+}
+
+#[test]
+fn a_hidden_topic_does_not_show_in_the_verdict() {
+    let topic = |name: &str, verdict: Verdict| TopicVerdict {
+        name: name.to_owned(),
+        code: verdict as i8,
+        client: "app".to_owned(),
+        ..TopicVerdict::default()
+    };
+    let mut group = GroupVerdict {
+        topics: vec![topic("secret", Crashing), topic("open", CaughtUp)],
+        ..GroupVerdict::default()
+    };
+    assert_eq!(group.verdict(), Crashing);
+    group.retain_topics(|name| name == "open");
+    assert_eq!((group.verdict(), group.record_command(), &*group.topics[0].client), (CaughtUp, None, ""));
+}
+
+#[test]
+fn a_queue_waits_only_for_jobs_that_no_worker_has_started() {
+    let after_five_minutes = |has_workers: bool, started: i64, log: fn(i64) -> (i64, i64)| {
+        let mut history = History::default();
+        let verdicts = (0..=300).step_by(15).map(|second| {
+            let topic =
+                TopicSample::of_queue("jobs", has_workers, [Some(log(second)), Some((7, 0))], started);
+            judge(&mut history, &Sample::new(second * 1000, Vec::new(), vec![topic]), None).verdict()
+        });
+        verdicts.collect::<Vec<_>>()[20]
+    };
+    assert_eq!(after_five_minutes(true, 0, |_| (10, 0)), CaughtUp);
+    assert_eq!(after_five_minutes(true, 1, |_| (10, 1)), KeepingUp, "one long job");
+    assert_eq!(after_five_minutes(true, 500, |second| (1000 + second, 502)), KeepingUp, "retries in an hour");
+    assert_eq!(after_five_minutes(true, 1, |second| (1000, 1000 - second)), CatchingUp);
+    assert_eq!(after_five_minutes(true, 1, |second| (5 * second, 4 * second)), FallingBehind);
+    assert_eq!(after_five_minutes(true, 1, |_| (10, 5)), Stalled);
+    assert_eq!(after_five_minutes(false, 0, |_| (10, 5)), NoMembers);
+}

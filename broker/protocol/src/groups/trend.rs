@@ -1,0 +1,123 @@
+//! How a lag develops: the trend of a member that is behind, and the rates and the chart of a topic.
+
+use std::collections::VecDeque;
+
+use crate::messages::group_topics::LagPoint;
+
+const PERIODS: usize = 4;
+/// Consumers commit every 5 seconds by default, so a shorter time gives no useful rate.
+const RATE_WINDOW_MIN_MS: u32 = 10_000;
+const MINUTE_MS: u32 = 60_000;
+const POINTS_MAX: usize = 60;
+
+/// The lowest lag in each of the last periods. The lag between two commits says nothing about the trend.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Trend {
+    lows: VecDeque<Low>,
+    period_end_ms: i64,
+    added_ms: i64,
+    /// The records that were committed between the last two samples.
+    step: i64,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Low {
+    at_ms: i64,
+    lag: i64,
+}
+
+impl Trend {
+    /// Adds the lag after `step` records were committed.
+    pub(super) fn add(&mut self, lag: i64, step: i64, now_ms: i64, period_ms: i64) {
+        let low = Low { at_ms: now_ms, lag };
+        if let Some(last) = self.lows.back_mut().filter(|_| now_ms < self.period_end_ms) {
+            if lag <= last.lag {
+                *last = low;
+            }
+        } else {
+            // The first lag after a pause is a period of its own, so that the next commits can be compared with it.
+            let is_first = self.lows.is_empty() || now_ms - self.added_ms > period_ms;
+            self.period_end_ms = if is_first { now_ms } else { now_ms + period_ms };
+            self.lows.drain(..self.lows.len().saturating_sub(PERIODS));
+            self.lows.push_back(low);
+        }
+        (self.added_ms, self.step) = (now_ms, step);
+    }
+
+    /// The time until the lag is 0, which is `i64::MAX` if it does not fall. `None` without enough recent commits.
+    pub(super) fn catch_up_ms(&self, now_ms: i64, period_ms: i64) -> Option<i64> {
+        let span_ms = self.added_ms - self.lows.front()?.at_ms;
+        if span_ms < period_ms / 3 || now_ms - self.added_ms > period_ms {
+            return None;
+        }
+
+        let last = self.lows.back()?;
+        let earlier = self.lows.iter().filter(|low| last.at_ms - low.at_ms >= period_ms / 3);
+        let peak = earlier.max_by_key(|low| low.lag).filter(|peak| peak.lag > last.lag);
+        let Some(peak) = peak else { return Some(i64::MAX) };
+
+        // At first, a small fall can come from the timing of the commits.
+        let fall = peak.lag - last.lag;
+        let is_certain = fall >= self.step || span_ms >= 2 * period_ms;
+        is_certain.then(|| (last.lag as f64 * (last.at_ms - peak.at_ms) as f64 / fall as f64) as i64)
+    }
+}
+
+/// The records that were committed and written in the running minute, and a point for each earlier one.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Rates {
+    running: Counts,
+    previous: Counts,
+    since_point_ms: u32,
+    /// The lag and both rates, or NaN.
+    points: VecDeque<[f32; 3]>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Counts {
+    read: f64,
+    written: f64,
+    ms: u32,
+}
+
+impl Rates {
+    pub(super) fn count(&mut self, read: i64, written: i64) {
+        self.running.read += read as f64;
+        self.running.written += written as f64;
+    }
+
+    /// Ends a sample. `lag` is `None` if it is unknown in some partition.
+    pub(super) fn finish(&mut self, lag: Option<i64>, elapsed_ms: u32) {
+        self.running.ms += elapsed_ms;
+        self.since_point_ms += elapsed_ms;
+        if self.since_point_ms < MINUTE_MS {
+            return;
+        }
+
+        self.since_point_ms -= MINUTE_MS;
+        self.previous = std::mem::take(&mut self.running);
+        let known = lag.zip(self.per_second());
+        self.points.drain(..self.points.len().saturating_sub(POINTS_MAX - 1));
+        self.points.push_back(
+            known.map_or([f32::NAN; 3], |(lag, rates)| [lag as f32, rates.0 as f32, rates.1 as f32]),
+        );
+    }
+
+    pub(super) fn per_second(&self) -> Option<(f64, f64)> {
+        let Self { running, previous, .. } = self;
+        let ms = running.ms + previous.ms;
+        let rate = |records: f64| records * 1000.0 / f64::from(ms);
+        (ms >= RATE_WINDOW_MIN_MS)
+            .then(|| (rate(running.read + previous.read), rate(running.written + previous.written)))
+    }
+
+    pub(super) fn chart(&self) -> Vec<LagPoint> {
+        let points = self.points.iter().map(|&[lag, read, written]| match lag {
+            0.0.. => {
+                LagPoint { lag: lag as i64, read_per_second: read.into(), written_per_second: written.into() }
+            }
+            _ => LagPoint::default(),
+        });
+        points.collect()
+    }
+}

@@ -1,0 +1,200 @@
+//! The verdicts on a group's lag, and the words in which all programs show them.
+
+use crate::messages::group_topics::{GroupVerdict, TopicVerdict};
+
+/// Whether a group keeps up, and why not. A worse verdict is greater. The numbers are sent and stored.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub enum Verdict {
+    /// The group has had neither members nor commits for a day.
+    Unused = 5,
+    /// Nothing is left to read.
+    CaughtUp = 10,
+    /// Records are committed within the patience.
+    KeepingUp = 15,
+    /// The first measurement has not ended.
+    #[default]
+    NotMeasured = 20,
+    /// Partitions move between members, and no record is late.
+    Rebalancing = 25,
+    /// Records are late, but the backlog ends within an hour.
+    CatchingUp = 30,
+    /// The end of a partition is not known.
+    Unknown = 35,
+    /// A topic has records, but the group has no commit in it.
+    NoOffsets = 40,
+    /// Records are late, and the backlog does not end within an hour.
+    FallingBehind = 45,
+    /// An open transaction or `held.partitions` withholds the next record.
+    Blocked = 50,
+    /// Records wait, and no member reads their topic.
+    NoMembers = 55,
+    /// A partition has a reader, but its commit does not advance.
+    Stalled = 60,
+    /// One member after another leaves at the same offset.
+    Crashing = 65,
+}
+
+const NAMES: [(Verdict, &str); 13] = [
+    (Verdict::Unused, "unused"),
+    (Verdict::CaughtUp, "caught-up"),
+    (Verdict::KeepingUp, "keeping-up"),
+    (Verdict::NotMeasured, "not-measured"),
+    (Verdict::Rebalancing, "rebalancing"),
+    (Verdict::CatchingUp, "catching-up"),
+    (Verdict::Unknown, "unknown"),
+    (Verdict::NoOffsets, "no-offsets"),
+    (Verdict::FallingBehind, "falling-behind"),
+    (Verdict::Blocked, "blocked"),
+    (Verdict::NoMembers, "no-members"),
+    (Verdict::Stalled, "stalled"),
+    (Verdict::Crashing, "crashing"),
+];
+
+impl Verdict {
+    /// The name in tables, JSON and metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        NAMES.iter().find(|(verdict, _)| *verdict == self).map_or("unknown", |(_, name)| name)
+    }
+
+    /// A verdict that a later version has added is unknown.
+    pub(super) fn from_code(code: i8) -> Self {
+        NAMES
+            .iter()
+            .map(|(verdict, _)| *verdict)
+            .find(|verdict| *verdict as i8 == code)
+            .unwrap_or(Self::Unknown)
+    }
+
+    /// Whether the group needs attention.
+    #[must_use]
+    pub fn is_problem(self) -> bool {
+        self >= Self::FallingBehind
+    }
+
+    /// Whether the group is known to be in time.
+    #[must_use]
+    pub const fn is_good(self) -> bool {
+        matches!(self, Self::CaughtUp | Self::KeepingUp)
+    }
+}
+
+impl TopicVerdict {
+    /// The verdict on the topic's worst partition.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        Verdict::from_code(self.code)
+    }
+
+    /// The records per second that the group commits, and that producers write.
+    #[must_use]
+    pub fn rates(&self) -> Option<(f64, f64)> {
+        self.has_rates.then_some((self.read_per_second, self.written_per_second))
+    }
+}
+
+impl GroupVerdict {
+    /// The topic that decides the group's verdict.
+    #[must_use]
+    pub fn worst(&self) -> Option<&TopicVerdict> {
+        self.topics.iter().max_by_key(|topic| (topic.verdict(), topic.catch_up_ms, topic.still_ms))
+    }
+
+    /// The verdict on the group's worst partition.
+    #[must_use]
+    pub fn verdict(&self) -> Verdict {
+        let without_topics = if self.has_members { Verdict::NoOffsets } else { Verdict::Unused };
+        self.worst().map_or(without_topics, TopicVerdict::verdict)
+    }
+
+    /// The longest time for which records wait for their commit.
+    #[must_use]
+    pub fn wait_seconds(&self) -> f64 {
+        self.topics.iter().map(|topic| topic.wait_ms).max().unwrap_or(0) as f64 / 1000.0
+    }
+
+    /// The sums of [`TopicVerdict::rates`], if all are known.
+    #[must_use]
+    pub fn rates(&self) -> Option<(f64, f64)> {
+        let rates = self.topics.iter().map(TopicVerdict::rates);
+        rates.reduce(|sum, topic| sum.zip(topic).map(|(sum, topic)| (sum.0 + topic.0, sum.1 + topic.1)))?
+    }
+
+    /// Removes the topics that a user may not describe. As in ConsumerGroupDescribe, such a user sees no clients either.
+    pub fn retain_topics(&mut self, is_visible: impl Fn(&str) -> bool) {
+        let count = self.topics.len();
+        self.topics.retain(|topic| is_visible(&topic.name));
+        if self.topics.len() < count {
+            self.topics.iter_mut().for_each(|topic| topic.client.clear());
+        }
+    }
+
+    /// The verdict with its details, without a full stop. It quotes a `client.id`, so escape it for a terminal.
+    #[must_use]
+    pub fn explain(&self) -> String {
+        let none = TopicVerdict::default();
+        let worst = self.worst().unwrap_or(&none);
+        let alike = self.topics.iter().filter(|topic| topic.code == worst.code);
+        let others = match alike.map(|topic| i64::from(topic.partitions)).sum::<i64>() - 1 {
+            ..=0 => String::new(),
+            1 => " and in 1 other partition".to_owned(),
+            others => format!(" and in {others} other partitions"),
+        };
+        let partition = format!("{}-{}", worst.name, worst.partition);
+        let client =
+            if worst.client.is_empty() { String::new() } else { format!(", read by {}", worst.client) };
+        let comma = if client.is_empty() || others.is_empty() { "" } else { "," };
+        let place = format!("at offset {} of {partition}{client}{comma}{others}", worst.offset);
+        let rates = worst.rates().map_or_else(String::new, |(read, written)| {
+            format!(": reads {}/s, {}/s are written", rate(read), rate(written))
+        });
+
+        match self.verdict() {
+            Verdict::Stalled if self.is_queue => {
+                format!("Jobs of {} wait, and none was finished for {}", worst.name, duration(worst.still_ms))
+            }
+            Verdict::Unknown if self.is_queue => {
+                format!("Not known: no offsets from a leader or share coordinator of {}", worst.name)
+            }
+            Verdict::NoOffsets if self.is_queue => "No member has fetched yet".to_owned(),
+            Verdict::Unused => "Not in use".to_owned(),
+            Verdict::CaughtUp => "Caught up".to_owned(),
+            Verdict::KeepingUp => "Keeps up".to_owned(),
+            Verdict::NotMeasured => "Has unread records; its speed is not known yet".to_owned(),
+            Verdict::Rebalancing => "Rebalancing: partitions move between members".to_owned(),
+            Verdict::CatchingUp if worst.catch_up_ms < 0 => format!("Catches up{rates}"),
+            Verdict::CatchingUp => format!("Catches up in about {}{rates}", duration(worst.catch_up_ms)),
+            Verdict::Unknown => format!("Not known: no leader reports the end offset in {partition}{others}"),
+            Verdict::NoOffsets if self.topics.is_empty() => "No committed offsets yet".to_owned(),
+            Verdict::NoOffsets => format!("No committed offsets yet in {}", worst.name),
+            Verdict::FallingBehind => format!("Falls behind in {}{rates}", worst.name),
+            Verdict::Blocked if worst.is_held => format!("Waits for the end of held.partitions {place}"),
+            Verdict::Blocked => format!("Waits for an open transaction {place}"),
+            Verdict::NoMembers if self.has_members => format!("No consumer is running for {}", worst.name),
+            Verdict::NoMembers => "No consumer is running".to_owned(),
+            Verdict::Stalled => format!("Has not advanced for {} {place}", duration(worst.still_ms)),
+            Verdict::Crashing => format!("One member after another leaves {place}"),
+        }
+    }
+
+    /// The command that prints the record at which a stalled or crashing group continues. It has no connection options.
+    #[must_use]
+    pub fn record_command(&self) -> Option<String> {
+        let TopicVerdict { name, partition, offset, .. } = self.worst().filter(|_| !self.is_queue)?;
+        matches!(self.verdict(), Verdict::Stalled | Verdict::Crashing)
+            .then(|| format!("millrace consume {name}:{partition} --from {offset} --count 1 --verbose"))
+    }
+}
+
+fn rate(per_second: f64) -> String {
+    format!("{per_second:.*}", usize::from(per_second < 10.0))
+}
+
+fn duration(ms: i64) -> String {
+    match ms / 1000 {
+        seconds @ ..60 => format!("{} s", seconds.max(1)),
+        seconds @ 60..3600 => format!("{}m {}s", seconds / 60, seconds % 60),
+        seconds => format!("{}h {}m", seconds / 3600, seconds / 60 % 60),
+    }
+}
