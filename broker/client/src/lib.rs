@@ -34,6 +34,7 @@ pub use cluster_ids::check_one_cluster;
 pub use config::{ClientConfig, ConsumerConfig, ProducerConfig, ShareConsumerConfig};
 pub use consumer::{Consumer, ConsumerRecord, FetchedBatch, Rebalance, TopicFilter};
 pub use error::ClientError;
+pub use millrace_protocol::groups::{GroupVerdict, TopicVerdict, Verdict};
 pub use millrace_protocol::messages::group_topics::GroupTopic;
 pub use millrace_protocol::records::{Header, TimestampType};
 pub use net::ApiVersionTable;

@@ -137,7 +137,11 @@ impl Shard {
         })
     }
 
-    pub(crate) fn delete_groups(&self, ids: Vec<String>, outcome: &mut Outcome) -> Vec<DeletableGroupResult> {
+    pub(crate) fn delete_groups(
+        &mut self,
+        ids: Vec<String>,
+        outcome: &mut Outcome,
+    ) -> Vec<DeletableGroupResult> {
         let results = ids.into_iter().map(|group_id| {
             let error_code = match self.groups().get(&group_id) {
                 None => ErrorCode::GROUP_ID_NOT_FOUND,
@@ -148,6 +152,7 @@ impl Shard {
                 }
                 Some(group) => {
                     self.delete_group(group, outcome);
+                    self.stored_topics.notice_deletion(&group_id);
                     ErrorCode::NONE
                 }
             };

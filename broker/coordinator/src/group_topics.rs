@@ -60,6 +60,8 @@ pub(crate) struct StoredTopics {
     groups: BTreeMap<Arc<str>, Vec<(Box<str>, GroupTopicValue)>>,
     /// With the topics in which offsets were deleted.
     outdated: BTreeMap<Arc<str>, BTreeSet<String>>,
+    /// The outdated groups that DeleteGroups has removed. Their records look like those of groups that have expired.
+    deleted: BTreeSet<Arc<str>>,
     /// By group without any commit, and topic: a growth that the group still follows.
     growths: BTreeMap<(Arc<str>, Uuid), Growth>,
 }
@@ -86,6 +88,11 @@ impl StoredTopics {
         self.named(group, &topic.name).filter(|stored| stored.topic_id == topic.id)
     }
 
+    pub(crate) fn notice_deletion(&mut self, group: &str) {
+        self.deleted.insert(group.into());
+        self.outdated.entry(group.into()).or_default();
+    }
+
     /// Notes that a record may have changed the topics of its group.
     pub(crate) fn notice(&mut self, record: &GroupRecord) {
         let group: &str = match record {
@@ -93,7 +100,11 @@ impl StoredTopics {
                 self.outdated.entry(key.group.as_str().into()).or_default().insert(key.topic.clone());
                 return;
             }
-            GroupRecord::OffsetCommit(key, _) if self.named(&key.group, &key.topic).is_none() => &key.group,
+            GroupRecord::OffsetCommit(key, _)
+                if self.named(&key.group, &key.topic).is_none_or(|stored| stored.is_group_deleted) =>
+            {
+                &key.group
+            }
             GroupRecord::GroupMetadata(key, _) => &key.group,
             GroupRecord::Consumer(
                 record @ (ConsumerRecord::Group(..) | ConsumerRecord::Member(..) | ConsumerRecord::Regex(..)),
@@ -200,6 +211,7 @@ impl Shard {
                     records.push(GroupTopicRecord::new(&id, name, value));
                 }
             }
+            self.stored_topics.deleted.remove(&id);
         }
         records
     }
@@ -241,6 +253,12 @@ impl Shard {
             None if is_read => initial_value(topic),
             _ => return None,
         };
+        if group.is_some() {
+            value.is_group_deleted = false;
+        } else if self.stored_topics.deleted.contains(id) {
+            value = initial_value(topic);
+            value.is_group_deleted = true;
+        }
         if has_deletions {
             // A partition whose offset was deleted is not one that the group has never read.
             value.initial_partitions = topic.partition_count();

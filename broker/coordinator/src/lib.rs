@@ -15,6 +15,7 @@
 //! | `any_group.rs` | what all kinds of group have in common |
 //! | `offsets.rs` | commit, fetch, delete, expire |
 //! | `group_topics.rs`, `positions.rs` | what is stored about the topics of a group; added partitions and lost records |
+//! | `samples.rs` | the input of the verdict on a group's lag |
 //! | `describe.rs` | list, describe, delete groups; metrics |
 //! | `committed_state.rs`, `record.rs` | the replayed state; the records |
 //! | `timers.rs`, `metadata.rs` | deadlines; the metadata of the cluster |
@@ -32,6 +33,7 @@ mod outcome;
 mod pending_offsets;
 mod positions;
 mod record;
+mod samples;
 mod shard;
 pub mod share;
 mod streams;

@@ -5,18 +5,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use millrace_metadata::image::{ClusterImage, TopicImage};
-use millrace_protocol::messages::group_records::{ConsumerProtocolAssignment, OffsetCommitValue};
-use millrace_protocol::messages::group_topics::{GroupTopic, GroupTopicValue, SettledOffsets};
-use millrace_protocol::wire::Reader;
-use millrace_protocol::{Message, Uuid};
+use millrace_protocol::Uuid;
+use millrace_protocol::groups::{PartitionSample, TopicSample};
+use millrace_protocol::messages::group_records::OffsetCommitValue;
+use millrace_protocol::messages::group_topics::{GroupTopic, GroupTopicValue, SettledOffsets, StoredVerdict};
 
 use crate::any_group::{AnyGroup, CONSUMER_PROTOCOL_TYPE};
 use crate::group_topics::{GroupTopicRecord, has_kafka_brokers, initial_value, listed_topics};
+use crate::samples::decode_assignment;
 use crate::shard::{Now, Shard};
 
 /// The size of [`SettledOffsets`] in a record, and at most that of all other fields without the group id.
 const SETTLED_BYTES: usize = 21;
-const RECORD_BYTES: usize = 400;
+const RECORD_BYTES: usize = 450;
 
 /// The progress of a group in one topic.
 #[derive(Debug, Clone, Copy)]
@@ -26,6 +27,8 @@ pub struct TopicPositions<'a> {
     pub topic: &'a TopicImage,
     /// Whether it is in `consumer.earliest.topics`.
     pub is_listed: bool,
+    /// Whether only that setting remains of a deleted group. It has no lag or loss until a member joins or commits.
+    pub is_group_deleted: bool,
     group_id: &'a str,
     offsets: Option<&'a BTreeMap<i32, OffsetCommitValue>>,
     stored: Option<&'a GroupTopicValue>,
@@ -63,6 +66,7 @@ impl TopicPositions<'_> {
     pub fn position(&self, index: i32) -> Option<Position> {
         let (offset, commit_timestamp_ms) = match self.commit(index).filter(|commit| commit.offset >= 0) {
             Some(commit) => (commit.offset, commit.commit_timestamp),
+            None if self.is_group_deleted => return None,
             None if index >= self.first_added => (0, -1),
             None if self.is_listed => (-1, -1),
             None => return None,
@@ -95,6 +99,38 @@ impl TopicPositions<'_> {
                 (stored.lost_records, stored.lost_timestamp_ms);
         }
         described
+    }
+
+    /// The commits in the partitions that count as lag.
+    pub(crate) fn sample(&self, has_members: bool, is_abandoned: bool, now: Now) -> TopicSample {
+        let is_read_whole = self.is_read_whole || has_members || is_abandoned;
+        let partitions = (0..self.topic.partition_count()).filter_map(|index| {
+            let mut partition =
+                PartitionSample::new(index, self.commit(index).map(|commit| commit.offset), None);
+            partition.reads_from_start = self.reads_from_start(index);
+            (is_read_whole || partition.committed.is_some() || partition.reads_from_start)
+                .then_some(partition)
+        });
+
+        let mut topic = TopicSample::new(&self.topic.name, has_members, partitions.collect());
+        let commits = self.offsets.into_iter().flat_map(BTreeMap::values);
+        topic.commit_age_ms = commits.map(|commit| now.wall_ms.saturating_sub(commit.commit_timestamp)).min();
+        topic.is_listed = self.is_listed;
+        topic
+    }
+
+    /// `None` if the group has no record for this topic.
+    #[must_use]
+    pub fn stored_verdict(&self) -> Option<&StoredVerdict> {
+        self.stored.map(|stored| &stored.verdict)
+    }
+
+    /// The record that replaces [`TopicPositions::stored_verdict`]. `None` if it could be too large.
+    #[must_use]
+    pub fn store_verdict(&self, verdict: StoredVerdict) -> Option<GroupTopicRecord> {
+        let mut value = self.stored.filter(|stored| Some(stored.settled.len()) < self.settled_max)?.clone();
+        value.verdict = verdict;
+        Some(GroupTopicRecord::new(self.group_id, &self.topic.name, Some(value)))
     }
 
     /// Counts the records that were deleted at the group's positions. `starts` has log start offsets by partition, and
@@ -171,6 +207,7 @@ impl Shard {
         Some(TopicPositions {
             topic,
             is_listed: listed_topics(image, id).any(|listed| listed == name),
+            is_group_deleted: group.is_none() && stored.is_some_and(|stored| stored.is_group_deleted),
             group_id: id,
             offsets,
             stored,
@@ -193,13 +230,7 @@ impl Shard {
     #[must_use]
     pub fn assigned_partitions(&self, id: &str, topic: &str) -> BTreeSet<i32> {
         let Some(AnyGroup::Classic(group)) = self.groups().get(id) else { return BTreeSet::new() };
-        let assignments = group.members.values().filter_map(|member| {
-            let mut reader = Reader::new(member.assignment.clone());
-            // Version 0 is a prefix of all later versions.
-            reader.read_i16().ok()?;
-            ConsumerProtocolAssignment::decode(&mut reader, 0).ok()
-        });
-        let topics = assignments.flat_map(|assignment| assignment.assigned_partitions);
-        topics.filter(|assigned| assigned.topic == topic).flat_map(|assigned| assigned.partitions).collect()
+        let topics = group.members.values().flat_map(|member| decode_assignment(&member.assignment));
+        topics.filter(|(name, _)| name == topic).flat_map(|(_, partitions)| partitions).collect()
     }
 }

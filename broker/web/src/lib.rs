@@ -185,9 +185,13 @@ async fn get_metrics(State(state): State<HttpState>, uri: axum::http::Uri) -> Re
     }
     let mut record_times = Arc::clone(&state.record_times).lock_owned().await;
     let mut queues = Vec::new();
+    let mut verdicts = Vec::new();
     if let Some(service) = state.service.get() {
-        queues = queues::read(service).await;
-        record_times.read_remote(service, &queues).await;
+        let read_lags = async {
+            queues = queues::read(service).await;
+            record_times.read_remote(service, &queues).await;
+        };
+        (verdicts, ()) = tokio::join!(service.own_verdicts(), read_lags);
     }
     let body = blocking::run(move || {
         scrape(
@@ -195,6 +199,7 @@ async fn get_metrics(State(state): State<HttpState>, uri: axum::http::Uri) -> Re
             &state.certificates,
             &mut record_times,
             queues,
+            verdicts,
             state.service.get().map(|service| &**service),
         )
     });

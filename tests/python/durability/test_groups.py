@@ -6,6 +6,7 @@ import os
 import re
 import signal
 import subprocess
+import time
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,6 +27,7 @@ USUAL = ["kafka-python-3", "confluent-kafka:consumer"]
 OTHERS = ["kafka-python-2", "confluent-kafka:classic", "aiokafka", "java:classic", "java:consumer"]
 LOST, AT_RISK, LAG = "millrace_group_lost_records_total", "millrace_group_partitions_at_risk", "kafka_consumergroup_lag_sum"
 BEYOND_END = "millrace_group_partitions_beyond_end"
+PROBLEMS = {"crashing", "stalled", "no-members", "blocked", "falling-behind"}
 DEADLINE_S = 120
 
 
@@ -57,7 +59,7 @@ class Brokers(Cluster):
     def __init__(self, directory: Path, settings: dict[str, object]) -> None:
         super().__init__(directory)
         self.directory = directory
-        self.members: list[Member] = []
+        self.members: list[Process] = []
         for broker in self.brokers:
             broker.overrides |= {"offsets.topic.num.partitions": 3, "log.retention.check.interval.ms": 1000, **settings}
 
@@ -100,6 +102,21 @@ class Brokers(Cluster):
             return [self.metric(metric, group), *(row.get(field) for row in [self.group(group), *rows])]
 
         until(lambda: f"{field} of {group} is {value}: {shown()}", lambda: set(shown()) == {value}, DEADLINE_S, 0.3)
+
+    def consumer(self, group: str, topic: str, action: str, protocol: str = "classic") -> Process:
+        require("confluent-kafka")
+        argv = [python_of("confluent-kafka"), MEMBER.with_name("judged_member.py"), self.running(), group, topic, protocol, action]
+        self.members.append(Process(argv, self.directory / f"member-{len(self.members)}.log"))
+        return self.members[-1]
+
+    def verdicts(self, prefix: str) -> dict[str, set[str | None]]:
+        """What the metrics, the command and the page of each broker say. A caught-up group counts as keeping up."""
+        views = [dict(re.findall(r'millrace_group_verdict{group="(.*)",verdict="(.*)"} 1', "".join(self.get("/metrics"))))]
+        listed = json.loads(self.run(f"groups list {prefix} -o json", check=False).stdout or "[]")
+        views.append({row["group"]: row.get("verdict") for row in listed})
+        views += [{row["name"]: row["cause"] for row in json.loads(page)["groups"]["rows"]} for page in self.get("/api/status")]
+        names = {name for view in views for name in view if name.startswith(prefix)}
+        return {name.removeprefix(prefix): {"keeping-up" if view.get(name) == "caught-up" else view.get(name) for view in views} for name in names}
 
     def recover(self) -> None:
         self.start()
@@ -199,6 +216,113 @@ def test_partitions_without_a_commit_count_as_lag(brokers: Brokers) -> None:
     until("the member hangs", lambda: brokers.run("produce poisoned", "hang\n") and member.values(), DEADLINE_S, 0.5)
     (partition,) = brokers.group("hanging")["partitions"]
     brokers.shows("hanging", "lag", LAG, partition["end"] - (partition["committed"] or 0))
+
+
+@pytest.mark.ci
+def test_all_views_give_the_same_verdicts(brokers: Brokers) -> None:
+    # A coordinator has a replica of only one partition.
+    brokers.run("topics create judged --partitions 3 --replicas 1")
+    brokers.run("topics create deadly --partitions 1")
+    brokers.run("produce deadly", "poison\n")
+    brokers.run("produce judged --partition 2", "good\npoison\n")
+    brokers.run("groups reset judged-queue --queue --topic judged --to earliest --yes")
+    for group in ["judged-stuck", "judged-latest"]:
+        brokers.run(f"config set group {group} consumer.patience.ms=20000")
+    Member(brokers, "confluent-kafka:classic", "judged-latest", "judged")
+    brokers.consumer("judged-stuck", "judged", "pause")
+    for _ in range(3):
+        for member in [brokers.consumer(f"judged-{protocol}", "deadly", "crash", protocol) for protocol in ["classic", "consumer"]]:
+            member.wait(DEADLINE_S)
+
+    def verdicts() -> dict[str, set[str | None]]:
+        brokers.write("judged", 0, "new", 1)
+        shown = brokers.verdicts("judged-")
+        assert not shown.get("latest", set()) & PROBLEMS, "a false alarm"
+        return shown
+
+    expected = {"latest": {"keeping-up"}, "stuck": {"stalled"}, "classic": {"crashing"}, "consumer": {"crashing"}, "queue": {"no-members"}}
+    until(lambda: f"the verdicts are right: {verdicts()}", lambda: verdicts() == expected, DEADLINE_S, 1)
+    for group, place in [("judged-stuck", "1 of judged-2, read by judged-stuck-app (127.0.0.1)"), ("judged-classic", "0 of deadly-0")]:
+        for view in [brokers.group(group), *(json.loads(page)["summary"] for page in brokers.get(f"/api/group?name={group}"))]:
+            assert view["why"].endswith(f"at offset {place}")
+            assert "poison" in brokers.run(view["record_command"].removeprefix("millrace ")).stdout
+
+
+@pytest.mark.long
+def test_verdicts_with_the_default_patience_outlast_their_coordinator(brokers: Brokers) -> None:
+    brokers.run("topics create lasting --partitions 3")
+    for partition in range(3):
+        brokers.write("lasting", partition, "old", 3000)
+    brokers.run("produce lasting --partition 2", "poison\n")
+    for group, action in {"healthy": "read", "draining": "0.03", "slow": "1", "stuck": "pause"}.items():
+        brokers.consumer(f"lasting-{group}", "lasting", action)
+
+    def verdicts() -> dict[str, set[str | None]]:
+        brokers.write("lasting", 0, "new", 10)
+        shown = brokers.verdicts("lasting-")
+        assert not (shown.get("healthy", set()) | shown.get("draining", set())) & PROBLEMS, f"a false alarm: {shown}"
+        return shown
+
+    expected = {"healthy": {"keeping-up"}, "draining": {"catching-up"}, "slow": {"falling-behind"}, "stuck": {"stalled"}}
+    until(lambda: f"the verdicts are right: {verdicts()}", lambda: verdicts() == expected, DEADLINE_S, 2)
+    assert brokers.group("lasting-draining")["why"].startswith("Catches up in about")
+    for page in brokers.get("/api/group?name=lasting-slow"):
+        assert json.loads(page)["chart"][-1]["backlog"] > 8000
+
+    for name in ["stuck", "slow"]:
+        group, killed = f"lasting-{name}", time.monotonic()
+        brokers.brokers[brokers.group(group)["coordinator"]].kill()
+        brokers.recover()
+        until(lambda: f"the verdict returns: {verdicts()}", lambda name=name: verdicts().get(name) == expected[name], DEADLINE_S, 1)
+        assert brokers.group(group)["wait_seconds"] > time.monotonic() - killed, "the measurement has started again"
+
+
+@pytest.mark.long
+def test_an_open_transaction_blocks_a_group_and_shows_in_the_health(brokers: Brokers) -> None:
+    brokers.run("topics create blocked --partitions 3 --replicas 1")
+    program = f"""
+from confluent_kafka import Producer
+producer = Producer({{"bootstrap.servers": "{brokers.running()}", "transactional.id": "open", "transaction.timeout.ms": 600000}})
+producer.init_transactions()
+for finish in [producer.commit_transaction, producer.flush]:
+    producer.begin_transaction()
+    for partition in range(3):
+        producer.produce("blocked", b"record", partition=partition)
+    finish()
+"""
+    brokers.consumer("blocked-reader", "blocked", "read")
+    subprocess.run([python_of("confluent-kafka"), "-c", program], check=True, timeout=DEADLINE_S)
+    warns = lambda: "blocked by open transactions" in brokers.run("cluster health").stdout
+    shown = lambda: brokers.verdicts("blocked-").get("reader")
+    assert not warns()
+    until(lambda: f"the group is blocked: {shown()}", lambda: shown() == {"blocked"} and warns(), DEADLINE_S, 2)
+
+    brokers.run("transactions abort blocked:0 --yes")
+    until(lambda: f"only markers are left: {shown()}", lambda: shown() == {"keeping-up"} and not warns(), DEADLINE_S, 1)
+    assert brokers.group("blocked-reader")["verdict"] == "caught-up"
+
+
+@pytest.mark.long
+def test_a_deleted_group_loses_no_records_of_its_listed_topics(brokers: Brokers) -> None:
+    brokers.run("topics create retired --partitions 1")
+    brokers.write("retired", 0, "unread", 30)
+    for group in ["retired", "dead"]:
+        brokers.run(f"config set group {group} consumer.earliest.topics=retired")
+        brokers.run(f"groups reset {group} --topic retired --to earliest --yes")
+    coordinator = brokers.group("retired")["coordinator"]
+    assert "config unset group" in brokers.run("groups delete retired --yes").stderr
+    brokers.brokers[coordinator].kill()
+    brokers.recover()
+
+    for offset in [10, 20]:
+        brokers.run(f"topics trim retired --before {offset} --yes")
+        brokers.shows("dead", "lost_records", LOST, offset)
+    assert 'group="retired"' not in "".join(brokers.get("/metrics"))
+    assert "group retired" not in brokers.run("cluster health --wait 100s").stdout
+
+    brokers.run("consume retired --group retired --count 1")
+    brokers.run("topics trim retired --before 30 --yes")
+    brokers.shows("retired", "lost_records", LOST, 9)
 
 
 @pytest.mark.parametrize("limit", ["bytes", pytest.param("ms", marks=pytest.mark.long)])

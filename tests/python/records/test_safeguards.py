@@ -2,6 +2,7 @@
 
 import json
 import socket
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -147,3 +148,18 @@ def test_a_topic_that_the_user_may_not_describe_does_not_fail_its_group(secured:
     [group] = json.loads(shop.out("groups describe auditors -o json"))
     assert (group["lag"], [partition["end"] for partition in group["partitions"]]) == (None, [None])
     assert "auditors" in shop.out("groups list auditors")
+
+
+def test_a_verdict_includes_only_the_topics_that_the_user_may_describe(secured: tuple[Commands, Commands]) -> None:
+    admin, shop = secured
+    for topic in ["bonuses", "menus"]:
+        admin.run(f"topics create {topic} --partitions 1")
+    admin.run("produce bonuses", "unread\n")
+    admin.run("groups reset canteen --topic bonuses --topic menus --to earliest --yes")
+    allow(admin, "Describe", "--group canteen --topic menus")
+    assert [json.loads(user.out("groups describe canteen -o json"))[0]["verdict"] for user in (admin, shop)] == ["no-members", "caught-up"]
+
+    request = urllib.request.Request(f"http://localhost:{admin.broker.http_port}/api/group?name=canteen", headers={"authorization": "Basic c2hvcDpzZWNyZXQ="})
+    with urllib.request.urlopen(request, timeout=60) as response:
+        page = response.read().decode()
+    assert json.loads(page)["summary"]["cause"] == "caught-up" and "bonuses" not in page

@@ -79,3 +79,19 @@ def test_it_shows_the_whole_cluster_and_nothing_green_that_is_unknown(cluster):
         assert not re.search(r"not affected|undefined|null|NaN", page.inner_text("main"))
         assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
         assert errors == []
+
+
+@pytest.mark.long
+def test_a_group_has_its_charts_as_soon_as_its_page_is_opened(cluster):
+    cluster.run("topics", "create", "orders")
+    cluster.run("produce", "orders", stdin="unread\n" * 7)
+    cluster.run("groups", "reset", "billing", "--topic", "orders", "--to", "earliest", "--yes")
+    address = f"http://localhost:{cluster.http_port}/"
+    with chromium() as browser:
+        page = browser.new_page()
+        wait = lambda: re.search(r'millrace_group_wait_seconds{group="billing"} (.*)', metrics())
+        metrics = lambda: "".join(page.request.get(f"http://localhost:{cluster.http_port + at}/metrics").text() for at in range(3))
+        until("the coordinator has measured for two minutes", lambda: (found := wait()) and float(found[1]) > 120, 200, 2)
+        page.goto(f"{address}#group=billing")
+        page.get_by_role("img", name="Lag in the last").wait_for()
+        page.get_by_text("records 7").wait_for()

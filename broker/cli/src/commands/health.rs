@@ -1,6 +1,6 @@
 //! `millrace cluster health`: whether the cluster works, as a word, a list of problems and an exit status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -23,6 +23,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const TOPICS_SHOWN: usize = 3;
 /// With this endpoint type in DescribeCluster, a broker asks the controllers for their problems. Apache Kafka refuses it.
 const CONTROLLER_PROBLEMS: i8 = 100;
+/// With this one, it names blocking transactions, holds, almost full disks and damaged replicas.
+const REPLICA_PROBLEMS: i8 = 101;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct HealthArgs {
@@ -128,7 +130,7 @@ async fn check(session: &Session) -> Result<Report, Failure> {
         let problems = missing_votes(session, &cluster, quorum).await;
         report.problems.extend(problems.into_iter().map(|problem| (Health::Degraded, problem)));
     }
-    report.problems.extend(identity_problems(session, &cluster).await);
+    report.problems.extend(node_problems(session, &cluster).await);
     // The settings of one application do not make the cluster unhealthy: that would stop rolling restarts.
     let shares = share_groups(session).await.unwrap_or_default().into_iter().map(|group| group.group);
     let mut problems = dead_letter_problems(session, shares.collect()).await;
@@ -169,10 +171,13 @@ async fn check_backup(session: &Session, report: &mut Report) {
     report.problems.extend(backup::problems(&state).into_iter().map(|problem| (Health::Healthy, problem)));
 }
 
-/// Asks each node whether it meets a second cluster, or could create one. The latter affects no client yet.
-async fn identity_problems(session: &Session, cluster: &Cluster) -> Vec<(Health, String)> {
+/// Asks each node whether it meets a second cluster, or could create one, and each broker about its replicas.
+async fn node_problems(session: &Session, cluster: &Cluster) -> Vec<(Health, String)> {
     let running = cluster.brokers.iter().filter(|broker| broker.state == "running");
-    let mut requests = Vec::from_iter(running.map(|broker| (broker.id, DescribeClusterRequest::default())));
+    let mut requests =
+        Vec::from_iter(running.clone().map(|broker| (broker.id, DescribeClusterRequest::default())));
+    let of_replicas = DescribeClusterRequest { endpoint_type: REPLICA_PROBLEMS, ..Default::default() };
+    requests.extend(running.map(|broker| (broker.id, of_replicas.clone())));
     let is_broker = |id: i32| cluster.brokers.iter().any(|broker| broker.id == id);
     if cluster.quorum.iter().flat_map(|quorum| &quorum.voters).any(|voter| !is_broker(voter.id))
         && let Some(&(broker, _)) = requests.first()
@@ -187,7 +192,9 @@ async fn identity_problems(session: &Session, cluster: &Cluster) -> Vec<(Health,
     }));
     let responses = futures_util::future::join_all(requests).await.into_iter().flatten().flatten();
     let messages = Vec::from_iter(responses.filter_map(|response| response.error_message));
-    let lines = messages.iter().flat_map(|message| message.lines());
+    // All brokers know the same holds.
+    let mut seen = BTreeSet::new();
+    let lines = messages.iter().flat_map(|message| message.lines()).filter(|line| seen.insert(*line));
     let problems = lines.filter_map(|line| match line.split_once(": ")? {
         ("error", problem) => Some((Health::Degraded, problem.to_owned())),
         ("warning", problem) => Some((Health::Healthy, problem.to_owned())),

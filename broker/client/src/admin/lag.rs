@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::ops::Range;
 
 use futures_util::StreamExt;
-use millrace_protocol::groups::{Progress, lag};
+use millrace_protocol::groups::{GroupVerdict, Progress, lag};
 use millrace_protocol::messages::group_topics::{GroupTopic, OffsetFetchRequest, OffsetFetchResponse};
 use millrace_protocol::{ApiKey, ErrorCode, Uuid};
 
@@ -58,16 +58,37 @@ impl Admin {
         &self,
         groups: Vec<String>,
     ) -> Result<ResultsByKey<String, Option<Vec<GroupTopic>>>, ClientError> {
-        let build_request = |groups: &[(String, ())], _| {
-            OffsetFetchRequest::for_topics_of(groups.iter().map(|(id, ())| id.clone()))
+        let take = |response: &mut OffsetFetchResponse| {
+            response.group_topics.drain(..).map(|group| (group.group_id, group.topics)).collect()
         };
-        let read = |_, response: OffsetFetchResponse| {
-            let mut topics: HashMap<_, _> =
-                response.group_topics.into_iter().map(|group| (group.group_id, group.topics)).collect();
+        Ok(self.fetch_tagged(groups, OffsetFetchRequest::for_topics_of, take).await)
+    }
+
+    /// Whether consumer groups and share groups keep up, in the topics that the user may describe. The result of a group is
+    /// `None` if its coordinator is Apache Kafka or an earlier version of Millrace; call
+    /// [`judge`](millrace_protocol::groups::judge()) on your own samples then.
+    pub async fn group_verdicts(&self, groups: Vec<String>) -> ResultsByKey<String, Option<GroupVerdict>> {
+        let take = |response: &mut OffsetFetchResponse| {
+            response.verdicts.drain(..).map(|verdict| (verdict.group_id.clone(), verdict)).collect()
+        };
+        self.fetch_tagged(groups, OffsetFetchRequest::for_verdicts_on, take).await
+    }
+
+    /// Asks for a tagged field of OffsetFetch. `take` returns its content by group.
+    async fn fetch_tagged<T>(
+        &self,
+        groups: Vec<String>,
+        request: fn(Vec<String>) -> OffsetFetchRequest,
+        take: fn(&mut OffsetFetchResponse) -> HashMap<String, T>,
+    ) -> ResultsByKey<String, Option<T>> {
+        let build_request =
+            |groups: &[(String, ())], _| request(groups.iter().map(|(id, ())| id.clone()).collect());
+        let read = |_, mut response: OffsetFetchResponse| {
+            let mut fields = take(&mut response);
             let groups = response.groups.into_iter().map(|group| {
                 let checked = ClientError::check(ApiKey::OffsetFetch, group.error_code, &*group.group_id);
-                let topics = checked.map(|()| topics.remove(&group.group_id));
-                (group.group_id, topics)
+                let field = checked.map(|()| fields.remove(&group.group_id));
+                (group.group_id, field)
             });
             groups.collect()
         };
@@ -85,7 +106,7 @@ impl Admin {
                 *result = Ok(None);
             }
         }
-        Ok(results)
+        results
     }
 
     /// The lag for each partition and range `committed offset..end offset`, in the order of `unread`. A partition

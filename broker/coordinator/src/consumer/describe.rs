@@ -1,12 +1,13 @@
-//! ConsumerGroupDescribe.
+//! ConsumerGroupDescribe, and the members for the verdict on lag.
 
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::groups::MemberSample;
 use millrace_protocol::messages::consumer_group_describe::{
     Assignment, DescribedGroup, Member, TopicPartitions,
 };
 
 use super::ConsumerSettings;
-use super::group::{Partitions, by_topic};
+use super::group::{ConsumerGroup, Partitions, by_topic};
 use crate::any_group::AllGroups;
 use crate::outcome::Rejection;
 
@@ -58,5 +59,25 @@ pub(crate) fn describe(
         assignor_name: group.assignor(settings).name().to_owned(),
         members: members.collect(),
         ..described
+    }
+}
+
+impl ConsumerGroup {
+    pub(crate) fn sample_members(&self, image: &ClusterImage) -> Vec<MemberSample> {
+        self.members.keys().filter_map(|id| self.sample_member(image, id)).collect()
+    }
+
+    pub(crate) fn sample_member(&self, image: &ClusterImage, id: &str) -> Option<MemberSample> {
+        let member = self.members.get(id)?;
+        let topics = by_topic(member.assignment.owned()).into_iter();
+        let named = topics.filter_map(|(topic_id, indexes)| {
+            Some((image.topics.by_id(topic_id)?.name.to_string(), indexes))
+        });
+        Some(MemberSample::new(
+            id,
+            &member.subscription.client_id,
+            &member.subscription.client_host,
+            named.collect(),
+        ))
     }
 }

@@ -1,6 +1,8 @@
 //! The settings of a single group of the consumer protocol (Kafka's `GroupConfig`). The broker has a default, a minimum and a
 //! maximum for each.
 
+use std::time::Duration;
+
 use super::def::{ConfigDef, Validator};
 use super::lookup::broker_def;
 use super::resolve::{ConfigLayers, ConfigMap, effective};
@@ -14,6 +16,15 @@ pub const EARLIEST_TOPICS: &str = "consumer.earliest.topics";
 pub fn earliest_topics(own: &ConfigMap) -> impl Iterator<Item = &str> {
     let names = own.get(EARLIEST_TOPICS).into_iter().flat_map(|list| list.split(','));
     names.map(str::trim).filter(|name| !name.is_empty())
+}
+
+/// The setting of a group with the time for which its records may wait.
+pub const PATIENCE: &str = "consumer.patience.ms";
+
+/// The [`PATIENCE`] of a group that has set `own`. `None` if the coordinator chooses it.
+#[must_use]
+pub fn patience(own: &ConfigMap) -> Option<Duration> {
+    own.get(PATIENCE)?.trim().parse().ok().filter(|ms| *ms > 0).map(Duration::from_millis)
 }
 
 /// A setting of a group, and the broker's settings that belong to it.

@@ -22,7 +22,9 @@ pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
 pub use backlog::{BACKLOG_MAX_BYTES, BacklogConfig, RETENTION_QUEUE};
 pub use def::{ConfigDef, ConfigType, Scope, Synonym, Unit, UpdateMode, Validator};
-pub use group_config::{EARLIEST_TOPICS, GROUP_KEYS, GroupConfig, GroupDefaults, GroupKey, earliest_topics};
+pub use group_config::{
+    EARLIEST_TOPICS, GROUP_KEYS, GroupConfig, GroupDefaults, GroupKey, PATIENCE, earliest_topics, patience,
+};
 pub use hold::{HELD_PARTITIONS, Hold};
 pub use lookup::{
     BrokerKey, KEY_BYTES_MAX, broker_def, broker_defs, check_key_length, classify_broker_key, is_disabled,

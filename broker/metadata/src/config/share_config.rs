@@ -3,7 +3,7 @@
 use super::def::ConfigType::{self, Boolean, Int};
 use super::def::Validator::{self, Any, Between, Custom, OneOf};
 use super::def::{ConfigDef, UpdateMode, broker};
-use super::group_config::{Bounds, EARLIEST_TOPICS, GroupKey, broker_number};
+use super::group_config::{Bounds, EARLIEST_TOPICS, GroupKey, PATIENCE, broker_number};
 use super::resolve::{ConfigLayers, ConfigMap};
 use super::value::{ConfigError, ConfigValue};
 use crate::image::{ClusterImage, ResourceType};
@@ -124,6 +124,14 @@ static GROUP_DEFS: &[ConfigDef] = &[
         "The topics that a consumer group reads from their first record where it has no commit or the committed \
          record is deleted, whatever its auto.offset.reset is. Its offsets in these topics never expire. Kafka does \
          not have this setting.",
+    ),
+    group(
+        PATIENCE,
+        Int,
+        "0",
+        Validator::AtLeast(0),
+        "How long records may wait for a consumer group's commit, or jobs for a worker, before the group no longer \
+         keeps up. 0 means a minute, or longer if the group pauses regularly. Kafka does not have this setting.",
     ),
     group(
         "consumer.assignor.offload.enable",

@@ -110,6 +110,7 @@ apis! {
     DescribeTopicPartitions:      Broker,     Never,    Debt,    PerResource,               |s, c, r| H::done(metadata::describe_topic_partitions(&s.metadata, &s.config, &c, &r));
     DescribeCluster:              All,        Never,    Debt,    PerResource,               |s, c, r: cluster::DescribeClusterRequest| match r.endpoint_type {
         cluster::CONTROLLER_PROBLEMS => H::pending(async move { cluster::describe_controller_problems(&s.service, &c).await }),
+        cluster::REPLICA_PROBLEMS => H::done(cluster::describe_replica_problems(&s.service, &c)),
         _ => H::done(cluster::describe_cluster(&s.service, &s.metadata.load(), &c, &r)),
     };
     DescribeQuorum:               All,        Allowed,  Debt,    Cluster(DESCRIBE),         |s, c, r| H::pending(async move { cluster::describe_quorum(&s.quorum, &s.controller, &c, r).await });
@@ -159,7 +160,7 @@ apis! {
     DeleteShareGroupOffsets:      Broker,     Never,    Debt,    PerResource,               |s, c, r| H::pending(async move { share_offsets::delete(&s.groups, &c.access, r).await });
     OffsetCommit:                 Broker,     Never,    Window,  Group(READ),               |s, c, r| H::pending(async move { group_offsets::offset_commit(&s.groups, &s.metadata, &c, r).await });
     TxnOffsetCommit:              Broker,     Never,    Window,  PerResource,               |s, c, r| H::pending(async move { group_offsets::transactional::txn_offset_commit(&s.groups, &s.transactions, &s.partitions, &s.metadata, &c, r).await });
-    OffsetFetch:                  Broker,     Never,    Window,  PerResource,               |s, c, r| H::pending(async move { group_offsets::offset_fetch(&s.groups, &s.metadata, &c, r).await });
+    OffsetFetch:                  Broker,     Never,    Window,  PerResource,               |s, c, r| H::pending(async move { group_offsets::offset_fetch(&s.service, &c, r).await });
     OffsetDelete:                 Broker,     Never,    Debt,    Group(DELETE),             |s, c, r| H::pending(async move { group_offsets::offset_delete(&s.groups, &s.metadata, &c.access, r).await });
 
     InitializeShareGroupState:    Broker,     Never,    Debt,    Node,                      |s, _, r| share_states::handle::<share_states::InitializeShareGroupStateRequest>(&s.share_states, r);

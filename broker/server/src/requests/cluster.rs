@@ -13,6 +13,7 @@ use millrace_protocol::messages::describe_quorum::{
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_quorum::Quorum;
 use millrace_replication::raft::{Progress, ReplicaKey};
+use millrace_runtime::blocking;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::controller::{CONTROLLER_ENDPOINTS, ControllerChannel};
@@ -24,6 +25,10 @@ use super::listener_view::ListenerView;
 const BROKERS: i8 = 1;
 /// Millrace's own endpoint type, with which `millrace cluster health` asks a broker for the problems of the controllers.
 pub(super) const CONTROLLER_PROBLEMS: i8 = 100;
+/// The same for the problems of its replicas. Other requests must not wait for the locks of all logs.
+pub(super) const REPLICA_PROBLEMS: i8 = 101;
+/// Limits the size of the message.
+const PROBLEMS_MAX: usize = 20;
 /// The first version of DescribeQuorum with nodes and directory ids (KIP-853).
 const FIRST_WITH_NODES: i16 = 2;
 
@@ -141,6 +146,29 @@ pub(super) async fn describe_controller_problems(
     } else {
         response.error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED;
     }
+    response
+}
+
+/// DescribeCluster for [`REPLICA_PROBLEMS`]. All lines are warnings, so that they stop no rolling restart.
+pub(super) fn describe_replica_problems(
+    service: &Service,
+    context: &RequestContext,
+) -> DescribeClusterResponse {
+    let mut response =
+        DescribeClusterResponse { endpoint_type: REPLICA_PROBLEMS, ..DescribeClusterResponse::default() };
+    if !context.access.allows(Operation::DESCRIBE, Resource::CLUSTER) {
+        return response;
+    }
+
+    let broker = format!("broker {}: ", service.node_id());
+    let own =
+        blocking::in_place(|| service.storage_problems().into_iter().chain(service.transaction_problem()));
+    let holds = service.hold_problems().into_iter().map(|problem| ("", problem));
+    let problems = own.map(|problem| (broker.as_str(), problem)).chain(holds).take(PROBLEMS_MAX);
+    let lines = problems.map(|(place, problem)| {
+        format!("warning: {place}{}. {}", problem.what(&context.access), problem.help)
+    });
+    response.error_message = Some(Vec::from_iter(lines).join("\n"));
     response
 }
 

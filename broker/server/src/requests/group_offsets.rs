@@ -22,6 +22,7 @@ use millrace_protocol::messages::offset_fetch_v10::{
 };
 use millrace_protocol::messages::{offset_commit, offset_fetch};
 use millrace_protocol::{ErrorCode, Uuid};
+use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::coordinators::Groups;
 use millrace_service::metadata::MetadataView;
@@ -209,12 +210,12 @@ fn merge<T, P>(
 
 /// OffsetFetch. With `require_stable`, an offset that an open transaction will change is an error (KIP-447).
 pub(super) async fn offset_fetch(
-    groups: &Groups,
-    metadata: &MetadataView,
+    service: &Service,
     context: &RequestContext,
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     context.session.state.rejoin.on_offsets();
+    let Service { groups, metadata, .. } = service;
     let mut response = OffsetFetchResponse::default();
     if context.api_version >= FIRST_WITH_GROUPS {
         let mut described = HashSet::new();
@@ -230,6 +231,17 @@ pub(super) async fn offset_fetch(
                 }
             }
             response.groups.push(fetched);
+        }
+        if request.include_verdicts {
+            let ids = response
+                .groups
+                .iter()
+                .filter(|group| group.error_code.is_ok())
+                .map(|group| group.group_id.as_str())
+                .collect();
+            // The future is large, and consumers do not need it.
+            response.verdicts =
+                Box::pin(service.verdicts(&context.access, ids, request.include_charts)).await;
         }
         return response;
     }

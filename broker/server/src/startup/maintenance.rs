@@ -10,7 +10,7 @@ use millrace_runtime::{Tasks, blocking};
 use millrace_service::controller::run_elections;
 use millrace_service::coordinators;
 use millrace_service::jobs::{watch_backlogs, watch_deleted_jobs};
-use millrace_service::lag::watch_retention;
+use millrace_service::lag::{watch_groups, watch_retention};
 use tokio::task::JoinSet;
 use tracing::warn;
 
@@ -45,6 +45,7 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     tasks.spawn(follow_other_brokers(Arc::clone(services), tasks.clone()));
     tasks.spawn(Arc::clone(&services.lifecycle).send_heartbeats());
     tasks.spawn(coordinators::run_timers(Arc::clone(&services.groups)));
+    tasks.spawn(watch_groups(Arc::clone(&services.service)));
     tasks.spawn(watch_retention(Arc::clone(&services.service)));
     tasks.spawn(Arc::clone(&services.transactions).run_timers());
     tasks.spawn(Arc::clone(&services.share_states).run_timers());

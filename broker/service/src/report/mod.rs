@@ -5,7 +5,9 @@
 mod active_jobs;
 mod dead_letters;
 mod node;
+mod problems;
 mod transactions;
+mod verdicts;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -25,6 +27,7 @@ use tokio::time::{Instant, timeout_at};
 pub use self::active_jobs::JobsReport;
 pub use self::dead_letters::PendingDeadLetters;
 pub use self::node::{QuorumReport, Usage};
+pub use self::problems::{ALMOST_FULL_HELP, Problem, TRANSACTION_AGE_NORMAL_MS, is_almost_full};
 pub use self::transactions::OpenTransaction;
 use crate::controller::Fetching;
 use crate::groups::{Group, remote};

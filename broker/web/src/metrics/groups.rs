@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use millrace_coordinator::{GroupKind, Offsets};
+use millrace_protocol::groups::GroupVerdict;
 use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_service::lag::{Lag, Lookup};
 use millrace_service::{Principal, Service};
@@ -143,6 +144,31 @@ impl GroupMetrics {
         });
         families.chain([self.losses])
     }
+}
+
+/// The verdicts on consumer groups and queues. Groups that read no topic have no series.
+pub(super) fn verdict_pieces(mut verdicts: Vec<GroupVerdict>) -> impl Iterator<Item = String> {
+    verdicts.retain(|group| !group.topics.is_empty());
+    let verdicts = Arc::new(verdicts);
+
+    let family = (
+        "millrace_group_verdict",
+        "1 for the current verdict on a consumer group or queue, such as keeping-up.",
+    );
+    let names = gauge_pieces(family, Arc::clone(&verdicts), |out, group| {
+        out.write_sample(
+            &Labels::new(&[("group", &group.group_id), ("verdict", &group.verdict().name())]),
+            1,
+        );
+    });
+
+    let family = (
+        "millrace_group_wait_seconds",
+        "How long records wait for a group's commit, or jobs for a worker, whatever their timestamps are.",
+    );
+    names.chain(gauge_pieces(family, verdicts, |out, group| {
+        out.write_sample(&Labels::new(&[("group", &group.group_id)]), group.wait_seconds());
+    }))
 }
 
 /// Only the topics with a risk or a loss have a series.

@@ -20,6 +20,7 @@ use axum::body::Body;
 use millrace_network::ListenerTls;
 use millrace_partitions::Partitions;
 use millrace_partitions::TopicMetrics;
+use millrace_protocol::groups::GroupVerdict;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::lag::RecordTimes;
@@ -41,6 +42,7 @@ pub(super) fn scrape(
     certificates: &[Arc<ListenerTls>],
     record_times: &mut RecordTimes,
     queues: Vec<Queue>,
+    verdicts: Vec<GroupVerdict>,
     service: Option<&Service>,
 ) -> prometheus::Result<Body> {
     let text = TextEncoder::new().encode_to_string(&metrics.registry().gather())?;
@@ -79,6 +81,7 @@ pub(super) fn scrape(
         .chain(partitions.into_pieces())
         .chain([transactions.into_text()])
         .chain(groups.into_pieces())
+        .chain(groups::verdict_pieces(verdicts))
         .chain(queues.into_pieces());
     if size <= STREAMED_ABOVE {
         return Ok(pieces.collect::<String>().into());

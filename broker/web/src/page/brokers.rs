@@ -4,13 +4,10 @@ use std::collections::HashMap;
 
 use millrace_metadata::image::BrokerImage;
 use millrace_service::Service;
-use millrace_service::report::Report;
+use millrace_service::report::{Report, is_almost_full};
 use serde_json::{Value, json};
 
 use super::view::View;
-
-/// A data directory with less free space is a problem.
-const FREE_SPACE_MIN: f64 = 0.1;
 
 /// The data directories of a broker together.
 #[derive(Debug, Clone, Copy, Default)]
@@ -39,10 +36,6 @@ impl Disks {
         self.has_error |= has_error;
         self.is_almost_full |= is_almost_full(size_bytes, free_bytes);
     }
-}
-
-pub(super) fn is_almost_full(size_bytes: i64, free_bytes: i64) -> bool {
-    free_bytes >= 0 && (free_bytes as f64) < size_bytes as f64 * FREE_SPACE_MIN
 }
 
 /// All registered brokers.

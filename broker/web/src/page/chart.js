@@ -1,9 +1,8 @@
-// The charts of a queue. A line has a gap where nothing was measured.
+// The charts of a group or queue. A line has a gap where nothing was measured.
 
 import { h } from "./elements.js";
 import { count, duration, rate } from "./format.js";
 
-/** Points that are further apart are not connected. */
 const GAP_MS = 30_000;
 const SPAN_MIN_MS = 60_000;
 
@@ -16,12 +15,13 @@ const SPAN_MIN_MS = 60_000;
  * The runs of points that have a value.
  * @param {Point[]} points
  * @param {Series} series
+ * @param {number} gapMs
  */
-function runs(points, series) {
+function runs(points, series, gapMs) {
   /** @type {Point[][]} */
   const all = [[]];
   points.forEach((point, at) => {
-    if (point[series] === null || point.time_ms - points[at - 1]?.time_ms > GAP_MS) all.push([]);
+    if (point[series] === null || point.time_ms - points[at - 1]?.time_ms > gapMs) all.push([]);
     if (point[series] !== null) all[all.length - 1].push(point);
   });
   return all.filter((run) => run.length > 1);
@@ -31,8 +31,9 @@ function runs(points, series) {
  * @param {string} caption
  * @param {Point[]} points At least one.
  * @param {[Series, string][]} lines Each series with its name.
+ * @param {number} gapMs Points that are further apart are not connected.
  */
-export function chart(caption, points, lines) {
+export function chart(caption, points, lines, gapMs = GAP_MS) {
   const last = points[points.length - 1];
   const spanMs = Math.max(SPAN_MIN_MS, last.time_ms - points[0].time_ms);
   const max = Math.max(1, ...lines.flatMap(([series]) => points.map((point) => point[series] ?? 0)));
@@ -41,7 +42,7 @@ export function chart(caption, points, lines) {
   /** @type {(point: Point, value: number) => string} */
   const position = (point, value) => `${(100 - (100 * (last.time_ms - point.time_ms)) / spanMs).toFixed(2)},${(100 - (100 * value) / top).toFixed(2)}`;
   const shapes = lines.flatMap(([series]) =>
-    runs(points, series).map((run) => {
+    runs(points, series, gapMs).map((run) => {
       const line = run.map((point) => position(point, point[series] ?? 0)).join(" ");
       const area = `${position(run[0], 0)} ${line} ${position(run[run.length - 1], 0)}`;
       return [h("polygon", { class: series, points: area }), h("polyline", { class: series, points: line })];

@@ -14,6 +14,7 @@ mod schemas;
 mod search;
 mod status;
 mod transactions;
+mod verdicts;
 mod view;
 mod writes;
 
@@ -83,6 +84,7 @@ pub(crate) struct Page {
 struct Cache {
     record_times: RecordTimes,
     rates: ClusterRates,
+    histories: verdicts::Histories,
     dead_letters: DeadLetterIndex,
     status: Option<CachedStatus>,
 }
@@ -234,6 +236,7 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
             service.scheduled_topics(&broker)
         );
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
+        let verdicts = service.all_verdicts(&image, &reports).await;
         let group_topics = service.group_topics(&image, &mut reports).await;
         let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
         view.add_group_topics(group_topics);
@@ -257,12 +260,13 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
         let history = page.history.lock().clone();
         blocking::run(move || {
             let started = Instant::now();
-            let Cache { record_times, rates, status: cached, .. } = &mut *cache;
+            let Cache { record_times, rates, histories, status: cached, .. } = &mut *cache;
             let local = (Sample::take(&service), history);
             let previous_view = previous.as_ref().map(|status| &status.view);
-            let needs_views = view.is_cluster() || view.groups.values().any(view::Group::is_queue);
-            let measured = if needs_views { rates.update(&view, previous_view, &local.0) } else { None };
+            let measured =
+                if view.is_cluster() { rates.update(&view, previous_view, &local.0) } else { None };
             let mut lookup = record_times.start_scrape(&view.image);
+            view.verdicts = histories.complete(&service, &view, &mut lookup, verdicts);
             let status = Arc::new(Status::read(
                 &service,
                 view,
@@ -332,8 +336,15 @@ async fn get_group(
     let jobs = summary.as_ref().and_then(|summary| summary.jobs.as_ref());
     let failures =
         jobs.and_then(|jobs| jobs.failures.to_json(&access, shows_records(&service, client, &headers)));
-    let server = jobs.and_then(|_| commands::bootstrap_server(&status.view.image, &service.settings()));
-    let chart = jobs.map(|_| status.charts.to_json(&query.name));
+    let server = commands::bootstrap_server(&status.view.image, &service.settings());
+    let chart = if status.view.groups.get(query.name.as_str()).is_some_and(|group| !group.is_queue()) {
+        service.verdict_with_charts(&status.view.image, &query.name).await.map(|mut verdict| {
+            verdict.retain_topics(|topic| may_describe_topic(&access, topic));
+            verdicts::chart(&verdict)
+        })
+    } else {
+        jobs.map(|_| status.charts.to_json(&query.name))
+    };
     let principal = Principal::without_quotas(access);
     let group = async {
         let group = details::find_group(&service, &principal, &status.view, &query.name).await?;

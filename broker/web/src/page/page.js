@@ -1,6 +1,7 @@
 // The status page. It asks the broker for JSON every two seconds, builds the elements that show it, and changes only what
 // differs, so that focus, selection and scroll positions survive. Names and records are always set as text, never as HTML.
 
+import { chart } from "./chart.js";
 import { answer, h, heading, link, table, viewLink } from "./elements.js";
 import { atLeast, bytes, count, duration, percent, perSecond, plural, twoDigits } from "./format.js";
 import { failedAnswer, jobCells, JOB_COLUMNS, queueState, queueView } from "./queue.js";
@@ -8,6 +9,8 @@ import { recordElement } from "./records.js";
 import { subjectList, subjectView } from "./schemas.js";
 
 const UPDATE_INTERVAL_MS = 2000;
+/** The time between two points in the charts of a consumer group. */
+const MINUTE_MS = 60_000;
 /** Rows that are shown at first, and after "Show more". */
 const ROWS = { groups: 15, topics: 50, partitions: 10 };
 const ROWS_MAX = 1000;
@@ -88,33 +91,19 @@ function show(...children) {
 
 const missesRecords = (group) => group.lost_records > 0 || group.partitions_at_risk > 0 || group.partitions_beyond_end > 0;
 
-/** Why a group has its lag. */
+/** The verdict on a group, and what the page knows besides. */
 function cause(group, now) {
   const commit = group.last_commit_ms && `last commit ${duration((now - group.last_commit_ms) / 1000)} ago`;
-  const rates = `reads ${perSecond(group.read)}, ${perSecond(group.written)} are written`;
   const isQueue = group.type === "share";
-  const left = group.lag / (group.read - group.written);
   const lost = group.lost_records > 0 && `Lost ${plural(group.lost_records, "record")} to deletion`;
   const risk = group.partitions_at_risk > 0 && `Retention will soon delete unread records in ${plural(group.partitions_at_risk, "partition")}`;
   const skips = group.partitions_beyond_end > 0 && `Can skip new records: has committed beyond the end of ${plural(group.partitions_beyond_end, "partition")}`;
   const progress = {
-    "caught-up": !skips && (!isQueue || queueState(group).level === "good" ? "Caught up" : group.jobs?.unstarted_partitions === 0 ? "No job is waiting" : "No job is known to wait"),
-    "no-offsets": isQueue ? "No member has fetched yet" : "No committed offsets yet",
-    "keeping-up": "Keeps up",
-    "not-measured": "Behind; its speed is not known yet",
-    "catching-up": `Catches up in about ${duration(left)}: ${rates}`,
-    "falling-behind": `Falls behind: ${rates}`,
-    stalled: `Does not advance: ${plural(group.members, "member")}${commit ? `, ${commit}` : ""}`,
-    blocked: "Waits for an open transaction",
+    "caught-up": !skips && (!isQueue || queueState(group).level === "good" ? group.why : group.jobs?.unstarted_partitions === 0 ? "No job is waiting" : "No job is known to wait"),
     "dead-letters": `${plural(group.dead_letters, "dead letter")} cannot be stored`,
-    rebalancing: group.type === "consumer" ? "Rebalancing: partitions move between members" : "Rebalancing: waits for members to join again",
-    "no-members": group.jobs?.running ? "No worker asks for further jobs" : `No consumer is running${commit ? `, ${commit}` : ""}`,
-    unknown: `Not known: no offsets from the ${isQueue ? "leader or share coordinator" : "leader"} of ${plural(group.unknown_partitions, "partition")}`,
-    unused: `Not in use${commit ? `, ${commit}` : ""}`,
   }[group.cause];
-  // A long job or a pause makes the lag old, although the workers are not behind.
-  const isOnlyBusy = group.jobs?.waiting === 0 && !group.jobs.unstarted_partitions && ["not-measured", "catching-up", "falling-behind"].includes(group.cause);
-  return [isOnlyBusy ? "All unfinished jobs have been started" : progress, skips, lost, risk].filter(Boolean).join(". ");
+  const verdict = commit && ["no-members", "unused"].includes(group.cause) ? `${group.why}, ${commit}` : group.why;
+  return [progress ?? verdict, skips, lost, risk].filter(Boolean).join(". ");
 }
 
 const problem = ({ level, what, help, command }) =>
@@ -130,14 +119,14 @@ function missingGroups(coordinators) {
 }
 
 /** The level, the answer and its details. It is "good" only if all groups and their lags are known. */
-function groupsAnswer({ behind, unknown, total, rows, missing_coordinators }) {
+function groupsAnswer({ behind, catching_up, unknown, total, rows, missing_coordinators }) {
   const missing = missingGroups(missing_coordinators);
   const unsure = [unknown > 0 && `The progress of ${plural(unknown, "group")} is not known.`, missing].filter(Boolean).join(" ");
   const first = rows.find((group) => group.problem);
   if (behind) {
-    const by = first && (first.seconds === null ? plural(first.lag, "record") : duration(first.seconds));
-    return ["warning", `${behind === 1 ? "1 group is" : `${count(behind)} groups are`} behind.`, [first && [link("group", first.name), ` by ${by}`, unsure && ". "], unsure]];
+    return ["warning", `${behind === 1 ? "1 group is" : `${count(behind)} groups are`} behind.`, [first && [link("group", first.name), `: ${cause(first, Date.now())}`, unsure && ". "], unsure]];
   }
+  if (catching_up) return ["", `${catching_up === 1 ? "1 group is" : `${count(catching_up)} groups are`} catching up.`, unsure];
   if (unsure) return ["", "It is not known whether groups are behind.", unsure];
   return total ? ["good", "No group is behind.", plural(total, "group")] : ["", "There are no consumer groups."];
 }
@@ -381,7 +370,7 @@ async function recordList(topic) {
 }
 
 /** The level of the answer about a group's lag. */
-const lagLevel = (summary) => (summary.problem || missesRecords(summary) ? "warning" : summary.unknown ? "" : "good");
+const lagLevel = (summary) => (summary.problem || missesRecords(summary) ? "warning" : summary.unknown || summary.cause === "catching-up" ? "" : "good");
 
 /** The state of a group, its members, and its partitions. `members` and `partitions` are tables. */
 function showMembers(kind, group, state, members, partitions) {
@@ -446,7 +435,17 @@ function showConsumerGroup(group) {
   const columns = [["Partition"], ["Behind", "number"], ["Records", "number"], ["Read by"], ["Committed", "number wide"], ["End", "number wide"], ["Last commit", "number wide"]];
   const details = `State ${group.state}, ${group.type} protocol${group.protocol && `, assignor ${group.protocol}`}`;
   const state = group.summary && h("ul", { class: "answers" }, answer(lagLevel(group.summary), `${cause(group.summary, now)}.`, details));
-  showMembers("Consumer group", group, state, table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members), table("Partitions", columns, partitions));
+  const command = group.summary?.record_command;
+  const record = command && h("p", null, h("code", null, `${command} -b ${group.bootstrap_server ?? "HOST:PORT"}`), " shows the next record.");
+  const charts =
+    group.chart?.length > 1 &&
+    h(
+      "div",
+      { class: "charts" },
+      chart("Records per second", group.chart, [["added", "written"], ["finished", "committed"]], MINUTE_MS),
+      chart("Lag", group.chart, [["backlog", "records"]], MINUTE_MS),
+    );
+  showMembers("Consumer group", group, [state, record, charts], table("Members", [["Client"], ["Host"], ["Partitions", "number"], ["Records behind", "number"]], members), table("Partitions", columns, partitions));
 }
 
 async function showSchemas(address) {

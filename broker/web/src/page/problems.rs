@@ -7,10 +7,10 @@ use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::backup::Note;
 use millrace_service::config::{OWN_CLUSTER, OWN_CLUSTER_HELP};
+use millrace_service::report::{ALMOST_FULL_HELP, Problem};
 use serde_json::{Value, json};
 
-use super::brokers::{Disks, is_almost_full};
-use super::may_describe_topic;
+use super::brokers::Disks;
 use super::status::TopicRow;
 use super::view::View;
 
@@ -18,26 +18,18 @@ use super::view::View;
 const ERROR: &str = "error";
 const WARNING: &str = "warning";
 
-const ALMOST_FULL_HELP: &str =
-    "Producers fail when it is full. Shorten the retention of topics, or enlarge the disk.";
-
 #[derive(Default)]
 struct Problems(Vec<Problem>);
 
-pub(super) struct Problem {
-    level: &'static str,
-    what: String,
-    help: String,
-    /// A topic, and the end of `what` that names it.
-    example: Option<(String, String)>,
+pub(super) fn to_json(problem: &Problem, access: &Access) -> Value {
+    let level = if problem.is_error { ERROR } else { WARNING };
+    json!({ "level": level, "what": problem.what(access), "help": problem.help })
 }
 
-impl Problem {
-    pub(super) fn to_json(&self, access: &Access) -> Value {
-        let example = self.example.as_ref().filter(|(topic, _)| may_describe_topic(access, topic));
-        let what = format!("{}{}", self.what, example.map_or("", |(_, text)| text));
-        json!({ "level": self.level, "what": what, "help": self.help })
-    }
+fn problem(level: &str, what: &str, help: &str) -> Problem {
+    let mut problem = Problem::warning(what, help);
+    problem.is_error = level == ERROR;
+    problem
 }
 
 /// The problems, errors first.
@@ -48,7 +40,7 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
     problems.of_controller(service, view);
     problems.of_votes(service, view);
     problems.of_partitions(view, topics);
-    problems.of_holds(service, view);
+    problems.0.extend(service.hold_problems());
     problems.of_dead_letters(view);
     problems.of_queues(view);
     problems.of_schedules(view);
@@ -68,7 +60,7 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
 "The group's commit is beyond the end of a partition, so the lag omits these records. Move it back with millrace groups reset.",
 );
     problems.of_backup(service);
-    problems.0.sort_by_key(|problem| problem.level != ERROR);
+    problems.0.sort_by_key(|problem| !problem.is_error);
     problems.0
 }
 
@@ -83,7 +75,7 @@ pub(super) fn active_controller(service: &Service, view: &View) -> Option<i32> {
 
 impl Problems {
     fn add(&mut self, level: &'static str, what: &str, help: &str) {
-        self.0.push(Problem { level, what: what.to_owned(), help: help.to_owned(), example: None });
+        self.0.push(problem(level, what, help));
     }
 
     fn of_this_broker(&mut self, service: &Service) {
@@ -104,22 +96,10 @@ impl Problems {
                     &error.to_string(),
                     "Clients fail with KAFKA_STORAGE_ERROR. Repair or replace the disk, then restart the broker.",
                 ),
-                None if data_dir.space().is_some_and(|it| is_almost_full(it.size_bytes, it.usable_bytes())) => {
-                    self.add(WARNING, &format!("disk almost full: {}", data_dir.path().display()), ALMOST_FULL_HELP);
-                }
                 None => {}
             }
         }
-        let damaged: Vec<_> = partitions.all().into_iter().filter(|it| it.log().needs_repair()).collect();
-        if let Some(first) = damaged.iter().map(|it| it.log().partition()).min() {
-            let help = "The broker copies them from other replicas, which must be running. Until then, consumers may wait there.";
-            self.0.push(Problem {
-                level: ERROR,
-                what: format!("replicas with damaged or missing records: {}", damaged.len()),
-                help: help.to_owned(),
-                example: Some((first.topic.to_string(), format!(", such as {first}"))),
-            });
-        }
+        self.0.extend(service.storage_problems());
     }
 
     fn of_other_brokers(&mut self, view: &View) {
@@ -196,20 +176,6 @@ impl Problems {
         }
     }
 
-    fn of_holds(&mut self, service: &Service, view: &View) {
-        for (topic_id, hold) in service.replicas().holds().all() {
-            let Some(topic) = view.image.topics.by_id(topic_id) else { continue };
-            let help =
-                "Their records count as lag. Consumers get them when the setting held.partitions is removed.";
-            self.0.push(Problem {
-                level: WARNING,
-                what: "consumers wait for added partitions".to_owned(),
-                help: help.to_owned(),
-                example: Some((topic.name.to_string(), format!(": {}", hold.describe(&topic.name)))),
-            });
-        }
-    }
-
     fn of_partitions(&mut self, view: &View, topics: &[TopicRow]) {
         self.of_topics(
             topics,
@@ -238,7 +204,7 @@ impl Problems {
         );
         let is_certain = view.reports.values().all(|report| report.error.is_none())
             && topics.iter().all(|topic| topic.unreported == 0);
-        let help = if is_certain && self.0.iter().all(|problem| problem.level != ERROR) {
+        let help = if is_certain && self.0.iter().all(|problem| !problem.is_error) {
             "Clients are not affected, but they may be if another broker fails."
         } else {
             "Some of their replicas are behind or do not answer."
@@ -256,30 +222,23 @@ impl Problems {
         let mut topics =
             view.groups.values().filter_map(|group| group.topics.iter().find(|topic| is_affected(topic)));
         let Some(first) = topics.next() else { return };
-        let example = Some((first.name.clone(), format!(", such as a reader of {}", first.name)));
+        let example = format!(", such as a reader of {}", first.name);
         let what = format!("{what}: {}", 1 + topics.count());
-        self.0.push(Problem { level: WARNING, what, help: help.to_owned(), example });
+        self.0.push(Problem::warning(&what, help).naming(&first.name, example));
     }
 
     fn of_queues(&mut self, view: &View) {
         let Some(topic) = view.troubled_queues.first() else { return };
-        self.0.push(Problem {
-            level: WARNING,
-            what: "queues have reached a limit, or have lost jobs in the last day".to_owned(),
-            help: "The command millrace cluster health names each queue, the cause and the remedy."
-                .to_owned(),
-            example: Some((topic.clone(), format!(", such as in {topic}"))),
-        });
+        let what = "queues have reached a limit, or have lost jobs in the last day";
+        let help = "The command millrace cluster health names each queue, the cause and the remedy.";
+        self.0.push(Problem::warning(what, help).naming(topic, format!(", such as in {topic}")));
     }
 
     fn of_schedules(&mut self, view: &View) {
         let Some(topic) = view.troubled_schedules.first() else { return };
-        self.0.push(Problem {
-            level: WARNING,
-            what: "scheduled jobs are late or refused".to_owned(),
-            help: "The command millrace scheduled list names each topic and the cause.".to_owned(),
-            example: Some((topic.clone(), format!(", such as those of {topic}"))),
-        });
+        let what = "scheduled jobs are late or refused";
+        let help = "The command millrace scheduled list names each topic and the cause.";
+        self.0.push(Problem::warning(what, help).naming(topic, format!(", such as those of {topic}")));
     }
 
     fn of_dead_letters(&mut self, view: &View) {
@@ -288,12 +247,8 @@ impl Problems {
         let help = "The records are kept, and delivery stops when too many wait. The dead-letter topic must exist, have \
                     errors.deadletterqueue.group.enable=true and the broker's prefix (dlq. by default), and accept writes.";
         let text = format!(", such as those for {topic}");
-        self.0.push(Problem {
-            level: WARNING,
-            what: format!("queues whose dead letters cannot be stored: {}", stuck().count()),
-            help: help.to_owned(),
-            example: Some((topic, text)),
-        });
+        let what = format!("queues whose dead letters cannot be stored: {}", stuck().count());
+        self.0.push(Problem::warning(&what, help).naming(&topic, text));
     }
 
     fn of_backup(&mut self, service: &Service) {
@@ -346,7 +301,7 @@ impl Problems {
             others => format!(" and {others} other topics"),
         };
         let total: usize = affected().map(count).sum();
-        let example = Some((first.name.to_string(), format!(" of {}{others}", first.name)));
-        self.0.push(Problem { level, what: format!("{what}: {total}"), help: help.to_owned(), example });
+        let example = format!(" of {}{others}", first.name);
+        self.0.push(problem(level, &format!("{what}: {total}"), help).naming(&first.name, example));
     }
 }

@@ -6,17 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use millrace_coordinator::GroupSummary;
 use millrace_metadata::image::is_internal_topic;
-use millrace_partitions::Partitions;
 use millrace_protocol::ApiKey;
 use millrace_service::Service;
 use tokio::time::Instant;
 
 /// How often the broker takes a sample.
 pub(super) const INTERVAL: Duration = Duration::from_secs(15);
-/// Rates are averages over at least this time, because consumers commit every 5 seconds by default.
-pub(super) const RATE_WINDOW_MIN: Duration = Duration::from_secs(10);
+/// Rates are averages over at least this time.
+const RATE_WINDOW_MIN: Duration = Duration::from_secs(10);
 /// Samples that rates can be computed from.
 const SAMPLES_MAX: usize = 3;
 /// The throughput of the last hour.
@@ -28,23 +26,6 @@ pub(super) struct TopicTotals {
     pub(super) messages_in: u64,
     pub(super) bytes_in: u64,
     pub(super) bytes_out: u64,
-}
-
-/// Offsets of a group, summed over the partitions that it has committed.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct GroupTotals {
-    pub(super) committed: i64,
-    pub(super) end: i64,
-    /// Sums over different numbers of partitions cannot be compared.
-    pub(super) partitions: usize,
-}
-
-impl GroupTotals {
-    pub(super) fn add(&mut self, committed: i64, end: i64) {
-        self.committed = self.committed.saturating_add(committed);
-        self.end = self.end.saturating_add(end);
-        self.partitions += 1;
-    }
 }
 
 /// The process, as in the metrics with the prefix `process_`, which only Linux has.
@@ -60,7 +41,6 @@ pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) process: Process,
     pub(super) topics: HashMap<Arc<str>, TopicTotals>,
-    pub(super) groups: HashMap<Arc<str>, GroupTotals>,
     /// Upper bounds in seconds and cumulative counts.
     produce_buckets: Vec<(f64, u64)>,
 }
@@ -88,7 +68,7 @@ pub(super) struct History {
 impl Default for History {
     /// The counters start at 0 with the process, so the first sample is empty.
     fn default() -> Self {
-        Self::starting_with(Sample::of_cluster(HashMap::new(), HashMap::new()))
+        Self::starting_with(Sample::of_cluster(HashMap::new()))
     }
 }
 
@@ -122,31 +102,22 @@ impl History {
 
 impl Sample {
     /// A sample without the counters of this process.
-    pub(super) fn of_cluster(
-        topics: HashMap<Arc<str>, TopicTotals>,
-        groups: HashMap<Arc<str>, GroupTotals>,
-    ) -> Self {
-        Self { at: Instant::now(), process: Process::default(), topics, groups, produce_buckets: Vec::new() }
+    pub(super) fn of_cluster(topics: HashMap<Arc<str>, TopicTotals>) -> Self {
+        Self { at: Instant::now(), process: Process::default(), topics, produce_buckets: Vec::new() }
     }
 
-    /// Reads the counters of the topics and groups.
+    /// Reads the counters of the topics.
     pub(super) fn take(service: &Service) -> Self {
-        let partitions = service.replicas();
         let topics = service.counters().partitions.topics().into_iter().map(|(name, counters)| {
             let [messages_in, bytes_in, bytes_out] =
                 [&counters.messages_in, &counters.bytes_in, &counters.bytes_out]
                     .map(|counter| counter.load(Ordering::Relaxed));
             (name, TopicTotals { messages_in, bytes_in, bytes_out })
         });
-        let mut groups = HashMap::new();
-        service.for_each_group(|group| {
-            groups.insert(Arc::clone(&group.group), group_totals(&group, partitions));
-        });
         Self {
             at: Instant::now(),
             process: Process::read(),
             topics: topics.collect(),
-            groups,
             produce_buckets: service.counters().request_buckets(ApiKey::Produce),
         }
     }
@@ -207,25 +178,13 @@ impl Process {
     }
 }
 
-fn group_totals(group: &GroupSummary, partitions: &Partitions) -> GroupTotals {
-    let mut totals = GroupTotals::default();
-    for (topic, offsets) in &group.offsets {
-        for (index, offset) in offsets {
-            if let Ok(partition) = partitions.replica(&**topic, *index) {
-                totals.add(offset.offset, partition.high_watermark());
-            }
-        }
-    }
-    totals
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn sample(age: Duration, produce_buckets: Vec<(f64, u64)>) -> Sample {
-        let (process, topics, groups) = Default::default();
-        Sample { at: Instant::now() - age, process, topics, groups, produce_buckets }
+        let (process, topics) = Default::default();
+        Sample { at: Instant::now() - age, process, topics, produce_buckets }
     }
 
     #[test]

@@ -11,12 +11,12 @@ use millrace_service::Service;
 use millrace_service::authorization::Access;
 use millrace_service::backup::Note;
 use millrace_service::lag::Lookup;
+use millrace_service::report::Problem;
 use serde_json::{Value, json};
 
-use super::groups::{self, Cause, GroupRow};
-use super::problems::Problem;
+use super::groups::{self, GroupRow};
 use super::queues::Charts;
-use super::sample::{self, History, RATE_WINDOW_MIN, Rates, Sample};
+use super::sample::{self, History, Rates, Sample};
 use super::view::View;
 use super::{ROWS_MAX, StatusQuery, brokers, commands, may_describe_topic, problems, transactions};
 use crate::metrics::min_insync;
@@ -82,29 +82,23 @@ pub(super) fn health(service: &Service) -> Value {
 }
 
 impl Status {
-    /// `local` has the counters of this broker, and `measured` those of all brokers and queues once they are known. May read from the
+    /// `local` has the counters of this broker, and `cluster` those of all brokers once they are known. May read from the
     /// disk to determine the lag in seconds.
     pub(super) fn read(
         service: &Service,
         view: View,
         local: &(Sample, History),
-        measured: Option<&(Sample, History)>,
+        cluster: Option<&(Sample, History)>,
         previous: Option<&Self>,
         lookup: &mut Lookup<'_>,
     ) -> Self {
-        let cluster = measured.filter(|_| view.is_cluster());
         let (sample, history) = cluster.unwrap_or(local);
         let (base, local_base) = (history.base(), local.1.base());
         let rates = base.as_deref().map(|base| Rates { sample, base });
         let topics = view.image.topics.iter();
         let topics: Vec<_> = topics.map(|topic| TopicRow::read(topic, service, &view, rates)).collect();
         let is_measured = cluster.is_some() || !view.is_cluster();
-        let queue_base = measured.and_then(|(_, history)| history.base());
-        let queue_rates =
-            measured.zip(queue_base.as_deref()).map(|((sample, _), base)| Rates { sample, base });
-        let group_rates = [rates.filter(|_| is_measured), queue_rates]
-            .map(|rates| rates.filter(|rates| rates.sample.at - rates.base.at >= RATE_WINDOW_MIN));
-        let groups = groups::rows(service, &view, lookup, group_rates, now_ms());
+        let groups = groups::rows(service, &view, lookup, now_ms());
         let local_rates = local_base.as_deref().map(|base| Rates { sample: &local.0, base });
         let throughput = rates.map(|rates| sample.throughput_since(rates.base)).unwrap_or_default();
         let user_topics = || topics.iter().filter(|topic| !topic.is_internal());
@@ -160,7 +154,7 @@ impl Status {
         let visible: Vec<_> = self.visible_groups(access).collect();
         let groups: Vec<_> = visible.iter().map(AsRef::as_ref).filter(group_matches).collect();
         let now_ms = now_ms();
-        let count = |has: fn(Cause) -> bool| visible.iter().filter(|group| has(group.cause(now_ms))).count();
+        let count = |has: fn(&GroupRow) -> bool| visible.iter().filter(|group| has(group)).count();
         let mut status = self.cluster(service, access);
         status["topics"] = json!({
             "found": topics.len(),
@@ -176,8 +170,9 @@ impl Status {
         status["groups"] = json!({
             "total": visible.len(),
             "found": groups.len(),
-            "behind": count(Cause::is_problem),
-            "unknown": count(Cause::is_unknown),
+            "behind": count(GroupRow::is_problem),
+            "unknown": count(GroupRow::is_unknown),
+            "catching_up": count(GroupRow::is_catching_up),
             "missing_coordinators": self.view.missing_coordinators,
             "rows": groups.iter().take(query.groups.min(ROWS_MAX)).map(|group| group.to_json(now_ms)).collect::<Vec<_>>(),
         });
@@ -188,7 +183,7 @@ impl Status {
     fn cluster(&self, service: &Service, access: &Access) -> Value {
         if access.allows(Operation::DESCRIBE, Resource::CLUSTER) {
             let mut status = self.broker.clone();
-            let problems = self.problems.iter().map(|problem| problem.to_json(access));
+            let problems = self.problems.iter().map(|problem| problems::to_json(problem, access));
             let blocking = transactions::problems(&self.view.transactions, service, access, now_ms());
             status["problems"] = problems.chain(blocking).collect();
             return status;

@@ -6,14 +6,12 @@ use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::messages::describe_transactions::TransactionState;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
-use millrace_service::report::OpenTransaction;
+use millrace_service::report::{OpenTransaction, TRANSACTION_AGE_NORMAL_MS};
 use serde_json::{Value, json};
 
 use super::commands::{bootstrap_server, program};
 use super::view::View;
 
-/// Java's default of `transaction.timeout.ms`. An older transaction is a problem, and so is one beyond its own timeout.
-const AGE_NORMAL_MS: i64 = 60_000;
 /// Maximum number of partitions whose transaction is looked up for one view.
 const PARTITIONS_MAX: usize = 1000;
 /// Maximum number of transactions that the overview names.
@@ -91,7 +89,8 @@ impl Transaction {
     }
 
     pub(super) fn is_problem(&self, now_ms: i64) -> bool {
-        self.age_ms(now_ms) > self.timeout_ms.map_or(AGE_NORMAL_MS, |it| AGE_NORMAL_MS.min(it.into()))
+        self.age_ms(now_ms)
+            > self.timeout_ms.map_or(TRANSACTION_AGE_NORMAL_MS, |it| TRANSACTION_AGE_NORMAL_MS.min(it.into()))
     }
 
     /// The permission of DescribeProducers.

@@ -8,6 +8,7 @@ use millrace_coordinator::{GroupKind, GroupState};
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC, PartitionImage};
 use millrace_partitions::FetchIsolation;
 use millrace_protocol::Uuid;
+use millrace_protocol::groups::GroupVerdict;
 use millrace_protocol::messages::group_topics::GroupTopic;
 use millrace_service::Service;
 use millrace_service::controller::Fetching;
@@ -103,6 +104,8 @@ pub(super) struct View {
     pub(super) troubled_schedules: Vec<String>,
     /// The jobs of each queue.
     pub(super) jobs: HashMap<Arc<str>, Arc<Jobs>>,
+    /// The verdict on each group.
+    pub(super) verdicts: HashMap<Arc<str>, GroupVerdict>,
     remote: RemoteSearches,
 }
 
@@ -167,6 +170,7 @@ impl View {
             troubled_queues: Vec::new(),
             troubled_schedules: Vec::new(),
             jobs: HashMap::new(),
+            verdicts: HashMap::new(),
             remote,
         }
     }

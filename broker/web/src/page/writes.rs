@@ -1,10 +1,10 @@
 //! The rates of a cluster. Kafka's protocol has no request for a broker's counters, so writes are counted from the growth of
-//! the logs between two views. So is the progress of share groups. That happens only while a browser shows the page.
+//! the logs between two views. That happens only while a browser shows the page.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::sample::{self, GroupTotals, History, Sample, TopicTotals};
+use super::sample::{self, History, Sample, TopicTotals};
 use super::view::{Log, View};
 
 #[derive(Default)]
@@ -39,16 +39,7 @@ impl ClusterRates {
             (Arc::clone(&topic.name), totals)
         });
         self.written = topics.collect();
-        let groups = view.groups.values().map(|group| {
-            let mut totals = GroupTotals::default();
-            for commit in &group.commits {
-                if let Some(log) = view.log(&commit.topic, commit.index).filter(|_| commit.offset >= 0) {
-                    totals.add(commit.unfinished.map_or(commit.offset, |lag| log.end - lag), log.end);
-                }
-            }
-            (Arc::clone(&group.name), totals)
-        });
-        let sample = Sample::of_cluster(self.written.clone(), groups.collect());
+        let sample = Sample::of_cluster(self.written.clone());
         let Some(history) = &mut self.history else {
             self.history = Some(History::starting_with(sample));
             return None;

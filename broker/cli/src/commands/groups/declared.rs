@@ -2,6 +2,7 @@
 //! them, although they have a lag and can lose records.
 
 use millrace_client::{Admin, GroupDescription, GroupDetails, Target, TopicScope};
+use millrace_metadata::config::EARLIEST_TOPICS;
 use millrace_metadata::image::ResourceType;
 use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use millrace_protocol::messages::find_coordinator::FindCoordinatorRequest;
@@ -49,4 +50,17 @@ pub(super) async fn describe_declared(admin: &Admin, name: &str) -> Option<Group
         members: Vec::new(),
     };
     Some(GroupDetails { description, epochs: None })
+}
+
+/// A warning for each of these groups whose list of topics would outlive it.
+pub(super) async fn deletion_warnings(admin: &Admin, groups: Vec<String>) -> Vec<String> {
+    let groups = admin.list_group_topics(groups).await.unwrap_or_default();
+    let warnings = groups.into_iter().filter_map(|(group, topics)| {
+        topics.ok()??.iter().find(|topic| topic.is_listed)?;
+        Some(format!(
+            "group {group} keeps its {EARLIEST_TOPICS}, so its next member reads these topics from the beginning; to \
+             prevent that, run `millrace config unset group GROUP {EARLIEST_TOPICS}`"
+        ))
+    });
+    warnings.collect()
 }

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::declared::describe_declared;
 use super::lag::{GroupLag, PartitionLag, group_lag};
 use super::share::dead_letter_problems;
+use super::verdict::{self, Histories};
 use crate::commands::completion;
 use crate::commands::failure::Failure;
 use crate::commands::holds::describe_holds;
@@ -33,31 +34,23 @@ pub(super) struct DescribeArgs {
 
 /// Interval between two refreshes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Number of refreshes that the estimate is based on.
-const WATCH_SAMPLES: usize = 15;
 
 pub(super) async fn run(
     session: &Session,
     args: &DescribeArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    // The lag of each group at the last refreshes, the latest first.
-    let mut history = vec![Vec::new(); args.groups.len()];
+    let mut histories = Histories::new();
     let mut groups = read(session, &args.groups).await?;
     let mut newest: Option<Session> = None;
     loop {
-        for (lags, group) in history.iter_mut().zip(&groups) {
-            match group.as_ref().ok().and_then(GroupLag::records) {
-                Some(records) => lags.insert(0, records),
-                None => lags.clear(),
-            }
-            lags.truncate(WATCH_SAMPLES);
-        }
+        let described = groups.iter_mut().flatten().collect();
+        histories.judge(newest.as_ref().unwrap_or(session), described).await;
         if args.watch && screen.is_terminal() {
             // Move the cursor to the top left and clear the screen.
             screen.io().print("\x1b[H\x1b[J");
         }
-        show(&groups, &history, args, screen);
+        show(&groups, args, screen);
         groups.iter().flatten().flat_map(GroupLag::warnings).for_each(|warning| screen.warn(warning));
         let shares = groups.iter().flatten().filter(|lag| lag.is_share()).map(|lag| lag.group.group.clone());
         for problem in dead_letter_problems(newest.as_ref().unwrap_or(session), shares.collect()).await {
@@ -99,7 +92,7 @@ async fn read(session: &Session, names: &[String]) -> Result<Vec<Described>, Fai
     Ok(groups)
 }
 
-fn show(groups: &[Described], history: &[Vec<i64>], args: &DescribeArgs, screen: &mut Screen<'_>) {
+fn show(groups: &[Described], args: &DescribeArgs, screen: &mut Screen<'_>) {
     let groups = groups.iter().zip(&args.groups);
     if screen.is_json() {
         let unknown =
@@ -109,7 +102,7 @@ fn show(groups: &[Described], history: &[Vec<i64>], args: &DescribeArgs, screen:
         );
         return;
     }
-    for (at, ((lag, name), lags)) in groups.zip(history).enumerate() {
+    for (at, (lag, name)) in groups.enumerate() {
         if at > 0 {
             screen.line("");
         }
@@ -122,7 +115,7 @@ fn show(groups: &[Described], history: &[Vec<i64>], args: &DescribeArgs, screen:
             continue;
         };
         let mut fields = fields(lag);
-        fields.extend(trend(lags).map(|trend| ("trend", trend)));
+        fields.extend(verdict::trend(&lag.verdict).filter(|_| args.watch).map(|trend| ("trend", trend)));
         screen.fields(&fields);
         if !lag.partitions.is_empty() {
             screen.line("");
@@ -133,17 +126,6 @@ fn show(groups: &[Described], history: &[Vec<i64>], args: &DescribeArgs, screen:
             screen.table(&member_table(lag));
         }
     }
-}
-
-/// Estimates when the group has caught up, from its lag at the last refreshes.
-fn trend(lags: &[i64]) -> Option<String> {
-    let [now, .., before] = lags else { return None };
-    let interval_ms = (lags.len() - 1) as i64 * WATCH_INTERVAL.as_millis() as i64;
-    Some(match before - now {
-        _ if *now == 0 => "caught up".to_owned(),
-        ..=0 => "not catching up".to_owned(),
-        caught_up => format!("caught up in {}", units::duration(now.saturating_mul(interval_ms) / caught_up)),
-    })
 }
 
 fn is_missing(group: &Result<GroupDetails, ClientError>) -> bool {
@@ -246,6 +228,7 @@ fn json(lag: &GroupLag) -> Value {
         "members": group.members.iter().map(member).collect::<Value>(),
         "partitions": lag.partitions,
     });
+    verdict::add_json(&mut json, &lag.verdict);
     if let Some(topics) = &lag.topics {
         json["lost_records"] = json!(lag.lost_records());
         json["partitions_at_risk"] = json!(topics.iter().map(|topic| topic.at_risk.len()).sum::<usize>());
@@ -285,6 +268,11 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
     if let lost @ 1.. = lag.lost_records() {
         fields.push(("lost", units::plural(lost, "record")));
     }
+    fields.push(("verdict", lag.verdict.verdict().name().to_owned()));
+    if !lag.verdict.verdict().is_good() {
+        fields.push(("why", lag.verdict.explain()));
+    }
+    fields.extend(lag.verdict.record_command().map(|command| ("next record", command)));
     fields
 }
 
@@ -390,7 +378,7 @@ pub(super) mod tests {
     use crate::io::Io;
     use expect_test::expect;
     use millrace_client::{BrokerNode, GroupDescription, TopicPartition};
-    use millrace_protocol::groups::GroupKind;
+    use millrace_protocol::groups::{GroupKind, GroupVerdict, History, judge};
 
     pub(in super::super) fn sample() -> GroupLag {
         let partition = |partition, committed, lag, lag_seconds, client_id: Option<&str>| PartitionLag {
@@ -427,15 +415,11 @@ pub(super) mod tests {
             partition(1, Some(20), 100, Some(12.5), Some("app")),
             partition(2, None, 120, None, None),
         ];
-        GroupLag { group, kind: GroupKind::Classic, epochs: None, partitions, topics: None }
-    }
-
-    #[test]
-    fn estimates_when_a_group_has_caught_up() {
-        assert_eq!(trend(&[10]), None);
-        assert_eq!(trend(&[1200, 1210, 1220]).as_deref(), Some("caught up in 4m 0s"));
-        assert_eq!(trend(&[10, 9]).as_deref(), Some("not catching up"));
-        assert_eq!(trend(&[0, 9]).as_deref(), Some("caught up"));
+        let verdict = GroupVerdict::default();
+        let mut lag =
+            GroupLag { group, kind: GroupKind::Classic, epochs: None, partitions, topics: None, verdict };
+        lag.verdict = judge(&mut History::default(), &verdict::sample(&lag, 0), None);
+        lag
     }
 
     #[test]
@@ -454,6 +438,8 @@ pub(super) mod tests {
             coordinator  1 (127.0.0.1:9092)
             assignor     range
             lag          220 records, the oldest 12.5 s ago
+            verdict      not-measured
+            why          Has unread records; its speed is not known yet
             TOPIC   PARTITION  COMMITTED  END  LAG  LAG TIME  CLIENT  HOST
             orders          0        120  120    0         0  app     127.0.0.1
             orders          1         20  120  100    12.5 s  app     127.0.0.1
@@ -468,7 +454,7 @@ pub(super) mod tests {
     fn describes_a_group_as_json() {
         let mut lag = sample();
         lag.partitions.truncate(1);
-        expect![[r#"{"assignor":"range","coordinator":1,"group":"billing","lag":0,"max_lag_seconds":0.0,"members":[{"client_id":"app","host":"127.0.0.1","instance_id":null,"member_id":"app-7","partitions":2,"topics":["orders"]}],"partitions":[{"client_id":"app","committed":120,"end":120,"host":"127.0.0.1","lag":0,"lag_seconds":0.0,"member_id":"app-7","partition":0,"topic":"orders"}],"protocol_type":"consumer","state":"Stable","type":"classic"}"#]]
+        expect![[r#"{"assignor":"range","coordinator":1,"group":"billing","lag":0,"max_lag_seconds":0.0,"members":[{"client_id":"app","host":"127.0.0.1","instance_id":null,"member_id":"app-7","partitions":2,"topics":["orders"]}],"partitions":[{"client_id":"app","committed":120,"end":120,"host":"127.0.0.1","lag":0,"lag_seconds":0.0,"member_id":"app-7","partition":0,"topic":"orders"}],"protocol_type":"consumer","state":"Stable","type":"classic","verdict":"not-measured","wait_seconds":0.0,"why":"Has unread records; its speed is not known yet"}"#]]
             .assert_eq(&json(&lag).to_string());
     }
 }

@@ -8,7 +8,7 @@ use millrace_client::{
     OffsetSpec, TopicPartition,
 };
 use millrace_protocol::ErrorCode;
-use millrace_protocol::groups::{self, GroupKind, Progress, lag_seconds};
+use millrace_protocol::groups::{self, GroupKind, GroupVerdict, Progress, lag_seconds};
 use serde::Serialize;
 
 use super::losses::{Commit, loss_warnings, skip_warning};
@@ -64,6 +64,8 @@ pub(super) struct GroupLag {
     pub(super) partitions: Vec<PartitionLag>,
     /// `None` for a share group, and if the coordinator does not describe them.
     pub(super) topics: Option<Vec<GroupTopic>>,
+    /// Set by [`Histories::judge`](super::verdict::Histories::judge).
+    pub(super) verdict: GroupVerdict,
 }
 
 impl GroupLag {
@@ -197,6 +199,7 @@ pub(super) async fn group_lag(session: &Session, group: GroupDetails) -> Result<
         epochs: group.epochs,
         partitions,
         topics,
+        verdict: GroupVerdict::default(),
     })
 }
 

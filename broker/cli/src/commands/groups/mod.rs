@@ -7,6 +7,7 @@ pub(crate) mod losses;
 pub(crate) mod readers;
 pub(crate) mod reset;
 pub(crate) mod share;
+mod verdict;
 
 use clap::{Args, Subcommand};
 use millrace_client::{GroupListing, ListGroupsOptions, TopicScope};
@@ -153,6 +154,8 @@ async fn list(session: &Session, args: ListArgs, screen: &mut Screen<'_>) -> Res
             Err(failure) => screen.warn(failure.message),
         }
     }
+    let described = rows.iter_mut().filter_map(|(_, lag)| lag.as_mut()).collect();
+    verdict::Histories::new().judge(session, described).await;
     if screen.is_json() {
         screen.json(&rows.iter().map(json).collect::<Value>());
     } else {
@@ -179,6 +182,7 @@ fn json((group, lag): &Row) -> Value {
         json["topics"] = json!(topics(lag));
         json["lag"] = json!(lag.records());
         json["max_lag_seconds"] = json!(lag.seconds());
+        verdict::add_json(&mut json, &lag.verdict);
     }
     json
 }
@@ -208,6 +212,9 @@ fn table(rows: &[Row]) -> Table {
                 let known = lag.as_ref().filter(|lag| lag.records().is_some());
                 known.map_or_else(Cell::unknown, |lag| lag_time(lag.seconds()))
             }),
+            left("VERDICT", |(_, lag)| {
+                lag.as_ref().map_or_else(Cell::unknown, |lag| verdict::cell(lag.verdict.verdict()))
+            }),
         ],
     )
 }
@@ -216,6 +223,9 @@ async fn delete(session: &Session, args: DeleteArgs, screen: &mut Screen<'_>) ->
     // Reports an unknown group before it asks for confirmation.
     for (name, group) in describe_any(session, args.groups.clone()).await {
         existing(session, &name, group).await?;
+    }
+    for warning in declared::deletion_warnings(session.admin(), args.groups.clone()).await {
+        screen.warn(warning);
     }
     let question = format!("delete {} and all committed offsets?", args.groups.join(", "));
     screen.confirm(&question, args.yes)?;
@@ -248,12 +258,12 @@ mod tests {
             row("old", "Empty", "", None),
         ];
         expect![[r#"
-            GROUP    STATE   PROTOCOL  TYPE     MEMBERS  TOPICS  LAG  LAG TIME
-            billing  Stable  consumer  classic        1       1  220    12.5 s
-            old      Empty   -         classic        ?       ?    ?         ?
+            GROUP    STATE   PROTOCOL  TYPE     MEMBERS  TOPICS  LAG  LAG TIME  VERDICT
+            billing  Stable  consumer  classic        1       1  220    12.5 s  not-measured
+            old      Empty   -         classic        ?       ?    ?         ?  ?
         "#]]
         .assert_eq(&table(&rows).render(false));
-        expect![[r#"{"group":"billing","lag":220,"max_lag_seconds":12.5,"members":1,"protocol_type":"consumer","state":"Stable","topics":1,"type":"classic"}"#]]
+        expect![[r#"{"group":"billing","lag":220,"max_lag_seconds":12.5,"members":1,"protocol_type":"consumer","state":"Stable","topics":1,"type":"classic","verdict":"not-measured","wait_seconds":0.0,"why":"Has unread records; its speed is not known yet"}"#]]
             .assert_eq(&json(&rows[0]).to_string());
     }
 }

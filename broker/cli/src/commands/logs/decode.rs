@@ -6,7 +6,9 @@ use std::path::Path;
 use bytes::Bytes;
 use clap::ValueEnum;
 use millrace_protocol::messages::group_records as g;
-use millrace_protocol::messages::group_topics::{GroupTopicKey, GroupTopicValue, SettledOffsets};
+use millrace_protocol::messages::group_topics::{
+    GroupTopicKey, GroupTopicValue, SettledOffsets, StoredVerdict,
+};
 use millrace_protocol::messages::metadata_records as m;
 use millrace_protocol::messages::share_records as s;
 use millrace_protocol::messages::transaction_records as t;
@@ -323,7 +325,7 @@ macro_rules! plain_values {
     };
 }
 
-plain_values!(bool, i8, i16, u16, i32, i64, String);
+plain_values!(bool, i8, i16, u16, i32, u32, i64, String);
 
 impl ToJson for Uuid {
     fn to_json(&self) -> Value {
@@ -365,8 +367,10 @@ messages! {
     g::GroupMetadataKey { group }
     GroupTopicKey { group_id, topic }
     GroupTopicValue {
-        topic_id, initial_partitions, unsubscribed_timestamp_ms, lost_records, lost_timestamp_ms, settled
+        topic_id, initial_partitions, unsubscribed_timestamp_ms, lost_records, lost_timestamp_ms, settled, verdict,
+        is_group_deleted
     }
+    StoredVerdict { code, partition, committed, wait_ms, departures, timestamp_ms, pause_ms, learned_patience_ms }
     SettledOffsets { partition, start_offset, end_offset }
     g::ConsumerProtocolSubscription { topics, user_data, owned_partitions, generation_id, rack_id }
     g::SubscriptionTopicPartition { topic, partitions }

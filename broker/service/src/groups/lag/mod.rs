@@ -3,6 +3,7 @@
 
 pub mod queues;
 mod retention;
+mod verdicts;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -17,6 +18,7 @@ use millrace_protocol::groups::{Progress, lag, lag_seconds};
 
 use self::queues::Queue;
 pub use self::retention::watch_retention;
+pub use self::verdicts::watch_groups;
 use crate::leader::{LATEST, Visibility};
 use crate::principal::Principal;
 use crate::service::Service;

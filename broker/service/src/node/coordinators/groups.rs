@@ -2,11 +2,13 @@
 //! creates that topic.
 
 mod beyond_end;
+mod histories;
 mod losses;
 mod share;
 mod starts;
 mod transactions;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -20,15 +22,17 @@ use millrace_coordinator::{
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC};
 use millrace_network::Peers;
 use millrace_partitions::Partitions;
-use millrace_protocol::ErrorCode;
 use millrace_protocol::records::Compression;
 use millrace_protocol::wire::EncodeError;
+use millrace_protocol::{ErrorCode, Uuid};
 use millrace_runtime::rate_limit::RateLimited;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
+use self::histories::Histories;
+pub(crate) use self::histories::Sampled;
 pub(crate) use self::losses::{Findings, Risks};
 use super::runtime::Runtime;
 use super::shard::{CoordinatorResult, CoordinatorShard, Producer, RuntimeSettings};
@@ -58,6 +62,18 @@ pub struct Groups {
     /// The result of the last comparison with retention.
     risks: ArcSwap<Risks>,
     beyond_end: ArcSwap<beyond_end::Commits>,
+    /// By topic, partition and the position of some group.
+    pub(crate) skipped: Mutex<BTreeMap<(Uuid, i32, i64), Skipped>>,
+}
+
+/// How far the transaction markers and aborted records after a position are known to reach.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Skipped {
+    pub(crate) offset: i64,
+    /// Whether a record follows.
+    pub(crate) is_done: bool,
+    /// When a verdict has last needed it, on the monotonic clock.
+    pub(crate) used_ms: i64,
 }
 
 /// Runs the timers of all groups and follows the metadata, until it is cancelled.
@@ -90,6 +106,7 @@ impl Groups {
                 refused_consumers: Mutex::default(),
                 risks: ArcSwap::default(),
                 beyond_end: ArcSwap::default(),
+                skipped: Mutex::default(),
             }
         })
     }
@@ -179,6 +196,9 @@ enum Record {
 /// The groups of one partition.
 struct GroupShard {
     groups: Shard,
+    /// They are not replicated, so a read may change them.
+    histories: RefCell<Histories>,
+    is_loaded: bool,
     partition: i32,
     /// Ends the commands of this shard. Its successor repeats them.
     dropped: CancellationToken,
@@ -231,7 +251,13 @@ impl CoordinatorShard for GroupShard {
         let config = &context.config.load().groups;
         let mut groups = Shard::new(settings(config), fastrand::u64(..));
         groups.set_reads_added_partitions(config.reads_added_partitions);
-        Self { groups, partition, dropped: CancellationToken::new() }
+        Self {
+            groups,
+            histories: RefCell::default(),
+            is_loaded: false,
+            partition,
+            dropped: CancellationToken::new(),
+        }
     }
 
     fn encode(record: &Record) -> Result<(Bytes, Option<Bytes>), EncodeError> {
@@ -251,7 +277,14 @@ impl CoordinatorShard for GroupShard {
     fn replay(&mut self, _offset: i64, producer: Option<Producer>, record: &Record) {
         match (record, producer) {
             (Record::Group(record), Some(producer)) => self.groups.replay_transactional(producer.id, record),
-            (Record::Group(record), None) => self.groups.replay(record),
+            (Record::Group(record), None) => {
+                if self.is_loaded
+                    && let Some((group, members)) = self.groups.departures(record)
+                {
+                    self.histories.get_mut().add_departures(group, members);
+                }
+                self.groups.replay(record);
+            }
             (Record::Topic(record), _) => self.groups.replay_topic(record),
         }
     }
@@ -265,6 +298,7 @@ impl CoordinatorShard for GroupShard {
         if groups > 0 {
             info!(partition = self.partition, groups, records, "consumer groups loaded");
         }
+        self.is_loaded = true;
         self.call(|groups| groups.on_loaded(now))
     }
 
@@ -295,6 +329,11 @@ impl CoordinatorShard for GroupShard {
     fn handle(&mut self, token: Token, input: Input, now: Now) -> CoordinatorResult<Self> {
         let is_commit = matches!(input, Input::Commit(_));
         let result = self.call(|groups| groups.handle(token, input, now));
+        if let Some((_, Reply::DeleteGroups(results))) = result.replies.last() {
+            for deleted in results.iter().filter(|result| result.error_code.is_ok()) {
+                self.histories.get_mut().forget(&deleted.group_id);
+            }
+        }
         CoordinatorResult { is_atomic: is_commit || result.is_atomic, ..result }
     }
 
@@ -399,7 +438,6 @@ fn settings(config: &GroupsConfig) -> Settings {
 #[cfg(test)]
 mod tests {
     use millrace_coordinator::{Client, Commit, ConsumerHeartbeat, ShareGroupRecord, TopicFilter};
-    use millrace_protocol::Uuid;
     use millrace_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
     use millrace_protocol::messages::group_records::{OffsetCommitKey, OffsetCommitValue};
     use millrace_protocol::messages::heartbeat::HeartbeatRequest;

@@ -12,7 +12,7 @@ mod shard;
 mod share_states;
 mod transactions;
 
-pub(crate) use self::groups::{Findings, PartitionId, Risks};
+pub(crate) use self::groups::{Findings, PartitionId, Risks, Sampled};
 pub use self::groups::{Groups, run_timers};
 pub use self::marker_writer::MarkerWriter;
 pub use self::runtime::partition_for;

@@ -80,6 +80,17 @@ impl Leaders<'_> {
         timestamps: BTreeMap<PartitionId, i64>,
         timeout: Duration,
     ) -> Offsets {
+        self.isolated_offsets(image, timestamps, FetchIsolation::HighWatermark, timeout).await
+    }
+
+    /// As [`Leaders::remote_offsets`], up to the end that `isolation` allows.
+    pub(crate) async fn isolated_offsets(
+        self,
+        image: &ClusterImage,
+        timestamps: BTreeMap<PartitionId, i64>,
+        isolation: FetchIsolation,
+        timeout: Duration,
+    ) -> Offsets {
         let mut by_leader: BTreeMap<i32, BTreeMap<PartitionId, i64>> = BTreeMap::new();
         for (id, timestamp) in timestamps {
             if let Some(partition) = image.topics.by_id(id.0).and_then(|topic| topic.partition(id.1)) {
@@ -89,7 +100,7 @@ impl Leaders<'_> {
         by_leader.remove(&self.node_id);
         let requests = by_leader.into_iter().map(|(leader, timestamps)| {
             let is_search = timestamps.values().any(|timestamp| *timestamp >= 0);
-            let query = OffsetQuery::new(timestamps);
+            let query = OffsetQuery { isolation, ..OffsetQuery::new(timestamps) };
             tokio::time::timeout(timeout, async move {
                 if is_search {
                     let connection = self.connect(image, leader).await?;

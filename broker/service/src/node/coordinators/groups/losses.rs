@@ -36,6 +36,14 @@ fn is_at_risk(risks: &Risks, id: PartitionId, offset: i64) -> bool {
     risks.get(&id).is_some_and(|safe_from| offset < *safe_from)
 }
 
+/// The groups of all coordinators that have `consumer.earliest.topics`.
+pub(super) fn listing_groups(image: &ClusterImage) -> impl Iterator<Item = &str> {
+    let configs = image.configs.iter();
+    let listing =
+        configs.filter(|(kind, _, own)| *kind == ResourceType::Group && own.contains_key(EARLIEST_TOPICS));
+    listing.map(|(_, group, _)| group)
+}
+
 /// Logs the offsets that the records of a timer delete, which only expiry does. There is no rate limit, because many groups
 /// expire at once, and nothing else remains of them.
 pub(super) fn log_expired_offsets(records: &[Record]) {
@@ -95,12 +103,13 @@ impl Groups {
         image: &ClusterImage,
         mut visit: impl FnMut(&Arc<str>, &TopicPositions<'_>),
     ) {
-        let configs = image.configs.iter();
-        let listing = configs
-            .filter(|(kind, _, own)| *kind == ResourceType::Group && own.contains_key(EARLIEST_TOPICS));
-        let mut unvisited: BTreeSet<&str> = listing.map(|(_, group, _)| group).collect();
-        let mut visit_group =
-            |shard: &Shard, id: &Arc<str>| shard.positions(image, id).for_each(|topic| visit(id, &topic));
+        let mut unvisited: BTreeSet<&str> = listing_groups(image).collect();
+        let mut visit_group = |shard: &Shard, id: &Arc<str>| {
+            shard
+                .positions(image, id)
+                .filter(|topic| !topic.is_group_deleted)
+                .for_each(|topic| visit(id, &topic));
+        };
         let shards = self.runtime.read_all(|shard| {
             for id in shard.groups.group_ids() {
                 unvisited.remove(&**id);

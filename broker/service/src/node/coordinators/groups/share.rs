@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 use tracing::warn;
 
 use super::Groups;
+use crate::leader::Offsets;
 
 /// The wait before the result of a command is passed to its shard again.
 const RETRY: Duration = Duration::from_millis(100);
@@ -133,13 +134,23 @@ impl Groups {
         topics: Option<Vec<RequestTopic>>,
         deadline: Instant,
     ) -> Result<Vec<ResponseTopic>, ErrorCode> {
+        Ok(self.share_offsets_and_ends(group, topics, deadline).await?.0)
+    }
+
+    /// [`Groups::share_offsets`], and the end offsets from which the lags were computed.
+    pub(crate) async fn share_offsets_and_ends(
+        &self,
+        group: &str,
+        topics: Option<Vec<RequestTopic>>,
+        deadline: Instant,
+    ) -> Result<(Vec<ResponseTopic>, Offsets), ErrorCode> {
         let image = self.metadata.load();
         let mut added: BTreeSet<Key> = BTreeSet::new();
         let topics = match topics {
             Some(topics) => topics,
             None => {
                 let Some(topics) = self.read(group, |shard| shard.share_partitions(group))? else {
-                    return Ok(Vec::new());
+                    return Ok(Default::default());
                 };
                 let mut topics: Vec<(Uuid, Vec<i32>)> =
                     topics.into_iter().filter(|(_, partitions)| !partitions.is_empty()).collect();
@@ -189,9 +200,9 @@ impl Groups {
                 .filter(|found| found.lag != 0 || !added.contains(&(topic_id, found.partition_index)));
             ResponseTopic { partitions: partitions.collect(), topic_name, topic_id }
         });
-        Ok(topics
-            .filter(|topic| !topic.partitions.is_empty() || !added.contains(&(topic.topic_id, 0)))
-            .collect())
+        let topics =
+            topics.filter(|topic| !topic.partitions.is_empty() || !added.contains(&(topic.topic_id, 0)));
+        Ok((topics.collect(), ends))
     }
 
     /// Whether a share group has no start offset in a partition of this topic, or that is unknown.

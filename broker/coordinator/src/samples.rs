@@ -1,0 +1,90 @@
+//! The members and commits of a group as the input of the verdict on its lag.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use millrace_metadata::image::ClusterImage;
+use millrace_protocol::Message;
+use millrace_protocol::groups::{MemberSample, Sample};
+use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
+use millrace_protocol::wire::Reader;
+
+use crate::any_group::{AnyGroup, CONSUMER_PROTOCOL_TYPE, GroupState};
+use crate::consumer::ConsumerRecord;
+use crate::record::GroupRecord;
+use crate::shard::{Now, Shard};
+
+/// The partitions in the assignment of a classic consumer, by topic. An invalid assignment has none.
+pub(crate) fn decode_assignment(assignment: &Bytes) -> Vec<(String, Vec<i32>)> {
+    let mut reader = Reader::new(assignment.clone());
+    // Version 0 is a prefix of all later versions.
+    let decoded = reader.read_i16().and_then(|_| ConsumerProtocolAssignment::decode(&mut reader, 0));
+    let topics = decoded.into_iter().flat_map(|decoded| decoded.assigned_partitions);
+    topics.map(|assigned| (assigned.topic, assigned.partitions)).collect()
+}
+
+impl Shard {
+    /// A consumer group, which need not exist, without the offsets of the logs. `abandoned` are topics that it has read,
+    /// although it may have neither a commit nor a subscriber there.
+    #[must_use]
+    pub fn sample(&self, image: &ClusterImage, id: &str, abandoned: &BTreeSet<&str>, now: Now) -> Sample {
+        let group = self.groups().get(id).filter(|group| !group.is_empty());
+        let members = match group {
+            Some(AnyGroup::Classic(group)) => Vec::from_iter(group.members.values().map(|member| {
+                let assignment =
+                    if group.is_consumer() { decode_assignment(&member.assignment) } else { Vec::new() };
+                MemberSample::new(&member.id, &member.client.id, &member.client.host, assignment)
+            })),
+            Some(AnyGroup::Consumer(group)) => group.sample_members(image),
+            Some(AnyGroup::Share(_)) | None => Vec::new(),
+        };
+
+        let mut names = self.topic_names(image, id);
+        names.extend(abandoned);
+        let is_rebalancing = group.is_some_and(|group| group.state() != GroupState::Stable);
+        let topics = names.into_iter().filter_map(|name| {
+            let positions =
+                self.positions_in(image, id, name).filter(|positions| !positions.is_group_deleted)?;
+            // The first members of a classic group have no subscriptions until they have joined.
+            let has_members = group.is_some_and(|group| {
+                group.is_subscribed_to(name) || (is_rebalancing && group.subscribed_topics().is_empty())
+            });
+            Some(positions.sample(has_members, abandoned.contains(name), now))
+        });
+
+        let mut sample = Sample::new(now.steady_ms, members, topics.collect());
+        sample.is_rebalancing = is_rebalancing;
+        sample
+    }
+
+    /// The number of members of a share group. `None` if there is no such share group.
+    #[must_use]
+    pub fn share_members(&self, id: &str) -> Option<usize> {
+        Some(self.committed.share_groups.get(id)?.member_count())
+    }
+
+    /// The group and the members that a record will remove when it is replayed. A member that crashes on its first record
+    /// can come and go between two samples.
+    #[must_use]
+    pub fn departures<'a>(&self, record: &'a GroupRecord) -> Option<(&'a str, Vec<MemberSample>)> {
+        match record {
+            GroupRecord::GroupMetadata(key, Some(next)) if next.protocol_type == CONSUMER_PROTOCOL_TYPE => {
+                let previous = self.committed.group(&key.group)?.metadata.as_ref()?;
+                let staying: BTreeSet<_> = next.members.iter().map(|member| &member.member_id).collect();
+                let departed = previous.members.iter().filter(|member| !staying.contains(&member.member_id));
+                let departed = departed.map(|member| {
+                    let mut partitions = decode_assignment(&member.assignment);
+                    // The group's leader can assign anything.
+                    partitions.retain(|(topic, _)| self.stored_topics.named(&key.group, topic).is_some());
+                    MemberSample::new(&member.member_id, &member.client_id, &member.client_host, partitions)
+                });
+                Some((&key.group, departed.collect()))
+            }
+            GroupRecord::Consumer(ConsumerRecord::Assignment(key, None)) => {
+                let group = self.committed.consumer_groups.get(key.group_id.as_str())?;
+                Some((&key.group_id, vec![group.sample_member(&self.metadata.image, &key.member_id)?]))
+            }
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Keeps what the verdicts on a shard's groups need between two samples, and stores what the next coordinator needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use millrace_coordinator::{GroupTopicRecord, Now, Reply, Shard};
+use millrace_metadata::config::patience;
+use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC, ResourceType};
+use millrace_protocol::groups::{GroupVerdict, History, MemberSample, Sample, judge};
+use millrace_runtime::clock::{now_ms, steady_ms};
+
+use super::losses::listing_groups;
+use super::{GroupShard, Groups, Record};
+use crate::coordinators::shard::CoordinatorResult;
+
+/// Further members that leave between two samples are noticed only if a sample has seen them.
+const DEPARTED_MAX: usize = 16;
+
+/// By group id. They end with their shard.
+#[derive(Default)]
+pub(super) struct Histories(BTreeMap<Arc<str>, Watched>);
+
+#[derive(Default)]
+struct Watched {
+    history: History,
+    departed: Vec<MemberSample>,
+}
+
+/// A group before the offsets of its logs are read.
+pub(crate) enum Sampled {
+    Consumers(Sample),
+    Queue { has_members: bool },
+}
+
+impl Histories {
+    pub(super) fn add_departures(&mut self, group: &str, members: Vec<MemberSample>) {
+        let departed = &mut self.0.entry(group.into()).or_default().departed;
+        departed.extend(members.into_iter().take(DEPARTED_MAX - departed.len()));
+    }
+
+    pub(super) fn forget(&mut self, group: &str) {
+        self.0.remove(group);
+    }
+}
+
+impl Watched {
+    fn abandoned_topics(&self) -> BTreeSet<&str> {
+        let left =
+            self.departed.iter().flat_map(|member| &member.partitions).map(|(topic, _)| topic.as_str());
+        self.history.abandoned_topics().chain(left).collect()
+    }
+
+    fn records(&self, shard: &Shard, image: &ClusterImage, group: &str) -> Vec<GroupTopicRecord> {
+        let records = shard.positions(image, group).filter_map(|topic| {
+            topic.store_verdict(self.history.to_store(
+                &topic.topic.name,
+                topic.stored_verdict()?,
+                now_ms(),
+            )?)
+        });
+        records.collect()
+    }
+}
+
+impl Groups {
+    /// The groups to judge. Those that only list topics may belong to other brokers. A crashing group without commits can
+    /// expire between two restarts, and then has only its history.
+    pub(crate) fn judged_groups(&self, image: &ClusterImage) -> Vec<Arc<str>> {
+        let mut ids: BTreeSet<Arc<str>> = listing_groups(image).map(Arc::from).collect();
+        let shards = self.runtime.read_all(|shard| {
+            ids.extend(shard.groups.group_ids().chain(shard.histories.borrow().0.keys()).cloned());
+        });
+        shards.for_each(drop);
+        ids.into_iter().collect()
+    }
+
+    /// `None` if this broker is not the coordinator.
+    pub(crate) fn sample(&self, image: &ClusterImage, group: &str) -> Option<Sampled> {
+        let sample = |shard: &GroupShard| {
+            if let Some(members) = shard.groups.share_members(group) {
+                return Sampled::Queue { has_members: members > 0 };
+            }
+            let histories = shard.histories.borrow();
+            let watched = histories.0.get(group);
+            let abandoned = watched.map(Watched::abandoned_topics).unwrap_or_default();
+            let now = Now { wall_ms: now_ms(), steady_ms: steady_ms() };
+            let mut sample = shard.groups.sample(image, group, &abandoned, now);
+            sample.departed = watched.map(|watched| watched.departed.clone()).unwrap_or_default();
+            Sampled::Consumers(sample)
+        };
+        self.runtime.read(group, sample).ok()
+    }
+
+    /// Adds a complete sample to the group's history. `None` if this broker is not the coordinator any more.
+    pub(crate) fn judge(
+        &self,
+        image: &ClusterImage,
+        group: &Arc<str>,
+        mut sample: Sample,
+    ) -> Option<GroupVerdict> {
+        let judge_in = |shard: &GroupShard| {
+            let mut histories = shard.histories.borrow_mut();
+            let watched = histories.0.entry(Arc::clone(group)).or_default();
+            for topic in &sample.topics {
+                let positions = shard.groups.positions_in(image, group, &topic.name);
+                if let Some(stored) = positions.as_ref().and_then(|positions| positions.stored_verdict()) {
+                    watched.history.resume(topic, stored, now_ms());
+                }
+            }
+
+            // Samples that were taken at the same time have the same departures, which must count once.
+            let is_sampled =
+                |member: &mut MemberSample| sample.departed.iter().any(|sampled| sampled.id == member.id);
+            sample.departed = watched.departed.extract_if(.., is_sampled).collect();
+            watched.departed.shrink_to_fit();
+
+            let mut verdict =
+                judge(&mut watched.history, &sample, patience(image.configs.of(ResourceType::Group, group)));
+            verdict.group_id = group.to_string();
+            let has_records = !watched.records(&shard.groups, image, group).is_empty();
+            if sample.topics.is_empty() && watched.departed.is_empty() {
+                histories.forget(group);
+            }
+            (verdict, has_records.then_some(shard.partition))
+        };
+        let (verdict, outdated_partition) = self.runtime.read(group, judge_in).ok()?;
+        if outdated_partition.is_some_and(|index| self.accepts_writes(index)) {
+            self.store_verdicts(image, group);
+        }
+        Some(verdict)
+    }
+
+    /// Groups stall when their commits cannot be written. A failed write of that verdict would unload their shard.
+    fn accepts_writes(&self, index: i32) -> bool {
+        self.partitions.replica(GROUP_METADATA_TOPIC, index).is_ok_and(|replica| {
+            replica.check_insync_replicas().is_ok()
+                && self.partitions.disk_error(replica.data_dir()).is_none()
+        })
+    }
+
+    /// Does not wait for the records: without them, the next coordinator only measures again.
+    fn store_verdicts(&self, image: &ClusterImage, group: &str) {
+        let started = self.runtime.start_with(group, |shard, token, _| {
+            let watched = shard.histories.get_mut().0.get(group);
+            let records =
+                watched.into_iter().flat_map(|watched| watched.records(&shard.groups, image, group));
+            CoordinatorResult {
+                records: records.map(Record::Topic).collect(),
+                is_atomic: false,
+                replies: vec![(token, Reply::Executed)],
+                ..CoordinatorResult::default()
+            }
+        });
+        drop(started);
+    }
+
+    /// Adds the last hour to each topic, unless the group has just moved to another coordinator.
+    pub(crate) fn add_charts(&self, verdict: &mut GroupVerdict) {
+        let _ = self.runtime.read(&verdict.group_id, |shard| {
+            if let Some(watched) = shard.histories.borrow().0.get(verdict.group_id.as_str()) {
+                verdict.topics.iter_mut().for_each(|topic| topic.chart = watched.history.chart(&topic.name));
+            }
+        });
+    }
+}
