@@ -1,3 +1,22 @@
+{{- /*
+Removes the groups for which the operator has the given metric. Its label namespace is that of the ConsumerGroup, so in a
+namespace without that cluster, only the names of cluster and group can be compared.
+*/}}
+{{- define "millrace.unlessResource" -}}
+unless on (namespace, app_kubernetes_io_instance, group)
+label_replace({{ . }}, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+unless on (app_kubernetes_io_instance, group)
+(label_replace({{ . }}, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+unless on (namespace, app_kubernetes_io_instance) millrace_ready)
+{{- end }}
+{{- /* The losses of groups that have had no consumer in the last hour, and have no ConsumerGroup. */}}
+{{- define "millrace.lossesOfStoppedGroups" -}}
+label_replace(millrace_group_last_loss_timestamp_seconds, "group", "$1", "consumergroup", "(.+)")
+unless on (namespace, app_kubernetes_io_instance, consumergroup) max_over_time(kafka_consumergroup_members[1h]) > 0
+unless on (namespace, app_kubernetes_io_instance, group)
+max_over_time(millrace_group_verdict{verdict=~"crashing|stalled|falling-behind|catching-up"}[1h])
+{{ include "millrace.unlessResource" "millrace_consumer_group_members" }}
+{{- end }}
 {{- if ((.Values.metrics).rules).enabled }}
 {{- $rules := .Values.metrics.rules }}
 {{- $runbook := printf "%s/blob/main/charts/millrace/RUNBOOK.md" .Chart.Home }}
@@ -256,12 +275,26 @@ spec:
             summary: {{ "'retention will soon delete records of {{ $labels.topic }} that group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} has not read'" }}
             runbook_url: {{ $runbook }}#millraceunreadrecordsatrisk
         - alert: MillraceUnreadRecordsDeleted
-          expr: time() - max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (millrace_group_last_loss_timestamp_seconds) < 3600
+          expr: >-
+            time() - max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (millrace_group_last_loss_timestamp_seconds) < 3600
+            unless on (namespace, app_kubernetes_io_instance, consumergroup) (
+            {{- include "millrace.lossesOfStoppedGroups" . | nindent 12 }}
+            )
           labels:
             severity: critical
           annotations:
             summary: {{ "'records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had read them'" }}
             runbook_url: {{ $runbook }}#millraceunreadrecordsdeleted
+        - alert: MillraceStoppedGroupLosesRecords
+          expr: >-
+            time() - max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (
+            {{- include "millrace.lossesOfStoppedGroups" . | nindent 12 }}
+            ) < 3600
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ "'records of {{ $labels.topic }} were deleted while group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had no consumer'" }}
+            runbook_url: {{ $runbook }}#millracestoppedgrouplosesrecords
         - alert: MillraceCommitBeyondEnd
           expr: max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (max_over_time(millrace_group_partitions_beyond_end[15m])) > 0
           labels:
@@ -303,23 +336,29 @@ spec:
             description: {{ "'Run: kubectl -n {{ $labels.namespace }} describe consumergroup {{ $labels.name }}'" }}
             runbook_url: {{ $runbook }}#millraceconsumergrouplagging
         {{- if gt (int $rules.lagSeconds) 0 }}
-        # For groups without a ConsumerGroup that has maxLag.
+        # A ConsumerGroup's maxLag replaces lagSeconds, and brokers of earlier versions have no verdict. The subquery bridges the
+        # move of a coordinator.
         - alert: MillraceConsumerGroupBehind
           expr: >-
-            kafka_consumergroup_group_max_lag_seconds > {{ int $rules.lagSeconds }}
-            unless on (namespace, app_kubernetes_io_instance, group)
-            label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            max by (namespace, app_kubernetes_io_instance, group) (max_over_time((
+            (millrace_group_wait_seconds > {{ int $rules.lagSeconds }}
+            and ignoring (verdict) millrace_group_verdict{verdict=~"falling-behind|blocked|stalled|no-members"}
+            unless on (namespace, app_kubernetes_io_instance, group) millrace_share_group_members
+            or kafka_consumergroup_group_max_lag_seconds > {{ int $rules.lagSeconds }}
+            unless on (namespace, app_kubernetes_io_instance, group) millrace_group_verdict)
+            {{- include "millrace.unlessResource" "millrace_consumer_group_lagging" | nindent 12 }}
+            or millrace_group_wait_seconds and ignoring (verdict) millrace_group_verdict{verdict="crashing"}
+            )[1m:15s]))
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: {{ "'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ $value | humanizeDuration }} behind'" }}
+            summary: {{ `'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ if $value }}{{ $value | humanizeDuration }} {{ end }}behind{{ with printf "millrace_group_verdict{namespace=%q,app_kubernetes_io_instance=%q,group=%q}" $labels.namespace $labels.app_kubernetes_io_instance $labels.group | query }}: {{ . | first | label "verdict" }}{{ end }}'` }}
             runbook_url: {{ $runbook }}#millraceconsumergroupbehind
         - alert: MillraceShareGroupBehind
           expr: >-
             max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_oldest_record_age_seconds) > {{ int $rules.lagSeconds }}
-            unless on (namespace, app_kubernetes_io_instance, group)
-            label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            {{- include "millrace.unlessResource" "millrace_consumer_group_lagging" | nindent 12 }}
           for: 5m
           labels:
             severity: warning
@@ -331,8 +370,7 @@ spec:
             sum by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_lag) > 0
             and on (namespace, app_kubernetes_io_instance, group)
             max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_members) == 0
-            unless on (namespace, app_kubernetes_io_instance, group)
-            label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            {{- include "millrace.unlessResource" "millrace_consumer_group_lagging" | nindent 12 }}
           for: 15m
           labels:
             severity: warning

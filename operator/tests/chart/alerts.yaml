@@ -380,6 +380,138 @@ tests:
               summary: group free of a/main is 16m 40s behind
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
 
+  - name: The verdict decides whether a group is behind, not the age of its records
+    interval: 1m
+    input_series:
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="old-events", verdict="keeping-up"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="old-events"}
+        values: 0x20
+      - series: kafka_consumergroup_group_max_lag_seconds{namespace="a", app_kubernetes_io_instance="main", group="old-events"}
+        values: 86400x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="draining", verdict="catching-up"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="draining"}
+        values: 1000x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="paused", verdict="no-members"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="paused"}
+        values: 100x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="slow", verdict="falling-behind"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="slow"}
+        values: 1000x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="poisoned", verdict="crashing"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="poisoned"}
+        values: 0x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="queue", verdict="stalled"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="queue"}
+        values: 1000x20
+      - series: millrace_share_group_members{namespace="a", app_kubernetes_io_instance="main", group="queue"}
+        values: 1x20
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: MillraceConsumerGroupBehind
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: MillraceConsumerGroupBehind
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: slow, severity: warning }
+            exp_annotations:
+              summary: 'group slow of a/main is 16m 40s behind: falling-behind'
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: poisoned, severity: warning }
+            exp_annotations:
+              summary: 'group poisoned of a/main is behind: crashing'
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
+
+  - name: The alert outlasts a change of the verdict and of the coordinator
+    interval: 30s
+    input_series:
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", group="stuck", verdict="no-members"}
+        values: 1x15 stale
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-0", group="stuck"}
+        values: 1000x15 stale
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-1", group="stuck", verdict="stalled"}
+        values: _x17 1x10
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", pod="main-broker-1", group="stuck"}
+        values: _x17 1000x10
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MillraceConsumerGroupBehind
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: stuck, severity: warning }
+            exp_annotations:
+              summary: 'group stuck of a/main is 16m 40s behind: stalled'
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
+
+  - name: A maxLag applies from a team's namespace, but not from that of another cluster
+    interval: 1m
+    input_series:
+      - series: millrace_ready{namespace="a", app_kubernetes_io_instance="main"}
+        values: 1x20
+      - series: millrace_ready{namespace="staging", app_kubernetes_io_instance="main"}
+        values: 1x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="patient", verdict="falling-behind"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="patient"}
+        values: 1000x20
+      - series: millrace_consumer_group_lagging{namespace="team", name="patient", cluster="main", group="patient"}
+        values: 0x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="free", verdict="blocked"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="free"}
+        values: 1000x20
+      - series: millrace_consumer_group_lagging{namespace="staging", name="free", cluster="main", group="free"}
+        values: 0x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MillraceConsumerGroupBehind
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: free, severity: warning }
+            exp_annotations:
+              summary: 'group free of a/main is 16m 40s behind: blocked'
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
+
+  - name: A loss is critical only with members, crashes or a ConsumerGroup
+    interval: 1m
+    input_series:
+      - series: millrace_group_last_loss_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", consumergroup="pod-7", topic="orders"}
+        values: _x5 300x15
+      - series: millrace_group_last_loss_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", consumergroup="poisoned", topic="orders"}
+        values: _x5 300x15
+      - series: millrace_group_last_loss_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", consumergroup="declared", topic="orders"}
+        values: _x5 300x15
+      - series: kafka_consumergroup_members{namespace="a", app_kubernetes_io_instance="main", consumergroup="pod-7"}
+        values: 0x20
+      - series: millrace_group_verdict{namespace="a", app_kubernetes_io_instance="main", group="poisoned", verdict="crashing"}
+        values: 1x20
+      - series: millrace_group_wait_seconds{namespace="a", app_kubernetes_io_instance="main", group="poisoned"}
+        values: 0x20
+      - series: millrace_consumer_group_members{namespace="team", name="declared", cluster="main", group="declared"}
+        values: 0x20
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: MillraceUnreadRecordsDeleted
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, consumergroup: poisoned, topic: orders, severity: critical }
+            exp_annotations:
+              summary: 'records of orders were deleted before group poisoned of a/main had read them'
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsdeleted
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, consumergroup: declared, topic: orders, severity: critical }
+            exp_annotations:
+              summary: 'records of orders were deleted before group declared of a/main had read them'
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsdeleted
+      - eval_time: 10m
+        alertname: MillraceStoppedGroupLosesRecords
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, consumergroup: pod-7, topic: orders, severity: warning }
+            exp_annotations:
+              summary: 'records of orders were deleted while group pod-7 of a/main had no consumer'
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracestoppedgrouplosesrecords
+
   - name: Stalled groups, unread records and the order of keys
     interval: 1m
     input_series:
@@ -395,6 +527,8 @@ tests:
         values: 2x20
       - series: millrace_group_last_loss_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", consumergroup="slow", topic="orders"}
         values: _x5 300x85
+      - series: kafka_consumergroup_members{namespace="a", app_kubernetes_io_instance="main", consumergroup="slow"}
+        values: 1x90
     alert_rule_test:
       - eval_time: 10m
         alertname: MillraceConsumerGroupStalled

@@ -195,13 +195,16 @@ def test_a_moving_partition_is_not_under_replicated(cluster, dashboard, tmp_path
     millrace(cluster, "topics", "delete", "moving", "--yes")
 
 
-def test_a_lag_of_unknown_age_is_not_green(cluster, dashboard):
+def test_a_group_is_judged_where_its_coordinator_has_no_replica(cluster, dashboard):
     others = [str(node) for node in range(3) if node != dashboard.coordinator("billing")]
     millrace(cluster, "topics", "create", "elsewhere", "--assign", ",".join(others))
     millrace(cluster, "produce", "elsewhere", stdin="record\n" * 5)
+    millrace(cluster, "config", "set", "group", "billing", "consumer.patience.ms=1000")
     millrace(cluster, "consume", "elsewhere", "--group", "billing", "--from-beginning", "--count", 2)
     dashboard.wait_graph("Lag in records", lambda shown: shown.get("shop/main billing") == 3)
-    dashboard.wait_stats({"Brokers": HEALTHY["Brokers"], "Offline partitions": ZERO, "Largest lag": UNKNOWN})
+    (table,) = PANELS["Verdicts"]["targets"]
+    shown = lambda: [(labels["verdict"], wait > 0) for labels, wait in dashboard.samples(table, group="billing")]
+    until(lambda: f"the table has the verdict: {shown()}", lambda: shown() == [("no-members", True)], DEADLINE_S, 0.3)
     millrace(cluster, "topics", "delete", "elsewhere", "--yes")
 
 

@@ -45,7 +45,7 @@ def broker(broker_kind, new_broker, small_disk):
 def prometheus(broker, tmp_path_factory):
     require("helm", "debian-packages")
     rules = re.sub(r"for: \S+", "for: 1s", alert_rules(lagSeconds=2))
-    rules = rules.replace("[5m]", "[10s]")
+    rules = rules.replace("[5m]", "[10s]").replace("[1m:15s]", "[2s:1s]")
     prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), {f"127.0.0.1:{broker.http_port}": LABELS}, rules)
     yield prometheus
     prometheus.close()
@@ -62,6 +62,7 @@ def test_a_consumer_group_that_is_behind(broker, prometheus):
     behind = {"MillraceConsumerGroupBehind"}
     millrace(broker, "topics", "create", "orders", "--partitions", "4")
     millrace(broker, "produce", "orders", stdin="record\n" * 100)
+    millrace(broker, "config", "set", "group", "billing", "consumer.patience.ms=1000")
     millrace(broker, "consume", "orders", "--group", "billing", "--from-beginning", "--count", "60")
     prometheus.wait_firing(behind)
     millrace(broker, "consume", "orders", "--group", "billing", "--count", "40")

@@ -747,12 +747,42 @@ spec:
             summary: 'retention will soon delete records of {{ $labels.topic }} that group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} has not read'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsatrisk
         - alert: MillraceUnreadRecordsDeleted
-          expr: time() - max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (millrace_group_last_loss_timestamp_seconds) < 3600
+          expr: >-
+            time() - max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (millrace_group_last_loss_timestamp_seconds) < 3600
+            unless on (namespace, app_kubernetes_io_instance, consumergroup) (
+            label_replace(millrace_group_last_loss_timestamp_seconds, "group", "$1", "consumergroup", "(.+)")
+            unless on (namespace, app_kubernetes_io_instance, consumergroup) max_over_time(kafka_consumergroup_members[1h]) > 0
+            unless on (namespace, app_kubernetes_io_instance, group)
+            max_over_time(millrace_group_verdict{verdict=~"crashing|stalled|falling-behind|catching-up"}[1h])
+            unless on (namespace, app_kubernetes_io_instance, group)
+            label_replace(millrace_consumer_group_members, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (app_kubernetes_io_instance, group)
+            (label_replace(millrace_consumer_group_members, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (namespace, app_kubernetes_io_instance) millrace_ready)
+            )
           labels:
             severity: critical
           annotations:
             summary: 'records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had read them'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceunreadrecordsdeleted
+        - alert: MillraceStoppedGroupLosesRecords
+          expr: >-
+            time() - max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (
+            label_replace(millrace_group_last_loss_timestamp_seconds, "group", "$1", "consumergroup", "(.+)")
+            unless on (namespace, app_kubernetes_io_instance, consumergroup) max_over_time(kafka_consumergroup_members[1h]) > 0
+            unless on (namespace, app_kubernetes_io_instance, group)
+            max_over_time(millrace_group_verdict{verdict=~"crashing|stalled|falling-behind|catching-up"}[1h])
+            unless on (namespace, app_kubernetes_io_instance, group)
+            label_replace(millrace_consumer_group_members, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (app_kubernetes_io_instance, group)
+            (label_replace(millrace_consumer_group_members, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (namespace, app_kubernetes_io_instance) millrace_ready)
+            ) < 3600
+          labels:
+            severity: warning
+          annotations:
+            summary: 'records of {{ $labels.topic }} were deleted while group {{ $labels.consumergroup }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} had no consumer'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracestoppedgrouplosesrecords
         - alert: MillraceCommitBeyondEnd
           expr: max by (namespace, app_kubernetes_io_instance, consumergroup, topic) (max_over_time(millrace_group_partitions_beyond_end[15m])) > 0
           labels:
@@ -793,23 +823,37 @@ spec:
             summary: 'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.name }} exceeds its maxLag'
             description: 'Run: kubectl -n {{ $labels.namespace }} describe consumergroup {{ $labels.name }}'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergrouplagging
-        # For groups without a ConsumerGroup that has maxLag.
+        # A ConsumerGroup's maxLag replaces lagSeconds, and brokers of earlier versions have no verdict. The subquery bridges the
+        # move of a coordinator.
         - alert: MillraceConsumerGroupBehind
           expr: >-
-            kafka_consumergroup_group_max_lag_seconds > 300
+            max by (namespace, app_kubernetes_io_instance, group) (max_over_time((
+            (millrace_group_wait_seconds > 300
+            and ignoring (verdict) millrace_group_verdict{verdict=~"falling-behind|blocked|stalled|no-members"}
+            unless on (namespace, app_kubernetes_io_instance, group) millrace_share_group_members
+            or kafka_consumergroup_group_max_lag_seconds > 300
+            unless on (namespace, app_kubernetes_io_instance, group) millrace_group_verdict)
             unless on (namespace, app_kubernetes_io_instance, group)
             label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (app_kubernetes_io_instance, group)
+            (label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (namespace, app_kubernetes_io_instance) millrace_ready)
+            or millrace_group_wait_seconds and ignoring (verdict) millrace_group_verdict{verdict="crashing"}
+            )[1m:15s]))
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: 'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ $value | humanizeDuration }} behind'
+            summary: 'group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} is {{ if $value }}{{ $value | humanizeDuration }} {{ end }}behind{{ with printf "millrace_group_verdict{namespace=%q,app_kubernetes_io_instance=%q,group=%q}" $labels.namespace $labels.app_kubernetes_io_instance $labels.group | query }}: {{ . | first | label "verdict" }}{{ end }}'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millraceconsumergroupbehind
         - alert: MillraceShareGroupBehind
           expr: >-
             max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_oldest_record_age_seconds) > 300
             unless on (namespace, app_kubernetes_io_instance, group)
             label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (app_kubernetes_io_instance, group)
+            (label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (namespace, app_kubernetes_io_instance) millrace_ready)
           for: 5m
           labels:
             severity: warning
@@ -823,6 +867,9 @@ spec:
             max by (namespace, app_kubernetes_io_instance, group) (millrace_share_group_members) == 0
             unless on (namespace, app_kubernetes_io_instance, group)
             label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (app_kubernetes_io_instance, group)
+            (label_replace(millrace_consumer_group_lagging, "app_kubernetes_io_instance", "$1", "cluster", "(.+)")
+            unless on (namespace, app_kubernetes_io_instance) millrace_ready)
           for: 15m
           labels:
             severity: warning
