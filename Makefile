@@ -110,7 +110,8 @@ test-quick: export MILLRACE_PROFILE =
 test-quick:
 	tests/setup --quick >/dev/null & .ci/with-huge-pages $(CARGO) test --locked --workspace $(QUICK_TARGETS) --no-run && wait $$!
 	if PATH="$(TOOLS)/bin:$$PATH" command -v cargo-nextest; then $(NEXTEST) $(QUICK_TARGETS) --profile quick; \
-	else $(CARGO) test --locked --workspace --lib -- --skip long:: --skip simulation:: --skip those_of_kafka --skip seaweedfs; fi
+	else echo "nextest is missing, so only the unit tests can run" >&2; [ -z "$$CI" ] && \
+		$(CARGO) test --locked --workspace --lib -- --skip long:: --skip simulation:: --skip those_of_kafka --skip seaweedfs; fi
 	$(PYTEST) -n 3 --junitxml=target/pytest/tutorial.xml tests/python/worked_example/test_tutorial.py
 
 # nextest exits with 4 and pytest with 5 if no test matches. A word must match in one of them.
@@ -131,6 +132,7 @@ test-area: setup
 # The parts of the later tiers. Each runs alone, because a build or a second suite would starve its clusters.
 .NOTPARALLEL:
 part-%: export MILLRACE_LEFT_OUT = $(LEFT_OUT)
+part-%: export CI ?= true
 part-doctests:
 	$(CARGO) test --locked --workspace --no-fail-fast --doc
 part-rust-ci:
@@ -154,15 +156,15 @@ part-kube:
 part-kube-long:
 	$(PYTEST) $(KUBE) -n $(KUBE_WORKERS) -m long
 # The Kubernetes tests have packed the image, and need the same privileges.
-part-container:
-	if [ "$$(id -u)" = 0 ] && [ ! -e "$(LEFT_OUT)/kubernetes" ]; then MILLRACE_BIN=$$(tests/bin/programs) tests/container/run --short; \
+part-container part-container-ci:
+	if [ "$$(id -u)" = 0 ] && [ ! -e "$(LEFT_OUT)/kubernetes" ]; then MILLRACE_BIN=$$(tests/bin/programs) tests/container/run $(if $(filter %-ci,$@),--short); \
 	else mkdir -p "$(LEFT_OUT)" && echo "needs root, and the image of the Kubernetes tests" >"$(LEFT_OUT)/container"; fi
 
 # A file for each part that has passed on this commit. Uncommitted changes start from the beginning.
 PASSED = target/tests-passed/$(shell [ -z "$$(git status --porcelain)" ] && git rev-parse HEAD || echo uncommitted)
 target/tests-passed/%:
 	@$(MAKE) --no-print-directory part-$(@F)
-	@mkdir -p $(@D) && touch $@
+	@case $(@F) in kube* | container) [ ! -e "$(LEFT_OUT)/kubernetes" ] || exit 0 ;; esac; mkdir -p $(@D) && touch $@
 
 run-parts = $(MAKE) --no-print-directory --keep-going $(1); status=$$?; \
 	grep -rs '' "$(LEFT_OUT)" | sed 's|.*/left-out/|left out: |'; exit $$status
@@ -174,7 +176,7 @@ test-all: setup build ## run all tests that this machine supports; on the same c
 
 test-ci: setup ## run the tests that CI adds to `make test`
 	@rm -rf "$(LEFT_OUT)"
-	@$(call run-parts,part-doctests part-rust-ci part-clients-ci part-kube-ci part-container)
+	@$(call run-parts,part-doctests part-rust-ci part-clients-ci part-kube-ci part-container-ci)
 test-rest: test-ci
 
 test-long: setup build ## run the long tests

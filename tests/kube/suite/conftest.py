@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 from collections import Counter
+from functools import partial
 
 import pytest
 
@@ -31,6 +32,16 @@ def obstacle():
     return f"{check.stderr.strip()}; set $KUBECONFIG or install kind" if check.returncode else None
 
 
+def stop_nodes_at_the_end(config):
+    """A worker that crashes or is interrupted does not stop its local node. Nodes that are already up stay up."""
+    if not config.option.numprocesses or clusters.call(clusters.SCRIPT, "kind").strip() != "node":
+        return
+    for node in [clusters.NODE or "", "ipv6", *(f"gw{number}" for number in range(1, config.option.numprocesses))]:
+        script = ["env", f"MILLRACE_KUBE_NODE={node}", clusters.SCRIPT]
+        if subprocess.run([*script, "exec", "true"], capture_output=True, check=False).returncode != 0:
+            config.add_cleanup(partial(clusters.call, *script, "down"))
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_sessionstart(session):
     """Packs the images once, before any worker starts."""
@@ -41,7 +52,10 @@ def pytest_sessionstart(session):
         (OUTPUT / "left-out" / "kubernetes").write_text(reason)
         return
 
+    (OUTPUT / "left-out" / "kubernetes").unlink(missing_ok=True)
     shutil.rmtree(OUTPUT / "kube", ignore_errors=True)
+    stop_nodes_at_the_end(session.config)
+
     # The images stay on this machine, and each cluster would have to decompress them.
     os.environ.setdefault("MILLRACE_IMAGE_COMPRESSION", "0")
     # Kubernetes, kubectl and Helm collect garbage less often, which leaves more CPU time to the tests.

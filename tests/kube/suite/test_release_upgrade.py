@@ -57,7 +57,7 @@ def release(namespace: Namespace, local_node: LocalNode, tmp_path: Path) -> Iter
     with seaweedfs(shell, tmp_path, "backups") as connect_store:
         connect_store(release)
         release.apply(keys())
-        write_secret(release, "vault", {"password": "first"})
+        write_secret(release, "vault", {"password": "first"}, labels={"millrace.dev/password-source": "true"})
         shell.run("kubectl delete --ignore-not-found --timeout=60s -f crds")
         try:
             options = f"--namespace {release.name} {IMAGE_VALUES} --set image.tag=released --values -"
@@ -104,6 +104,5 @@ def test_an_upgrade_under_load_keeps_all_records_and_logins(
     assert (after["clusterId"], after["backupUrl"], files(release, "app-kafka")) == (before["clusterId"], before["backupUrl"], settings)
     wait_for_restore_point(release, f"main-pool-voters-{json.loads(millrace(release, 'cluster -o json'))['controller']}")
 
-    # The last release needed no label on this Secret.
-    write_secret(release, "vault", {"password": "second"})
+    write_secret(release, "vault", {"password": "second"}, labels={"millrace.dev/password-source": "true"})
     until("the User follows its Secret", lambda: files(release, "app-kafka")["password"] == "second", DEADLINE_S, 1)

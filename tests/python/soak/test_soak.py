@@ -10,6 +10,8 @@ import subprocess
 import time
 from functools import partial
 
+import pytest
+
 from harness.broker import MillraceBroker
 from harness.credentials import run
 from harness.paths import MILLRACE, OUTPUT, TESTS, python_of, require
@@ -192,6 +194,8 @@ def check_backup(soak, spare):
         print(f"restored {len(restored):,} records of {topic}")
 
 
+@pytest.mark.long
+@pytest.mark.timeout(0)
 def test_brokers_stay_steady_and_lose_nothing(tmp_path, monkeypatch):
     require("confluent-kafka")
     # With the ports of the last worker, tests that run meanwhile do not take the port of a killed broker.
