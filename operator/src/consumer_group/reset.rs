@@ -90,6 +90,13 @@ pub(super) fn unmet_offset(
     })
 }
 
+/// Whether the group has moved beyond an offset that the reset requires.
+pub(super) fn is_outdated(reset: &ValidatedReset, group: &GroupObservation) -> bool {
+    reset.required_offsets().any(|(partition, offset)| {
+        group.positions.get(&partition).is_some_and(|position| position.committed > Some(offset))
+    })
+}
+
 /// Whether the reset could be applied if the group had no members. Otherwise, stopping them would only cause an outage.
 pub(super) fn needs_only_stop(reset: &ValidatedReset, group: &GroupObservation) -> bool {
     positions(reset, group).next().is_some() && !group.errors.keys().any(|topic| reset.includes(topic))

@@ -6,7 +6,7 @@ use millrace_crds::{Condition, ConditionStatus, ConsumerGroupStatus, WorstPartit
 use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC};
 
 use super::ValidatedGroup;
-use super::reset::{ResetState, status_after, unmet_offset};
+use super::reset::{ResetState, is_outdated, status_after, status_without, unmet_offset};
 use super::validate::ValidatedReset;
 use crate::conditions::{
     CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, find, has, is_false, is_true,
@@ -57,6 +57,10 @@ pub fn status(before: &ConsumerGroupStatus, input: &StatusInput<'_>, now: Timest
     let mut after = before.clone();
     if let (Some(reset), Some(state)) = (&group.reset, input.reset) {
         after = status_after(before, reset, state, now);
+        // Otherwise the reset would skip the record when a user moves the group back to read it again.
+        if *state == ResetState::NothingToReset && is_outdated(reset, observation) {
+            after = status_without(before, reset);
+        }
         conditions.push(offsets_reset(reset, state, observation, &after));
     }
     ConsumerGroupStatus {
@@ -252,9 +256,18 @@ fn offsets_reset(
 ) -> Condition {
     let id = &reset.id;
     let waiting = |reason, message| is_false(OFFSETS_RESET, reason, message);
+    let not_at_offset = |(TopicPartition { topic, partition }, offset): (TopicPartition, i64)| {
+        let message = format!(
+            "the group was not at offset {offset} of {topic}:{partition}, so no offset is moved; remove offsetReset, or set a new id"
+        );
+        waiting("NotAtOffset", message)
+    };
     match state {
         ResetState::Done | ResetState::Committed(_) => {
             let last = after.offset_reset.as_ref().filter(|last| last.id == *id);
+            if let Some(required) = reset.required_offsets().next().filter(|_| last.is_none()) {
+                return not_at_offset(unmet_offset(reset, observation).unwrap_or(required));
+            }
             let message = match last {
                 Some(last) => format!("the offsets of {} partitions were reset ({id})", last.partitions),
                 None => format!("id {id} was used before; to reset the offsets again, set a new id"),
@@ -277,12 +290,7 @@ fn offsets_reset(
             format!("the offsets are reset when all partitions can be read: {error}"),
         ),
         ResetState::NothingToReset => match unmet_offset(reset, observation) {
-            Some((TopicPartition { topic, partition }, offset)) => waiting(
-                "NotAtOffset",
-                format!(
-                    "the group is not at offset {offset} of {topic}:{partition}, so no offset is moved; remove offsetReset"
-                ),
-            ),
+            Some(required) => not_at_offset(required),
             None => waiting(
                 "NothingToReset",
                 "the group has no offsets in these topics; name existing topics in spec.topics".to_owned(),

@@ -202,6 +202,7 @@ def test_a_stalled_partition_is_named_and_only_its_record_is_skipped(kafka: Kafk
     kafka.wait_condition("consumergroup fragile", "OffsetsReset", "False", "NotAtOffset")
     assert kafka.get("deployment fragile")["metadata"]["generation"] == generation, "the members were stopped"
     assert kafka.get("consumergroup fragile")["status"]["offsetReset"]["id"] == "skip"
+    assert "late" in kafka.get("consumergroup fragile")["status"]["offsetResetHistory"]["ids"], "a rewind would apply it"
     assert "ReplicasOverridden" not in dict(kafka.events("fragile"))
     kafka.kubectl("delete consumergroup/fragile deployment/fragile")
 
