@@ -149,7 +149,7 @@ metrics:
   rules:
     enabled: false
     labels: {}
-    # Lag in seconds that triggers an alert for groups without maxLag; 0 disables the alerts about such groups.
+    # Seconds for which records may wait before a group without maxLag that is not catching up raises an alert; 0 disables these alerts.
     lagSeconds: 300
     # Days before a certificate expires that trigger an alert. The operator renews its certificates 30 days before.
     certificateDays: 14

@@ -127,7 +127,8 @@ impl EntityResource for ConsumerGroup {
         let start = reconciler.protect_start(monitor, group, &mut observation).await?;
         let start_known = start.as_ref().map(|start| start.status);
         let mut readable = monitor.readable(&observation);
-        if group.autoscaling.is_some() && group.topics.is_none() {
+        let scales_by_lag = group.autoscaling.as_ref().is_some_and(|spec| spec.target_seconds.is_none());
+        if scales_by_lag && group.topics.is_none() {
             limit_unknown_starts(&mut readable);
         }
         // The status shows the lag even if the Deployment cannot be scaled.
@@ -478,7 +479,8 @@ impl EntityReconciler<'_, ConsumerGroup> {
             Err(ReconcileError::Rejected(problem)) => return Ok((Some(desired), Some(problem))),
             Err(error) => return Err(error),
         }
-        if stop.is_none() {
+        // Without stopMembers, the user has to scale the Deployment to zero for a reset.
+        if stop.is_none() && !matches!(reset, Some(ResetState::Committed(_))) {
             self.warn_if_overridden(&deployment.name, applied, &found).await;
         }
         self.with_scaling(|scaling| scaling.applied = Some(Size { replicas: desired, ..found }));

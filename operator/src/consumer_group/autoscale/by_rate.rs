@@ -19,6 +19,8 @@ const SETTLING: Duration = Duration::from_secs(105);
 const CAPACITY_LIFETIME: Duration = Duration::from_secs(4 * 3600);
 /// More members are not worth it if they relieve the busiest member by less than this part of its capacity.
 const RELIEF_MIN: f64 = 0.1;
+/// A capacity is out of date if the members keep up with this multiple of it.
+const OUTDATED_CAPACITY: f64 = 1.5;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct RateRule {
@@ -68,14 +70,26 @@ impl RateRule {
         }
 
         let loads = || self.measurements.partitions.values();
-        let has_work = group.unread_records() > 0 || loads().any(|load| load.write_rate() > 0.0);
+        let write_rate: f64 = loads().map(PartitionLoad::write_rate).sum();
+        let longest_wait = loads().map(|load| load.wait(now)).max().unwrap_or_default();
+        let is_steady = !is_settling && self.measurements.knows_write_rates();
+        if is_steady && current > 0 && busy.is_empty() && longest_wait < target / 2 {
+            let read_rate = self.measurements.kept_up_rate() / f64::from(current);
+            self.capacity.take_if(|(capacity, _)| read_rate > *capacity * OUTDATED_CAPACITY);
+        }
+
+        // Consumers that choose their partitions themselves, or keep rebalancing, give no measurement.
+        let is_measured = self.capacity.is_some_and(|(_, measured_at)| now - measured_at < SETTLING);
+        let is_too_slow = loads().any(|load| load.advances_in_backlog(now) && load.wait(now) > target);
+
         match self.capacity {
             _ if current == 0 => i32::from(group.unread_records() > 0),
             Some((capacity, _)) if may_grow => self.members_needed(target, group, capacity, max).max(current),
-            _ if is_settling || !self.measurements.knows_write_rates() => current,
-            _ if !has_work => 0,
+            _ if !is_steady => current,
+            _ if is_too_slow && !is_measured => (current * 2).min(max).max(current),
+            _ if longest_wait > target => current,
+            _ if group.unread_records() == 0 && write_rate == 0.0 => 0,
             Some((capacity, _)) => self.members_needed(target, group, capacity, max).min(current),
-            None if loads().any(|load| load.wait(now) > target) => current,
             None => next_smaller(current, partitions),
         }
     }

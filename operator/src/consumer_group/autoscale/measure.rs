@@ -79,7 +79,7 @@ impl PartitionLoad {
     }
 
     /// A partition that does not advance may be stalled, and its member idle.
-    fn advances_in_backlog(&self, now: Instant) -> bool {
+    pub(super) fn advances_in_backlog(&self, now: Instant) -> bool {
         self.advance > 0 && self.ends.0.iter().any(|(at, end)| *end > self.next && now - *at >= BACKLOG_AGE)
     }
 }
@@ -140,7 +140,7 @@ impl Measurements {
     }
 
     fn sample_members(&mut self, group: &GroupObservation, now: Instant) {
-        if group.state != STABLE || !group.is_complete() {
+        if group.state != STABLE {
             return self.commits.clear();
         }
         self.commits
@@ -149,7 +149,10 @@ impl Measurements {
         for assignment in &group.assignments {
             let loads = assignment.iter().filter_map(|partition| self.partitions.get(partition));
             let records: i64 = loads.clone().map(|load| load.advance).sum();
-            if loads.clone().any(|load| load.advances_in_backlog(now)) {
+            if !group.is_complete() && loads.clone().count() < assignment.len() {
+                // The member may be reading a partition that cannot be observed.
+                self.commits.remove(assignment);
+            } else if loads.clone().any(|load| load.advances_in_backlog(now)) {
                 let commits = self.commits.entry(assignment.clone()).or_default();
                 commits.push(now, commits.last().unwrap_or(0).saturating_add(records), SPEED_WINDOW);
             } else if records > 0 {
@@ -169,6 +172,13 @@ impl Measurements {
                 lag: loads.map(PartitionLoad::lag).sum(),
             }
         })
+    }
+
+    /// The records per second that were both written and committed in the window of the write rates.
+    pub(super) fn kept_up_rate(&self) -> f64 {
+        let rates =
+            self.partitions.values().map(|load| load.write_rate() - load.lag() / WRITE_WINDOW.as_secs_f64());
+        rates.map(|rate| rate.max(0.0)).sum()
     }
 
     /// Whether the write rates cover their whole window.

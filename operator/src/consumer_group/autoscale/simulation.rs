@@ -74,6 +74,8 @@ struct Simulation {
     assigned: (usize, usize),
     stable_at: u32,
     is_range: bool,
+    /// False for consumers that choose their partitions themselves.
+    shows_assignments: bool,
     commit_seconds: u32,
     /// The records per second of an average member.
     speed: f64,
@@ -111,6 +113,7 @@ impl Simulation {
             assigned: (0, 0),
             stable_at: 0,
             is_range: seed.is_multiple_of(2),
+            shows_assignments: true,
             commit_seconds: [5, 5, 5, 1, 15][(seed % 5) as usize],
             speed: 100.0,
             database_speed: f64::INFINITY,
@@ -225,7 +228,7 @@ impl Simulation {
             ..GroupObservation::default()
         };
 
-        if self.second >= self.stable_at {
+        if self.second >= self.stable_at && self.shows_assignments {
             group.state = STABLE.into();
             group.assignor = if self.is_range { "range" } else { "roundrobin" }.into();
             for member in &self.members {
@@ -367,6 +370,35 @@ fn a_size_that_another_client_has_set_is_not_adopted() {
         group.run(POLL_SECONDS + 1, 450.0);
         assert_eq!(group.members.len(), 6);
     }
+}
+
+#[test]
+fn a_late_group_grows_although_its_members_cannot_be_measured() {
+    for (rate, sizes) in [(30.0, 1..=1), (450.0, 6..=12)] {
+        let mut group = Simulation::new(Rule::TargetSeconds, 0);
+        group.shows_assignments = false;
+        group.run(HOUR / 3, rate);
+        assert!(sizes.contains(&group.members.len()), "{} members for {rate}", group.members.len());
+    }
+}
+
+#[test]
+fn a_group_does_not_shrink_while_its_database_is_down() {
+    let mut group = Simulation::new(Rule::TargetSeconds, 0);
+    group.spec.max_replicas = 10;
+    group.recommendations = Recommendations::resume(Some(100.0), group.start);
+    group.scale(10);
+    group.database_speed = 0.0;
+    assert_eq!(group.run(HOUR / 2, 450.0).changes, 0);
+}
+
+#[test]
+fn a_capacity_that_the_members_exceed_is_forgotten() {
+    let mut group = Simulation::new(Rule::TargetSeconds, 0);
+    group.recommendations = Recommendations::resume(Some(5.0), group.start);
+    group.scale(12);
+    group.run(HOUR / 4, 250.0);
+    assert!(group.members.len() <= 6, "{} members", group.members.len());
 }
 
 mod long {
