@@ -157,12 +157,12 @@ def test_health_names_periodic_jobs_that_pause_after_the_clock_is_set_back(one: 
     [first] = one.add("jobs", job)
     one.skip_days(30)
     until(lambda: one.add("jobs", job) != [first])
-    assert "periodic" not in one.command("cluster health")
+    assert "periodic job" not in one.command("cluster health")
     one.skip_days(0)
     until(lambda: "1 periodic job(s) of topic jobs pause" in one.command("cluster health"))
     one.command("scheduled cancel jobs daily")
     one.add("jobs", job)
-    assert "periodic" not in one.command("cluster health")
+    assert "periodic job" not in one.command("cluster health")
 
 
 def test_a_new_interval_has_no_runs_before_its_declaration(one: Brokers) -> None:

@@ -38,6 +38,17 @@ pub(super) fn json(cluster: &Cluster, arguments: &str) -> Value {
     serde_json::from_str(&ok(cluster, &format!("{arguments} -o json"))).unwrap()
 }
 
+/// The brokers use this machine's disk, which may be almost full.
+fn is_about_this_machine(problem: &str) -> bool {
+    let disk = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
+    disk.f_bavail < disk.f_blocks / 10 && problem.contains("disk almost full")
+}
+
+/// The output of `cluster health` without the warnings about this machine's disk.
+pub(super) fn without_disk_warnings(health: &str) -> String {
+    health.split_inclusive('\n').filter(|line| !is_about_this_machine(line)).collect()
+}
+
 /// Three brokers with the topic `orders`, of which each leads one partition, and with groups that have read all records.
 fn cluster_with_groups() -> Cluster {
     let cluster = Cluster::start(3, SETTINGS);
@@ -163,7 +174,11 @@ fn commands_show_what_is_known_while_two_of_three_brokers_hang_or_are_stopped() 
 fn the_exit_status_follows_the_health() {
     let mut cluster = Cluster::start(3, SETTINGS);
     cluster.create_topic(1, "orders", 3, 3);
-    let healthy = json(&cluster, "cluster health --wait 30s");
+    let mut healthy = json(&cluster, "cluster health --wait 30s");
+    healthy["problems"]
+        .as_array_mut()
+        .unwrap()
+        .retain(|problem| !is_about_this_machine(&problem.to_string()));
     assert_eq!((&healthy["health"], &healthy["problems"]), (&json!("healthy"), &json!([])));
     let directory = tempfile::tempdir().unwrap();
     // It knows only the broker that is killed.
@@ -181,7 +196,7 @@ fn the_exit_status_follows_the_health() {
     let degraded = until("the cluster is degraded", || {
         let (status, health, _) = output(&cluster, "cluster health --wait 1s");
         assert_ne!(status, 0, "{health}");
-        (status == 3).then_some(health)
+        (status == 3).then(|| without_disk_warnings(&health))
     });
     assert!(
         degraded.starts_with("degraded: 2 of 3 brokers running, 3 partitions\n  broker 3 is offline\n"),
@@ -212,7 +227,8 @@ fn health_waits_for_a_broker_that_has_not_started() {
     until("the health is unknown", || wait.output().contains("  unknown\n").then_some(()));
     let _broker = millrace_tests::Millrace::start_at(address, &[]);
     assert_eq!(wait.wait(), Some(0), "{}", wait.output());
-    assert!(wait.output().ends_with("  healthy: 1 of 1 broker running, 0 partitions\n"), "{}", wait.output());
+    let health = without_disk_warnings(&wait.output());
+    assert!(health.ends_with("  healthy: 1 of 1 broker running, 0 partitions\n"), "{health}");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::administration::{run, while_producing};
-use super::health::{command, json, ok, output};
+use super::health::{command, json, ok, output, without_disk_warnings};
 use super::replication::consume;
 
 const RECORD_BYTES: usize = 512 << 10;
@@ -107,7 +107,8 @@ fn sizes_are_balanced_within_a_limit_and_after_interruptions() {
     };
     interrupt("canceled");
     // A moving partition is not under-replicated.
-    assert!(ok(&cluster, "cluster health --wait 30s").ends_with(" 10 partitions, 1 moving\n"));
+    let health = without_disk_warnings(&ok(&cluster, "cluster health --wait 30s"));
+    assert!(health.ends_with(" 10 partitions, 1 moving\n"));
     let topics = json(&cluster, "topics list");
     let topics = topics.as_array().unwrap();
     assert!(

@@ -65,7 +65,12 @@ fn follow(text: &str, address: SocketAddr) {
             .current_dir(directory.path())
             .output()
             .unwrap();
-        let actual = String::from_utf8(output.stdout).unwrap();
+        let mut actual = String::from_utf8(output.stdout).unwrap();
+        // The broker uses this machine's disk, which may be almost full.
+        let disk = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
+        if disk.f_bavail < disk.f_blocks / 10 {
+            actual = actual.split_inclusive('\n').filter(|line| !line.contains("disk almost full")).collect();
+        }
         let is_same = expected.lines().count() == actual.lines().count()
             && expected.lines().zip(actual.lines()).all(|(expected, actual)| is_printed(expected, actual));
         assert!(output.status.success() && is_same, "{command} ended with {}:\n{actual}", output.status);
