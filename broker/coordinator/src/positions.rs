@@ -17,7 +17,7 @@ use crate::shard::{Now, Shard};
 
 /// The size of [`SettledOffsets`] in a record, and at most that of all other fields without the group id.
 const SETTLED_BYTES: usize = 21;
-const RECORD_BYTES: usize = 450;
+const RECORD_BYTES: usize = 460;
 
 /// The progress of a group in one topic.
 #[derive(Debug, Clone, Copy)]

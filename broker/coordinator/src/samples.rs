@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_metadata::image::ClusterImage;
 use millrace_protocol::Message;
 use millrace_protocol::groups::{MemberSample, Sample};
-use millrace_protocol::messages::group_records::ConsumerProtocolAssignment;
+use millrace_protocol::messages::group_records::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use millrace_protocol::wire::Reader;
 
 use crate::any_group::{AnyGroup, CONSUMER_PROTOCOL_TYPE, GroupState};
@@ -21,6 +21,21 @@ pub(crate) fn decode_assignment(assignment: &Bytes) -> Vec<(String, Vec<i32>)> {
     let decoded = reader.read_i16().and_then(|_| ConsumerProtocolAssignment::decode(&mut reader, 0));
     let topics = decoded.into_iter().flat_map(|decoded| decoded.assigned_partitions);
     topics.map(|assigned| (assigned.topic, assigned.partitions)).collect()
+}
+
+/// The topics that the members of a rebalancing classic group ask for. The group itself knows them only after they have joined.
+fn requested_topics(group: AnyGroup<'_>) -> Option<BTreeSet<String>> {
+    let AnyGroup::Classic(group) = group else { return None };
+    if !group.is_consumer() {
+        return None;
+    }
+    let mut topics = BTreeSet::new();
+    for member in group.members.values() {
+        let mut reader = Reader::new(member.parameters.protocols.first()?.metadata.clone());
+        reader.read_i16().ok()?;
+        topics.extend(ConsumerProtocolSubscription::decode(&mut reader, 0).ok()?.topics);
+    }
+    Some(topics)
 }
 
 impl Shard {
@@ -42,13 +57,14 @@ impl Shard {
         let mut names = self.topic_names(image, id);
         names.extend(abandoned);
         let is_rebalancing = group.is_some_and(|group| group.state() != GroupState::Stable);
+        let requested = group.filter(|_| is_rebalancing).and_then(requested_topics);
         let topics = names.into_iter().filter_map(|name| {
             let positions =
                 self.positions_in(image, id, name).filter(|positions| !positions.is_group_deleted)?;
-            // The first members of a classic group have no subscriptions until they have joined.
-            let has_members = group.is_some_and(|group| {
-                group.is_subscribed_to(name) || (is_rebalancing && group.subscribed_topics().is_empty())
-            });
+            let has_members = match &requested {
+                Some(requested) => requested.contains(name),
+                None => group.is_some_and(|group| group.is_subscribed_to(name)),
+            };
             Some(positions.sample(has_members, abandoned.contains(name), now))
         });
 

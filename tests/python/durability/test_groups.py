@@ -302,6 +302,88 @@ for finish in [producer.commit_transaction, producer.flush]:
     assert brokers.group("blocked-reader")["verdict"] == "caught-up"
 
 
+def transact(brokers: Brokers, topic: str, finish: str) -> None:
+    """Writes a record to partition 1 in a transaction, and calls the producer's method `finish`."""
+    require("confluent-kafka")
+    program = f"""
+from confluent_kafka import Producer
+producer = Producer({{"bootstrap.servers": "{brokers.running()}", "transactional.id": "{topic}", "transaction.timeout.ms": 600000}})
+producer.init_transactions()
+producer.begin_transaction()
+producer.produce("{topic}", b"record", partition=1)
+producer.flush()
+producer.{finish}()
+"""
+    subprocess.run([python_of("confluent-kafka"), "-c", program], check=True, timeout=DEADLINE_S)
+
+
+def verdicts_for(brokers: Brokers, group: str, seconds: float) -> Iterator[str]:
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        yield brokers.group(group)["verdict"]
+        time.sleep(0.3)
+
+
+@pytest.mark.long
+def test_an_open_transaction_blocks_one_partition_of_a_queue(brokers: Brokers) -> None:
+    brokers.run("topics create withheld --partitions 2 --replicas 1")
+    brokers.run("config set group withheld share.isolation.level=read_committed consumer.patience.ms=3000")
+    brokers.run("groups reset withheld --queue --topic withheld --to earliest --yes")
+    brokers.members.append(Process([MILLRACE, "consume", "withheld", "--queue", "withheld", "-b", brokers.running()], brokers.directory / "withheld.log"))
+    transact(brokers, "withheld", "flush")
+    why = lambda: brokers.write("withheld", 0, "job", 5) and brokers.group("withheld")["why"]
+    until(lambda: f"the queue is blocked: {why()}", lambda: why() == "Jobs of withheld-1 wait for an open transaction", 30, 0.5)
+    brokers.run("transactions abort withheld:1 --yes")
+    until("the queue is empty", lambda: brokers.group("withheld")["verdict"] == "caught-up", DEADLINE_S, 0.5)
+
+
+@pytest.mark.long
+def test_aborted_records_do_not_wait_in_a_partition_without_a_commit(brokers: Brokers) -> None:
+    brokers.run("topics create undone --partitions 2")
+    brokers.write("undone", 1, "old", 3)
+    # An automatic commit would pass the marker.
+    program = f"""
+from confluent_kafka import Consumer
+consumer = Consumer({{"bootstrap.servers": "{brokers.running()}", "group.id": "undone", "enable.auto.commit": False}})
+consumer.subscribe(["undone"])
+while True:
+    consumer.commit(consumer.poll(), asynchronous=False)
+"""
+    require("confluent-kafka")
+    brokers.members.append(Process([python_of("confluent-kafka"), "-c", program], brokers.directory / "undone.log"))
+    keeps_up = lambda: brokers.write("undone", 0, "new", 1) and brokers.group("undone").get("verdict") == "keeping-up"
+    until("the old records do not count", keeps_up, DEADLINE_S, 0.5)
+    transact(brokers, "undone", "abort_transaction")
+    assert set(verdicts_for(brokers, "undone", 7)) == {"keeping-up"}
+    assert brokers.group("undone")["wait_seconds"] == 0
+
+
+@pytest.mark.long
+def test_joining_members_do_not_count_for_a_dropped_topic(tmp_path: Path) -> None:
+    with contextlib.closing(Brokers(tmp_path, {"group.initial.rebalance.delay.ms": 60_000})) as brokers:
+        brokers.recover()
+        brokers.run("topics create dropped --partitions 1")
+        brokers.write("dropped", 0, "unread", 1)
+        brokers.run("config set group moved consumer.patience.ms=1")
+        brokers.run("groups reset moved --topic dropped --to earliest --yes")
+        brokers.run("topics create current")
+        brokers.consumer("moved", "current", "read")
+        until("the member joins", lambda: brokers.group("moved")["state"] == "PreparingRebalance", DEADLINE_S, 0.3)
+        assert brokers.group("moved")["why"] == "No consumer is running for dropped"
+
+
+@pytest.mark.long
+def test_an_offline_partition_does_not_hide_the_verdict_from_the_commands(brokers: Brokers) -> None:
+    brokers.run("topics create partial --partitions 3 --replicas 1")
+    for partition in range(3):
+        brokers.write("partial", partition, "unread", 1)
+    brokers.run("config set group partial consumer.patience.ms=1")
+    brokers.run("groups reset partial --topic partial --to earliest --yes")
+    brokers.brokers[(brokers.group("partial")["coordinator"] + 1) % 3].kill()
+    group = brokers.group("partial")
+    assert (group["lag"], group["verdict"], group["wait_seconds"] > 0) == (None, "no-members", True)
+
+
 @pytest.mark.long
 def test_a_deleted_group_loses_no_records_of_its_listed_topics(brokers: Brokers) -> None:
     brokers.run("topics create retired --partitions 1")
@@ -365,6 +447,7 @@ consumer.commit(offsets=[TopicPartition("shortened", partition, 1000) for partit
     brokers.run("groups reset ahead --topic shortened --to earliest --yes")
     subprocess.run([python_of("confluent-kafka"), "-c", program], check=True, timeout=DEADLINE_S)
     brokers.shows("ahead", "partitions_beyond_end", BEYOND_END, 3)
+    assert [brokers.group(name)["verdict"] for name in ["ahead", "at-the-end"]] == ["unknown", "caught-up"]
     lines = [line for broker in brokers.brokers for line in broker.log.read_text().splitlines() if "committed beyond the end" in line]
     assert any("offset=1000 end=100" in line for line in lines) and not any("at-the-end" in line for line in lines)
     assert all("groups that can skip new records: 1," in page for page in brokers.get("/api/status"))

@@ -155,6 +155,7 @@ def test_a_verdict_includes_only_the_topics_that_the_user_may_describe(secured: 
     for topic in ["bonuses", "menus"]:
         admin.run(f"topics create {topic} --partitions 1")
     admin.run("produce bonuses", "unread\n")
+    admin.run("config set group canteen consumer.patience.ms=1")
     admin.run("groups reset canteen --topic bonuses --topic menus --to earliest --yes")
     allow(admin, "Describe", "--group canteen --topic menus")
     assert [json.loads(user.out("groups describe canteen -o json"))[0]["verdict"] for user in (admin, shop)] == ["no-members", "caught-up"]

@@ -29,6 +29,7 @@ class Fixture:
         self.run("topics", "create", "orders", "--partitions", "2")
         self.run("topics", "create", "returns")
         self.produce(*({"order": number, "paid": True} for number in range(20)))
+        self.run("config", "set", "group", HOSTILE, "consumer.patience.ms=1")
         self.run("consume", "orders", "--group", HOSTILE, "--from-beginning", "--count", "2")
         argv = self.argv("consume", "orders", "--group", "billing", "--from-beginning")
         self.member = Process(argv, directory / "billing.log")

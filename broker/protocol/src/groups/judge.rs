@@ -7,9 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-use super::sample::WHOLE_QUEUE;
-use super::track::{MemberKey, NONE, PATIENCE_MS, Step, Track};
-use super::trend::{Rates, Trend};
+use super::track::{MemberKey, NONE, PATIENCE_MS, PAUSE_MIN_MS, Step, Track};
+use super::trend::{Chart, Rates, Trend};
 use super::{MemberSample, PartitionSample, Progress, Sample, TopicSample, Verdict, lag};
 use crate::messages::group_topics::{GroupVerdict, LagPoint, StoredVerdict, TopicVerdict};
 
@@ -26,6 +25,7 @@ pub struct History {
     topics: Vec<TopicHistory>,
     /// Only members that are behind have one. The key is a hash of the assignment, so a restart keeps the trend.
     trends: Vec<(u64, Trend)>,
+    chart: Chart,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -39,6 +39,8 @@ struct TopicHistory {
     advanced_ms: Option<i64>,
     /// Whether the group seems to read the records before the marks. This affects only trends.
     reads_history: bool,
+    /// Whether that is so clear that these records can be late.
+    reads_from_start: bool,
 }
 
 /// Adds a sample to the history, and returns the verdict on each of its topics, without a group id.
@@ -53,6 +55,11 @@ pub fn judge(history: &mut History, sample: &Sample, patience: Option<Duration>)
     }
     history.sampled_ms = Some(sample.now_ms);
 
+    // ACLs can hide a chart only because of the topics that the group still reads.
+    if sample.topics.iter().filter(|topic| history.find(&topic.name).is_ok()).count() < history.topics.len() {
+        history.chart = Chart::default();
+    }
+
     let mut round = Round {
         sample,
         elapsed_ms: elapsed_ms.min(INTERVAL_MAX_MS) as u32,
@@ -61,12 +68,16 @@ pub fn judge(history: &mut History, sample: &Sample, patience: Option<Duration>)
         owners: assignments(&sample.members),
         departed: assignments(&sample.departed),
         loads: BTreeMap::new(),
+        chart: std::mem::take(&mut history.chart),
+        lag: Some(0),
     };
     let mut measured: Vec<_> =
         sample.topics.iter().map(|topic| round.measure(history.take(&topic.name), topic)).collect();
     history.trends = round.follow_trends(std::mem::take(&mut history.trends));
     let topics = measured.iter_mut().map(|topic| round.judge_topic(topic)).collect();
 
+    round.chart.finish(round.lag, round.elapsed_ms);
+    history.chart = round.chart;
     history.topics.clear();
     history.topics.extend(measured.into_iter().map(|topic| topic.history));
     history.topics.shrink_to_fit();
@@ -100,6 +111,9 @@ struct Round<'a> {
     owners: Assignments<'a>,
     departed: Assignments<'a>,
     loads: BTreeMap<MemberKey, Load>,
+    chart: Chart,
+    /// The sum over all topics, if it is known.
+    lag: Option<i64>,
 }
 
 /// The partitions of one member together, or all those without an owner.
@@ -146,20 +160,35 @@ impl<'a> Round<'a> {
             history.tracks = tracks.collect();
         }
 
-        let mut total_lag = Some(0_i64);
+        let has_commits =
+            history.advanced_ms.is_some_and(|at_ms| self.sample.now_ms - at_ms < PAUSE_MIN_MS.into());
         for (track, (partition, step)) in history.tracks.iter_mut().zip(&mut steps) {
             let Some(readable) = partition.readable.clone() else {
-                total_lag = None;
+                self.lag = None;
                 continue;
             };
             self.follow_owner(track, &topic.name);
+            if history.reads_from_start {
+                track.count_from_start();
+            }
             *step = track.measure(partition, readable.clone(), has_offsets, elapsed_ms);
+            if partition.is_part_of_queue() {
+                continue;
+            }
+            let has_reader = track.owners.current != 0
+                || if partition.is_queue { topic.has_members } else { has_commits && !topic.has_members };
+            if has_reader && !track.is_waiting() && step.read == 0 {
+                track.pauses.add_steady(elapsed_ms);
+            }
+
             history.rates.count(step.read, step.written);
+            self.chart.rates.count(step.read, step.written);
+            history.reads_from_start |= step.reads_from_start;
             history.reads_history |= step.reads_history;
             history.advanced_ms = step.advanced_after_ms.map(|_| self.sample.now_ms).or(history.advanced_ms);
 
             let records = lag(Progress::Committed(partition.committed.unwrap_or(readable.start)), readable);
-            total_lag = total_lag.map(|total| total.saturating_add(records));
+            self.lag = self.lag.map(|total| total.saturating_add(records));
             if has_offsets {
                 let counts_all = track.mark == NONE || history.reads_history;
                 let unread = if counts_all { records } else { (track.end - step.next).max(0) };
@@ -169,7 +198,7 @@ impl<'a> Round<'a> {
             }
         }
 
-        history.rates.finish(total_lag, elapsed_ms);
+        history.rates.finish(elapsed_ms);
         history.members_ms = topic.has_members.then_some(self.sample.now_ms).or(history.members_ms);
         MeasuredTopic { sample: topic, history, has_offsets, steps }
     }
@@ -221,6 +250,10 @@ impl<'a> Round<'a> {
 
         for (at, (partition, step)) in topic.steps.iter().enumerate() {
             let mut track = topic.history.tracks[at];
+            if partition.is_part_of_queue() {
+                // The first track is that of the whole queue.
+                track.pauses = topic.history.tracks[0].pauses;
+            }
             let load = self.loads.get(&track.owners.current);
             if load.is_some_and(|load| load.is_draining) {
                 track.grace_ms = track.patience_ms(self.patience_ms);
@@ -231,8 +264,12 @@ impl<'a> Round<'a> {
             }
             let catch_up_ms = load.and_then(|load| load.catch_up_ms);
             let verdict = self.decide(topic, partition, &track, catch_up_ms);
-            if verdict != Verdict::Unknown {
-                topic.history.tracks[at] = Track { verdict, ..track };
+            if partition.readable.is_some() {
+                track.verdict = verdict;
+                topic.history.tracks[at] = track;
+            }
+            if partition.is_part_of_queue() && !matches!(verdict, Verdict::Stalled | Verdict::Blocked) {
+                continue;
             }
 
             if verdict != Verdict::Unused {
@@ -247,6 +284,7 @@ impl<'a> Round<'a> {
                 (judged.code, judged.catch_up_ms, judged.still_ms) = rank;
                 (judged.partition, judged.offset, judged.is_held) =
                     (track.index, step.next, partition.is_held);
+                judged.is_beyond_end = partition.is_beyond_end;
                 judged.client = self
                     .members
                     .get(&track.owners.current)
@@ -276,21 +314,35 @@ impl<'a> Round<'a> {
         if is_idle && !has_members && !is_crashing && !topic.sample.is_listed {
             return Verdict::Unused;
         }
+        if partition.is_beyond_end {
+            return Verdict::Unknown;
+        }
         if !track.is_waiting() {
             // The records before a mark count as lag, and so do running jobs.
             let has_lag = match partition.committed {
-                Some(finished) => track.index == WHOLE_QUEUE && finished < readable.end,
+                Some(finished) => partition.is_queue && finished < readable.end,
                 None => !readable.is_empty(),
             };
-            return if has_lag { Verdict::KeepingUp } else { Verdict::CaughtUp };
+            return match (has_lag, track.is_mark_provisional) {
+                (false, _) => Verdict::CaughtUp,
+                (true, false) => Verdict::KeepingUp,
+                (true, true) => Verdict::NotMeasured,
+            };
         }
         if !topic.has_offsets {
             return if is_crashing { Verdict::Crashing } else { Verdict::NoOffsets };
         }
 
         if track.wait_ms() <= patience_ms {
-            let may_be_read =
-                topic.history.members_ms.is_some() || track.has_advanced || patience_ms > PATIENCE_MS;
+            let may_have_committed = !partition.is_queue
+                && topic
+                    .sample
+                    .commit_age_ms
+                    .map_or(partition.committed.is_some(), |age_ms| age_ms <= patience_ms.into());
+            let may_be_read = may_have_committed
+                || topic.history.members_ms.is_some()
+                || track.has_advanced
+                || patience_ms > PATIENCE_MS;
             return if self.sample.is_rebalancing {
                 Verdict::Rebalancing
             } else if track.is_measured {
@@ -309,6 +361,7 @@ impl<'a> Round<'a> {
         let keeps_crashing = is_crashing && (!has_members || track.verdict == Verdict::Crashing);
         if !keeps_crashing && (track.still_ms <= patience_ms || track.grace_ms > 0) {
             return match (catch_up_ms, track.verdict) {
+                _ if track.is_replaying() => Verdict::FallingBehind,
                 (Some(..=CATCH_UP_MAX_MS), _) | (None, Verdict::CatchingUp) => Verdict::CatchingUp,
                 (Some(_), _) | (None, Verdict::FallingBehind) => Verdict::FallingBehind,
                 (None, _) => Verdict::NotMeasured,
@@ -370,10 +423,19 @@ impl History {
         abandoned.map(|topic| &*topic.name)
     }
 
-    /// The lag and the rates in a topic for each of the last 60 minutes, the oldest first.
+    /// Sets [`PartitionSample::after_mark`].
+    pub fn add_marks(&self, topic: &mut TopicSample) {
+        let Ok(at) = self.find(&topic.name) else { return };
+        for partition in topic.partitions.iter_mut().filter(|partition| partition.committed.is_none()) {
+            partition.after_mark =
+                self.topics[at].track(partition.index).map(|track| track.mark).filter(|mark| *mark > 0);
+        }
+    }
+
+    /// The lag and the rates in all topics together for each of the last 60 minutes, the oldest first.
     #[must_use]
-    pub fn chart(&self, topic: &str) -> Vec<LagPoint> {
-        self.find(topic).map(|at| self.topics[at].rates.chart()).unwrap_or_default()
+    pub fn chart(&self) -> Vec<LagPoint> {
+        self.chart.points()
     }
 
     /// What another coordinator needs to continue with a topic. `None` if `stored` is close enough, as it always is for a
@@ -396,6 +458,7 @@ impl History {
         let bad = tracks.iter().filter(|track| track.verdict.is_problem()).filter(is_late);
         if let Some(worst) = bad.max_by_key(|track| (track.verdict, track.wait_ms())) {
             (next.code, next.partition, next.committed) = (worst.verdict as i8, worst.index, worst.committed);
+            (next.mark, next.is_mark_provisional) = (worst.mark, worst.is_mark_provisional);
             (next.wait_ms, next.departures, next.timestamp_ms) =
                 (worst.wait_ms(), worst.owners.departures.into(), wall_ms);
         }
@@ -403,7 +466,10 @@ impl History {
         let is_close = |one: u32, other: u32| one.abs_diff(other) <= one.max(other) / 4;
         let is_same_problem = match Verdict::from_code(next.code) {
             Verdict::FallingBehind => is_close(next.wait_ms, stored.wait_ms),
-            _ => (next.partition, next.committed) == (stored.partition, stored.committed),
+            _ => {
+                (next.partition, next.committed, next.mark)
+                    == (stored.partition, stored.committed, stored.mark)
+            }
         };
         let is_current = next.code == stored.code
             && is_same_problem
@@ -431,6 +497,7 @@ impl History {
                 let wait_ms = stored.wait_ms.saturating_add(since_ms);
                 (track.verdict, track.noted, track.running_ms, track.still_ms) =
                     (verdict, i64::MAX, wait_ms, wait_ms);
+                (track.mark, track.is_mark_provisional) = (stored.mark, stored.is_mark_provisional);
                 track.owners.departures = stored.departures.try_into().unwrap_or(0);
             }
             _ => {}

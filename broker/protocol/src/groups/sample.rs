@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// In place of a partition: all partitions of a queue together. Any worker can take any job.
-pub(super) const WHOLE_QUEUE: i32 = -1;
+const WHOLE_QUEUE: i32 = -1;
 
 /// The members and positions of a group.
 #[derive(Debug, Clone, Default)]
@@ -65,6 +65,12 @@ pub struct PartitionSample {
     pub is_blocked: bool,
     /// Whether `held.partitions` withholds the records.
     pub is_held: bool,
+    /// Whether the leader's log ends before the commit. A follower's end can be outdated.
+    pub is_beyond_end: bool,
+    /// Without a commit: the offset from which records count. [`History::add_marks`](super::History::add_marks) sets it, and the
+    /// caller moves it past transaction markers and aborted records.
+    pub after_mark: Option<i64>,
+    pub(super) is_queue: bool,
 }
 
 impl Sample {
@@ -103,19 +109,38 @@ impl TopicSample {
         logs: impl IntoIterator<Item = Option<(i64, i64)>>,
         started: i64,
     ) -> Self {
-        let unfinished = logs.into_iter().try_fold(0..0_i64, |sum, log| {
-            log.map(|(end, lag)| sum.start.saturating_add(end - lag)..sum.end.saturating_add(end))
+        let sums = logs.into_iter().try_fold((0_i64, 0_i64), |(ends, lags), log| {
+            log.map(|(end, lag)| (ends.saturating_add(end), lags.saturating_add(lag)))
         });
-        let waiting = unfinished.as_ref().map(|jobs| jobs.start.saturating_add(started)..jobs.end);
-        Self::new(
-            name,
-            has_workers,
-            vec![PartitionSample::new(WHOLE_QUEUE, unfinished.map(|jobs| jobs.start), waiting)],
-        )
+        Self::new(name, has_workers, vec![PartitionSample::of_queue(WHOLE_QUEUE, sums, started)])
+    }
+
+    /// Marks the partitions of a `read_committed` queue in which all waiting jobs are behind an open transaction.
+    pub fn block_queue(&mut self, stable_end: impl Fn(i32) -> Option<i64>) {
+        let Some((whole, partitions)) = self.partitions.split_first_mut() else { return };
+        let mut are_all_blocked = None;
+        for partition in partitions {
+            let Some(waiting) = partition.readable.as_ref().filter(|jobs| !jobs.is_empty()) else { continue };
+            partition.is_blocked = stable_end(partition.index).is_some_and(|end| end <= waiting.start);
+            *are_all_blocked.get_or_insert(true) &= partition.is_blocked;
+        }
+        whole.is_blocked = are_all_blocked.unwrap_or(false);
     }
 }
 
 impl PartitionSample {
+    /// One partition of a queue. Append it to [`TopicSample::of_queue`], so that progress in the others cannot hide its stall.
+    #[must_use]
+    pub fn of_queue(index: i32, log: Option<(i64, i64)>, started: i64) -> Self {
+        let waiting = log.map(|(end, lag)| (end - lag).saturating_add(started)..end);
+        Self { is_queue: true, ..Self::new(index, log.map(|(end, lag)| end - lag), waiting) }
+    }
+
+    /// Whether its jobs are also counted in [`WHOLE_QUEUE`].
+    pub(super) const fn is_part_of_queue(&self) -> bool {
+        self.is_queue && self.index != WHOLE_QUEUE
+    }
+
     /// A partition that is neither blocked nor held. A negative offset counts as no commit.
     #[must_use]
     pub fn new(index: i32, committed: Option<i64>, readable: Option<Range<i64>>) -> Self {

@@ -2,17 +2,19 @@
 
 use std::ops::Range;
 
-use super::sample::WHOLE_QUEUE;
 use super::{PartitionSample, Verdict};
 
 /// The patience of a group that has neither set nor learned one.
 pub(super) const PATIENCE_MS: u32 = 60_000;
 /// A shorter pause would not lengthen the patience.
-const PAUSE_MIN_MS: u32 = PATIENCE_MS / 3 * 2;
+pub(super) const PAUSE_MIN_MS: u32 = PATIENCE_MS / 3 * 2;
 /// The time for the first commit of a new owner, or after a transaction has ended.
 const FIRST_COMMIT_MS: u32 = 20_000;
 /// The time in which a new owner has applied its `auto.offset.reset`.
 const RESET_MS: u32 = 5_000;
+/// A member can have read for this long before a sample shows it as the owner.
+const UNSEEN_MAX_MS: i64 = 60_000;
+const REWINDS_MIN: u8 = 3;
 const CRASHES_MIN: u8 = 3;
 /// Kubernetes waits up to five minutes before it restarts a container.
 const CRASH_INTERVAL_MAX_MS: u32 = 600_000;
@@ -30,6 +32,11 @@ pub(super) struct Track {
     pub(super) end: i64,
     /// Without a commit: the end offset when the first owner had started. It may have skipped the earlier records.
     pub(super) mark: i64,
+    /// Whether the mark was set without an owner. The next owner replaces it.
+    pub(super) is_mark_provisional: bool,
+    /// The rewinds since the commit has last been at the end, or beyond `replay_end`.
+    rewinds: u8,
+    replay_end: i64,
     /// The end offset that the running measurement waits for, or [`NONE`] if there is nothing to read.
     pub(super) noted: i64,
     pub(super) running_ms: u32,
@@ -56,6 +63,8 @@ pub(super) struct Step {
     pub(super) advanced_after_ms: Option<u32>,
     /// Whether the first commit is below the mark.
     pub(super) reads_history: bool,
+    /// Whether it is so far below that the records must be older than their reader.
+    pub(super) reads_from_start: bool,
 }
 
 impl Track {
@@ -68,6 +77,10 @@ impl Track {
         self.noted != NONE
     }
 
+    pub(super) const fn is_replaying(&self) -> bool {
+        self.rewinds >= REWINDS_MIN
+    }
+
     pub(super) fn wait_ms(&self) -> u32 {
         self.running_ms.max(self.previous_ms)
     }
@@ -77,8 +90,15 @@ impl Track {
     }
 
     pub(super) fn await_first_commit(&mut self) {
-        if self.verdict != Verdict::Stalled {
+        if self.verdict != Verdict::Stalled && !self.owners.are_crashing() {
             self.grace_ms = self.grace_ms.max(FIRST_COMMIT_MS);
+        }
+    }
+
+    /// Makes the records before the mark count.
+    pub(super) const fn count_from_start(&mut self) {
+        if self.committed == NONE && self.mark != 0 {
+            (self.mark, self.is_mark_provisional, self.is_measured) = (0, false, false);
         }
     }
 
@@ -93,26 +113,48 @@ impl Track {
         let committed = partition.committed.unwrap_or(NONE);
         // The log may have been truncated, or the topic created again.
         (self.mark, self.noted) = (self.mark.min(end), self.noted.min(end));
+        let is_unowned = self.owners.current == 0 && self.owners.departures == 0;
+        let needs_mark = committed == NONE && !partition.reads_from_start;
+        if self.is_mark_provisional && !(is_unowned && needs_mark) {
+            (self.mark, self.is_mark_provisional) = (NONE, false);
+        }
         let reads_history = (0..self.mark).contains(&committed);
         if reads_history {
             (self.noted, self.running_ms) = (self.mark, self.running_ms.max(self.owners.owned_ms));
             self.is_measured = false;
         }
-        if committed != NONE || partition.reads_from_start {
+        if !needs_mark {
             self.mark = NONE;
         } else if self.mark == NONE && self.owners.owned_ms >= RESET_MS {
             self.mark = end;
+        } else if self.mark == NONE && is_unowned && has_offsets {
+            (self.mark, self.is_mark_provisional) = (end, true);
         }
 
-        let next = committed.max(start).max(if has_offsets { self.mark } else { NONE });
+        let marked = partition.after_mark.filter(|_| self.mark > 0).unwrap_or(NONE).max(self.mark);
+        let next = committed.max(start).max(if has_offsets { marked } else { NONE });
         let growth = |before: i64, now: i64| if before < 0 { 0 } else { now.saturating_sub(before).max(0) };
+        let written = growth(self.end, end);
+        let written_since_join = written.saturating_mul(i64::from(self.owners.owned_ms) + UNSEEN_MAX_MS)
+            / i64::from(elapsed_ms.max(1));
         let step = Step {
             next,
             read: growth(self.committed, committed.min(end)),
-            written: growth(self.end, end),
+            written,
             advanced_after_ms: (committed > self.committed).then(|| self.wait_ms()),
             reads_history,
+            reads_from_start: reads_history
+                && self.owners.current != 0
+                && end - committed > written_since_join,
         };
+
+        if next < end && (0..self.committed).contains(&committed) {
+            // Samples miss the highest commit of a replay, so its range counts twice.
+            self.replay_end = self.replay_end.max(self.committed.saturating_add(self.committed - committed));
+            self.rewinds = self.rewinds.saturating_add(1);
+        } else if next >= end || committed > self.replay_end {
+            (self.rewinds, self.replay_end) = (0, 0);
+        }
 
         if step.read > 0 {
             self.has_advanced = true;
@@ -124,7 +166,7 @@ impl Track {
             self.still_ms = self.still_ms.saturating_add(elapsed_ms);
         }
 
-        let reached = if self.index == WHOLE_QUEUE { next } else { committed.max(self.mark) };
+        let reached = if partition.is_queue { next } else { committed.max(self.mark) };
         if next >= end {
             (self.noted, self.running_ms, self.previous_ms, self.is_measured) = (NONE, 0, 0, true);
         } else if !self.is_waiting() || !has_offsets {
@@ -146,18 +188,25 @@ pub(super) struct Pauses {
     pub(super) last_ms: u32,
     /// The patience that follows from the pauses, or 0.
     pub(super) learned_ms: u32,
-    /// For how long the commits have come without a pause.
+    /// For how long the commits have come without a pause, or a reader has had nothing to read.
     steady_ms: u32,
 }
 
+const fn with_margin(ms: u32) -> u32 {
+    ms.saturating_add(ms / 2)
+}
+
 impl Pauses {
+    pub(super) fn add_steady(&mut self, ms: u32) {
+        self.steady_ms = self.steady_ms.saturating_add(ms);
+        if self.steady_ms > self.learned_ms.max(with_margin(self.last_ms)) {
+            *self = Self::default();
+        }
+    }
+
     fn end(&mut self, pause_ms: u32) {
-        let with_margin = |ms: u32| ms.saturating_add(ms / 2);
         if pause_ms < PAUSE_MIN_MS {
-            self.steady_ms = self.steady_ms.saturating_add(pause_ms);
-            if self.steady_ms > self.learned_ms.max(with_margin(self.last_ms)) {
-                *self = Self::default();
-            }
+            self.add_steady(pause_ms);
             return;
         }
 

@@ -1,4 +1,4 @@
-//! How a lag develops: the trend of a member that is behind, and the rates and the chart of a topic.
+//! How a lag develops: the trend of a member that is behind, the rates of a topic, and the chart of a group.
 
 use std::collections::VecDeque;
 
@@ -63,12 +63,18 @@ impl Trend {
     }
 }
 
-/// The records that were committed and written in the running minute, and a point for each earlier one.
+/// The records that were committed and written in the running minute and in the previous one.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Rates {
     running: Counts,
     previous: Counts,
     since_point_ms: u32,
+}
+
+/// A point for each minute of the last hour.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Chart {
+    pub(super) rates: Rates,
     /// The lag and both rates, or NaN.
     points: VecDeque<[f32; 3]>,
 }
@@ -86,21 +92,17 @@ impl Rates {
         self.running.written += written as f64;
     }
 
-    /// Ends a sample. `lag` is `None` if it is unknown in some partition.
-    pub(super) fn finish(&mut self, lag: Option<i64>, elapsed_ms: u32) {
+    /// Ends a sample, and returns whether a minute has ended.
+    pub(super) fn finish(&mut self, elapsed_ms: u32) -> bool {
         self.running.ms += elapsed_ms;
         self.since_point_ms += elapsed_ms;
         if self.since_point_ms < MINUTE_MS {
-            return;
+            return false;
         }
 
         self.since_point_ms -= MINUTE_MS;
         self.previous = std::mem::take(&mut self.running);
-        let known = lag.zip(self.per_second());
-        self.points.drain(..self.points.len().saturating_sub(POINTS_MAX - 1));
-        self.points.push_back(
-            known.map_or([f32::NAN; 3], |(lag, rates)| [lag as f32, rates.0 as f32, rates.1 as f32]),
-        );
+        true
     }
 
     pub(super) fn per_second(&self) -> Option<(f64, f64)> {
@@ -110,8 +112,21 @@ impl Rates {
         (ms >= RATE_WINDOW_MIN_MS)
             .then(|| (rate(running.read + previous.read), rate(running.written + previous.written)))
     }
+}
 
-    pub(super) fn chart(&self) -> Vec<LagPoint> {
+impl Chart {
+    /// Ends a sample. `lag` is `None` if it is unknown in some partition.
+    pub(super) fn finish(&mut self, lag: Option<i64>, elapsed_ms: u32) {
+        if self.rates.finish(elapsed_ms) {
+            let known = lag.zip(self.rates.per_second());
+            self.points.drain(..self.points.len().saturating_sub(POINTS_MAX - 1));
+            self.points.push_back(
+                known.map_or([f32::NAN; 3], |(lag, rates)| [lag as f32, rates.0 as f32, rates.1 as f32]),
+            );
+        }
+    }
+
+    pub(super) fn points(&self) -> Vec<LagPoint> {
         let points = self.points.iter().map(|&[lag, read, written]| match lag {
             0.0.. => {
                 LagPoint { lag: lag as i64, read_per_second: read.into(), written_per_second: written.into() }

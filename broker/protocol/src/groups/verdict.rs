@@ -19,7 +19,7 @@ pub enum Verdict {
     Rebalancing = 25,
     /// Records are late, but the backlog ends within an hour.
     CatchingUp = 30,
-    /// The end of a partition is not known.
+    /// The end of a partition is not known, or the commit is beyond it.
     Unknown = 35,
     /// A topic has records, but the group has no commit in it.
     NoOffsets = 40,
@@ -122,11 +122,16 @@ impl GroupVerdict {
     }
 
     /// Removes the topics that a user may not describe. As in ConsumerGroupDescribe, such a user sees no clients either.
+    /// The chart and the estimates include the hidden backlog, so they are removed too.
     pub fn retain_topics(&mut self, is_visible: impl Fn(&str) -> bool) {
         let count = self.topics.len();
         self.topics.retain(|topic| is_visible(&topic.name));
         if self.topics.len() < count {
-            self.topics.iter_mut().for_each(|topic| topic.client.clear());
+            self.chart.clear();
+            for topic in &mut self.topics {
+                topic.client.clear();
+                topic.catch_up_ms = -1;
+            }
         }
     }
 
@@ -141,7 +146,11 @@ impl GroupVerdict {
             1 => " and in 1 other partition".to_owned(),
             others => format!(" and in {others} other partitions"),
         };
-        let partition = format!("{}-{}", worst.name, worst.partition);
+        let partition = if worst.partition < 0 {
+            worst.name.clone()
+        } else {
+            format!("{}-{}", worst.name, worst.partition)
+        };
         let client =
             if worst.client.is_empty() { String::new() } else { format!(", read by {}", worst.client) };
         let comma = if client.is_empty() || others.is_empty() { "" } else { "," };
@@ -152,7 +161,11 @@ impl GroupVerdict {
 
         match self.verdict() {
             Verdict::Stalled if self.is_queue => {
-                format!("Jobs of {} wait, and none was finished for {}", worst.name, duration(worst.still_ms))
+                format!("Jobs of {partition} wait, and none was finished for {}", duration(worst.still_ms))
+            }
+            Verdict::Blocked if self.is_queue => format!("Jobs of {partition} wait for an open transaction"),
+            Verdict::Unknown if worst.is_beyond_end => {
+                format!("Not known: the committed offset {} is beyond the end of {partition}", worst.offset)
             }
             Verdict::Unknown if self.is_queue => {
                 format!("Not known: no offsets from a leader or share coordinator of {}", worst.name)

@@ -161,9 +161,11 @@ pub struct SettledOffsets {
 pub struct GroupVerdict {
     pub group_id: String,
     pub has_members: bool,
-    /// The verdicts on a share group name no partition, offset or client.
+    /// The verdicts on a share group name no offset or client.
     pub is_queue: bool,
     pub topics: Vec<TopicVerdict>,
+    /// If the request has asked for it: a point for each of the last 60 minutes, the oldest first.
+    pub chart: Vec<LagPoint>,
 }
 
 /// The verdict on a group in one topic, with the details of its worst partition.
@@ -183,6 +185,8 @@ pub struct TopicVerdict {
     pub client: String,
     /// Whether `held.partitions` withholds its records.
     pub is_held: bool,
+    /// Whether it ends before the group's commit.
+    pub is_beyond_end: bool,
     /// For how long records have waited at its commit.
     pub still_ms: i64,
     /// The longest time for which the records of any partition wait for their commit.
@@ -194,8 +198,6 @@ pub struct TopicVerdict {
     pub has_rates: bool,
     pub read_per_second: f64,
     pub written_per_second: f64,
-    /// If the request has asked for it: a point for each of the last 60 minutes, the oldest first.
-    pub chart: Vec<LagPoint>,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -212,10 +214,14 @@ pub struct LagPoint {
 #[derive(Debug, Clone, PartialEq, Message)]
 #[non_exhaustive]
 pub struct StoredVerdict {
-    /// The number of a verdict that needs attention, or 0. The next five fields describe its worst partition.
+    /// The number of a verdict that needs attention, or 0. The next seven fields describe its worst partition.
     pub code: i8,
     pub partition: i32,
     pub committed: i64,
+    /// Without a commit: the offset from which records count, or -1.
+    #[field(default = -1)]
+    pub mark: i64,
+    pub is_mark_provisional: bool,
     pub wait_ms: u32,
     pub departures: i16,
     pub timestamp_ms: i64,

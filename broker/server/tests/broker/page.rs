@@ -3,12 +3,15 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use millrace_client::{Admin, Client, ClientConfig, ResourceKind};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::records::{BatchBuilder, BatchOptions, Compression};
 use millrace_tests::records::{PRODUCE_VERSION, batch, produce, produce_request};
 use serde_json::{Value, json};
 
 use crate::http::{commit, get, start, start_with, try_request};
+use crate::page_cluster::status_when;
+use crate::page_queues::set;
 
 pub(crate) fn get_json(http: SocketAddr, path: &str) -> Value {
     let (status, body) = get(http, path);
@@ -45,8 +48,15 @@ fn status_shows_health_topics_and_groups() {
     assert_eq!(status["topics"]["rows"][0]["records"], 3);
     assert_eq!(column(&status["groups"]["rows"], "name"), ["billing", "refunds"]);
     assert_eq!(column(&status["groups"]["rows"], "lag"), [2, 0]);
+    assert_eq!(column(&status["groups"]["rows"], "cause"), ["not-measured", "caught-up"]);
+    assert_eq!(status["groups"]["behind"], 0);
+
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let admin = Admin::new(Client::new(ClientConfig::new(&broker.address.to_string())).unwrap());
+        set(&admin, ResourceKind::Group, "billing", ("consumer.patience.ms", "1")).await;
+    });
+    let status = status_when(http, "the records are late", |status| status["groups"]["behind"] == 1);
     assert_eq!(column(&status["groups"]["rows"], "cause"), ["no-members", "caught-up"]);
-    assert_eq!(status["groups"]["behind"], 1);
 
     let found = get_json(http, "/api/status?find=ORDER&order=name");
     assert_eq!(column(&found["topics"]["rows"], "name"), ["orders"]);

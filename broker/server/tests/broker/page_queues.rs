@@ -25,7 +25,7 @@ fn of_jobs(name: &str, group: &str) -> String {
     format!(r#"millrace_share_group_{name}{{group="{group}",topic="jobs",partition="0"}}"#)
 }
 
-async fn set(admin: &Admin, kind: ResourceKind, name: &str, (key, value): (&str, &str)) {
+pub(crate) async fn set(admin: &Admin, kind: ResourceKind, name: &str, (key, value): (&str, &str)) {
     let change = AlterConfigOp { name: key.to_owned(), op: AlterOp::Set, value: Some(value.to_owned()) };
     let changes = vec![(ConfigResource { kind, name: name.to_owned() }, vec![change])];
     admin.incremental_alter_configs(changes, false).await.unwrap().remove(0).1.unwrap();

@@ -28,7 +28,7 @@ impl Service {
         remote.into_iter().flatten().chain(own).collect()
     }
 
-    /// The verdict on a group of any coordinator, with the charts of all its topics.
+    /// The verdict on a group of any coordinator, with its chart.
     pub async fn verdict_with_charts(&self, image: &ClusterImage, group: &str) -> Option<GroupVerdict> {
         let coordinator =
             image.topics.by_name(GROUP_METADATA_TOPIC)?.partition(self.groups.partition_of(group)?)?.leader;

@@ -68,6 +68,10 @@ fn sample(service: &Service, view: &View, lookup: &mut Lookup<'_>, group: &Group
             let mut partition = PartitionSample::new(commit.index, Some(commit.offset), readable);
             partition.is_blocked =
                 view.stable_ends.get(&(topic.id, commit.index)).is_some_and(|stable| next == Some(*stable));
+            partition.is_beyond_end = group
+                .topics
+                .iter()
+                .any(|read| *read.name == *topic.name && read.beyond_end.contains(&commit.index));
             partition
         });
         Some(TopicSample::new(&topic.name, group.members > 0, partitions.collect()))
@@ -78,18 +82,16 @@ fn sample(service: &Service, view: &View, lookup: &mut Lookup<'_>, group: &Group
     sample
 }
 
-/// The sums over the topics for each minute of the last hour, in the form of a queue's chart.
+/// Each minute of the last hour, in the form of a queue's chart.
 pub(super) fn chart(verdict: &GroupVerdict) -> Value {
-    let minutes = verdict.topics.iter().map(|topic| topic.chart.len()).max().unwrap_or(0);
     let now_ms = now_ms();
-    let points = (0..minutes).rev().map(|age| {
-        let points = || verdict.topics.iter().filter_map(|topic| topic.chart.iter().nth_back(age));
-        let is_known = points().all(|point| point.lag >= 0);
+    let points = verdict.chart.iter().rev().enumerate().rev().map(|(age, point)| {
+        let is_known = point.lag >= 0;
         json!({
             "time_ms": now_ms - age as i64 * POINT_INTERVAL_MS,
-            "backlog": is_known.then(|| points().map(|point| point.lag).fold(0, i64::saturating_add)),
-            "added": is_known.then(|| points().map(|point| point.written_per_second).sum::<f64>()),
-            "finished": is_known.then(|| points().map(|point| point.read_per_second).sum::<f64>()),
+            "backlog": is_known.then_some(point.lag),
+            "added": is_known.then_some(point.written_per_second),
+            "finished": is_known.then_some(point.read_per_second),
         })
     });
     points.collect()

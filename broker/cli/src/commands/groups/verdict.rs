@@ -9,6 +9,7 @@ use millrace_protocol::groups::{
 use serde_json::{Value, json};
 
 use super::lag::GroupLag;
+use crate::commands::cluster::RESPONSE_TIMEOUT;
 use crate::commands::screen::Tone;
 use crate::commands::session::Session;
 use crate::commands::table::Cell;
@@ -27,13 +28,13 @@ impl Histories {
 
     /// Sets the verdict of each group.
     pub(super) async fn judge(&mut self, session: &Session, groups: Vec<&mut GroupLag>) {
-        // A coordinator would wait for the same leader that this command has already waited for.
-        let names = groups
-            .iter()
-            .filter(|lag| lag.check_known().is_ok())
-            .map(|lag| lag.group.group.clone())
-            .collect();
-        let sent: HashMap<_, _> = session.admin().group_verdicts(names).await.into_iter().collect();
+        // After waiting for a leader in vain, the command does not wait long for a coordinator.
+        let failing_fast = session.failing_fast(RESPONSE_TIMEOUT);
+        let is_known = groups.iter().all(|lag| lag.check_known().is_ok());
+        let admin = if is_known { session.admin() } else { &failing_fast };
+        let names = groups.iter().map(|lag| lag.group.group.clone()).collect();
+        let sent: HashMap<_, _> = admin.group_verdicts(names).await.into_iter().collect();
+
         let now_ms = self.started.elapsed().as_millis() as i64;
         for lag in groups {
             if let Some(Ok(Some(verdict))) = sent.get(&lag.group.group) {
@@ -69,11 +70,13 @@ pub(super) fn sample(lag: &GroupLag, now_ms: i64) -> Sample {
             );
         }
         let partitions = rows.iter().map(|row| {
-            PartitionSample::new(
+            let mut partition = PartitionSample::new(
                 row.partition,
                 row.committed,
                 row.end.zip(row.lag).map(|(end, lag)| end - lag..end),
-            )
+            );
+            partition.is_beyond_end = row.committed.zip(row.end).is_some_and(|(offset, end)| offset > end);
+            partition
         });
         TopicSample::new(&rows[0].topic, has_members, partitions.collect())
     });

@@ -181,7 +181,7 @@ fn a_steady_group_keeps_up_and_a_quiet_one_is_caught_up() {
         assert_eq!(group.run(HOUR + 10 * MINUTE), [NotMeasured, KeepingUp]);
         let (read, written) = group.last.rates().unwrap();
         assert!((read - 144.0).abs() < 10.0 && written == 144.0, "{read} {written}");
-        let chart = group.history.chart("orders");
+        let chart = group.history.chart();
         assert_eq!((chart.len(), chart[0].written_per_second), (60, 144.0));
 
         group.writes = 0;
@@ -451,15 +451,19 @@ fn a_hidden_topic_does_not_show_in_the_verdict() {
         name: name.to_owned(),
         code: verdict as i8,
         client: "app".to_owned(),
+        catch_up_ms: 5000,
         ..TopicVerdict::default()
     };
     let mut group = GroupVerdict {
         topics: vec![topic("secret", Crashing), topic("open", CaughtUp)],
+        chart: vec![LagPoint::default()],
         ..GroupVerdict::default()
     };
     assert_eq!(group.verdict(), Crashing);
     group.retain_topics(|name| name == "open");
     assert_eq!((group.verdict(), group.record_command(), &*group.topics[0].client), (CaughtUp, None, ""));
+    assert_eq!(group.topics[0].catch_up_ms, -1, "the estimate includes the member's other topics");
+    assert_eq!(group.chart, []);
 }
 
 #[test]
@@ -480,4 +484,159 @@ fn a_queue_waits_only_for_jobs_that_no_worker_has_started() {
     assert_eq!(after_five_minutes(true, 1, |second| (5 * second, 4 * second)), FallingBehind);
     assert_eq!(after_five_minutes(true, 1, |_| (10, 5)), Stalled);
     assert_eq!(after_five_minutes(false, 0, |_| (10, 5)), NoMembers);
+}
+
+#[test]
+fn a_crash_loop_without_back_off_is_crashing() {
+    situation(|group| {
+        group.run(MINUTE);
+        group.logs[0].stuck_at = Some(720);
+        group.crash(&[0; 12], 10);
+        assert_eq!(group.crash(&[0; 40], 10), [Crashing]);
+        assert!(group.has_alerted);
+    });
+}
+
+#[test]
+fn a_group_that_reads_old_records_is_stalled_where_it_never_commits() {
+    situation(|group| {
+        group.start_without_commits(0, 14_400);
+        (group.writes, group.reads) = (0, 0);
+        group.run(30);
+        (group.reads, group.logs[3].stuck_at) = (240, Some(0));
+        assert_eq!(group.run(5 * MINUTE).last(), Some(&Stalled));
+        group.move_coordinator();
+        assert_eq!((group.run(MINUTE), group.last.topics[0].offset), (vec![Stalled], 0));
+    });
+}
+
+#[test]
+fn a_slow_start_at_the_end_does_not_make_old_records_count() {
+    situation(|group| {
+        group.start_without_commits(500, 500);
+        group.logs[1..].iter_mut().for_each(|log| log.is_quiet = true);
+        for reads in [0, 1, 240] {
+            group.reads = reads;
+            group.run(30);
+        }
+        assert_eq!(group.run(10 * MINUTE).last(), Some(&KeepingUp));
+    });
+}
+
+#[test]
+fn a_stall_without_a_commit_outlasts_its_coordinator() {
+    situation(|group| {
+        group.logs[7] =
+            Log { position: 500, end: 500, stuck_at: Some(500), is_quiet: true, ..Log::default() };
+        group.run(MINUTE);
+        group.logs[7].end = 501;
+        assert_eq!(group.run(2 * MINUTE), [KeepingUp, Stalled]);
+        group.move_coordinator();
+        assert_eq!((group.run(MINUTE), group.last.topics[0].offset), (vec![Stalled], 500));
+    });
+}
+
+#[test]
+fn outages_of_a_quiet_group_that_are_far_apart_teach_no_patience() {
+    situation(|group| {
+        group.writes = 0;
+        for _ in 0..3 {
+            group.run(2 * HOUR);
+            group.logs[0].end += 1;
+            assert_eq!(group.stop_for(HOUR), [KeepingUp, NoMembers]);
+        }
+    });
+}
+
+#[test]
+fn an_idle_partition_forgets_a_resumed_patience() {
+    for assigns_by_hand in [false, true] {
+        situation(|group| {
+            (group.assigns_by_hand, group.logs[3].is_quiet) = (assigns_by_hand, true);
+            (group.stored.pause_ms, group.stored.learned_patience_ms) = (600_000, 900_000);
+            group.run(HOUR);
+            assert_eq!(group.stored.learned_patience_ms, 0);
+        });
+    }
+}
+
+#[test]
+fn an_empty_group_does_not_wait_for_records_that_it_may_have_skipped() {
+    situation(|group| {
+        group.logs[7] = Log { position: 500, end: 500, ..Log::default() };
+        (group.writes, group.is_stopped) = (0, true);
+        assert_eq!(group.run(HOUR), [NotMeasured]);
+        group.logs[7].end += 1;
+        assert_eq!(group.run(2 * MINUTE).last(), Some(&NoMembers));
+
+        (group.logs[7].position, group.is_stopped) = (501, false);
+        assert_eq!(group.run(2 * MINUTE).last(), Some(&KeepingUp));
+    });
+}
+
+#[test]
+fn a_consumer_that_replays_the_same_records_falls_behind() {
+    situation(|group| {
+        group.logs.iter_mut().for_each(|log| log.end = 400_000);
+        for round in 0..8 {
+            group.logs.iter_mut().for_each(|log| (log.position, log.committed) = (0, Some(0)));
+            let verdicts = group.run(4 * MINUTE);
+            assert!(round < 3 || verdicts == [FallingBehind], "{round}: {verdicts:?}");
+        }
+        assert!(group.has_alerted);
+        assert_eq!(group.run(HOUR), [FallingBehind, CatchingUp, KeepingUp]);
+    });
+}
+
+#[test]
+fn a_recent_commit_shows_a_new_coordinator_that_a_group_is_read() {
+    situation(|group| {
+        (group.assigns_by_hand, group.commit_interval) = (true, 30);
+        group.run(5 * MINUTE);
+        group.move_coordinator();
+        assert_eq!(group.run(5 * MINUTE), [NotMeasured, KeepingUp]);
+    });
+}
+
+#[test]
+fn a_group_has_one_chart_which_forgets_a_dropped_topic() {
+    let mut history = History::default();
+    let topic = |name| TopicSample::new(name, true, vec![PartitionSample::new(0, Some(0), Some(0..7))]);
+    for now_ms in [0, 30_000, 60_000] {
+        judge(&mut history, &Sample::new(now_ms, Vec::new(), vec![topic("open"), topic("secret")]), None);
+    }
+    assert_eq!(history.chart()[0].lag, 14);
+    judge(&mut history, &Sample::new(75_000, Vec::new(), vec![topic("open")]), None);
+    assert_eq!(history.chart(), []);
+}
+
+#[test]
+fn only_a_confirmed_commit_beyond_the_end_is_unknown() {
+    for (is_beyond_end, expected) in [(false, CaughtUp), (true, Unknown)] {
+        let partition = PartitionSample { is_beyond_end, ..PartitionSample::new(0, Some(9), Some(0..7)) };
+        let sample = Sample::new(0, Vec::new(), vec![TopicSample::new("orders", true, vec![partition])]);
+        assert_eq!(judge(&mut History::default(), &sample, None).verdict(), expected);
+    }
+}
+
+#[test]
+fn progress_in_one_partition_of_a_queue_does_not_hide_a_stuck_one() {
+    // The first partition has five unfinished jobs, and the second one has `log`.
+    let worst = |started: i64, stable_end: Option<i64>, log: fn(i64) -> (i64, i64)| {
+        let mut history = History::default();
+        let verdicts = (0..=300).step_by(15).map(|second| {
+            let logs = [Some((10, 5)), Some(log(second))];
+            let mut topic = TopicSample::of_queue("jobs", true, logs, started);
+            topic.partitions.push(PartitionSample::of_queue(0, logs[0], started));
+            topic.partitions.push(PartitionSample::of_queue(1, logs[1], 0));
+            topic.block_queue(|index| stable_end.filter(|_| index == 0));
+            judge(&mut history, &Sample::new(second * 1000, Vec::new(), vec![topic]), None).verdict()
+        });
+        verdicts.skip(1).max().unwrap()
+    };
+    assert_eq!(worst(2, None, |second| (second, 0)), Stalled);
+    assert_eq!(worst(0, Some(5), |second| (second, 0)), Blocked);
+    assert_eq!(worst(0, Some(5), |_| (0, 0)), Blocked);
+    assert_eq!(worst(5, None, |second| (second, 0)), KeepingUp, "long jobs");
+    assert_eq!(worst(0, None, |second| (1000, 1000 - second)), CatchingUp, "one partition after another");
 }

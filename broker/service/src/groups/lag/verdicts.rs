@@ -65,10 +65,10 @@ impl Service {
         Pass::new(self, REQUEST_FETCHES_MAX).run(&groups, |verdict| verdicts.push(verdict)).await;
 
         for verdict in &mut verdicts {
-            verdict.retain_topics(|topic| access.allows(Operation::DESCRIBE, Resource::topic(topic)));
             if with_charts {
-                self.groups.add_charts(verdict);
+                self.groups.add_chart(verdict);
             }
+            verdict.retain_topics(|topic| access.allows(Operation::DESCRIBE, Resource::topic(topic)));
         }
         verdicts
     }
@@ -82,13 +82,19 @@ struct Log {
 }
 
 impl Log {
-    fn unread(self, partition: &PartitionSample) -> Range<i64> {
-        self.start.max(partition.committed.unwrap_or(0))..self.end
+    fn unread(self, from: Option<i64>) -> Range<i64> {
+        self.start.max(from.unwrap_or(0))..self.end
     }
 }
 
-/// The running and the retrying jobs, by queue and topic.
-type ActiveJobs = HashMap<(String, Uuid), (i64, i64)>;
+/// The running and the retrying jobs, by queue and partition.
+type ActiveJobs = HashMap<String, HashMap<PartitionId, (i64, i64)>>;
+
+struct SampledQueue {
+    id: Arc<str>,
+    has_members: bool,
+    sample: Sample,
+}
 
 /// Judges some groups once. It reads each log once, however many groups it has.
 struct Pass<'a> {
@@ -133,7 +139,7 @@ impl<'a> Pass<'a> {
         }
 
         if !queues.is_empty() {
-            self.judge_queues(queues).await.into_iter().flatten().for_each(report);
+            self.judge_queues(queues).await.into_iter().for_each(report);
         }
     }
 
@@ -150,17 +156,22 @@ impl<'a> Pass<'a> {
 
         let mut searches = RemoteSearches::default();
         if has_transactions(&self.image) {
-            let unread = partitions
-                .iter()
-                .filter_map(|(id, partition)| Some((id.0, id.1, self.logs[id]?.unread(partition))));
+            let commits = partitions.iter().map(|(id, partition)| (id, partition.committed));
+            let marks = partitions.iter().map(|(id, partition)| (id, partition.after_mark));
+            let unread = commits
+                .chain(marks.filter(|(_, mark)| mark.is_some()))
+                .filter_map(|(id, from)| Some((id.0, id.1, self.logs[id]?.unread(from))));
             let unread = unread.filter(|(.., offsets)| !offsets.is_empty()).collect();
             searches = self.skip_markers(unread).await;
         }
 
         for (id, partition) in partitions {
             let Some(log) = self.logs[&id] else { continue };
-            let next = searches.get(id.0, id.1, log.unread(partition).start).offset;
-            partition.readable = Some(next..log.end);
+            let first_record = |from| searches.get(id.0, id.1, log.unread(from).start).offset;
+            let start = first_record(partition.committed);
+            partition.readable = Some(start..log.end);
+            partition.after_mark = partition.after_mark.map(|mark| first_record(Some(mark)));
+            let next = partition.after_mark.unwrap_or(start);
             partition.is_blocked = next == log.stable_end && next < log.end;
             partition.is_held = self.service.partitions.holds().get(id.0, id.1).is_some();
         }
@@ -267,54 +278,97 @@ impl<'a> Pass<'a> {
         searches
     }
 
-    async fn judge_queues(&self, mut queues: Vec<(Arc<str>, bool)>) -> Vec<Option<GroupVerdict>> {
+    async fn judge_queues(&mut self, mut queues: Vec<(Arc<str>, bool)>) -> Vec<GroupVerdict> {
         let brokers: Vec<i32> =
             self.image.brokers.values().filter(|broker| !broker.fenced).map(|broker| broker.id).collect();
         let reports =
             brokers.into_iter().map(|id| timeout(TIMEOUT, self.service.jobs_report(&self.image, id)));
         let mut active = ActiveJobs::new();
         for jobs in join_all(reports).await.into_iter().flatten().flatten().flat_map(|report| report.active) {
-            let (running, retrying) = active.entry((jobs.group_id, jobs.topic_id)).or_default();
-            *running += jobs.running;
-            *retrying += jobs.retrying;
+            active
+                .entry(jobs.group_id)
+                .or_default()
+                .insert((jobs.topic_id, jobs.partition), (jobs.running, jobs.retrying));
         }
 
         // If the time does not suffice, other queues are unknown next time.
         fastrand::shuffle(&mut queues);
         let deadline = Instant::now() + super::queues::TIMEOUT;
-        let verdicts = stream::iter(queues).map(|queue| self.judge_queue(queue, &active, deadline));
-        verdicts.buffer_unordered(CONCURRENT_GROUPS_MAX).collect().await
+        let mut verdicts = Vec::new();
+        while !queues.is_empty() {
+            let step = queues.split_off(queues.len().saturating_sub(GROUPS_PER_STEP));
+            let samples = stream::iter(step).map(|queue| self.sample_queue(queue, &active, deadline));
+            let samples: Vec<_> = samples.buffer_unordered(CONCURRENT_GROUPS_MAX).collect().await;
+            let mut samples = Vec::from_iter(samples.into_iter().flatten());
+            if has_transactions(&self.image) {
+                self.block_queues(&mut samples).await;
+            }
+
+            for SampledQueue { id, has_members, sample } in samples {
+                let Some(mut verdict) = self.service.groups.judge(&self.image, &id, sample) else { continue };
+                (verdict.has_members, verdict.is_queue) = (has_members, true);
+                verdicts.push(verdict);
+            }
+        }
+        verdicts
     }
 
-    async fn judge_queue(
+    /// Finds the jobs that open transactions withhold.
+    async fn block_queues(&mut self, queues: &mut [SampledQueue]) {
+        let mut topics = Vec::new();
+        let mut new = BTreeSet::new();
+        for queue in queues.iter_mut().filter(|queue| self.service.queues.config(&queue.id).reads_committed) {
+            for topic in &mut queue.sample.topics {
+                let Some(known) = self.image.topics.by_name(&topic.name) else { continue };
+                new.extend((0..known.partition_count()).map(|index| (known.id, index)));
+                topics.push((known.id, topic));
+            }
+        }
+        new.retain(|id| !self.logs.contains_key(id));
+        self.read_logs(new).await;
+
+        for (id, topic) in topics {
+            topic.block_queue(|index| {
+                self.logs.get(&(id, index))?.filter(|log| log.stable_end < log.end).map(|log| log.stable_end)
+            });
+        }
+    }
+
+    async fn sample_queue(
         &self,
         (id, has_members): (Arc<str>, bool),
         active: &ActiveJobs,
         deadline: Instant,
-    ) -> Option<GroupVerdict> {
+    ) -> Option<SampledQueue> {
         let now_ms = steady_ms();
         let (topics, ends) = self.service.groups.share_offsets_and_ends(&id, None, deadline).await.ok()?;
         let topics = topics.into_iter().filter_map(|mut topic| {
             topic.partitions.retain(|partition| partition.start_offset >= 0 || partition.error_code.is_err());
             topic.partitions.first()?;
-            let logs = topic.partitions.iter().map(|partition| {
-                let end = ends.get(&(topic.topic_id, partition.partition_index))?.ok()?;
-                (partition.lag >= 0).then_some((end, partition.lag))
-            });
-            let (running, retrying) =
-                active.get(&(id.to_string(), topic.topic_id)).copied().unwrap_or_default();
-            // A worker that uses HTTP is no member while it runs a job.
-            Some(TopicSample::of_queue(
-                &topic.topic_name,
-                has_members || running > 0,
-                logs,
-                running + retrying,
-            ))
+
+            let mut logs = Vec::new();
+            let mut partitions = Vec::new();
+            let mut started = 0;
+            let mut has_workers = has_members;
+            for partition in &topic.partitions {
+                let key = (topic.topic_id, partition.partition_index);
+                let end = ends.get(&key).and_then(|end| end.ok());
+                let log = end.filter(|_| partition.lag >= 0).map(|end| (end, partition.lag));
+                let (running, retrying) =
+                    active.get(&*id).and_then(|jobs| jobs.get(&key)).copied().unwrap_or_default();
+                logs.push(log);
+                partitions.push(PartitionSample::of_queue(key.1, log, running + retrying));
+                started += running + retrying;
+                // A worker that uses HTTP is no member while it runs a job.
+                has_workers |= running > 0;
+            }
+
+            let mut sample = TopicSample::of_queue(&topic.topic_name, has_workers, logs, started);
+            sample.partitions.extend(partitions);
+            Some(sample)
         });
 
-        let mut verdict =
-            self.service.groups.judge(&self.image, &id, Sample::new(now_ms, Vec::new(), topics.collect()))?;
-        (verdict.has_members, verdict.is_queue) = (has_members, true);
-        Some(verdict)
+        let sample = Sample::new(now_ms, Vec::new(), topics.collect());
+        Some(SampledQueue { id, has_members, sample })
     }
 }

@@ -86,6 +86,17 @@ impl Groups {
             let now = Now { wall_ms: now_ms(), steady_ms: steady_ms() };
             let mut sample = shard.groups.sample(image, group, &abandoned, now);
             sample.departed = watched.map(|watched| watched.departed.clone()).unwrap_or_default();
+
+            for topic in &mut sample.topics {
+                if let Some(watched) = watched {
+                    watched.history.add_marks(topic);
+                }
+                let Some(positions) = shard.groups.positions_in(image, group, &topic.name) else { continue };
+                let beyond_end = BTreeSet::from_iter(self.partitions_beyond_end(group, &positions));
+                for partition in &mut topic.partitions {
+                    partition.is_beyond_end = beyond_end.contains(&partition.index);
+                }
+            }
             Sampled::Consumers(sample)
         };
         self.runtime.read(group, sample).ok()
@@ -154,11 +165,11 @@ impl Groups {
         drop(started);
     }
 
-    /// Adds the last hour to each topic, unless the group has just moved to another coordinator.
-    pub(crate) fn add_charts(&self, verdict: &mut GroupVerdict) {
+    /// Adds the last hour, unless the group has just moved to another coordinator.
+    pub(crate) fn add_chart(&self, verdict: &mut GroupVerdict) {
         let _ = self.runtime.read(&verdict.group_id, |shard| {
             if let Some(watched) = shard.histories.borrow().0.get(verdict.group_id.as_str()) {
-                verdict.topics.iter_mut().for_each(|topic| topic.chart = watched.history.chart(&topic.name));
+                verdict.chart = watched.history.chart();
             }
         });
     }
