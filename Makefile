@@ -112,7 +112,7 @@ test-quick:
 	if PATH="$(TOOLS)/bin:$$PATH" command -v cargo-nextest; then $(NEXTEST) $(QUICK_TARGETS) --profile quick; \
 	else echo "nextest is missing, so only the unit tests can run" >&2; [ -z "$$CI" ] && \
 		$(CARGO) test --locked --workspace --lib -- --skip long:: --skip simulation:: --skip those_of_kafka --skip seaweedfs; fi
-	$(PYTEST) -n 3 --junitxml=target/pytest/tutorial.xml tests/python/worked_example/test_tutorial.py
+	$(PYTEST) -n 6 --junitxml=target/pytest/tutorial.xml tests/python/worked_example/test_tutorial.py
 
 # nextest exits with 4 and pytest with 5 if no test matches. A word must match in one of them.
 with-long = $(if $(filter-out 0,$(LONG)),$(1))
@@ -142,7 +142,7 @@ part-rust:
 part-rust-long:
 	$(NEXTEST) --profile all -E 'test(long::)'
 part-clients-ci:
-	$(PYTEST) -n 3 -m ci --junitxml=target/pytest/clients.xml
+	$(PYTEST) -n 4 -m ci --junitxml=target/pytest/clients.xml
 part-clients:
 	rm -rf target/tests-output/millrace
 	$(PYTEST) -n 3

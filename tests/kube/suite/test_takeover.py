@@ -98,7 +98,6 @@ def clients():
 
 
 @pytest.mark.usefixtures("local_node")
-@pytest.mark.ci
 def test_one_node_is_taken_over_while_a_client_works(operator: Namespace, namespace: Namespace, clients: list[ContinuousClient]) -> None:
     """It has the version of Kafka that tests/setup installs, so that CI downloads no other."""
     takeover = Takeover(operator, namespace, [("nodes", ["controller", "broker"], 1)], secured=False, libs=kafka_libs())

@@ -79,7 +79,14 @@ const PARTITIONS: [(&str, Cleanup); 11] = [
 
 #[test]
 fn acknowledged_records_survive_random_faults() {
-    simulate("acknowledged_records_survive_random_faults", 20, random_faults);
+    simulate("acknowledged_records_survive_random_faults", 3, random_faults);
+}
+
+mod long {
+    #[test]
+    fn twenty_seeds_lose_no_acknowledged_record() {
+        super::simulate("acknowledged_records_survive_random_faults", 20, super::random_faults);
+    }
 }
 
 async fn random_faults(seed: u64) {

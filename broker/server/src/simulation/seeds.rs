@@ -21,8 +21,8 @@ const SEED: &str = "MILLRACE_SIMULATION_SEED";
 const SEEDS: &str = "MILLRACE_SIMULATION_SEEDS";
 /// One of this many random seeds runs twice.
 const REPEAT_EVERY: u64 = 20;
-/// A process that takes longer has a loop in which simulated time does not pass. A seed needs seconds of CPU time, but CI
-/// gives it only the time that other tests leave.
+/// A process that takes longer has a loop in which simulated time does not pass. A seed needs seconds of CPU time, and
+/// much longer on a busy machine.
 const PROCESS_MAX: Duration = Duration::from_secs(1_800);
 
 thread_local! {
