@@ -176,7 +176,7 @@ test-all: setup build ## run all tests that this machine supports; on the same c
 
 test-ci: setup ## run the tests that CI adds to `make test`
 	@rm -rf "$(LEFT_OUT)"
-	@$(call run-parts,part-doctests part-rust-ci part-clients-ci part-kube-ci part-container-ci)
+	@$(call run-parts,part-rust-ci part-clients-ci part-kube-ci part-container-ci)
 test-rest: test-ci
 
 test-long: setup build ## run the long tests

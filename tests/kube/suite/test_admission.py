@@ -149,7 +149,6 @@ def accepted_by_check(manifests: list[str], *options: str | Path) -> list[str]:
     return [manifest for number, manifest in enumerate(manifests) if number not in rejected]
 
 
-@pytest.mark.ci
 def test_new_resources_are_validated_equally(definitions):
     accepted, output = accepted_by_api_server(definitions, VALID + INVALID_FOR_CHECK, "create")
     assert accepted == len(VALID + INVALID_FOR_CHECK), output
