@@ -50,6 +50,9 @@ spec:
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
+    - jsonPath: .status.verdict
+      name: Verdict
+      type: string
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -229,7 +232,7 @@ spec:
                 - to
                 type: object
               stalledAfterSeconds:
-                description: 'Seconds for which the members of a consumer group may leave a partition with unread records without a new commit, before the condition Stalled appears (default: 120). 0 turns the condition off.'
+                description: 'Seconds for which the members of a consumer group may leave a partition with unread records without a new commit, before the condition Stalled appears (default: 120). 0 turns the condition off. Another value also sets how long records or jobs may wait before the group no longer keeps up (consumer.patience.ms).'
                 format: int32
                 maximum: 604800
                 minimum: 0
@@ -273,7 +276,7 @@ spec:
                 description: Assignment strategy of the members (partition.assignment.strategy), or with group.protocol=consumer the brokers' assignor (group.remote.assignor).
                 type: string
               conditions:
-                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. StartKnown: partitions without a commit are read from their first record. Stalled: exists while a partition does not advance; it is named PartitionStalled if Helm or Flux manages the resource. RecordsAtRisk: exists while retention is about to delete unread records, or a commit is beyond the end of its partition. RecordsLost: exists for a day after unread records were deleted. RecordsHeld: exists while a Topic''s keepKeyOrder holds partitions back. DeadLettersReady: the brokers can write to spec.deadLetterTopic. ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
+                description: 'Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader. KeepingUp: records are committed in time; its reason is the verdict. StartKnown: partitions without a commit are read from their first record. Stalled: exists while a partition does not advance; it is named PartitionStalled if Helm or Flux manages the resource. RecordsAtRisk: exists while retention is about to delete unread records, or a commit is beyond the end of its partition. RecordsLost: exists for a day after unread records were deleted. RecordsHeld: exists while a Topic''s keepKeyOrder holds partitions back. DeadLettersReady: the brokers can write to spec.deadLetterTopic. ConsumerRefused: exists for some minutes after a Kafka consumer has tried to join a share group. OffsetsReset: the state of spec.offsetReset. Paused: the annotation millrace.dev/pause: "true" stops the operator for this resource.'
                 items:
                   description: An aspect of the state of a resource.
                   properties:
@@ -425,6 +428,9 @@ spec:
                 type: object
               state:
                 description: 'State of the group by Kafka''s name: Stable, Empty, PreparingRebalance or CompletingRebalance, and with group.protocol=consumer Assigning or Reconciling. Absent if the group does not exist.'
+                type: string
+              verdict:
+                description: 'Whether the group keeps up, as millrace groups list shows it: for example caught-up, keeping-up, catching-up, falling-behind, stalled, crashing or no-members.'
                 type: string
               worstPartition:
                 description: Partition with the largest lag.

@@ -51,7 +51,8 @@ use crate::{ClusterRef, Condition, DeletionPolicy, Scalar};
     ),
     printcolumn(name = "Type", type_ = "string", json_path = ".spec.type", priority = 1),
     printcolumn(name = "Assignor", type_ = "string", json_path = ".status.assignor", priority = 1),
-    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp")
+    printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
+    printcolumn(name = "Verdict", type_ = "string", json_path = ".status.verdict")
 )]
 #[x_kube(validation = Rule::new(
     "(has(self.type) && self.type == 'Share') == (has(oldSelf.type) && oldSelf.type == 'Share')"
@@ -107,7 +108,8 @@ pub struct ConsumerGroupSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_lag: Option<LagLimits>,
     /// Seconds for which the members of a consumer group may leave a partition with unread records without a
-    /// new commit, before the condition Stalled appears (default: 120). 0 turns the condition off.
+    /// new commit, before the condition Stalled appears (default: 120). 0 turns the condition off. Another
+    /// value also sets how long records or jobs may wait before the group no longer keeps up (consumer.patience.ms).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 0, max = 604_800))]
     pub stalled_after_seconds: Option<i32>,
@@ -299,6 +301,10 @@ pub struct ConsumerGroupStatus {
     /// Approximate age of the oldest unread record, in seconds; 0 if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_seconds: Option<i64>,
+    /// Whether the group keeps up, as millrace groups list shows it: for example caught-up, keeping-up,
+    /// catching-up, falling-behind, stalled, crashing or no-members.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<String>,
     /// Partition with the largest lag.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worst_partition: Option<WorstPartition>,
@@ -326,6 +332,7 @@ pub struct ConsumerGroupStatus {
     pub member_capacity: Option<f64>,
     /// Conditions. Ready: the group matches the spec, or has no members yet. Lagging: the group exceeds
     /// spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader.
+    /// KeepingUp: records are committed in time; its reason is the verdict.
     /// StartKnown: partitions without a commit are read from their first record.
     /// Stalled: exists while a partition does not advance; it is named PartitionStalled if Helm or Flux manages
     /// the resource. RecordsAtRisk: exists while retention is about to

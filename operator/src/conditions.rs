@@ -36,6 +36,7 @@ pub const BACKED_UP: &str = "BackedUp";
 pub const RESTORED: &str = "Restored";
 pub const MIGRATED: &str = "Migrated";
 pub const CONSUMER_REFUSED: &str = "ConsumerRefused";
+pub(crate) const KEEPING_UP: &str = "KeepingUp";
 pub(crate) const START_KNOWN: &str = "StartKnown";
 pub(crate) const STALLED: &str = "Stalled";
 /// Replaces [`STALLED`] in resources of Helm and Flux.

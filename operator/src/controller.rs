@@ -79,6 +79,9 @@ pub trait Controller: Sized + Send + Sync + 'static {
         reconciler: &mut Reconciler<'_, Self>,
     ) -> impl Future<Output = Result<Action, ReconcileError>> + Send;
 
+    /// Removes from a status what would mislead while the resource is paused or cannot be reconciled.
+    fn expire(_: &mut <Self::Resource as HasStatus>::Status) {}
+
     /// Takes back what must not last while the resource is paused.
     fn pause(_: &mut Reconciler<'_, Self>) -> impl Future<Output = Result<(), ReconcileError>> + Send {
         std::future::ready(Ok(()))
@@ -287,7 +290,8 @@ impl<'a, C: Controller> Reconciler<'a, C> {
     }
 
     pub async fn update_conditions(&mut self, new: Vec<Condition>) -> Result<(), ReconcileError> {
-        let status = update_conditions(&self.status, new, self.generation(), Timestamp::now());
+        let mut status = update_conditions(&self.status, new, self.generation(), Timestamp::now());
+        C::expire(&mut status);
         self.update_status(status).await
     }
 

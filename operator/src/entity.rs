@@ -102,6 +102,9 @@ pub trait EntityResource: ManagedResource {
     /// Called instead of `apply` while the resource is paused.
     fn while_paused(_: &EntityReconciler<'_, Self>) {}
 
+    /// See [`Controller::expire`].
+    fn expire(_: &mut Self::Status) {}
+
     /// Stops monitoring the entity.
     fn forget(monitor: &ClusterMonitor, name: &str);
 }
@@ -206,6 +209,10 @@ impl<E: EntityResource> Controller for EntityController<E> {
     }
 
     /// A resource that is paused from its start is never checked, so it must not hold a name.
+    fn expire(status: &mut E::Status) {
+        E::expire(status);
+    }
+
     async fn pause(reconciler: &mut Reconciler<'_, Self>) -> Result<(), ReconcileError> {
         E::claims(&reconciler.context.index).refuse(&reconciler.key);
         E::while_paused(reconciler);

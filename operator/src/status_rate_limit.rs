@@ -4,8 +4,9 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use millrace_crds::{ConsumerGroupStatus, TopicStatus};
+use millrace_crds::{ConditionStatus, ConsumerGroupStatus, TopicStatus};
 
+use crate::conditions::KEEPING_UP;
 use crate::resource::ObjectKey;
 
 /// The time between two slots.
@@ -23,6 +24,14 @@ impl Figures for ConsumerGroupStatus {
     fn take_figures(&mut self) -> Vec<Option<i64>> {
         self.worst_partition = None;
         self.member_capacity = None;
+        // A healthy group alternates between caught-up and keeping-up.
+        self.verdict = None;
+        for condition in &mut self.conditions {
+            if condition.type_ == KEEPING_UP && condition.status == ConditionStatus::True {
+                condition.reason.clear();
+                condition.message.clear();
+            }
+        }
         vec![self.lag_records.take(), self.lag_seconds.take()]
     }
 }

@@ -11,6 +11,7 @@ pub mod scale;
 pub(crate) mod start;
 pub mod status;
 pub mod validate;
+mod verdict;
 pub(crate) mod warnings;
 
 pub use validate::ValidatedGroup;

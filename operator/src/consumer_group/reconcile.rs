@@ -12,6 +12,7 @@ use millrace_crds::{
     PAUSE_ANNOTATION,
 };
 use millrace_metadata::acls::ResourceKind;
+use millrace_metadata::config::PATIENCE;
 use tokio::sync::Semaphore;
 
 use super::autoscale::{Recommendations, limit_unknown_starts};
@@ -22,7 +23,7 @@ use super::status::{
     DEAD_LETTERS_NOT_READY, INTERRUPTED, StatusInput, TOPIC_NOT_FOUND, is_lagging, status, unmanageable,
 };
 use super::validate::{ValidatedGroup, ValidatedReset, group_id, stops_members, validate};
-use super::{busy_workers, config, initialize, warnings};
+use super::{busy_workers, config, initialize, verdict, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
@@ -32,6 +33,7 @@ use crate::conditions::{
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
+use crate::kafka::configs::ConfigChange;
 use crate::kafka::groups::{self, GroupObservation, GroupQuery};
 use crate::kafka::monitor::{ClusterMonitor, now_ms};
 use crate::problem::Problem;
@@ -99,9 +101,15 @@ impl EntityResource for ConsumerGroup {
             reconciler.check_topics_in_scope(named).map_err(explain)?;
         }
         reconciler.take_over().await?;
+
+        let patience = verdict::patience(&reconciler.object.spec);
+        let judgement = monitor.judgement(&group.id);
+        let group = &*verdict::with_patience(group, patience, &reconciler.status, judgement.as_ref());
         let mut query = group.query();
         query.has_configs |= !reconciler.status.managed_config.is_empty();
         let observation = monitor.group(query, false).await;
+        monitor.set_patience(&group.id, patience);
+
         let unmanageable = observation.as_ref().ok().and_then(|seen| unmanageable(group, seen));
         // A group of another type is not deleted with this resource. After an error, its type is unknown.
         let is_own =
@@ -156,6 +164,7 @@ impl EntityResource for ConsumerGroup {
             start,
             input.generation,
         );
+        verdict::add(&mut status, &reconciler.status, judgement.as_ref());
         let stalled_after = warnings::stalled_after(&reconciler.object.spec).filter(|_| !group.is_share);
         let stalled_type = warnings::stalled_type(reconciler.object);
         warnings::add(
@@ -169,8 +178,8 @@ impl EntityResource for ConsumerGroup {
         )
         .await;
         // The monitor reports changes, and a partition that stalls has none.
-        let may_stall =
-            observation.members > 0 && observation.unread_records() > 0 && status.stalled_partition.is_none();
+        let may_stall = judgement.as_ref().is_some_and(warnings::may_stall)
+            && find_warning(&status.conditions, STALLED).is_none();
         let mut next_check = stalled_after
             .filter(|_| may_stall)
             .map_or(RESYNC_PERIOD, |limit| (limit / 4).max(STALL_CHECK_MIN));
@@ -204,6 +213,10 @@ impl EntityResource for ConsumerGroup {
     /// The user may scale the Deployment now, and autoscaling continues from that size.
     fn while_paused(reconciler: &EntityReconciler<'_, Self>) {
         reconciler.controller.scaling.lock().remove(&reconciler.key);
+    }
+
+    fn expire(status: &mut ConsumerGroupStatus) {
+        verdict::expire(status);
     }
 
     fn forget(monitor: &ClusterMonitor, name: &str) {
@@ -275,7 +288,13 @@ impl EntityReconciler<'_, ConsumerGroup> {
                 .await;
             self.record_configs(group, observation).await?;
         }
-        Ok(problem)
+
+        // During an upgrade, the controller can be older than the coordinator.
+        let is_implied = |change: &ConfigChange| {
+            change.name == PATIENCE
+                && !self.object.spec.config.iter().any(|config| config.contains_key(PATIENCE))
+        };
+        Ok(problem.filter(|_| !changes.iter().all(is_implied)))
     }
 
     async fn record_configs(

@@ -6,19 +6,24 @@ use std::time::Duration;
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
 use millrace_client::{GroupTopic, TopicPartition};
-use millrace_crds::{Condition, ConsumerGroup, ConsumerGroupSpec, ConsumerGroupStatus, StalledPartition};
+use millrace_crds::{
+    Condition, ConditionStatus, ConsumerGroup, ConsumerGroupSpec, ConsumerGroupStatus, StalledPartition,
+};
+use millrace_protocol::groups::Verdict;
 
 use super::ValidatedGroup;
 use crate::conditions::{
-    PARTITION_STALLED, RECORDS_AT_RISK, RECORDS_HELD, RECORDS_LOST, STALLED, is_true, rfc3339, set_conditions,
+    KEEPING_UP, PARTITION_STALLED, RECORDS_AT_RISK, RECORDS_HELD, RECORDS_LOST, STALLED, age, find,
+    find_warning, is_true, rfc3339, set_conditions,
 };
 use crate::kafka::groups::GroupObservation;
-use crate::kafka::monitor::{ClusterMonitor, now_ms};
+use crate::kafka::monitor::{ClusterMonitor, Judgement, now_ms};
 use crate::kafka::topics::single_result;
 
 const STALLED_AFTER_SECONDS: i32 = 120;
 /// With the value `true`, a resource of Helm or Flux gets the condition Stalled like any other.
 const STALLED_ANNOTATION: &str = "millrace.dev/stalled-condition";
+const NO_OFFSETS: &str = "NoOffsets";
 const FLUX_LABELS: [&str; 2] = ["kustomize.toolkit.fluxcd.io/name", "helm.toolkit.fluxcd.io/name"];
 /// For finding the client of a stalled partition.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,16 +54,19 @@ pub(super) async fn add(
     stalled_after: Option<Duration>,
     stalled_type: &str,
 ) {
+    let judgement = monitor.judgement(&group.id).unwrap_or_default();
     status.stalled_partition =
-        stalled_after.and_then(|limit| stalled_partition(before, monitor, &group.id, seen, limit));
+        stalled_after.and_then(|limit| stalled_partition(before, &judgement, seen, limit));
     if let Some(stalled) = status.stalled_partition.as_mut().filter(|_| seen.members > 0) {
         let partition = TopicPartition::new(stalled.topic.as_str(), stalled.partition);
         stalled.client = client_of(monitor, &group.id, &partition).await.or(stalled.client.take());
     }
     let lost: i64 = topics(group, seen).map(|topic| topic.lost_records).sum();
     status.lost_records = (lost > 0).then_some(lost);
-    let mut warnings =
-        Vec::from_iter(status.stalled_partition.as_ref().map(|partition| stalled(stalled_type, partition)));
+
+    let stall = status.stalled_partition.as_ref().map(|partition| stalled(stalled_type, partition));
+    let stall = stall.or_else(|| never_commits(stalled_type, before, &judgement, stalled_after?));
+    let mut warnings = Vec::from_iter(stall);
     warnings.extend(retention(group, seen).chain(held(monitor, seen)));
     status.conditions.extend(set_conditions(
         &before.conditions,
@@ -68,35 +76,69 @@ pub(super) async fn add(
     ));
 }
 
+/// Whether the condition Stalled can appear by the passing of time alone.
+pub(super) fn may_stall(judgement: &Judgement) -> bool {
+    judgement.verdict.verdict() >= Verdict::Stalled || judgement.first_commit_due.is_some()
+}
+
+/// The brokers cannot tell a member that hangs on its first record from one that never commits, but a resource expects commits.
+fn never_commits(
+    type_: &str,
+    before: &ConsumerGroupStatus,
+    judgement: &Judgement,
+    limit: Duration,
+) -> Option<Condition> {
+    let continues = find_warning(&before.conditions, STALLED).is_some_and(|known| known.reason == NO_OFFSETS)
+        && (judgement.first_commit_due.is_some()
+            || matches!(judgement.verdict.verdict(), Verdict::Unused | Verdict::Unknown));
+    let is_late = judgement.first_commit_due.is_some_and(|due| due.elapsed() >= limit);
+
+    let message = "records wait in a topic in which the members have never committed; read their logs, or set \
+                   stalledAfterSeconds to 0 if they keep their offsets elsewhere";
+    (continues || is_late).then(|| is_true(type_, NO_OFFSETS, message))
+}
+
 /// A partition stays stalled until its offset changes, even if its member has left or the operator has restarted.
 fn stalled_partition(
     before: &ConsumerGroupStatus,
-    monitor: &ClusterMonitor,
-    group: &str,
+    judgement: &Judgement,
     seen: &GroupObservation,
     limit: Duration,
 ) -> Option<StalledPartition> {
     let behind = || seen.counted().filter(|(_, position)| position.unread() > 0);
-    if let Some(known) = &before.stalled_partition {
+    if let Some(known) = before.stalled_partition.as_ref().filter(|_| !judgement.verdict.verdict().is_good())
+    {
         let name = TopicPartition::new(known.topic.as_str(), known.partition);
         let is_unobserved = seen.errors.contains_key(&name.topic) && !seen.positions.contains_key(&name);
+        // Without a commit, the members may have started at the end.
+        let may_be_past = judgement.verdict.verdict() == Verdict::NoOffsets;
         if is_unobserved
-            || behind().any(|(partition, position)| {
-                *partition == name && position.next_offset() == Some(known.offset)
-            })
+            || !may_be_past
+                && behind().any(|(partition, position)| {
+                    *partition == name && position.next_offset() == Some(known.offset)
+                })
         {
             return Some(known.clone());
         }
     }
-    // A member that hangs stops all its partitions. The one that has waited longest is most likely the cause.
-    let progress = monitor.progress(group);
-    let waiting = behind()
-        .map(|(partition, position)| (progress.waited(partition, position.committed), partition, position));
-    let (_, partition, position) =
-        waiting.filter(|(waited, ..)| *waited >= limit).max_by_key(|(waited, ..)| *waited)?;
+
+    // A rolling update on a quiet topic can look like crashes for a minute.
+    let has_lasted = find(&before.conditions, KEEPING_UP).is_some_and(|known| {
+        known.status == ConditionStatus::False && age(known, Timestamp::now()) >= Some(limit)
+    });
+    let worst = judgement.verdict.worst().filter(|worst| match worst.verdict() {
+        Verdict::Crashing if has_lasted => true,
+        Verdict::Stalled | Verdict::Crashing => worst.still_ms >= limit.as_millis() as i64,
+        _ => false,
+    })?;
+    let partition = TopicPartition::new(worst.name.as_str(), worst.partition);
+    let position = seen.positions.get(&partition)?;
+    // After a reset, the observation is newer than the verdict.
+    let next = position.next_offset().filter(|next| *next <= worst.offset)?;
+
     let mut stalled = StalledPartition::default();
-    (stalled.topic, stalled.partition, stalled.offset) =
-        (partition.topic.to_string(), partition.partition, position.next_offset()?);
+    (stalled.topic, stalled.partition) = (worst.name.clone(), worst.partition);
+    stalled.offset = if seen.knows_start(&partition, position) { next } else { worst.offset };
     Some(stalled)
 }
 

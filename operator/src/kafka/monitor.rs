@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::jiff::Timestamp;
 use millrace_client::{Admin, Assignment, BrokerNode, ClientError, CreatedTopic, NewTopic, TopicPartition};
 use millrace_metadata::config::{EARLIEST_TOPICS, Hold};
+use millrace_protocol::groups::Verdict;
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, Notify, Semaphore};
 use tokio_util::sync::CancellationToken;
@@ -28,12 +29,14 @@ mod group;
 mod poll;
 mod progress;
 mod topic;
+mod verdict;
 
 pub use faults::{BrokerFaults, DiskFault};
 use group::MonitoredGroup;
 pub(crate) use progress::{GroupProgress, PartitionProgress};
 use topic::MonitoredTopic;
 pub use topic::{DisplayedStats, TopicStats};
+pub(crate) use verdict::Judgement;
 
 /// Topics or groups in one request.
 const BATCH_MAX: usize = 200;
@@ -82,6 +85,7 @@ pub struct GroupLag {
 pub(crate) struct Subscriber {
     pub(crate) group: String,
     pub(crate) members: i32,
+    pub(crate) verdict: Verdict,
     /// Whether its coordinator starts it at the first record of an added partition.
     pub(crate) reads_added_partitions: bool,
     /// By number.
@@ -311,8 +315,9 @@ impl ClusterMonitor {
             let mut group =
                 MonitoredGroup::new(query, observed.as_ref().ok().cloned(), consumption, Instant::now());
             group.awaited_topics.extend(before.into_iter().flat_map(|before| before.awaited_topics.clone()));
-            group.progress =
-                state.groups.remove(&group.query.group).map(|before| before.progress).unwrap_or_default();
+            if let Some(before) = state.groups.remove(&group.query.group) {
+                (group.progress, group.verdict) = (before.progress, before.verdict);
+            }
             state.groups.insert(group.query.group.clone(), group);
         }
         observed
@@ -328,8 +333,16 @@ impl ClusterMonitor {
         self.state.lock().refusals.get(group).copied()
     }
 
-    pub(crate) fn progress(&self, group: &str) -> GroupProgress {
-        self.state.lock().groups.get(group).map(|group| group.progress.clone()).unwrap_or_default()
+    /// `None` until the group has been polled.
+    pub(crate) fn judgement(&self, group: &str) -> Option<Judgement> {
+        self.state.lock().groups.get(group)?.verdict.latest.clone()
+    }
+
+    /// Sets the patience with which the operator judges a monitored group if its coordinator does not.
+    pub(crate) fn set_patience(&self, group: &str, patience: Option<Duration>) {
+        if let Some(group) = self.state.lock().groups.get_mut(group) {
+            group.verdict.patience = patience;
+        }
     }
 
     /// The query with which a group is monitored.
@@ -346,7 +359,10 @@ impl ClusterMonitor {
             seen.positions.range(range.clone()).next()?;
             let partitions = group.progress.partitions.range(range.clone());
             let awaits_listing = group.query.topics.is_some() && !seen.configs.contains_key(EARLIEST_TOPICS);
+            let mut judged = group.verdict.latest.iter().flat_map(|latest| &latest.verdict.topics);
+            let judged = judged.find(|judged| judged.name == topic);
             Some(Subscriber {
+                verdict: judged.map(|judged| judged.verdict()).unwrap_or_default(),
                 group: id.clone(),
                 members: seen.members,
                 reads_added_partitions: seen.topics.is_some()

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use millrace_crds::TopicAutoscaling;
+use millrace_protocol::groups::Verdict;
 
 use super::autoscale::STABILIZATION_SECONDS;
 use crate::kafka::monitor::{GroupLag, Subscriber};
@@ -25,12 +26,16 @@ pub(super) fn reducible_lag(
     let (mut lags, mut problem) = (Vec::new(), None);
     for subscriber in subscribers {
         let records: i64 = subscriber.partitions.iter().map(|(_, progress)| progress.lag).sum();
-        if records <= limit.saturating_mul(partitions.into()) {
+        let needs_no_help = subscriber.verdict.is_good() || subscriber.verdict == Verdict::CatchingUp;
+        if needs_no_help || records <= limit.saturating_mul(partitions.into()) {
             continue;
         }
         match obstacle(subscriber, partitions, limit, |time| now.saturating_duration_since(time) < window) {
             Some(obstacle) => problem = problem.or(Some(obstacle)),
-            None => lags.push(GroupLag { group: subscriber.group.clone(), records }),
+            None if subscriber.verdict == Verdict::FallingBehind => {
+                lags.push(GroupLag { group: subscriber.group.clone(), records })
+            }
+            None => {}
         }
     }
     match (lags.into_iter().max_by_key(|lag| lag.records), problem) {
@@ -75,7 +80,7 @@ mod tests {
     use crate::kafka::monitor::PartitionProgress;
 
     /// Each group has its members, and for each of four partitions the lag and the seconds since it has advanced.
-    fn lag(groups: &[(i32, [(i64, u64); 4])]) -> Result<Option<i64>, &'static str> {
+    fn lag_under(verdict: Verdict, groups: &[(i32, [(i64, u64); 4])]) -> Result<Option<i64>, &'static str> {
         let now = Instant::now() + Duration::from_secs(1000);
         let subscribers = Vec::from_iter(groups.iter().map(|(members, partitions)| {
             let partitions = partitions.map(|(lag, seconds)| PartitionProgress {
@@ -85,6 +90,7 @@ mod tests {
             });
             Subscriber {
                 members: *members,
+                verdict,
                 partitions: (0..).zip(partitions).collect(),
                 ..Subscriber::default()
             }
@@ -98,6 +104,7 @@ mod tests {
 
     #[test]
     fn only_a_group_that_is_busy_in_most_partitions_needs_more() {
+        let lag = |groups: &[_]| lag_under(Verdict::FallingBehind, groups);
         let busy = [(300, 1), (90, 1), (200, 1), (0, 900)];
         let hot_key = [(9000, 1), (5, 1), (5, 1), (5, 1)];
         assert_eq!(lag(&[(4, busy)]), Ok(Some(590)));
@@ -106,5 +113,8 @@ mod tests {
         assert_eq!(lag(&[(4, [(9000, 300), (90, 1), (90, 1), (90, 1)])]), Err("NoProgress"));
         assert_eq!(lag(&[(4, hot_key), (4, busy)]), Ok(Some(590)), "another group does not prevent it");
         assert_eq!(lag(&[(1, [(100, 900); 4])]), Ok(None), "within the limit");
+        for verdict in [Verdict::CatchingUp, Verdict::KeepingUp, Verdict::NotMeasured, Verdict::Blocked] {
+            assert_eq!(lag_under(verdict, &[(4, busy)]), Ok(None), "{verdict:?}");
+        }
     }
 }

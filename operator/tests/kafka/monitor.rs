@@ -133,6 +133,10 @@ pub(crate) fn only_changes_are_reported(cluster: &Fixture) {
         assert!(monitor.topic("missing").await.unwrap().is_none());
         monitor.group(query("reported"), true).await.unwrap();
     });
+    until("the first verdict is reported", || {
+        monitor.poll_now();
+        changes.lock().unwrap().remove(&Change::Group("reported".into()))
+    });
 
     cluster.add_partitions("busy", 2);
     cluster.create("missing", 1);
@@ -145,8 +149,12 @@ pub(crate) fn only_changes_are_reported(cluster: &Fixture) {
             (count(&change) > 0).then_some(())
         });
     }
-    let group = cluster.wait(monitor.group(query("reported"), false)).unwrap();
-    assert_eq!(group.lag_records(), Some(3), "from the last poll");
+    // The verdict and the lag come from separate requests, so either can be reported first.
+    until("a poll has the lag", || {
+        monitor.poll_now();
+        let group = cluster.wait(monitor.group(query("reported"), false)).unwrap();
+        (group.lag_records() == Some(3)).then_some(())
+    });
     until("the end offsets are known", || {
         monitor.poll_now();
         (monitor.topic_stats("busy").end_offsets == Some(3)).then_some(())

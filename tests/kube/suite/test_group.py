@@ -251,6 +251,11 @@ def test_a_paused_group_is_not_changed(kafka):
     assert lag_of(kafka, "asleep") == 3
     assert kafka.condition("consumergroup asleep", "Paused") == {}
 
+    kafka.tool("kafka-console-consumer --topic quiet --group asleep --max-messages 3")
+    kafka.wait_condition("consumergroup asleep", "KeepingUp", "True", "CaughtUp")
+    kafka.kubectl("annotate consumergroup asleep millrace.dev/pause=true")
+    kafka.wait_condition("consumergroup asleep", "KeepingUp", "Unknown", "Unknown")
+
 
 def test_deletion_waits_until_the_group_is_empty(kafka):
     kafka.apply(topic("short", partitions=1))

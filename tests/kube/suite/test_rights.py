@@ -99,6 +99,7 @@ def test_a_settled_cluster_causes_no_writes(kafka, audit, operator, python):
     kafka.wait_for("consumergroup g0", "has caught up", lambda found: found.get("status", {}).get("lagRecords") == 0)
     kafka.wait_ready("brokercluster/main", "topic/growing", *(f"topic/t{number}" for number in range(5)))
     assert has_old_lag(kafka, "g1", 3)
+    kafka.wait_condition("consumergroup g1", "KeepingUp", "False", "NoMembers", 120)
     quiet = {"since": audit.mark(), "at": time.time()}
 
     def quiet_for(seconds):

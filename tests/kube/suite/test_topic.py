@@ -252,13 +252,13 @@ def test_partitions_are_added_once_for_a_backlog(kafka, operator, python):
     kafka.tool("kafka-console-consumer --topic behind --group sleepers --from-beginning --max-messages 1")
     kafka.apply(group("sleepers", topics=["behind"]))
     kafka.wait_for("consumergroup sleepers", "is behind", lambda one: one.get("status", {}).get("lagRecords") == 19_999)
-    # A group without members does not cause growth, a slow member does.
-    python("parse", kafka.bootstrap, "--topic", "behind", "--group", "sleepers", "--delay", "0.02")
-    kafka.wait_for("topic behind", "has twice the partitions", lambda one: one["status"]["partitions"] == 2, 90)
+    # A group without members does not cause growth, a member that needs more than an hour does.
+    python("parse", kafka.bootstrap, "--topic", "behind", "--group", "sleepers", "--delay", "0.25")
+    kafka.wait_for("topic behind", "has twice the partitions", lambda one: one["status"]["partitions"] == 2, 180)
     notes = lambda: [note for reason, note in kafka.events("behind") if reason == "Autoscaled"]
     until(notes, lambda: "group sleepers is" in " ".join(notes()) and "more than 5000 records" in " ".join(notes()))
     kafka.wait_condition("topic behind", "AutoscalingBlocked", "True", "TooFewMembers")
-    python("parse", kafka.bootstrap, "--topic", "behind", "--group", "sleepers", "--delay", "0.02")
+    python("parse", kafka.bootstrap, "--topic", "behind", "--group", "sleepers", "--delay", "0.25")
     crashed = crash(operator)
     until("another operator leads", lambda: leader(operator) not in (None, crashed), 60)
     # Long enough for a restarted operator to measure the backlog again.

@@ -8,6 +8,7 @@ use millrace_client::{ClientError, TopicPartition};
 
 use super::super::groups::{GroupObservation, GroupQuery};
 use super::super::rates::Rate;
+use super::verdict::VerdictTracker;
 use super::{FAILURE_GRACE, GroupLag, GroupProgress};
 
 #[derive(Debug)]
@@ -16,6 +17,7 @@ pub(super) struct MonitoredGroup {
     observation: Option<Arc<GroupObservation>>,
     pub(super) consumption: Consumption,
     pub(super) progress: GroupProgress,
+    pub(super) verdict: VerdictTracker,
     /// The topics of the query that have been missing at some time.
     pub(super) awaited_topics: BTreeSet<String>,
     /// The lag was the same in the last two polls.
@@ -72,6 +74,7 @@ impl MonitoredGroup {
             observation,
             consumption,
             progress: GroupProgress::default(),
+            verdict: VerdictTracker::default(),
             is_lag_constant: false,
             reported_lag_ms: 0,
             failing_since: is_failing.then_some(now),

@@ -339,7 +339,13 @@ impl Poller {
         let queries: Vec<GroupQuery> =
             self.state.lock().groups.values().map(|group| group.query.clone()).collect();
         if !queries.is_empty() {
-            let results = groups::observe(&self.admin, &queries, &mut self.times).await;
+            let ids = queries.iter().map(|query| query.group.clone()).collect();
+            let (results, verdicts) = tokio::join!(
+                groups::observe(&self.admin, &queries, &mut self.times),
+                self.admin.group_verdicts(ids)
+            );
+            let mut verdicts = BTreeMap::from_iter(verdicts);
+
             for (query, result) in queries.into_iter().zip(results) {
                 if let Err(error) = &result {
                     tracing::debug!(%error, group = query.group, "cannot observe the group");
@@ -347,10 +353,13 @@ impl Poller {
                 let mut state = self.state.lock();
                 let readable = result.as_ref().ok().map(|seen| state.readable(seen));
                 let mut group = state.groups.get_mut(&query.group).filter(|group| group.query == query);
+                let mut changed = false;
                 if let (Some(group), Some(readable)) = (&mut group, readable) {
                     group.progress.sample(&readable, Instant::now());
+                    let received = verdicts.remove(&query.group).unwrap_or(Ok(None));
+                    changed = group.verdict.polled(&query, &readable, received, Instant::now());
                 }
-                let changed = group.is_some_and(|group| group.polled(result, Instant::now(), now_ms()));
+                changed |= group.is_some_and(|group| group.polled(result, Instant::now(), now_ms()));
                 drop(state);
                 if changed {
                     (self.listener)(Change::Group(query.group));
