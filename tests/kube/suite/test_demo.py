@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.paths import MILLRACE, REPOSITORY
+from harness.paths import CACHE, MILLRACE, REPOSITORY
 from support.demo import PORTS, Printed, check_demo, listening
 from support.shell import Namespace
 
@@ -100,6 +100,8 @@ def user(tmp_path):
 
 @pytest.mark.long
 def test_the_demo_shows_throughput_and_lag(local_node, user):
+    # The other tests of the demo use Helm 3.
+    (user.programs / "helm").symlink_to(CACHE / "helm-4/bin/helm")
     remove = check_demo(user, f"make demo DEMO_ARCHIVE={ARCHIVE}", user.port)
     node = Path("/proc") / (STATE / "node" / "run" / "init").read_text()
     user.run(remove)

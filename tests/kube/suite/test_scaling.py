@@ -1,9 +1,6 @@
 """What applications with default consumers receive while topics grow and groups scale, on three brokers."""
 
-import json
-import os
 import re
-import signal
 import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -11,8 +8,9 @@ from typing import Any
 
 import pytest
 
-from harness.paths import REPOSITORY
+from harness.paths import CACHE, REPOSITORY
 from harness.waiting import until
+from support.applications import SLOW, deploy, deployment, kill_broker, millrace, produce
 from support.kafka import (
     CLUSTER,
     KafkaNamespace,
@@ -41,33 +39,6 @@ for record in consumer:
     print("INFO", number)
     consumer.commit()
 """
-# It reads ten records per second, with the default commits and the range assignor.
-SLOW = """
-import signal, sys, time
-from confluent_kafka import Consumer
-
-signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-consumer = Consumer({"bootstrap.servers": "localhost:9092", "group.id": "parse-logs", "topic.metadata.refresh.interval.ms": 5000})
-consumer.subscribe(["logss"])
-try:
-    while True:
-        if consumer.poll(0.2) is not None:
-            time.sleep(0.1)
-finally:
-    consumer.close()
-"""
-# It writes 45 records per second.
-STEADY = """
-import itertools, time
-from confluent_kafka import Producer
-
-producer = Producer({"bootstrap.servers": "localhost:9092"})
-start = time.monotonic()
-for number in itertools.count():
-    producer.produce("logss", "line", str(number))
-    producer.poll(0)
-    time.sleep(max(0, start + number / 45 - time.monotonic()))
-"""
 
 
 @pytest.fixture(scope="module")
@@ -85,31 +56,8 @@ def tutorial_consumer() -> str:
     return program
 
 
-def deployment(kafka: KafkaNamespace, name: str, topic_name: str, replicas: int, program: str) -> str:
-    """The manifest of a Deployment of members of the group `name`."""
-    program = program.replace("localhost:9092", kafka.bootstrap).replace("parse-logs", name).replace("logss", topic_name)
-    container = {"name": "app", "image": "millrace-clients:1", "imagePullPolicy": "IfNotPresent", "command": ["python3", "-c", program]}
-    pod = {"metadata": {"labels": {"app": name}}, "spec": {"terminationGracePeriodSeconds": 1, "containers": [container]}}
-    spec = {"replicas": replicas, "selector": {"matchLabels": {"app": name}}, "template": pod}
-    return json.dumps({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": name}, "spec": spec})
-
-
-def deploy(kafka: KafkaNamespace, name: str, topic_name: str, replicas: int, program: str) -> None:
-    kafka.apply(deployment(kafka, name, topic_name, replicas, program))
-
-
 def scaled(name: str) -> dict[str, Any]:
     return {"targetRef": {"name": name}, "minReplicas": 0, "maxReplicas": 1, "lagPerReplica": 10}
-
-
-def millrace(kafka: KafkaNamespace, line: str, stdin: str = "", broker: int = 0) -> str:
-    return str(kafka.kubectl(f"exec -i main-broker-{broker} -- millrace {line}", stdin=stdin))
-
-
-def produce(kafka: KafkaNamespace, target: str, numbers: Iterable[int], broker: int = 0) -> None:
-    """Writes log lines with 40 keys."""
-    records = ({"key": f"key-{number % 40}", "value": json.dumps({"level": "INFO", "message": number})} for number in numbers)
-    millrace(kafka, f"produce {target} --format json", "".join(json.dumps(record) + "\n" for record in records), broker)
 
 
 def received(kafka: KafkaNamespace, name: str) -> list[int]:
@@ -129,18 +77,6 @@ def wait_received(kafka: KafkaNamespace, name: str, numbers: Iterable[int]) -> N
 
 def wait_status(kafka: KafkaNamespace, what: str, **expected: object) -> None:
     kafka.wait_for(what, f"has {expected}", lambda found: expected.items() <= found.get("status", {}).items(), DEADLINE_S)
-
-
-def kill_broker(kafka: KafkaNamespace, broker: int) -> None:
-    pod = kafka.get(f"pod main-broker-{broker}")
-    container = pod["status"]["containerStatuses"][0]["containerID"].rpartition("/")[2]
-    for cgroups in Path("/proc").glob("[0-9]*/cgroup"):
-        try:
-            if container in cgroups.read_text():
-                return os.kill(int(cgroups.parent.name), signal.SIGKILL)
-        except OSError:
-            continue
-    raise AssertionError(f"broker {broker} has no process")
 
 
 @pytest.mark.ci
@@ -167,7 +103,7 @@ def test_growth_and_scaling_from_zero_deliver_every_record_despite_crashes(kafka
     crash(operator)
     for name in ["running", "sleeping"]:
         wait_received(kafka, name, range(3000))
-    wait_status(kafka, "consumergroup sleeping", lagRecords=0)
+    wait_status(kafka, "consumergroup sleeping", lagRecords=0, verdict="caught-up")
     assert kafka.get(f"pod main-broker-{coordinator}")["status"]["containerStatuses"][0]["restartCount"] > 0
     kafka.kubectl("delete consumergroup/sleeping deployment/sleeping deployment/running")
     kafka.wait_ready("brokercluster/main", deadline_s=DEADLINE_S)
@@ -182,7 +118,8 @@ def test_a_stalled_partition_is_named_and_only_its_record_is_skipped(kafka: Kafk
     kafka.wait_condition("consumergroup fragile", "Stalled", "True", "NoProgress", DEADLINE_S)
     address = kafka.kubectl("get pods --selector app=fragile -o jsonpath='{.items[0].status.podIP}'")
     stalled = {"topic": "jobs", "partition": 1, "offset": 0, "client": f"fragile at {address}"}
-    wait_status(kafka, "consumergroup fragile", stalledPartition=stalled, lagRecords=51)
+    wait_status(kafka, "consumergroup fragile", stalledPartition=stalled, lagRecords=51, verdict="stalled")
+    assert "millrace consume jobs:1 --from 0" in kafka.wait_condition("consumergroup fragile", "KeepingUp", "False", "Stalled")["message"]
     crash(operator)
     produce(kafka, "jobs --partition 0", range(50, 100))
     wait_status(kafka, "consumergroup fragile", stalledPartition=stalled, lagRecords=101)
@@ -209,6 +146,7 @@ def test_a_stalled_partition_is_named_and_only_its_record_is_skipped(kafka: Kafk
 
 def test_a_helm_release_repairs_a_stalled_consumer(kafka: KafkaNamespace, operator: Namespace, tmp_path: Path) -> None:
     """Helm reads the conditions from version 4 on."""
+    helm = CACHE / "helm-4/bin/helm"
     templates = tmp_path / "templates"
     templates.mkdir()
     (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: app, version: 1.0.0}")
@@ -216,7 +154,7 @@ def test_a_helm_release_repairs_a_stalled_consumer(kafka: KafkaNamespace, operat
 
     def release(program: str) -> None:
         (templates / "members.yaml").write_text(deployment(kafka, "released", "mail", 1, program))
-        kafka.shell.run(f"helm upgrade --install app {tmp_path} --namespace {kafka.name} --wait --timeout 90s", deadline_s=DEADLINE_S)
+        kafka.shell.run(f"{helm} upgrade --install app {tmp_path} --namespace {kafka.name} --wait --timeout 90s", deadline_s=DEADLINE_S)
 
     kafka.apply(topic("mail", partitions=1))
     kafka.wait_ready("topic/mail", deadline_s=DEADLINE_S)
@@ -236,7 +174,7 @@ def test_a_helm_release_repairs_a_stalled_consumer(kafka: KafkaNamespace, operat
     release(FRAGILE.replace("number == -1", "False"))
     wait_status(kafka, "consumergroup released", lagRecords=0)
     assert kafka.condition("consumergroup released", "PartitionStalled") == {}
-    kafka.shell.run(f"helm uninstall app --namespace {kafka.name}")
+    kafka.shell.run(f"{helm} uninstall app --namespace {kafka.name}")
 
 
 def test_scaling_by_hand_gets_a_warning_unless_the_group_is_paused(kafka: KafkaNamespace) -> None:
@@ -280,28 +218,6 @@ def test_each_backlog_keeps_its_own_member_when_the_topic_grows(kafka: KafkaName
     kafka.apply(topic(name, partitions=8))
     until("the old partitions have four members again", lambda: has_four_busy_members(8), DEADLINE_S, 1)
     kafka.kubectl(f"delete consumergroup/{name} deployment/{name}")
-
-
-def test_a_steady_group_changes_its_size_at_most_twice_in_20_minutes(kafka: KafkaNamespace, operator: Namespace) -> None:
-    deploy(kafka, "steady", "views", 0, SLOW)
-    autoscaling = {"targetRef": {"name": "steady"}, "maxReplicas": 12, "targetSeconds": 60}
-    kafka.apply(topic("views", partitions=12) + group("steady", topics=["views"], autoscaling=autoscaling))
-    kafka.wait_ready("topic/views", "consumergroup/steady", deadline_s=DEADLINE_S)
-    deploy(kafka, "writer", "views", 1, STEADY)
-    kafka.wait_for("consumergroup steady", "has a capacity", lambda found: "memberCapacity" in found["status"], DEADLINE_S)
-
-    # Each change of the replicas is a new generation.
-    first = kafka.get("deployment steady")["metadata"]["generation"]
-    for minute in range(20):
-        if minute == 10:
-            crash(operator)
-        time.sleep(60)
-        assert kafka.get("deployment steady")["metadata"]["generation"] - first <= 2, kafka.events("steady")
-
-    status = kafka.get("consumergroup steady")["status"]
-    assert status["members"] == 6 and status["lagSeconds"] <= 60 and "memberCapacity" in status, status
-    assert "ReplicasOverridden" not in dict(kafka.events("steady"))
-    kafka.kubectl("delete consumergroup/steady deployment/steady deployment/writer")
 
 
 def test_keys_keep_their_order_or_the_late_group_is_named(kafka: KafkaNamespace, operator: Namespace) -> None:

@@ -66,27 +66,37 @@ def targets(shell, monitor):
     return found
 
 
-def configuration(shell, rendered):
+def configuration(rendered, interval_s):
     """The Prometheus configuration for the monitors."""
     jobs = [
-        {"job_name": one.name, "honor_labels": one.honor, "static_configs": targets(shell, one)}
+        {"job_name": one.name, "honor_labels": one.honor, "file_sd_configs": [{"files": [f"{one.name}.json"], "refresh_interval": "1s"}]}
         for one in monitors(rendered)
     ]
-    return {"global": {"scrape_interval": f"{INTERVAL_S}s", "scrape_timeout": f"{INTERVAL_S}s"}, "scrape_configs": jobs}
+    intervals = dict.fromkeys(["scrape_interval", "scrape_timeout", "evaluation_interval"], f"{interval_s}s")
+    return {"global": intervals, "scrape_configs": jobs, "rule_files": ["rules.yaml"]}
 
 
 class Prometheus:
     """A running Prometheus server."""
 
-    def __init__(self, shell, directory, rendered):
-        self._shell = shell
+    def __init__(self, shell, directory, rendered, rules="groups: []", interval_s=INTERVAL_S):
+        self._shell, self._directory, self._rendered = shell, directory, rendered
+        self.discover()
+        (directory / "rules.yaml").write_text(rules)
         config = directory / "prometheus.yml"
-        config.write_text(json.dumps(configuration(shell, rendered)))
+        config.write_text(json.dumps(configuration(rendered, interval_s)))
         shell.run(f"promtool check config {config}")
         self._process = shell.start(
             "prometheus", "prometheus", f"--config.file={config}", f"--storage.tsdb.path={directory}/data",
             "--web.listen-address=127.0.0.1:9090",
         )  # fmt: skip
+
+    def discover(self):
+        """Finds the current pods of the monitors."""
+        for monitor in monitors(self._rendered):
+            written = self._directory / f"{monitor.name}.new"
+            written.write_text(json.dumps(targets(self._shell, monitor)))
+            written.replace(written.with_suffix(".json"))
 
     def close(self):
         self._process.kill()
