@@ -55,14 +55,16 @@ def draw(rows: dict[str, list[str]]) -> None:
 def update(results: Results) -> None:
     chart, *old_tables, old_notes = re.findall(r"records:begin -->\n(.*)\n<!-- records:end", PAGE.read_text(), re.DOTALL)[0].split("\n\n")
     tables, kept_dates = [], set()
-    for (cells_of, heading), old in zip(TABLES.items(), old_tables, strict=True):
+    for cells_of, heading in TABLES.items():
+        old = next((text for text in old_tables if text.startswith(f"| {heading[0]} |")), "")
         rows = {line.split("`")[1]: line[2:-2].split(" | ") for line in old.splitlines()[2:]}
         kept_dates |= {row[-1] for name, row in rows.items() if name not in results}
         for name, result in results.items():
             if cells := cells_of(name, result):
                 rows[name] = [f"`{name}`" + ("" if is_steady(result) else " (not steady)"), *cells, date(result["note"])]
         rows = {name: rows[name] for name in ORDER if name in rows}
-        tables.append(table([[*heading, "date"], *rows.values()]))
+        if rows:
+            tables.append(table([[*heading, "date"], *rows.values()]))
         if cells_of is cpu:
             draw(rows)
     notes = {note for note in old_notes.splitlines() if date(note) in kept_dates}

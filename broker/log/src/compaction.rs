@@ -132,7 +132,8 @@ pub(crate) fn filter(
     if kind == BatchKind::Aborted {
         return Ok(keep_header.then(|| empty_batch(&batch)));
     }
-    let body = batch.body(config.message.decompressed_max_bytes as usize)?;
+    let body =
+        batch.body(config.message.decompressed_max_bytes as usize).map_err(|error| error.in_batch(header))?;
     let is_past_horizon = !config.compaction.keeps_tombstones
         && header.delete_horizon_ms().is_some_and(|horizon_ms| now_ms >= horizon_ms);
     let mut retained = Vec::with_capacity(body.refs().remaining().min(body.data.len()));
@@ -163,7 +164,7 @@ pub(crate) fn filter(
     let batch_options = BatchOptions { delete_horizon_ms, ..BatchOptions::of(header)? };
     let mut builder = BatchBuilder::with_capacity(batch_options, body.data.len());
     for (record, _) in body.refs().zip(&retained).filter(|(_, retain)| **retain) {
-        builder.append_ref(&record?)?;
+        builder.append_ref(&record?).map_err(|error| error.in_batch(header))?;
     }
     Ok(Some(builder.build_with_last_offset_delta(header.last_offset_delta)?))
 }

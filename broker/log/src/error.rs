@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 
 use millrace_protocol::records::RecordsError;
 
+use crate::producers::DISTANCE_MAX;
+
 /// An error of a log or a data directory.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum LogError {
@@ -80,7 +82,7 @@ pub enum LogError {
         log_end: i64,
     },
     /// A batch does not continue its producer's sequence. OUT_OF_ORDER_SEQUENCE_NUMBER.
-    #[error("producer {producer_id}: sequence {found} does not follow {last}")]
+    #[error("producer {producer_id}: sequence {found} does not follow {last}{}", sequence_note(*last, *found))]
     OutOfOrderSequence {
         /// Producer id.
         producer_id: i64,
@@ -161,6 +163,14 @@ pub enum LogError {
     Locked(PathBuf),
 }
 
+/// The end of the message of [`LogError::OutOfOrderSequence`] if the number is too low.
+pub const REUSED_SEQUENCE: &str = "; the producer has used this sequence number before";
+
+fn sequence_note(last: i32, found: i32) -> &'static str {
+    let is_reused = last >= 0 && last.wrapping_sub(found) & i32::MAX < DISTANCE_MAX;
+    if is_reused { REUSED_SEQUENCE } else { "" }
+}
+
 /// Kafka's message (`LogValidator.processRecordErrors`).
 fn record_errors(timestamps: bool, count: usize, records: &[(i32, String)]) -> String {
     if timestamps {
@@ -219,7 +229,7 @@ impl LogError {
 
 impl From<RecordsError> for LogError {
     fn from(error: RecordsError) -> Self {
-        match error {
+        match *error.reason() {
             RecordsError::Magic(magic) => Self::UnsupportedFormat(magic),
             RecordsError::UnsupportedCodec(_) | RecordsError::UnknownCodec(_) => {
                 Self::UnsupportedCompression(error.to_string())
@@ -227,8 +237,11 @@ impl From<RecordsError> for LogError {
             RecordsError::InvalidBatch(_) | RecordsError::InvalidRecord(_) => {
                 Self::InvalidRecord(error.to_string())
             }
+            RecordsError::TooLarge { .. } if matches!(error, RecordsError::Unreadable { .. }) => {
+                Self::InvalidRecord(error.to_string())
+            }
             RecordsError::TooLarge { limit_bytes } => Self::DecompressedTooLarge(limit_bytes),
-            error => Self::CorruptMessage(error),
+            _ => Self::CorruptMessage(error),
         }
     }
 }

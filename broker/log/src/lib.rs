@@ -26,7 +26,7 @@ mod verify;
 pub use compaction::OffsetMap;
 pub use config::LogConfig;
 pub use epochs::EpochEnd;
-pub use error::LogError;
+pub use error::{LogError, REUSED_SEQUENCE};
 pub use files::FilePool;
 pub use identity::MetaProperties;
 pub use latest::Latest;
@@ -43,4 +43,4 @@ pub use producers::ProducerSummary;
 pub use transactions::{
     AbortedTransaction, EndTransaction, OpenTransaction, TransactionMarker, VerificationGuard,
 };
-pub use validate::{AppendOptions, AppendOrigin, ValidatedBatch};
+pub use validate::{AppendOptions, AppendOrigin, DecompressionBudget, ValidatedBatch};

@@ -18,7 +18,7 @@ use crate::transactions::{AbortedTransaction, CompletedTransaction, TransactionM
 /// Batches kept for each producer to detect duplicates: as many as an idempotent producer may have in flight to one broker.
 const BATCHES_KEPT: usize = 5;
 /// Sequence numbers wrap, so a number is earlier or later than another one only within this distance.
-const DISTANCE_MAX: i32 = 1 << 30;
+pub(crate) const DISTANCE_MAX: i32 = 1 << 30;
 /// Expired producers that a partition remembers.
 const EXPIRED_KEPT: usize = 1000;
 
@@ -85,6 +85,8 @@ struct Producer {
     /// The latest batches, oldest first. Only the first `count` elements are used.
     batches: [BatchMetadata; BATCHES_KEPT],
     count: u8,
+    /// Whether a batch that begins at another number than the latest one was refused since. It is not in snapshots.
+    has_lost_order: bool,
 }
 
 impl Producer {
@@ -98,6 +100,7 @@ impl Producer {
             last_marker_offset: -1,
             batches,
             count: 0,
+            has_lost_order: false,
         }
     }
 
@@ -110,6 +113,7 @@ impl Producer {
     }
 
     fn push(&mut self, batch: BatchMetadata) {
+        self.has_lost_order = false;
         if usize::from(self.count) == BATCHES_KEPT {
             self.batches.copy_within(1.., 0);
         } else {
@@ -129,6 +133,13 @@ impl Producer {
             self.batches[0] = BatchMetadata::of(header);
             self.count += 1;
         }
+    }
+
+    /// The latest batch, if it begins at the same sequence number.
+    fn latest_at(&self, header: &BatchHeader) -> Option<&BatchMetadata> {
+        let latest = self.batches().last()?;
+        (self.epoch == header.producer_epoch && latest.first_sequence() == header.base_sequence)
+            .then_some(latest)
     }
 
     /// The latest batch with the same sequence numbers.
@@ -239,6 +250,21 @@ impl Producers {
         }
         producer.check_sequence(header)?;
         Ok(None)
+    }
+
+    /// The producer's latest batch, if a batch with this header and new records may take over its sequence number. A
+    /// transaction would commit both batches, and after a refused batch, this one would overtake it.
+    pub(crate) fn reusable_by(&self, header: &BatchHeader) -> Option<BatchMetadata> {
+        let producer = self.by_id.get(&header.producer_id)?;
+        let is_transactional = header.attributes.is_transactional() || producer.txn_first_offset.is_some();
+        producer.latest_at(header).filter(|_| !is_transactional && !producer.has_lost_order).copied()
+    }
+
+    /// Notes a batch that was refused for its sequence numbers.
+    pub(crate) fn note_refusal(&mut self, header: &BatchHeader) {
+        if let Some(producer) = self.by_id.get_mut(&header.producer_id) {
+            producer.has_lost_order |= producer.latest_at(header).is_none();
+        }
     }
 
     /// The last sequence number of a producer, or -1.

@@ -1,18 +1,16 @@
 //! Validates a record batch against the topic's settings before it is appended (Kafka's `LogValidator`): checksum,
 //! sizes, timestamps, keys on compacted topics, `compression.type`. Needs no state of the log.
 //!
-//! Kafka decodes every record of every batch. Here records are decoded only if a setting of the topic requires
-//! it, or if the fields of the batch header contradict each other. A header that is wrong but consistent is
-//! accepted. The test `kafka/headers.rs` compares both. Kafka rejects or corrects these batches, and Millrace does not:
-//! - a `maxTimestamp` that is not the largest timestamp of several records; it is stored as it is,
-//! - records beyond `message.timestamp.after.max.ms` in a batch whose (wrong) `maxTimestamp` is within it,
-//! - a record count that is wrong but possible for the size of the batch, and a codec that does not match the
-//!   records. Consumers cannot read such a batch.
+//! Every record is read, because real clients write malformed records and wrong headers with a right checksum. The tests in
+//! `tests/kafka` compare the results with Kafka's.
+
+use std::fmt;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use millrace_protocol::records::{
     BATCH_HEADER_BYTES, Batch, BatchBuilder, BatchHeader, BatchOptions, Body, Compression, NO_TIMESTAMP,
-    RecordsError, TimestampType,
+    RecordOutline, RecordsError, TimestampType,
 };
 
 use crate::LogError;
@@ -20,11 +18,6 @@ use crate::config::{CompressionPolicy, LogConfig};
 
 /// An error lists at most this many records. Kafka lists all of them.
 const RECORD_ERRORS_MAX: usize = 1000;
-/// If the header is enough to reject a batch, at most this many bytes are decompressed to list the invalid records.
-const ERROR_DETAIL_BYTES_MAX: usize = 8 << 20;
-/// Length, attributes, timestamp and offset deltas, key and value lengths, and header count take at least one
-/// byte each.
-const RECORD_BYTES_MIN: usize = 7;
 
 /// The source of the records (Kafka's `AppendOrigin`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +39,26 @@ pub struct AppendOptions {
     pub now_ms: i64,
 }
 
+/// How many more bytes the batches of a request may have after decompression.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct DecompressionBudget {
+    /// The budget of all batches. It limits time.
+    pub total_bytes: usize,
+    /// The budget of the batches that the broker must hold in memory as a whole, to convert or to compact them.
+    pub held_bytes: usize,
+    /// The limit for a codec's window or block.
+    codec_bytes_max: usize,
+}
+
+impl DecompressionBudget {
+    /// A budget that is not used yet.
+    #[must_use]
+    pub fn new(total_bytes: usize, held_bytes: usize) -> Self {
+        Self { total_bytes, held_bytes, codec_bytes_max: held_bytes }
+    }
+}
+
 /// A batch that passed [`Log::validate`](crate::Log::validate) and can be appended.
 #[derive(Debug, Clone)]
 pub struct ValidatedBatch {
@@ -62,49 +75,84 @@ impl From<Batch> for ValidatedBatch {
     }
 }
 
-/// Whether [`validate`] has to decompress or compress a batch with this header.
-pub(crate) fn needs_decoding(header: &BatchHeader, now_ms: i64, config: &LogConfig) -> bool {
-    let Ok(codec) = header.attributes.compression() else { return false };
-    let reads_records =
-        requires_records(header, config) || check_timestamp(header.max_timestamp, now_ms, config).is_err();
-    (reads_records && codec != Compression::None) || stored_codec(codec, config) != codec
+impl ValidatedBatch {
+    /// With `LogAppendTime`, replaces the time of the validation with that of the append.
+    #[must_use]
+    pub fn appended_at(mut self, now_ms: i64) -> Self {
+        if self.header.attributes.timestamp_type() == TimestampType::LogAppendTime
+            && self.header.max_timestamp != now_ms
+        {
+            self.header = BatchHeader { max_timestamp: now_ms, ..self.header }.with_crc(&self.records);
+        }
+        self
+    }
 }
 
-/// Validates a batch and applies the topic's timestamp type and codec. Decompressed bytes are subtracted from
-/// `budget_bytes`.
+/// Whether the topic stores a batch with this header in another codec.
+pub(crate) fn changes_codec(header: &BatchHeader, config: &LogConfig) -> bool {
+    header.attributes.compression().is_ok_and(|codec| stored_codec(codec, config) != codec)
+}
+
+/// Validates a batch, corrects its largest timestamp and its offsets, and applies the topic's timestamp type and codec.
 pub(crate) fn validate(
     batch: Batch,
     options: &AppendOptions,
     config: &LogConfig,
-    budget_bytes: &mut usize,
+    budget: &mut DecompressionBudget,
 ) -> Result<ValidatedBatch, LogError> {
     batch.validate()?;
     check_size(&batch, config)?;
     if options.origin == AppendOrigin::Client {
-        check_client_header(&batch, config)?;
+        check_client_header(&batch.header, config)?;
     }
-    let max_timestamp_ms = check_records(&batch, options.now_ms, config, budget_bytes)?;
+
+    let is_compressed = batch.header.attributes.compression()? != Compression::None;
+    let mut decompressed = (is_compressed && changes_codec(&batch.header, config)).then(Vec::new);
+    let findings = read_records(&batch, options.now_ms, config, budget, decompressed.as_mut())?;
+    // As in Kafka, only `max.message.bytes` limits uncompressed records.
+    if let Some(bytes_max) = config.message.decompressed_record_max_bytes
+        && is_compressed
+        && findings.largest_bytes > bytes_max as usize
+    {
+        return Err(LogError::InvalidRecord(format!(
+            "a decompressed record has {} bytes, and max.decompressed.message.bytes is {bytes_max}",
+            findings.largest_bytes
+        )));
+    }
+    if findings.rejected_count > 0 {
+        let Findings { has_wrong_timestamps: timestamps, rejected_count: count, rejected: records, .. } =
+            findings;
+        return Err(LogError::RejectedRecords { timestamps, count, records });
+    }
+
     let timestamp_type = config.message.timestamp_type;
     let header = BatchHeader {
         attributes: batch.header.attributes.with_timestamp_type(timestamp_type),
         max_timestamp: match timestamp_type {
             TimestampType::LogAppendTime => options.now_ms,
-            TimestampType::CreateTime => max_timestamp_ms,
+            TimestampType::CreateTime => findings.max_timestamp_ms,
         },
         ..batch.header
     };
-    let codec = header.attributes.compression()?;
-    if stored_codec(codec, config) != codec {
-        let recompressed = recompress(&batch, &header, stored_codec(codec, config), config, budget_bytes)?;
-        check_size(&recompressed, config)?;
-        return Ok(recompressed.into());
+    let records = batch.bytes.slice(BATCH_HEADER_BYTES..);
+    if !findings.has_wrong_offsets && !changes_codec(&header, config) {
+        let header = if header == batch.header { header } else { header.with_crc(&records) };
+        return Ok(ValidatedBatch { header, records });
     }
-    let is_unchanged = header == batch.header;
-    let mut validated = ValidatedBatch::from(batch);
-    if !is_unchanged {
-        validated.header = header.with_crc(&validated.records);
-    }
-    Ok(validated)
+
+    // Kafka corrects wrong offsets if it changes the codec. Otherwise it refuses them in a compressed batch, and stores them in
+    // an uncompressed one, of which consumers then skip records.
+    let data = match decompressed {
+        Some(decompressed) => decompressed.into(),
+        None if is_compressed => {
+            let reason = "the offset deltas of a compressed batch must be 0, 1, 2 and so on";
+            return Err(LogError::InvalidRecord(reason.to_owned()));
+        }
+        None => records,
+    };
+    let rebuilt = rebuild(&Body { header: batch.header, data }, &header, config)?;
+    check_size(&rebuilt, config)?;
+    Ok(rebuilt.into())
 }
 
 fn stored_codec(codec: Compression, config: &LogConfig) -> Compression {
@@ -120,8 +168,7 @@ fn check_size(batch: &Batch, config: &LogConfig) -> Result<(), LogError> {
 }
 
 /// Checks the rules for batches of clients.
-fn check_client_header(batch: &Batch, config: &LogConfig) -> Result<(), LogError> {
-    let header = &batch.header;
+fn check_client_header(header: &BatchHeader, config: &LogConfig) -> Result<(), LogError> {
     let invalid = |reason: &str| Err(LogError::InvalidRecord(reason.to_owned()));
     if header.attributes.is_control() {
         return invalid("clients are not allowed to write control records");
@@ -131,10 +178,6 @@ fn check_client_header(batch: &Batch, config: &LogConfig) -> Result<(), LogError
     }
     if header.record_count < 1 || header.record_count - 1 != header.last_offset_delta {
         return invalid("record count does not match the offsets of the batch");
-    }
-    let records_max = (batch.bytes.len() - BATCH_HEADER_BYTES) / RECORD_BYTES_MIN;
-    if header.attributes.compression()? == Compression::None && header.record_count as usize > records_max {
-        return invalid("record count does not match the size of the batch");
     }
     if header.has_producer_id() && header.base_sequence < 0 {
         return invalid("idempotent batch without a sequence number");
@@ -152,148 +195,102 @@ fn check_client_header(batch: &Batch, config: &LogConfig) -> Result<(), LogError
     Ok(())
 }
 
-/// Checks timestamps and keys. Returns the largest timestamp, or -1 if no record has one.
-fn check_records(
-    batch: &Batch,
-    now_ms: i64,
-    config: &LogConfig,
-    budget_bytes: &mut usize,
-) -> Result<i64, LogError> {
-    let header = &batch.header;
-    if requires_records(header, config) {
-        return decode_and_check_records(batch, now_ms, config, budget_bytes);
-    }
-    let Err(out_of_range) = check_timestamp(header.max_timestamp, now_ms, config) else {
-        return Ok(header.max_timestamp);
-    };
-    // Decode the records to list the invalid ones. If there are none, only the header is wrong.
-    let mut detail_bytes = ERROR_DETAIL_BYTES_MAX.min(*budget_bytes);
-    *budget_bytes -= detail_bytes;
-    let checked = decode_and_check_records(batch, now_ms, config, &mut detail_bytes);
-    *budget_bytes += detail_bytes;
-    match checked {
-        Err(LogError::DecompressedTooLarge { .. }) => Err(out_of_range),
-        checked => checked,
-    }
+/// What the records of a batch have shown so far.
+#[derive(Default)]
+struct Findings {
+    record_count: i32,
+    /// -1 if no record has a timestamp.
+    max_timestamp_ms: i64,
+    largest_bytes: usize,
+    has_wrong_offsets: bool,
+    has_wrong_timestamps: bool,
+    rejected_count: usize,
+    /// The first rejected records, with their indexes in the batch.
+    rejected: Vec<(i32, String)>,
 }
 
-/// Whether the header is not enough to validate the batch.
-fn requires_records(header: &BatchHeader, config: &LogConfig) -> bool {
-    let message = &config.message;
-    (config.retention.policy.compact && !header.attributes.is_control())
-        || record_bytes_max(header, config).is_some()
-        || (message.timestamp_type == TimestampType::CreateTime
-            && (message.timestamp_before_max_ms != i64::MAX || !header.has_consistent_timestamps()))
-}
-
-/// `max.decompressed.message.bytes`, if it applies. As in Kafka, only `max.message.bytes` limits uncompressed records.
-fn record_bytes_max(header: &BatchHeader, config: &LogConfig) -> Option<usize> {
-    let bytes_max = config.message.decompressed_record_max_bytes?;
-    (header.attributes.compression() != Ok(Compression::None)).then_some(bytes_max as usize)
-}
-
-/// Checks the length in front of each record, which does not count itself (Kafka's `DefaultRecord.readFrom`). Malformed
-/// lengths are found when the records are decoded.
-fn check_record_sizes(mut records: &[u8], bytes_max: usize) -> Result<(), LogError> {
-    while records.len() > bytes_max {
-        let Some(last) = records.iter().take(5).position(|byte| *byte < 0x80) else { break };
-        let zigzag = records[..=last].iter().rfold(0, |high, byte| (high << 7) | usize::from(byte & 0x7f));
-        let size_bytes = zigzag >> 1;
-        if size_bytes > bytes_max {
-            return Err(LogError::InvalidRecord(format!(
-                "a decompressed record has {size_bytes} bytes, and max.decompressed.message.bytes is {bytes_max}"
-            )));
+impl Findings {
+    #[inline]
+    fn add(&mut self, record: RecordOutline, requires_key: bool, allowed_ms: &RangeInclusive<i64>) {
+        let RecordOutline { offset_delta, timestamp_ms, .. } = record;
+        if requires_key && !record.has_key {
+            self.reject(format_args!("Compacted topic cannot accept message without key"));
+        } else if timestamp_ms != NO_TIMESTAMP && !allowed_ms.contains(&timestamp_ms) {
+            self.has_wrong_timestamps = true;
+            self.reject(format_args!(
+                "Timestamp {timestamp_ms} of message with offset {offset_delta} is out of range. The timestamp should be \
+                 within [{}, {}]",
+                allowed_ms.start(),
+                allowed_ms.end()
+            ));
         }
-        records = records.get(last + 1 + size_bytes..).unwrap_or_default();
+
+        self.max_timestamp_ms = self.max_timestamp_ms.max(timestamp_ms);
+        self.largest_bytes = self.largest_bytes.max(record.size_bytes);
+        self.has_wrong_offsets |= offset_delta != self.record_count;
+        self.record_count += 1;
     }
-    Ok(())
+
+    #[cold]
+    fn reject(&mut self, reason: fmt::Arguments<'_>) {
+        self.rejected_count += 1;
+        if self.rejected.len() < RECORD_ERRORS_MAX {
+            self.rejected.push((self.record_count, reason.to_string()));
+        }
+    }
 }
 
-fn check_timestamp(timestamp_ms: i64, now_ms: i64, config: &LogConfig) -> Result<(), LogError> {
-    let message = &config.message;
-    let earliest_ms = now_ms.saturating_sub(message.timestamp_before_max_ms);
-    let latest_ms = now_ms.saturating_add(message.timestamp_after_max_ms);
-    if message.timestamp_type == TimestampType::LogAppendTime
-        || timestamp_ms == NO_TIMESTAMP
-        || (earliest_ms..=latest_ms).contains(&timestamp_ms)
-    {
-        return Ok(());
-    }
-    Err(LogError::InvalidTimestamp { timestamp_ms, earliest_ms, latest_ms })
-}
-
-fn decode_and_check_records(
+/// Reads all records, within the topic's limit and the budget. `copy` receives the decompressed bytes.
+fn read_records(
     batch: &Batch,
     now_ms: i64,
     config: &LogConfig,
-    budget_bytes: &mut usize,
-) -> Result<i64, LogError> {
+    budget: &mut DecompressionBudget,
+    copy: Option<&mut Vec<u8>>,
+) -> Result<Findings, LogError> {
+    let message = &config.message;
     let requires_key = config.retention.policy.compact && !batch.header.attributes.is_control();
-    let body = decompress(batch, config, budget_bytes)?;
-    if let Some(bytes_max) = record_bytes_max(&batch.header, config) {
-        check_record_sizes(&body.data, bytes_max)?;
-    }
-    let (mut timestamps, mut count, mut records) = (false, 0, Vec::new());
-    let mut max_timestamp_ms = NO_TIMESTAMP;
-    for (index, record) in (0..).zip(body.refs()) {
-        let record = record?;
-        max_timestamp_ms = max_timestamp_ms.max(record.timestamp_ms);
-        let text = if requires_key && record.key.is_none() {
-            "Compacted topic cannot accept message without key".to_owned()
-        } else if let Err(LogError::InvalidTimestamp { timestamp_ms, earliest_ms, latest_ms }) =
-            check_timestamp(record.timestamp_ms, now_ms, config)
-        {
-            timestamps = true;
-            format!(
-                "Timestamp {timestamp_ms} of message with offset {} is out of range. The timestamp should be \
-                 within [{earliest_ms}, {latest_ms}]",
-                record.offset
-            )
-        } else {
-            continue;
-        };
-        count += 1;
-        if records.len() < RECORD_ERRORS_MAX {
-            records.push((index, text));
+    let allowed_ms = match message.timestamp_type {
+        TimestampType::LogAppendTime => i64::MIN..=i64::MAX,
+        TimestampType::CreateTime => {
+            now_ms.saturating_sub(message.timestamp_before_max_ms)
+                ..=now_ms.saturating_add(message.timestamp_after_max_ms)
         }
-    }
-    if count > 0 {
-        return Err(LogError::RejectedRecords { timestamps, count, records });
-    }
-    Ok(max_timestamp_ms)
-}
-
-/// Decompresses the records, within the topic's limit and the budget.
-fn decompress(batch: &Batch, config: &LogConfig, budget_bytes: &mut usize) -> Result<Body, LogError> {
-    let limit_bytes = (*budget_bytes).min(config.message.decompressed_max_bytes as usize);
-    let body = batch.body(limit_bytes);
-    let cost_bytes = match &body {
-        Ok(_) if batch.header.attributes.compression() == Ok(Compression::None) => 0,
-        Ok(body) => body.data.len(),
-        Err(RecordsError::TooLarge { .. }) => limit_bytes,
-        Err(_) => 0,
     };
-    *budget_bytes = budget_bytes.saturating_sub(cost_bytes);
-    Ok(body?)
+
+    let is_held = copy.is_some() || config.retention.policy.compact;
+    let held_bytes_max = if is_held { budget.held_bytes } else { usize::MAX };
+    let limit_bytes = budget.total_bytes.min(held_bytes_max).min(message.decompressed_max_bytes as usize);
+    let mut left_bytes = limit_bytes;
+    let mut findings = Findings { max_timestamp_ms: NO_TIMESTAMP, ..Findings::default() };
+    let visit = |record| findings.add(record, requires_key, &allowed_ms);
+    let scanned = batch.scan(&mut left_bytes, budget.codec_bytes_max, copy, visit);
+    budget.total_bytes -= limit_bytes - left_bytes;
+    if is_held {
+        budget.held_bytes -= limit_bytes - left_bytes;
+    }
+
+    // The checksum is right, so the error is not CORRUPT_MESSAGE, after which producers would send the same bytes again.
+    match scanned {
+        Ok(()) => Ok(findings),
+        Err(RecordsError::TooLarge { limit_bytes }) => Err(LogError::DecompressedTooLarge(limit_bytes)),
+        Err(RecordsError::InvalidRecord(reason)) => {
+            Err(LogError::InvalidRecord(format!("{reason} (record {} of the batch)", findings.record_count)))
+        }
+        Err(error) => Err(LogError::InvalidRecord(error.to_string())),
+    }
 }
 
-/// Rebuilds the batch with another codec and the timestamps of `header`.
-fn recompress(
-    batch: &Batch,
-    header: &BatchHeader,
-    codec: Compression,
-    config: &LogConfig,
-    budget_bytes: &mut usize,
-) -> Result<Batch, LogError> {
+/// Builds the batch again, with consecutive offsets, the topic's codec and the timestamps of `header`.
+fn rebuild(body: &Body, header: &BatchHeader, config: &LogConfig) -> Result<Batch, LogError> {
     let options = BatchOptions {
-        compression: codec,
+        compression: stored_codec(header.attributes.compression()?, config),
         compression_level: config.message.compression_level,
         delete_horizon_ms: None,
         ..BatchOptions::of(header)?
     };
-    let body = decompress(batch, config, budget_bytes)?;
     let mut builder = BatchBuilder::with_capacity(options, body.data.len());
-    for record in body.refs() {
+    for record in body.renumbered() {
         builder.append_ref(&record?)?;
     }
     Ok(builder.build_with_last_offset_delta(header.last_offset_delta)?)

@@ -29,7 +29,12 @@ impl Failure {
 
     /// The failure for invalid records.
     pub fn from_records(error: &RecordsError) -> Self {
-        Self::from(LogError::from(error.clone()))
+        let failure = Self::from(LogError::from(error.reason().clone()));
+        if matches!(error, RecordsError::Unreadable { .. }) {
+            Self::new(failure.code, error.to_string())
+        } else {
+            failure
+        }
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
 
 use millrace_log::{
-    AppendInfo, AppendOptions, AppendOrigin, EpochEnd, FileRange, Latest, Log, LogError, OffsetAndTimestamp,
-    ReadRequest, VerificationGuard,
+    AppendInfo, AppendOptions, AppendOrigin, DecompressionBudget, EpochEnd, FileRange, Latest, Log, LogError,
+    OffsetAndTimestamp, ReadRequest, ValidatedBatch, VerificationGuard,
 };
 use millrace_metadata::image::is_internal_topic;
 use millrace_protocol::messages::describe_producers::ProducerState;
@@ -306,7 +306,8 @@ impl Partition {
 
     /// Whether appending a client's batch requires decompression or compression.
     pub fn needs_decoding(&self, header: &BatchHeader) -> bool {
-        self.log.needs_decoding(header, now_ms())
+        // The result does not depend on the time.
+        self.log.needs_decoding(header, 0)
     }
 
     /// Appends a client's batch. `decompression_budget` is the memory left for records that must be decompressed.
@@ -321,7 +322,35 @@ impl Partition {
         guard: Option<VerificationGuard>,
         decompression_budget: &mut usize,
     ) -> Result<AppendResult, Failure> {
-        let appended = self.append_with_origin(batch, AppendOrigin::Client, guard, decompression_budget);
+        let header = batch.header;
+        self.append_validated(
+            &header,
+            self.log.validate(batch, &validation_options(AppendOrigin::Client), decompression_budget),
+            guard,
+        )
+    }
+
+    /// Reads the records of a client's batch, for [`Partition::append_validated`]. A change of the leader does not wait for this.
+    ///
+    /// # Errors
+    /// As [`Log::validate`].
+    pub fn validate(
+        &self,
+        batch: Batch,
+        budget: &mut DecompressionBudget,
+    ) -> Result<ValidatedBatch, LogError> {
+        self.log.validate_within(batch, &validation_options(AppendOrigin::Client), budget)
+    }
+
+    /// As [`Partition::append_verified`], with the header that the client has sent and the result of [`Partition::validate`]. As
+    /// in Kafka, an error of the partition comes before one of the batch.
+    pub fn append_validated(
+        &self,
+        sent: &BatchHeader,
+        validated: Result<ValidatedBatch, LogError>,
+        guard: Option<VerificationGuard>,
+    ) -> Result<AppendResult, Failure> {
+        let appended = self.append_with_origin(sent, validated, AppendOrigin::Client, guard);
         self.metrics.observe_produce(appended.is_err());
         appended
     }
@@ -337,17 +366,20 @@ impl Partition {
         batch: Batch,
         guard: Option<VerificationGuard>,
     ) -> Result<AppendResult, Failure> {
-        self.append_with_origin(batch, AppendOrigin::Coordinator, guard, &mut { usize::MAX })
+        let header = batch.header;
+        let validated =
+            self.log.validate(batch, &validation_options(AppendOrigin::Coordinator), &mut { usize::MAX });
+        self.append_with_origin(&header, validated, AppendOrigin::Coordinator, guard)
     }
 
     fn append_with_origin(
         &self,
-        batch: Batch,
+        sent: &BatchHeader,
+        validated: Result<ValidatedBatch, LogError>,
         origin: AppendOrigin,
         guard: Option<VerificationGuard>,
-        decompression_budget: &mut usize,
     ) -> Result<AppendResult, Failure> {
-        let bytes = batch.bytes.len();
+        let bytes = sent.size_bytes();
         match origin {
             AppendOrigin::Client => self.data_dir.allocate(bytes)?,
             AppendOrigin::Coordinator => self.data_dir.allocate_internal()?,
@@ -363,13 +395,13 @@ impl Partition {
         if leadership.is_replicated
             && origin == AppendOrigin::Client
             && is_new_leader()
-            && (self.log.may_hide_duplicate(&batch.header) || self.may_overtake(&batch.header))
+            && (self.log.may_hide_duplicate(sent) || self.may_overtake(sent))
         {
             let message = "earlier batches of the producer are missing or damaged";
             return Err(Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, message));
         }
         let options = AppendOptions { origin, leader_epoch: leadership.leader_epoch, now_ms: now_ms() };
-        let validated = self.log.validate(batch, &options, decompression_budget);
+        let validated = validated.map(|batch| batch.appended_at(options.now_ms));
         let appended = validated.and_then(|batch| self.log.append_verified(batch, &options, guard));
         let info = appended.map_err(|error| self.log_failure(error))?;
         Ok(self.appended(&leadership, &info, bytes))
@@ -626,6 +658,11 @@ impl Partition {
     pub(crate) fn waiters(&self) -> &Waiters {
         &self.waiters
     }
+}
+
+/// The append sets the leader epoch.
+fn validation_options(origin: AppendOrigin) -> AppendOptions {
+    AppendOptions { origin, leader_epoch: -1, now_ms: now_ms() }
 }
 
 fn first_header(range: &FileRange) -> Result<BatchHeader, Failure> {

@@ -17,7 +17,7 @@ use millrace_tests::records::{
 use millrace_tests::{BackgroundClient, Connection, Millrace};
 
 const MIB: usize = 1 << 20;
-/// Batches in each request; the broker decompresses at most 100 MiB for each request.
+/// Batches in each request; the broker holds at most 100 MiB of their decompressed records.
 const ENTRIES: usize = 50;
 /// Longest acceptable round of the background client.
 const ROUND_MAX: Duration = Duration::from_secs(4);
@@ -89,6 +89,40 @@ fn recompression_does_not_block_other_clients() {
     send_at_once("anew", &[("compression.type", "zstd")], &repeated("anew", &batch), PRODUCE_VERSION);
 }
 
+#[test]
+fn huge_batches_need_little_memory_and_are_overtaken_by_large_ones() {
+    let broker = Millrace::start(&[]);
+    broker.create_topic("plain", &[]);
+    let large = keyed(Compression::Zstd, None, 2 * MIB);
+    let mut other = broker.connect();
+    assert_eq!(produce(&mut other, "plain", large.clone()).error_code, ErrorCode::NONE);
+    let (_, before_kib) = broker.memory_kib();
+
+    let huge =
+        [Compression::Gzip, Compression::Lz4, Compression::Zstd].map(|codec| keyed(codec, None, 110 * MIB));
+    let mut connections = Vec::new();
+    for batch in huge.iter().cycle().take(6) {
+        let mut request = repeated("plain", batch);
+        request.topic_data[0].partition_data.truncate(3);
+        let mut connection = broker.connect();
+        connection.send(&request, PRODUCE_VERSION);
+        connections.push(connection);
+    }
+    let offsets = [(); 5].map(|()| produce(&mut other, "plain", large.clone()).base_offset);
+
+    let mut last_huge = 0;
+    for connection in &mut connections {
+        let responses =
+            connection.receive::<ProduceRequest>(PRODUCE_VERSION).responses.remove(0).partition_responses;
+        let codes: Vec<_> = responses.iter().map(|response| response.error_code).collect();
+        assert_eq!(codes, [ErrorCode::NONE, ErrorCode::NONE, ErrorCode::MESSAGE_TOO_LARGE]);
+        last_huge = last_huge.max(responses[1].base_offset);
+    }
+    assert!(offsets.iter().all(|offset| (1..last_huge).contains(offset)), "{offsets:?}, {last_huge}");
+    let (_, most_kib) = broker.memory_kib();
+    assert!(most_kib < before_kib + 50 * 1024, "{before_kib} KiB before, {most_kib} KiB at most");
+}
+
 /// ListOffsets by timestamp decompresses the batch that contains the offset.
 #[test]
 fn offset_lookups_by_timestamp_do_not_block_other_clients() {
@@ -139,8 +173,8 @@ fn decompressed_batches_keep_their_order() {
     let broker = Millrace::start(&[]);
     broker.create_topic("tidy", &[("cleanup.policy", "compact")]);
     let mut connection = broker.connect();
-    for _ in 0..20 {
-        let silent = produce_request("tidy", 0, 0, Some(keyed(Compression::Gzip, Some(b"k"), 100_000)));
+    for size_bytes in [100_000, 2 * MIB].repeat(10) {
+        let silent = produce_request("tidy", 0, 0, Some(keyed(Compression::Gzip, Some(b"k"), size_bytes)));
         connection.send(&silent, PRODUCE_VERSION);
     }
     let last = produce(&mut connection, "tidy", keyed(Compression::None, Some(b"k"), 1));

@@ -6,6 +6,7 @@ use indicatif::ProgressBar;
 use millrace_client::{
     ClientError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec, TopicPartition,
 };
+use millrace_protocol::records::RecordsError;
 
 use super::failure::Failure;
 use super::holds::describe_holds;
@@ -26,6 +27,7 @@ pub(crate) struct Scan<'a> {
     timeout: Duration,
     /// One message for each range that retention has deleted before it was read.
     gaps: Vec<String>,
+    has_skipped_unreadable: bool,
     pub(crate) bar: ProgressBar,
 }
 
@@ -74,12 +76,43 @@ impl<'a> Scan<'a> {
             remaining: ranges,
             timeout,
             gaps: Vec::new(),
+            has_skipped_unreadable: false,
             bar: ProgressBar::hidden(),
         })
     }
 
     /// The next records; `None` at the end of all ranges.
     pub(crate) async fn next(&mut self) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
+        self.read(Err).await
+    }
+
+    /// As [`Scan::next`], but warns of an unreadable batch and continues after it.
+    pub(crate) async fn next_readable(
+        &mut self,
+        screen: &mut Screen<'_>,
+    ) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
+        let bar = self.bar.clone();
+        self.read(|error| {
+            let ClientError::Records {
+                partition,
+                error: RecordsError::Unreadable { first_offset, last_offset, cause, .. },
+            } = &error
+            else {
+                return Err(error);
+            };
+            let batch = format!("the batch at offsets {first_offset} to {last_offset}");
+            bar.suspend(|| {
+                screen.warn(format!("{partition}: {batch} cannot be read ({cause}); continuing after it"))
+            });
+            Ok(())
+        })
+        .await
+    }
+
+    async fn read(
+        &mut self,
+        mut on_unreadable: impl FnMut(ClientError) -> Result<(), ClientError>,
+    ) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
         // `poll` does not yield while it has records, but signals and other tasks need this thread.
         tokio::task::yield_now().await;
         let mut advanced_at = Instant::now();
@@ -91,6 +124,22 @@ impl<'a> Scan<'a> {
             let mut records = match self.consumer.poll(POLL_TIMEOUT).await {
                 Err(ClientError::OffsetOutOfRange { partition, offset }) => {
                     self.skip_deleted(partition, offset).await?;
+                    Vec::new()
+                }
+                Err(
+                    ref error @ ClientError::Records {
+                        ref partition,
+                        error: RecordsError::Unreadable { first_offset, last_offset, .. },
+                    },
+                ) => {
+                    // The consumer also reads beyond the end of a range.
+                    if let Some(range) = self.remaining.get(partition) {
+                        if first_offset < range.end {
+                            on_unreadable(error.clone())?;
+                            self.has_skipped_unreadable = true;
+                        }
+                        self.consumer.seek(partition, last_offset.saturating_add(1))?;
+                    }
                     Vec::new()
                 }
                 records => records?,
@@ -137,7 +186,11 @@ impl<'a> Scan<'a> {
     }
 
     /// Removes the progress bar, and returns the gaps as an error.
-    pub(crate) fn finish(self) -> Result<(), Failure> {
+    pub(crate) fn finish(mut self) -> Result<(), Failure> {
+        if self.has_skipped_unreadable {
+            self.gaps
+                .push("unreadable records were left out; the warnings above name their offsets".to_owned());
+        }
         if self.gaps.is_empty() { Ok(()) } else { Err(Failure::new(self.gaps.join("; "))) }
     }
 }

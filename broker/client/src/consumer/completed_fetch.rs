@@ -152,7 +152,8 @@ impl CompletedFetch {
             if self.check_crcs { batch.validate() } else { batch.header.check_fields() }?;
             let is_skipped = self.is_skipped(&batch)?;
             if !is_skipped && batch.header.next_offset() > *position {
-                let (partition, body) = (self.partition.clone(), batch.body(BATCH_BYTES_MAX)?);
+                let partition = self.partition.clone();
+                let body = batch.body(BATCH_BYTES_MAX).map_err(|error| error.in_batch(&batch.header))?;
                 return Ok(Some(FetchedBatch { partition, body, first_offset: *position }));
             }
             *position = batch.header.next_offset().max(*position);

@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use millrace_protocol::records::{Batch, BatchHeader, Batches, ProducerState, TimestampType};
+use millrace_protocol::records::{Batch, BatchHeader, Batches, Compression, ProducerState, TimestampType};
 
 use super::view::CachedPosition;
 use super::{Log, Writer};
@@ -14,7 +14,7 @@ use crate::names::Stage;
 use crate::producers::Duplicate;
 use crate::segment::{Segment, remove_segment};
 use crate::transactions::{AbortedTransaction, EndTransaction, TransactionMarker, VerificationGuard};
-use crate::validate::{self, AppendOptions, AppendOrigin, ValidatedBatch};
+use crate::validate::{self, AppendOptions, AppendOrigin, DecompressionBudget, ValidatedBatch};
 
 /// The result of an append.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,11 +39,18 @@ pub struct AppendInfo {
 }
 
 impl Log {
-    /// Whether [`Log::validate`] has to decompress or compress a batch with this header. That takes too long for
+    /// Whether [`Log::validate`] has to decompress or compress a batch with this header. That can take too long for
     /// an asynchronous task.
     #[must_use]
-    pub fn needs_decoding(&self, header: &BatchHeader, now_ms: i64) -> bool {
-        validate::needs_decoding(header, now_ms, &self.config.read())
+    pub fn needs_decoding(&self, header: &BatchHeader, _now_ms: i64) -> bool {
+        header.attributes.compression().is_ok_and(|codec| codec != Compression::None)
+            || self.changes_codec(header)
+    }
+
+    /// Whether `compression.type` gives a batch with this header another codec.
+    #[must_use]
+    pub fn changes_codec(&self, header: &BatchHeader) -> bool {
+        validate::changes_codec(header, &self.config.read())
     }
 
     /// Validates a batch against the topic's settings and applies `compression.type` and
@@ -52,7 +59,7 @@ impl Log {
     ///
     /// # Errors
     /// [`LogError::CorruptMessage`], [`LogError::InvalidRecord`], [`LogError::RejectedRecords`],
-    /// [`LogError::InvalidTimestamp`], [`LogError::RecordTooLarge`], [`LogError::UnsupportedCompression`];
+    /// [`LogError::RecordTooLarge`], [`LogError::UnsupportedCompression`];
     /// [`LogError::DecompressedTooLarge`] when the budget is exhausted.
     pub fn validate(
         &self,
@@ -60,7 +67,23 @@ impl Log {
         options: &AppendOptions,
         budget_bytes: &mut usize,
     ) -> Result<ValidatedBatch, LogError> {
-        validate::validate(batch, options, &self.config(), budget_bytes)
+        let mut budget = DecompressionBudget::new(*budget_bytes, *budget_bytes);
+        let validated = self.validate_within(batch, options, &mut budget);
+        *budget_bytes = budget.total_bytes;
+        validated
+    }
+
+    /// As [`Log::validate`], with separate budgets for time and memory.
+    ///
+    /// # Errors
+    /// As [`Log::validate`].
+    pub fn validate_within(
+        &self,
+        batch: Batch,
+        options: &AppendOptions,
+        budget: &mut DecompressionBudget,
+    ) -> Result<ValidatedBatch, LogError> {
+        validate::validate(batch, options, &self.config(), budget)
     }
 
     /// Appends a batch at the end of the log, in `options.leader_epoch`.
@@ -123,14 +146,28 @@ impl Log {
             let (producer_id, found) = (header.producer_id, header.base_sequence);
             let last = writer.producers.last_sequence(producer_id);
             let older_end = writer.producers.end_offset_of_older(header);
+            let reusable = writer.producers.reusable_by(header);
             drop(writer);
-            let first = match first {
-                Ok(first) if self.contradicts(&batch, &first) => {
-                    return Err(LogError::OutOfOrderSequence { producer_id, last, found });
+
+            let out_of_order = LogError::OutOfOrderSequence { producer_id, last, found };
+            if reusable.is_some_and(|latest| self.has_newer_records(&batch, &latest)) {
+                let mut writer = self.lock_writer();
+                writer.check_running()?;
+                // Another connection may have appended during the comparison.
+                if writer.producers.reusable_by(header) != reusable {
+                    return Err(out_of_order);
                 }
-                Ok(first) => first,
-                Err(error) => older_end.and_then(|end| self.find_equal(&batch, end)).ok_or(error)?,
+                let appended = self.write_at_end(&mut writer, batch, options);
+                drop(writer);
+                return appended.inspect(|_| self.warn_of_reuse(producer_id, found, options.now_ms));
+            }
+
+            let first = match first {
+                Ok(first) if self.contradicts(&batch, &first) => Err(out_of_order),
+                Ok(first) => Ok(first),
+                Err(error) => older_end.and_then(|end| self.find_equal(&batch, end)).ok_or(error),
             };
+            let first = first.inspect_err(|_| self.lock_writer().producers.note_refusal(header))?;
             return Ok(self.duplicate(header, &first));
         }
         if !is_transactional {

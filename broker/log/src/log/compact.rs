@@ -252,7 +252,9 @@ impl Log {
                     return Ok(false);
                 }
                 if transactions.classify(&batch) == BatchKind::Data {
-                    let body = batch.body(config.message.decompressed_max_bytes as usize)?;
+                    let body = batch
+                        .body(config.message.decompressed_max_bytes as usize)
+                        .map_err(|error| error.in_batch(&batch.header))?;
                     for record in body.refs() {
                         let record = record?;
                         if let Some(key) = record.key.filter(|_| record.offset >= first_dirty_offset) {
@@ -307,7 +309,14 @@ impl Log {
                 // The last batch leads consumers to the end of the compacted part.
                 let keep_header = header.next_offset() == end
                     || (header.has_producer_id() && self.writer.lock().producers.is_last_batch(header));
-                if let Some(batch) = filter(batch, kind, rules, keep_header)? {
+                let filtered = match filter(batch.clone(), kind, rules, keep_header) {
+                    // An unreadable batch that was deleted stays in its segment, and must not stop the compaction for ever.
+                    Err(_) if header.last_offset() < self.start_offset() => {
+                        filter(batch, BatchKind::Aborted, rules, keep_header)
+                    }
+                    filtered => filtered,
+                };
+                if let Some(batch) = filtered? {
                     if batch.header.leader_epoch <= restored_epoch && rules.may_have_kept_tombstones(&batch) {
                         *tombstone_bytes += batch.bytes.len() as i64;
                     }

@@ -1,14 +1,16 @@
 //! Compares a batch that repeats sequence numbers with the stored one. A duplicate is acknowledged without being written, and
 //! the numbers alone do not prove one: franz-go and librdkafka can start again at 0 with the same producer id and epoch.
+//! KafkaJS takes back the numbers of a failed request, sends its records to other partitions, and uses the numbers again.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
-use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, BatchHeader};
+use millrace_protocol::records::{BATCH_HEADER_BYTES, Batch, BatchHeader, Body, RecordRef, TimestampType};
 
 use super::Log;
 use super::producers::read_backwards;
 use crate::LogError;
-use crate::producers::{Duplicate, end_offset_max};
+use crate::producers::{BatchMetadata, Duplicate, end_offset_max};
 use crate::scan::{LOOKUP_WINDOW_BYTES, Scan};
 use crate::segment::Segment;
 use crate::validate::ValidatedBatch;
@@ -17,17 +19,73 @@ use crate::validate::ValidatedBatch;
 const SEARCH_STEPS_MAX: usize = 256;
 /// Records are compared only up to this decompressed size.
 const COMPARED_BYTES_MAX: usize = 16 << 20;
+/// How the names of the headers begin that tracing libraries replace in a retry.
+const TRACING_HEADERS: [&str; 7] =
+    ["traceparent", "tracestate", "b3", "x-b3-", "uber-trace-id", "x-datadog-", "x_instana_"];
+const WARNING_PERIOD_MS: i64 = 10_000;
 
 impl Log {
-    /// Whether `batch` has other records than `first`, one of the last five batches of its producer. False if the stored batch
-    /// is gone or cannot be read: Kafka never compares them.
+    /// Whether `batch` may have other records than `first`, one of the last five batches of its producer. Kafka never compares
+    /// them.
     pub(super) fn contradicts(&self, batch: &ValidatedBatch, first: &Duplicate) -> bool {
         let compared = self.read_segments(|segments, _| {
-            let stored = read_stored(segments, first.last_offset, &batch.header)?;
-            let Some(stored) = stored.filter(|stored| !is_equal(batch, stored)) else { return Ok(false) };
-            has_other_records(batch, &stored)
+            match read_stored(segments, first.last_offset, &batch.header)? {
+                Some(stored) if batch.records == stored.bytes[BATCH_HEADER_BYTES..] => Ok(Some(false)),
+                Some(stored) if stored.header.record_count > 0 => has_other_records(batch, &stored).map(Some),
+                _ => Ok(None),
+            }
+        });
+
+        // Without the stored records, only their timestamp is left. After a transaction, it can be that of the marker.
+        let BatchHeader { attributes, max_timestamp, .. } = batch.header;
+        let is_producers_time =
+            attributes.timestamp_type() == TimestampType::CreateTime && !attributes.is_transactional();
+        compared.flatten().unwrap_or(is_producers_time && max_timestamp != first.timestamp_ms)
+    }
+
+    /// Whether the producer has given up `latest`, and begins `batch` with new records at the same sequence number.
+    pub(super) fn has_newer_records(&self, batch: &ValidatedBatch, latest: &BatchMetadata) -> bool {
+        let compared = self.read_segments(|segments, _| {
+            let wanted = BatchHeader { last_offset_delta: latest.offset_delta, ..batch.header };
+            let Some(stored) = read_stored(segments, latest.last_offset, &wanted)? else { return Ok(false) };
+            // A delayed request is older than the stored batch.
+            let is_complete = stored.header.record_count - 1 == latest.offset_delta;
+            if !is_complete || producers_time_ms(&batch.header) <= producers_time_ms(&stored.header) {
+                return Ok(false);
+            }
+
+            let (new, stored) = bodies(batch, &stored)?;
+            let Some(first) = new.refs().next().transpose()? else { return Ok(false) };
+            let mut lacks_key = false;
+            for record in stored.refs() {
+                let record = record?;
+                // A retry begins with the same record, whatever its codec, timestamps and length are. A continued copy of a
+                // topic can begin with a later one.
+                let may_be_same = record.offset == first.offset || record.timestamp_ms == first.timestamp_ms;
+                if may_be_same && (record.key, record.value) == (first.key, first.value) {
+                    return Ok(false);
+                }
+                lacks_key |= record.key.is_none();
+            }
+            // The retry of records with keys comes to this partition. After `batch`, it would be stored again.
+            Ok(lacks_key)
         });
         compared.unwrap_or(false)
+    }
+
+    /// The producer gets no error, so only this tells that its records may be stored twice.
+    pub(super) fn warn_of_reuse(&self, producer_id: i64, sequence: i32, now_ms: i64) {
+        static LAST_PERIOD: AtomicI64 = AtomicI64::new(-1);
+        let period = now_ms / WARNING_PERIOD_MS;
+        if LAST_PERIOD.swap(period, Ordering::Relaxed) != period {
+            tracing::warn!(
+                partition = %self.partition,
+                producer_id,
+                sequence,
+                "a producer has reused a sequence number for new records. They are stored, but the topic may have its previous \
+                 records twice. With KafkaJS, give each message a key or a partition, and wait for each send before the next"
+            );
+        }
     }
 
     /// Finds a batch that is equal to `batch` and ends before `end_offset`. Kafka rejects a batch that is older than the last
@@ -114,17 +172,46 @@ fn is_equal(batch: &ValidatedBatch, stored: &Batch) -> bool {
         && batch.records == stored.bytes[BATCH_HEADER_BYTES..]
 }
 
-/// Compares the keys and values that compaction has left. Timestamps and headers do not count, because Sarama can build a batch
-/// again for a retry, with the current time and after another call of its interceptors.
-fn has_other_records(batch: &ValidatedBatch, stored: &Batch) -> Result<bool, LogError> {
+/// The latest timestamp in the header that the producer has set.
+fn producers_time_ms(header: &BatchHeader) -> i64 {
+    match header.attributes.timestamp_type() {
+        TimestampType::CreateTime => header.max_timestamp,
+        TimestampType::LogAppendTime => header.base_timestamp,
+    }
+}
+
+/// The records of both batches, at the offsets of the stored one.
+fn bodies(batch: &ValidatedBatch, stored: &Batch) -> Result<(Body, Body), LogError> {
     let header = BatchHeader { base_offset: stored.header.base_offset, ..batch.header };
     let bytes = [&header.to_bytes()[..], &batch.records[..]].concat().into();
-    let (new, stored) = (Batch { header, bytes }.body(COMPARED_BYTES_MAX)?, stored.body(COMPARED_BYTES_MAX)?);
+    Ok((Batch { header, bytes }.body(COMPARED_BYTES_MAX)?, stored.body(COMPARED_BYTES_MAX)?))
+}
+
+/// Timestamps, added headers and those of tracing do not count, because KafkaJS and Sarama build a batch again for a retry, with
+/// the current time, and Sarama after another call of its interceptors.
+fn repeats(new: &RecordRef<'_>, stored: &RecordRef<'_>) -> bool {
+    let mut headers = new.headers();
+    (new.key, new.value) == (stored.key, stored.value)
+        && stored
+            .headers()
+            .filter(|(name, _)| !is_for_tracing(name))
+            .all(|header| headers.any(|other| other == header))
+}
+
+fn is_for_tracing(name: &[u8]) -> bool {
+    TRACING_HEADERS
+        .iter()
+        .any(|start| name.get(..start.len()).is_some_and(|name| name.eq_ignore_ascii_case(start.as_bytes())))
+}
+
+/// Compares the records that compaction has left.
+fn has_other_records(batch: &ValidatedBatch, stored: &Batch) -> Result<bool, LogError> {
+    let (new, stored) = bodies(batch, stored)?;
     let mut new = new.refs().map_while(Result::ok);
     for record in stored.refs() {
         let record = record?;
         let repeated = new.find(|new| new.offset == record.offset);
-        if repeated.is_none_or(|new| (new.key, new.value) != (record.key, record.value)) {
+        if repeated.is_none_or(|new| !repeats(&new, &record)) {
             return Ok(true);
         }
     }

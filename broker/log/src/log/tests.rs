@@ -8,6 +8,7 @@ mod duplicates;
 mod epochs;
 mod flushes;
 mod maintenance;
+mod malformed;
 mod padding;
 mod timestamps;
 mod transactions;

@@ -9,15 +9,15 @@ const NOW_MS: i64 = 1_700_000_000_000;
 const CLIENT: AppendOptions = AppendOptions { origin: AppendOrigin::Client, leader_epoch: 3, now_ms: NOW_MS };
 
 fn validated(bytes: &Bytes, config: &LogConfig) -> Result<ValidatedBatch, LogError> {
-    within_budget(bytes, config, &mut { usize::MAX })
+    within_budget(bytes, config, &mut DecompressionBudget::new(usize::MAX, usize::MAX))
 }
 
 fn within_budget(
     bytes: &Bytes,
     config: &LogConfig,
-    budget_bytes: &mut usize,
+    budget: &mut DecompressionBudget,
 ) -> Result<ValidatedBatch, LogError> {
-    validate(Batch::parse(bytes)?, &CLIENT, config, budget_bytes)
+    validate(Batch::parse(bytes)?, &CLIENT, config, budget)
 }
 
 fn batch_of(options: BatchOptions, records: &[(i64, Option<&str>)]) -> Bytes {
@@ -62,7 +62,8 @@ fn invalid_headers_of_clients_are_rejected() {
     }
     let control = with_header(|header| header.attributes = header.attributes.with_control(true));
     let coordinator = AppendOptions { origin: AppendOrigin::Coordinator, ..CLIENT };
-    validate(Batch::parse(&control).unwrap(), &coordinator, &config, &mut 0).unwrap();
+    validate(Batch::parse(&control).unwrap(), &coordinator, &config, &mut DecompressionBudget::new(0, 0))
+        .unwrap();
     let mut corrupt = good().to_vec();
     corrupt[80] ^= 1;
     assert!(matches!(validated(&corrupt.into(), &config), Err(LogError::CorruptMessage(_))));
@@ -112,6 +113,10 @@ fn log_append_time_sets_the_timestamp() {
     assert_eq!(batch.header.max_timestamp, NOW_MS);
     assert_eq!(batch.header.attributes.timestamp_type(), TimestampType::LogAppendTime);
     assert_eq!(batch.header, batch.header.with_crc(&batch.records));
+
+    let later = batch.appended_at(NOW_MS + 9);
+    assert_eq!(later.header.max_timestamp, NOW_MS + 9);
+    assert_eq!(later.header, later.header.with_crc(&later.records));
 }
 
 #[test]
@@ -163,38 +168,36 @@ fn batches_are_compressed_at_the_topics_level() {
     }
 }
 
-/// The records are invalid, which shows whether they are decoded.
 #[test]
-fn records_are_decoded_only_if_the_header_is_inconsistent() {
-    let batch = |base_timestamp, max_timestamp, record_count| {
-        let header = BatchHeader {
-            base_timestamp,
-            max_timestamp,
-            record_count,
-            last_offset_delta: record_count - 1,
-            length: 49 + 100,
-            ..BatchHeader::parse(&good()).unwrap()
-        };
-        Bytes::from([&header.with_crc(&[0xff; 100]).to_bytes()[..], &[0xff; 100]].concat())
-    };
-    let config = LogConfig::default();
-    for (base_timestamp, max_timestamp, record_count) in
-        [(0, 0, 1), (-1, -1, 1), (NOW_MS, NOW_MS, 2), (5, NOW_MS, 2)]
-    {
-        validated(&batch(base_timestamp, max_timestamp, record_count), &config).unwrap();
-    }
-    for (base_timestamp, max_timestamp, record_count) in
-        [(-1, 0, 2), (NOW_MS, -1, 2), (NOW_MS, NOW_MS - 1, 2), (NOW_MS - 1, NOW_MS, 1)]
-    {
-        let error = validated(&batch(base_timestamp, max_timestamp, record_count), &config).unwrap_err();
-        assert!(matches!(error, LogError::InvalidRecord(_)), "{error}");
+fn records_are_read_with_every_codec_and_timestamp_type() {
+    for compression in Compression::ALL {
+        let bytes =
+            batch_of(BatchOptions { compression, ..BatchOptions::default() }, &[(5, None), (NOW_MS, None)]);
+        let Batch { header, .. } = Batch::parse(&bytes).unwrap();
+        let records = &bytes[BATCH_HEADER_BYTES..];
+        let with =
+            |header: BatchHeader| Bytes::from([&header.with_crc(records).to_bytes()[..], records].concat());
+
+        let mut config = LogConfig::default();
+        assert_eq!(
+            validated(&with(BatchHeader { max_timestamp: 5, ..header }), &config).unwrap().header,
+            header
+        );
+
+        for timestamp_type in [TimestampType::CreateTime, TimestampType::LogAppendTime] {
+            config.message.timestamp_type = timestamp_type;
+            let short = with(BatchHeader { record_count: 3, last_offset_delta: 2, ..header });
+            assert_eq!(
+                validated(&short, &config).unwrap_err().to_string(),
+                "invalid record: the batch ends before its records do (record 2 of the batch)"
+            );
+        }
     }
 }
 
-fn zeros(timestamp_ms: i64, size_bytes: usize) -> Bytes {
-    let options = BatchOptions { compression: Compression::Gzip, ..BatchOptions::default() };
-    let mut builder = BatchBuilder::new(options);
-    builder.append(timestamp_ms, Some(b"k"), Some(&vec![0; size_bytes]), &[]);
+fn zeros(compression: Compression, size_bytes: usize) -> Bytes {
+    let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+    builder.append(NOW_MS, Some(b"k"), Some(&vec![0; size_bytes]), &[]);
     builder.build().unwrap()
 }
 
@@ -202,49 +205,27 @@ fn zeros(timestamp_ms: i64, size_bytes: usize) -> Bytes {
 fn decompression_uses_the_budget() {
     let mut compacted = LogConfig::default();
     compacted.retention.policy = CleanupPolicy { delete: false, compact: true };
-    let mut recompressed = LogConfig::default();
-    recompressed.message.compression = CompressionPolicy::Codec(Compression::Lz4);
-    for config in [compacted, recompressed] {
-        let mut budget_bytes = 100_000;
-        within_budget(&zeros(NOW_MS, 60_000), &config, &mut budget_bytes).unwrap();
-        assert!((39_000..40_000).contains(&budget_bytes), "{budget_bytes}");
-        let error = within_budget(&zeros(NOW_MS, 60_000), &config, &mut budget_bytes).unwrap_err();
-        assert!(matches!(error, LogError::DecompressedTooLarge { .. }), "{error}");
-        assert_eq!(budget_bytes, 0);
+    let mut converted = LogConfig::default();
+    converted.message.compression = CompressionPolicy::Codec(Compression::None);
+    for (config, accepted) in [(compacted, 1), (converted, 1), (LogConfig::default(), 3)] {
+        for codec in &Compression::ALL[1..] {
+            let mut budget = DecompressionBudget::new(200_000, 100_000);
+            for _ in 0..accepted {
+                within_budget(&zeros(*codec, 60_000), &config, &mut budget).unwrap();
+            }
+            let error = within_budget(&zeros(*codec, 60_000), &config, &mut budget).unwrap_err();
+            assert!(matches!(error, LogError::DecompressedTooLarge { .. }), "{codec}: {error}");
+            within_budget(&zeros(Compression::None, 60_000), &config, &mut budget).unwrap();
+        }
     }
-    let mut budget_bytes = 0;
-    within_budget(&zeros(NOW_MS, 60_000), &LogConfig::default(), &mut budget_bytes).unwrap();
 }
 
 #[test]
-fn error_details_have_a_size_limit() {
+fn the_window_of_a_codec_counts_as_memory() {
     let config = LogConfig::default();
-    let late_ms = NOW_MS + 2 * config.message.timestamp_after_max_ms;
-    let mut budget_bytes = 100 << 20;
-    let error = within_budget(&zeros(late_ms, 1000), &config, &mut budget_bytes).unwrap_err();
-    assert!(matches!(error, LogError::RejectedRecords { timestamps: true, count: 1, .. }), "{error}");
-    let error = within_budget(&zeros(late_ms, 64 << 20), &config, &mut budget_bytes).unwrap_err();
-    assert!(matches!(error, LogError::InvalidTimestamp { .. }), "{error}");
-    assert!(budget_bytes > 90 << 20, "{budget_bytes}");
-}
-
-#[test]
-fn only_some_settings_need_decoding() {
-    let needs_decoding = |batch: &Bytes, config: &LogConfig| {
-        needs_decoding(&BatchHeader::parse(batch).unwrap(), NOW_MS, config)
-    };
-    let (plain, packed) = (good(), zeros(NOW_MS, 1000));
-    let mut config = LogConfig::default();
-    assert!(!needs_decoding(&plain, &config) && !needs_decoding(&packed, &config));
-    let late_ms = NOW_MS + 2 * config.message.timestamp_after_max_ms;
-    assert!(needs_decoding(&zeros(late_ms, 1000), &config));
-    assert!(!needs_decoding(&zeros(-1, 1000), &config) && needs_decoding(&zeros(-2, 1000), &config));
-    config.message.compression = CompressionPolicy::Codec(Compression::Gzip);
-    assert!(needs_decoding(&plain, &config) && !needs_decoding(&packed, &config));
-    let mut config = LogConfig::default();
-    config.retention.policy.compact = true;
-    assert!(!needs_decoding(&plain, &config) && needs_decoding(&packed, &config));
-    let mut config = LogConfig::default();
-    config.message.timestamp_before_max_ms = 1000;
-    assert!(!needs_decoding(&plain, &config) && needs_decoding(&packed, &config));
+    let batch = zeros(Compression::Zstd, 8 << 20);
+    within_budget(&batch, &config, &mut DecompressionBudget::new(usize::MAX, 4 << 20)).unwrap();
+    let error =
+        within_budget(&batch, &config, &mut DecompressionBudget::new(usize::MAX, 1 << 20)).unwrap_err();
+    assert!(matches!(error, LogError::DecompressedTooLarge { .. }), "{error}");
 }

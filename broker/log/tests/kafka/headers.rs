@@ -36,19 +36,6 @@ const FIELDS: &[Field] = &[
 const INT_MAX: i64 = i32::MAX as i64;
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
-/// Wrong fields in consistent headers. Only Kafka detects them, because it decodes the records.
-const BELIEVED: &[&str] = &[
-    "none 2 baseTimestamp=0",
-    "none 2 baseTimestamp=1699999999994",
-    "none 2 maxTimestamp=1699999999999",
-    "none 2 maxTimestamp=1700000000001",
-    "gzip 2 baseTimestamp=0",
-    "gzip 2 baseTimestamp=1699999999994",
-    "gzip 2 maxTimestamp=1699999999999",
-    "gzip 2 maxTimestamp=1700000000001",
-    "none 2 lastOffsetDelta=2 recordCount=3",
-];
-
 /// The stored header, or the error.
 type Answer = Result<BatchHeader, String>;
 
@@ -159,13 +146,6 @@ fn stored(batch: Bytes) -> BatchHeader {
     BatchHeader { base_offset: 0, length: 0, crc: 0, ..batch.header }
 }
 
-/// Whether the results differ only because Millrace accepts the timestamps of `sent`.
-fn accepts_timestamps(sent: &BatchHeader, kafka: &Answer, millrace: &Answer) -> bool {
-    let (Ok(kafka), Ok(millrace)) = (kafka, millrace) else { return false };
-    sent.has_consistent_timestamps()
-        && *millrace == BatchHeader { max_timestamp: sent.max_timestamp, ..*kafka }
-}
-
 #[test]
 fn invalid_headers_are_corrected_or_rejected_as_in_kafka() {
     let java = Java::find();
@@ -184,7 +164,7 @@ fn invalid_headers_are_corrected_or_rejected_as_in_kafka() {
     std::fs::write(file.path(), input).unwrap();
     let output = java.oracle(&["append", &fixture.dir_text(), file.path().to_str().unwrap()]);
     let mut answers = output.lines();
-    let (mut differences, mut believed) = (Vec::new(), Vec::new());
+    let mut differences = Vec::new();
     for ((settings, change), batches) in cases {
         let fixture = Fixture::new();
         let log = fixture.open_with(false, |config| {
@@ -196,21 +176,14 @@ fn invalid_headers_are_corrected_or_rejected_as_in_kafka() {
             let (kafka, millrace) = (by_kafka(answers.next().unwrap()), by_millrace(&log, batch));
             // An unexpected exception in Kafka cannot be compared.
             let is_known = kafka != Err("UNKNOWN_SERVER_ERROR".to_owned());
-            let reads_records = !settings.is_empty();
-            if !reads_records && BELIEVED.contains(&&*name) {
-                believed.push((name, kafka != millrace));
-            } else if sent.attributes.is_transactional() && sent.producer_id < 0 && kafka.is_ok() {
+            if sent.attributes.is_transactional() && sent.producer_id < 0 && kafka.is_ok() {
                 // No coordinator could end such a transaction.
                 assert_eq!(millrace, Err("INVALID_RECORD".to_owned()), "[{settings}] {name}");
-            } else if is_known
-                && kafka != millrace
-                && (reads_records || !accepts_timestamps(&sent, &kafka, &millrace))
-            {
+            } else if is_known && kafka != millrace {
                 differences.push(format!("[{settings}] {name}\nKafka    {kafka:?}\nMillrace {millrace:?}\n"));
             }
         }
     }
     assert_eq!(answers.next(), None);
     assert!(differences.is_empty(), "{} differences\n{}", differences.len(), differences.concat());
-    assert_eq!(believed, BELIEVED.iter().map(|name| ((*name).to_owned(), true)).collect::<Vec<_>>());
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::header::CRC_START;
-use super::record::{RecordRefs, Records};
+use super::record::{RecordRef, RecordRefs, Records};
 use super::{BATCH_HEADER_BYTES, BatchHeader, Compression, RecordsError, crc32c, decompress};
 
 /// A batch with its parsed header.
@@ -54,12 +54,15 @@ impl Batch {
     /// Decompresses the records to at most `limit_bytes`.
     ///
     /// # Errors
-    /// Those of [`decompress`].
+    /// [`RecordsError::TooLarge`] above the limit, and [`RecordsError::Unreadable`] for invalid data.
     pub fn body(&self, limit_bytes: usize) -> Result<Body, RecordsError> {
         let payload = self.bytes.slice(BATCH_HEADER_BYTES..);
         let data = match self.header.attributes.compression()? {
             Compression::None => payload,
-            codec => decompress(codec, &payload, limit_bytes)?,
+            codec => decompress(codec, &payload, limit_bytes).map_err(|error| match error {
+                RecordsError::TooLarge { .. } => error,
+                _ => error.in_batch(&self.header),
+            })?,
         };
         Ok(Body { header: self.header, data })
     }
@@ -87,6 +90,13 @@ impl Body {
     #[must_use]
     pub fn refs(&self) -> RecordRefs<'_> {
         RecordRefs::new(&self.header, &self.data)
+    }
+
+    /// As [`Body::refs`], but the records get consecutive offsets, whatever offsets their producer has written.
+    pub fn renumbered(&self) -> impl Iterator<Item = Result<RecordRef<'_>, RecordsError>> {
+        self.refs().with_any_offsets().zip(0..).map(|(record, index)| {
+            record.map(|record| RecordRef { offset: self.header.base_offset.wrapping_add(index), ..record })
+        })
     }
 
     /// Iterates over owned records, up to the first error.

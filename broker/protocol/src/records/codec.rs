@@ -2,6 +2,7 @@
 
 mod lz4;
 mod snappy;
+mod stream;
 mod zstd;
 
 use std::fmt;
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use super::RecordsError;
 
 pub(super) use lz4::{set_v0_header_checksum, set_v1_header_checksum};
+pub(super) use stream::Stream;
 
 /// A compression codec. The discriminants are Kafka's codec ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]

@@ -9,6 +9,7 @@ mod error;
 mod header;
 pub mod legacy;
 mod record;
+mod scan;
 #[cfg(test)]
 mod tests;
 mod varint;
@@ -20,6 +21,7 @@ pub use crc::crc32c;
 pub use error::RecordsError;
 pub use header::{Attributes, BatchHeader, TimestampType, add_sequence};
 pub use record::{Header, Headers, Record, RecordRef, RecordRefs, Records};
+pub use scan::RecordOutline;
 
 /// Size of the header of a batch.
 pub const BATCH_HEADER_BYTES: usize = 61;

@@ -113,7 +113,7 @@ impl Handler for Services {
     }
 
     fn take_mute(&self, session: &Session) -> Option<Mute> {
-        session.state.connection.quotas.take_mute()
+        session.state.connection.take_mute()
     }
 }
 

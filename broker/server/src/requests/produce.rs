@@ -1,10 +1,14 @@
 //! Produce (`KafkaApis.handleProduceRequest`). The service appends the batches.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use millrace_log::REUSED_SEQUENCE;
 use millrace_protocol::messages::produce::{ProduceRequest, ProduceResponse};
+use millrace_runtime::rate_limit::RateLimited;
 use millrace_service::{Append, Handled, HandlerResult, STRANDED};
 use tokio::time::{Instant, sleep_until};
+use tracing::warn;
 
 use super::context::RequestContext;
 use super::{Services, current_leader, handovers};
@@ -51,10 +55,37 @@ fn send_time(services: &Services, result: &ProduceResult, limit: Option<Instant>
 fn finish(services: &Services, context: &RequestContext, mut result: ProduceResult) -> ProduceResult {
     match &mut result {
         HandlerResult::Response(response) => {
+            warn_of_reused_sequence(services, context, response);
             current_leader::add_to_produce(&services.quorum, &services.metadata, context, response);
         }
         HandlerResult::Close(_, reason) if reason == STRANDED => services.turned_away.insert(context),
         _ => {}
     }
     result
+}
+
+/// Some clients never recover from this error, and do not show its message.
+fn warn_of_reused_sequence(services: &Services, context: &RequestContext, response: &ProduceResponse) {
+    static WARNINGS: RateLimited = RateLimited::new(Duration::from_secs(10));
+    for topic in &response.responses {
+        for partition in &topic.partition_responses {
+            if let Some(reason) = &partition.error_message
+                && reason.ends_with(REUSED_SEQUENCE)
+                && let Some(suppressed) = WARNINGS.admit()
+            {
+                let image = services.metadata.load();
+                let name =
+                    image.topics.by_id(topic.topic_id).map_or(topic.name.as_str(), |found| &*found.name);
+                warn!(
+                    client_id = context.client_id.as_deref(),
+                    address = %context.client().address,
+                    topic = name,
+                    partition = partition.index,
+                    suppressed,
+                    "batch refused: {reason}. If its sends keep failing, restart the producer. With KafkaJS, give each message a \
+                     key or a partition, and wait for each send before the next"
+                );
+            }
+        }
+    }
 }

@@ -16,7 +16,8 @@ use millrace_protocol::messages::describe_quorum::{
 use millrace_protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use millrace_protocol::messages::metadata::MetadataRequest;
 use millrace_protocol::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use millrace_tests::records::{fetch_request, idempotent_batch, produce_request};
+use millrace_protocol::records::{BatchOptions, Compression};
+use millrace_tests::records::{build, fetch_request, idempotent_batch, produce_request};
 use tokio::sync::watch;
 
 use super::cluster::DATA_DIRS;
@@ -750,6 +751,32 @@ fn batches_after_a_refused_one_are_refused_with_the_same_error() {
             assert_eq!(send(producer, sequence).await, Ok(offset));
         }
         assert_eq!(send(7, 9).await, Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+    });
+}
+
+/// The sizes send the batches to each of the places where a leader decompresses.
+#[test]
+fn compressed_batches_are_appended_in_order_while_earlier_ones_wait_for_followers() {
+    scenario(Nodes::Four, &[], async |mut cluster| {
+        Topic::create(&mut cluster, &[2, 3, 4], &[]).await;
+        let connection = connect(&cluster.client(), 2).await.unwrap();
+        let metadata = connection.send(MetadataRequest { topics: None, ..MetadataRequest::default() });
+        let topic_id = metadata.await.unwrap().topics[0].topic_id;
+        let send = async |size_bytes: usize| {
+            let options = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
+            let mut request = produce_request("t", 0, -1, Some(build(options, &[&vec![0; size_bytes]])));
+            request.topic_data[0].topic_id = topic_id;
+            connection.send(request).await.unwrap().responses[0].partition_responses[0].base_offset
+        };
+
+        cluster.network.cut(4, 2);
+        let mut offsets =
+            futures_util::future::join_all([10, 17 << 20, 10, 2 << 20, 900_000, 900_000, 10].map(&send));
+        assert!(timeout(Duration::from_millis(500), &mut offsets).await.is_err());
+        assert_eq!(cluster.batches(2, PARTITION).unwrap().len(), 7);
+
+        cluster.network.repair();
+        assert_eq!(offsets.await, [0, 1, 2, 3, 4, 5, 6]);
     });
 }
 

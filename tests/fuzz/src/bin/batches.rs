@@ -13,6 +13,12 @@ fn read(input: &[u8]) {
     let input = Bytes::from(input);
     for batch in Batches::new(input.clone()).flatten() {
         let _ = batch.validate();
+        // What a leader accepts can be read.
+        if batch.scan(&mut { RECORDS_BYTES_MAX }, RECORDS_BYTES_MAX, None, drop).is_ok()
+            && batch.header.record_count > 0
+        {
+            assert!(batch.body(RECORDS_BYTES_MAX).unwrap().renumbered().all(|record| record.is_ok()));
+        }
         let Ok(body) = batch.body(RECORDS_BYTES_MAX) else { continue };
         assert!(body.data.len() <= RECORDS_BYTES_MAX.max(batch.bytes.len()));
         body.refs().flatten().for_each(|record| record.headers().for_each(drop));

@@ -157,11 +157,10 @@ pub(super) fn dump(path: &Path, options: Options, screen: &mut Screen<'_>) -> Re
                     rows.push(row);
                     Ok(())
                 };
-                let first = batch.header.base_offset;
                 // Unreadable records in a damaged batch are the same problem.
-                damage.map(|damage| format!("at byte {position}: {damage}")).or_else(|| {
-                    records.err().map(|error| format!("records of the batch at offset {first}: {error}"))
-                })
+                damage
+                    .map(|damage| format!("at byte {position}: {damage}"))
+                    .or_else(|| records.err().map(|error| error.in_batch(&batch.header).to_string()))
             }
         };
         if rows.len() == TABLE_ROWS_MAX {

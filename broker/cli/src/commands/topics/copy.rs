@@ -162,7 +162,7 @@ pub(super) async fn run(
     let mut selector = Selector::new(session, filter);
     let mut schemas = SourceSchemas::new(session.admin(), &topic.name, &args.write.schemas_in, screen);
     let mut translator = Translator::new(target.admin(), &args.target, &args.write, screen);
-    while let Some(records) = scan.next().await? {
+    while let Some(records) = scan.next_readable(screen).await? {
         selector.load(&records).await?;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {
             let mut copy = InputRecord {

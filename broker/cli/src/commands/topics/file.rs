@@ -100,7 +100,7 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     let (mut scan, mut count) = (Scan::start(session, ranges, ISOLATION, screen).await?, 0);
     let mut selector = Selector::new(session, filter);
     let mut schemas = SourceSchemas::new(session.admin(), &topic.name, &[], screen);
-    while let Some(records) = scan.next().await? {
+    while let Some(records) = scan.next_readable(screen).await? {
         selector.load(&records).await?;
         for record in records.iter().filter(|record| selector.matches(record, screen)) {
             if !args.ignore_schemas {

@@ -195,9 +195,8 @@ pub(in crate::config) const TOPIC: &[ConfigDef] = &[
         "2147483639",
         Between(1, 2_147_483_639),
         &[same("max.decompressed.message.bytes")],
-        "Maximum size of one record of a compressed batch, after decompression. With a value below the default, the \
-         broker decompresses each new batch to check it. Stored records stay usable; in Kafka, larger ones make \
-         compaction and lookups by timestamp fail.",
+        "Maximum size of one record of a compressed batch, after decompression. Stored records stay usable; in \
+         Kafka, larger ones make compaction and lookups by timestamp fail.",
     ),
     topic(
         "max.message.bytes",

@@ -29,44 +29,71 @@ pub(super) fn compress(input: &[u8]) -> Result<Vec<u8>, RecordsError> {
 
 pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, RecordsError> {
     let mut output = Vec::new();
-    if !input.starts_with(MAGIC) {
-        append_block(&mut output, input, limit_bytes)?;
-        return Ok(output);
-    }
-    let mut rest = input
-        .get(HEADER_BYTES..)
-        .ok_or_else(|| decompression_error(Compression::Snappy, "incomplete header"))?;
-    while !rest.is_empty() {
-        let Some((length, after)) = rest.split_first_chunk::<4>() else {
-            return Err(decompression_error(Compression::Snappy, "incomplete block length"));
-        };
-        let length = u32::from_be_bytes(*length) as usize;
-        let Some(block) = after.get(..length) else {
-            return Err(decompression_error(Compression::Snappy, "incomplete block"));
-        };
-        append_block(&mut output, block, limit_bytes)?;
-        rest = &after[length..];
+    let mut blocks = Blocks::new(input)?;
+    while let Some(block) = blocks.next_block()? {
+        let from = output.len();
+        if block.size_bytes > limit_bytes - from {
+            return Err(RecordsError::TooLarge { limit_bytes });
+        }
+        output.resize(from + block.size_bytes, 0);
+        block.decompress(&mut output[from..])?;
     }
     Ok(output)
 }
 
-fn append_block(output: &mut Vec<u8>, block: &[u8], limit_bytes: usize) -> Result<(), RecordsError> {
-    let claimed =
-        snap::raw::decompress_len(block).map_err(|error| decompression_error(Compression::Snappy, error))?;
-    if claimed > limit_bytes.saturating_sub(output.len()) {
-        return Err(RecordsError::TooLarge { limit_bytes });
+/// The blocks that have not been read.
+pub(super) enum Blocks<'a> {
+    Raw(Option<&'a [u8]>),
+    Framed(&'a [u8]),
+}
+
+pub(super) struct Block<'a> {
+    compressed: &'a [u8],
+    /// The decompressed size.
+    pub(super) size_bytes: usize,
+}
+
+impl<'a> Blocks<'a> {
+    pub(super) fn new(input: &'a [u8]) -> Result<Self, RecordsError> {
+        if !input.starts_with(MAGIC) {
+            return Ok(Self::Raw(Some(input)));
+        }
+        input.get(HEADER_BYTES..).map(Self::Framed).ok_or_else(|| invalid("incomplete header"))
     }
-    // A copy element of three bytes produces at most 64 bytes, so a larger length is wrong.
-    if claimed > block.len().saturating_mul(64) {
-        return Err(decompression_error(Compression::Snappy, "the length is impossible"));
+
+    pub(super) fn next_block(&mut self) -> Result<Option<Block<'a>>, RecordsError> {
+        let (compressed, rest) = match *self {
+            Self::Raw(None) | Self::Framed([]) => return Ok(None),
+            Self::Raw(Some(block)) => (block, Self::Raw(None)),
+            Self::Framed(rest) => {
+                let (length, rest) =
+                    rest.split_first_chunk().ok_or_else(|| invalid("incomplete block length"))?;
+                let length = u32::from_be_bytes(*length) as usize;
+                let (block, rest) =
+                    rest.split_at_checked(length).ok_or_else(|| invalid("incomplete block"))?;
+                (block, Self::Framed(rest))
+            }
+        };
+        *self = rest;
+
+        let size_bytes = snap::raw::decompress_len(compressed).map_err(invalid)?;
+        // A copy element of three bytes produces at most 64 bytes, so a larger length is wrong.
+        if size_bytes > compressed.len().div_ceil(3).saturating_mul(64) {
+            return Err(invalid("the length is impossible"));
+        }
+        Ok(Some(Block { compressed, size_bytes }))
     }
-    let from = output.len();
-    output.resize(from + claimed, 0);
-    let written = snap::raw::Decoder::new()
-        .decompress(block, &mut output[from..])
-        .map_err(|error| decompression_error(Compression::Snappy, error))?;
-    output.truncate(from + written);
-    Ok(())
+}
+
+impl Block<'_> {
+    /// Fills `output`, which has the block's size.
+    pub(super) fn decompress(&self, output: &mut [u8]) -> Result<(), RecordsError> {
+        snap::raw::Decoder::new().decompress(self.compressed, output).map(drop).map_err(invalid)
+    }
+}
+
+fn invalid(reason: impl std::fmt::Display) -> RecordsError {
+    decompression_error(Compression::Snappy, reason)
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
-//! Zstandard without streaming, which would allocate a window of up to 128 MiB. Contexts are reused, because creating one
-//! takes longer than a small batch.
+//! Zstandard. Contexts are reused, because creating one takes longer than a small batch.
 
 use std::cell::RefCell;
 
-use zstd::zstd_safe::{self, CCtx, DCtx};
+use zstd::zstd_safe::{self, CCtx, DCtx, InBuffer, OutBuffer, ResetDirective};
 
 use super::{Compression, compression_error, decompression_error};
 use crate::records::RecordsError;
@@ -25,6 +24,7 @@ pub(super) fn compress(level: Option<i32>, input: &[u8]) -> Result<Vec<u8>, Reco
     Ok(output)
 }
 
+/// Does not stream, which would need a window of up to 128 MiB besides the output.
 pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, RecordsError> {
     // The size in the frame header may be missing or wrong, and more frames may follow.
     let claimed = match zstd_safe::get_frame_content_size(input) {
@@ -44,9 +44,50 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Re
                 }
                 capacity = capacity.saturating_mul(4).max(4096).min(limit_bytes);
             }
-            Err(code) => return Err(decompression_error(Compression::Zstd, zstd_safe::get_error_name(code))),
+            Err(code) => return Err(invalid(code)),
         }
     }
+}
+
+pub(super) type Context = DCtx<'static>;
+
+/// Concatenated frames, which are read as a stream, as Java's consumer reads them.
+pub(super) struct Frames<'a> {
+    input: InBuffer<'a>,
+    is_in_frame: bool,
+}
+
+impl<'a> Frames<'a> {
+    pub(super) fn new(input: &'a [u8]) -> Self {
+        Self { input: InBuffer::around(input), is_in_frame: false }
+    }
+
+    /// Decompresses into `output`. Returns the number of bytes, or `None` after the last frame.
+    pub(super) fn next_piece(
+        &mut self,
+        context: &mut Context,
+        output: &mut [u8],
+    ) -> Result<Option<usize>, RecordsError> {
+        let has_input = self.input.pos() < self.input.src.len();
+        if !self.is_in_frame {
+            if !has_input {
+                return Ok(None);
+            }
+            // The previous batch may have ended within a frame.
+            context.reset(ResetDirective::SessionOnly).map_err(invalid)?;
+        }
+
+        let mut output = OutBuffer::around(output);
+        self.is_in_frame = context.decompress_stream(&mut output, &mut self.input).map_err(invalid)? != 0;
+        if self.is_in_frame && !has_input && output.pos() == 0 {
+            return Err(decompression_error(Compression::Zstd, "incomplete frame"));
+        }
+        Ok(Some(output.pos()))
+    }
+}
+
+fn invalid(code: usize) -> RecordsError {
+    decompression_error(Compression::Zstd, zstd_safe::get_error_name(code))
 }
 
 #[cfg(test)]

@@ -1,17 +1,19 @@
-//! The operation `append`. Batches are appended without decoding, if the topic's settings allow it
-//! (`KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`).
+//! The operation `append` (`KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`).
 
 mod backlog;
+mod decompression;
 mod leader;
 mod schemas;
 mod validation;
 mod verification;
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_log::VerificationGuard;
+use futures_util::future::{BoxFuture, FutureExt as _};
+use millrace_log::{LogError, ValidatedBatch, VerificationGuard};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::config::Validation;
 use millrace_network::Peers;
@@ -20,11 +22,12 @@ use millrace_protocol::messages::produce::{
     BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
     ProduceResponse, TopicProduceResponse,
 };
-use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, ProducerState, legacy};
+use millrace_protocol::records::{Batch, Compression, LOG_OVERHEAD_BYTES, ProducerState};
 use millrace_protocol::{ErrorCode, Uuid};
-use millrace_runtime::blocking::CpuPool;
-use millrace_runtime::clock::now_ms;
+use millrace_runtime::blocking::{self, CpuPool};
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument as _;
 
 pub(crate) use self::backlog::FullPartitions;
 pub(crate) use self::schemas::CONFLICT;
@@ -55,6 +58,8 @@ const MAGIC: u8 = 2;
 const MAGIC_POSITION: usize = 16;
 /// Size of a message of magic 0 without key and value.
 const LEGACY_OVERHEAD_BYTES: i32 = 14;
+/// More appends in a row would delay the other tasks of a thread.
+const QUICK_APPENDS_MAX: usize = 4096;
 
 /// Batches for partitions that this broker leads.
 pub struct Append {
@@ -77,6 +82,7 @@ pub struct Appender {
     metadata: MetadataView,
     config: Arc<LiveConfig>,
     cpu_pool: CpuPool,
+    pools: decompression::Pools,
     pub(crate) full: FullPartitions,
 }
 
@@ -99,6 +105,7 @@ impl Appender {
             metadata,
             config,
             cpu_pool,
+            pools: decompression::Pools::new(),
             full: FullPartitions::default(),
         })
     }
@@ -125,8 +132,10 @@ struct PartitionAppend {
     input: Result<(Arc<Partition>, Records), Failure>,
     /// Set for a transactional batch.
     guard: Option<VerificationGuard>,
-    /// Set until the records have passed the checks of their topic.
+    /// Set until the records have passed the checks of their schemas.
     unchecked: Option<Validation>,
+    /// Set if the records were read before the append. Boxed, because a request can have very many partitions.
+    validated: Option<Box<Result<ValidatedBatch, LogError>>>,
 }
 
 impl PartitionAppend {
@@ -139,7 +148,7 @@ impl PartitionAppend {
 
 enum Records {
     Batch(Batch),
-    /// Messages of magic 0 or 1.
+    /// Messages of magic 0 or 1. They become a batch before the append, unless there are none.
     Legacy(Bytes),
     /// A change of the schema registry.
     Conditional(Batch),
@@ -153,10 +162,10 @@ struct Uncommitted {
     partition_position: usize,
 }
 
-/// Appends the batches in the connection's task. Requests with records that must be decompressed or converted run on the
-/// CPU pool. Those that start a transaction in a partition first wait for its coordinator.
+/// Appends the batches in the connection's task. A request first waits for other threads if its records are expensive to
+/// check, and for the coordinator if it starts a transaction in a partition.
 fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handled<ProduceResponse> {
-    let Appender { schemas, partitions, transactions, metadata, config, cpu_pool, .. } = appender;
+    let Appender { schemas, partitions, transactions, metadata, config, cpu_pool, pools, .. } = appender;
     let Append { request, version, is_admin, .. } = append;
     let decompressed_bytes_max = config.load().limits.decompressed_bytes_max;
     let acks = request.acks;
@@ -171,14 +180,9 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
     if partitions.is_impaired() && appends().any(|(partition, _)| partition.is_stranded(false)) {
         return Handled::Done(HandlerResult::Close(ErrorCode::NOT_LEADER_OR_FOLLOWER, STRANDED.to_owned()));
     }
-    let now_ms = now_ms();
-    let needs_decoding = appends().any(|(partition, records)| match records {
-        Records::Batch(batch) | Records::Conditional(batch) => {
-            partition.log().needs_decoding(&batch.header, now_ms)
-        }
-        Records::Legacy(_) => true,
-    });
+
     let needs_check = metadata.has_validation() && validation::start(schemas, &metadata.load(), &mut topics);
+    let needs_decoding = decompression::start(&mut topics, &principal.connection);
     let verification = transaction.and_then(|(transactional_id, producer)| {
         let protocol = Protocol::of_produce(version);
         start_verification(&mut topics, protocol).then(|| Verification {
@@ -188,10 +192,14 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
             protocol,
         })
     });
+
     if needs_decoding || needs_check || verification.is_some() {
+        let pipelined = verification.is_none();
         let schemas = needs_check.then(|| Arc::clone(schemas));
-        let (cpu_pool, connection) = (cpu_pool.clone(), Arc::clone(&principal.connection));
-        let result = Box::pin(async move {
+        let (cpu_pool, pools) = (cpu_pool.clone(), pools.clone());
+        let connection = Arc::clone(&principal.connection);
+        let append = async move {
+            topics = decompression::finish(topics, &pools, decompressed_bytes_max).await;
             if let Some(schemas) = schemas {
                 topics =
                     Box::pin(validation::finish(&schemas, &cpu_pool, topics, decompressed_bytes_max)).await;
@@ -199,19 +207,54 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
             if let Some(verification) = verification {
                 verify(&mut topics, &verification).await;
             }
-            let append = move || append_all(topics, acks, &connection, decompressed_bytes_max);
-            let (response, uncommitted) = if needs_decoding { cpu_pool.run(append).await } else { append() };
-            wait_until_committed(response, uncommitted, acks, Instant::now() + timeout).await
+
+            let is_long =
+                topics.iter().map(|topic| topic.partitions.len()).sum::<usize>() > QUICK_APPENDS_MAX;
+            let append = || append_all(topics, acks, &connection, decompressed_bytes_max);
+            let (response, uncommitted) = if is_long { blocking::in_place(append) } else { append() };
+            (response, uncommitted, Instant::now() + timeout)
+        };
+        let append = if pipelined { start_now(principal, append.boxed()) } else { append.boxed() };
+        let result = Box::pin(async move {
+            let (response, uncommitted, deadline) = append.await;
+            wait_until_committed(response, uncommitted, acks, deadline).await
         });
-        // The next request must wait, so that its batches are appended after these.
-        return Handled::Pending { result, pipelined: false };
+        return Handled::Pending { result, pipelined };
     }
+
     let (response, uncommitted) = append_all(topics, acks, &principal.connection, decompressed_bytes_max);
     if acks == 0 || uncommitted.is_empty() {
         return Handled::Done(finish(response, acks));
     }
     let result = Box::pin(wait_until_committed(response, uncommitted, acks, Instant::now() + timeout));
     Handled::Pending { result, pipelined: true }
+}
+
+/// Runs `append` in a task of its own, because a connection polls only its oldest request, which may wait for followers. The
+/// next request of the connection starts after `append`, so batches keep their order.
+fn start_now<T: Send + 'static>(
+    principal: &Principal,
+    mut append: BoxFuture<'static, T>,
+) -> BoxFuture<'static, T> {
+    let meter = principal.meter.clone();
+    let measured = poll_fn(move |context| {
+        let (result, busy) = blocking::measure(|| append.as_mut().poll(context));
+        if let Some(meter) = &meter {
+            meter.add_busy(busy);
+        }
+        result
+    });
+
+    let hold = principal.connection.turn.hold();
+    let task = AbortOnDropHandle::new(tokio::spawn(measured.inspect(move |_| drop(hold)).in_current_span()));
+    Box::pin(async move {
+        match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+            Ok(result) => result,
+            Err(Ok(panic)) => std::panic::resume_unwind(panic),
+            // The runtime is shutting down, and this task with it.
+            Err(Err(_)) => std::future::pending().await,
+        }
+    })
 }
 
 /// Finds the partitions and validates the batches, without decoding records. If batches are transactional, also returns their
@@ -256,7 +299,7 @@ fn validate_request(
             };
             let found = allowed.map_err(Failure::from).and_then(|()| find(topic_ref, index));
             let input = found.and_then(|partition| Ok((partition, records?)));
-            PartitionAppend { index, sequence, input, guard: None, unchecked: None }
+            PartitionAppend { index, sequence, input, guard: None, unchecked: None, validated: None }
         });
         let partitions = appends.collect();
         topics.push(TopicAppends { name, id, partitions });
@@ -321,7 +364,7 @@ fn append_all(
     let mut uncommitted = Vec::new();
     let responses = topics.into_iter().enumerate().map(|(topic_position, topic)| {
         let responses = topic.partitions.into_iter().enumerate().map(|(partition_position, append_to)| {
-            let PartitionAppend { index, sequence, input, guard, .. } = append_to;
+            let PartitionAppend { index, sequence, input, guard, validated, .. } = append_to;
             let appended = input.and_then(|(partition, records)| {
                 if partition.is_stranded(acks == ACKS_ALL) {
                     return Err(Failure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER, STRANDED));
@@ -334,7 +377,7 @@ fn append_all(
                 {
                     return Err(Failure::new(code, "an earlier batch of the producer was refused"));
                 }
-                let Some(appended) = append(&partition, records, guard, &mut decompression_budget)? else {
+                let Some(appended) = append(&partition, records, validated.map(|boxed| *boxed), guard, &mut decompression_budget)? else {
                     return Ok(PartitionProduceResponse {
                         base_offset: -1,
                         log_append_time_ms: -1,
@@ -380,19 +423,22 @@ fn append_all(
 fn append(
     partition: &Partition,
     records: Records,
+    validated: Option<Result<ValidatedBatch, LogError>>,
     guard: Option<VerificationGuard>,
     decompression_budget: &mut usize,
 ) -> Result<Option<AppendResult>, Failure> {
-    let batch = match records {
-        Records::Batch(batch) => Some(batch),
-        Records::Conditional(batch) => {
-            return schemas::append_if_next(partition, &batch, decompression_budget).map(Some);
+    let appended = match (records, validated) {
+        (Records::Batch(batch), Some(validated)) => {
+            partition.append_validated(&batch.header, validated, guard)
         }
-        Records::Legacy(records) => {
-            legacy::to_batch(&records, decompression_budget).map_err(|error| Failure::from_records(&error))?
+        (Records::Batch(batch), None) => partition.append_verified(batch, guard, decompression_budget),
+        (Records::Conditional(batch), _) => schemas::append_if_next(partition, &batch, decompression_budget),
+        (Records::Legacy(messages), _) => {
+            assert!(messages.is_empty(), "messages would be acknowledged without being converted and stored");
+            return Ok(None);
         }
     };
-    batch.map(|batch| partition.append_verified(batch, guard, decompression_budget)).transpose()
+    appended.map(Some)
 }
 
 /// With `acks=1`, only a flush can delay the response.

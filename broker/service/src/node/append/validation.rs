@@ -7,7 +7,7 @@ use millrace_metadata::config::{SchemaCheck, Validation};
 use millrace_metadata::image::ClusterImage;
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::records::{Batch, Compression, RecordRef, legacy};
+use millrace_protocol::records::{Batch, Compression, RecordRef};
 use millrace_runtime::blocking::CpuPool;
 use millrace_schemas::{KEY_HEADER, Registry, SubjectCheck, VALUE_HEADER};
 use tokio::time::{Instant, timeout_at};
@@ -130,13 +130,8 @@ fn check(
     deadline: Option<std::time::Instant>,
 ) -> Result<(), Failure> {
     let damaged = |error| Failure::from_records(&error);
-    let batch = match records {
-        Records::Batch(batch) | Records::Conditional(batch) => batch.clone(),
-        Records::Legacy(bytes) => match legacy::to_batch(bytes, decompression_budget).map_err(damaged)? {
-            Some(batch) => batch,
-            None => return Ok(()),
-        },
-    };
+    // Message sets have been converted, unless they are empty.
+    let (Records::Batch(batch) | Records::Conditional(batch)) = records else { return Ok(()) };
     let body = batch
         .body(*decompression_budget)
         .map_err(|error| damaged(batch.check_crc().err().unwrap_or(error)))?;
@@ -148,7 +143,7 @@ fn check(
     let mut key = validation.key.map(|check| part("key", KEY_HEADER, check));
     let mut value = validation.value.map(|check| part("value", VALUE_HEADER, check));
     let mut invalid = Vec::new();
-    for (index, record) in (0..).zip(body.refs()) {
+    for (index, record) in (0..).zip(body.renumbered()) {
         let record = record.map_err(|error| damaged(batch.check_crc().err().unwrap_or(error)))?;
         if deadline.is_some_and(|deadline| std::time::Instant::now() >= deadline) {
             let message = format!(

@@ -1,14 +1,18 @@
 //! On whose behalf an operation runs.
 
 mod refused_batches;
+mod turn;
 
 use std::hash::{DefaultHasher, Hash, Hasher as _};
 use std::sync::Arc;
 
 use millrace_metadata::image::QuotaKind;
+use millrace_network::Mute;
 
 use self::refused_batches::RefusedBatches;
 pub(crate) use self::refused_batches::Sequence;
+pub(crate) use self::turn::TURN_BYTES_MAX;
+use self::turn::Turn;
 use crate::authorization::Access;
 use crate::quotas::{ConnectionQuotas, Meter};
 
@@ -48,6 +52,27 @@ pub struct ConnectionState {
     /// Which debts it has waited for, and how long it is muted.
     pub quotas: ConnectionQuotas,
     pub(crate) refused_batches: RefusedBatches,
+    pub(crate) turn: Turn,
+}
+
+impl ConnectionState {
+    /// See [`millrace_network::Handler::take_mute`]. A transport that pipelines appends must obey it, to keep them in order.
+    pub fn take_mute(&self) -> Option<Mute> {
+        let new_throttle = self.quotas.take_mute();
+        if !self.turn.take_end() && new_throttle.is_none() {
+            return None;
+        }
+
+        // The result replaces the previous one, so it waits for both causes.
+        let throttle = new_throttle.or_else(|| self.quotas.remaining_mute());
+        let turn = self.turn.wait();
+        Some(Box::pin(async move {
+            if let Some(throttle) = throttle {
+                throttle.await;
+            }
+            turn.await;
+        }))
+    }
 }
 
 /// A key of a fixed size for values that a client chooses.

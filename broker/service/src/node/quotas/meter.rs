@@ -70,9 +70,15 @@ impl ConnectionQuotas {
         if !self.has_new_mute.load(Ordering::Relaxed) {
             return None;
         }
-        let state = self.state.lock();
         self.has_new_mute.store(false, Ordering::Relaxed);
-        let (client, until) = (state.client.clone()?, state.muted_until?);
+        self.remaining_mute()
+    }
+
+    /// The rest of the throttle time.
+    pub(crate) fn remaining_mute(&self) -> Option<Mute> {
+        let state = self.state.lock();
+        let until = state.muted_until.filter(|until| *until > Instant::now())?;
+        let client = state.client.clone()?;
         Some(Box::pin(async move { client.pause(until.min(Instant::now() + MUTE_MAX)).await }))
     }
 

@@ -204,8 +204,15 @@ fn decode(
     for (batch, visibility) in batches {
         batch.check_crc()?;
         if *visibility == Visibility::Stable && !batch.header.attributes.is_control() {
-            for record in batch.body(budget)?.refs() {
-                let record = record?;
+            let body = match batch.body(budget) {
+                Ok(body) => body,
+                Err(error) => return end_early(read, error.in_batch(&batch.header)),
+            };
+            for record in body.refs() {
+                let record = match record {
+                    Ok(record) => record,
+                    Err(error) => return end_early(read, error),
+                };
                 if record.offset < offset {
                     continue;
                 }
@@ -214,10 +221,16 @@ fn decode(
                 if !read.records.is_empty() && (bytes > bytes_max || read.records.len() >= RECORDS_MAX) {
                     return Ok(RecordsAt { next_offset: record.offset, ..read });
                 }
+                read.next_offset = record.offset + 1;
                 read.records.push(record);
             }
         }
         read.next_offset = read.next_offset.max(batch.header.next_offset());
     }
     Ok(read)
+}
+
+/// The error tells the client to skip the batch, so the records before it come first. The next read gets the error.
+fn end_early(read: RecordsAt, error: RecordsError) -> Result<RecordsAt, RecordsError> {
+    if read.records.is_empty() { Err(error) } else { Ok(read) }
 }

@@ -1,0 +1,117 @@
+//! Decides where the records of compressed batches are read. Their size is known only afterwards, so there are three places
+//! with growing budgets, and a request moves on with the batch that exceeds one: the connection's task, a pool of threads, and one
+//! thread for huge requests. A huge request thus delays only others of its kind.
+
+use millrace_log::{DecompressionBudget, LogError};
+use millrace_protocol::records::legacy;
+use millrace_runtime::blocking::CpuPool;
+use tokio::runtime::Handle;
+
+use super::{PartitionAppend, Records, TopicAppends};
+use crate::principal::{ConnectionState, TURN_BYTES_MAX};
+
+/// The decompressed bytes of a request in each of the [`Pools`].
+const LARGE_BYTES_MAX: usize = 16 << 20;
+const HUGE_BYTES_MAX: usize = 256 << 20;
+/// A batch is not begun in the connection's task if it would exceed the budget at this ratio.
+const USUAL_EXPANSION: usize = 4;
+
+/// Only producers use these pools, so they never wait for a reader of a huge batch or of a slow disk.
+#[derive(Clone)]
+pub(super) struct Pools {
+    large: CpuPool,
+    huge: CpuPool,
+}
+
+impl Pools {
+    pub(super) fn new() -> Self {
+        let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
+        Self { large: CpuPool::new(workers.saturating_sub(1).max(1)), huge: CpuPool::new(1) }
+    }
+}
+
+/// Validates small batches in the connection's task. Returns whether others are left for [`finish`].
+pub(super) fn start(topics: &mut [TopicAppends], connection: &ConnectionState) -> bool {
+    let mut budget = DecompressionBudget::new(TURN_BYTES_MAX, TURN_BYTES_MAX);
+    let is_complete = remaining(topics).all(|append| {
+        let Ok((partition, Records::Batch(batch))) = &append.input else { return false };
+        if batch.bytes.len() > budget.total_bytes / USUAL_EXPANSION
+            || partition.log().changes_codec(&batch.header)
+        {
+            return false;
+        }
+        // Compressed bytes take time also if nothing comes out of them.
+        let left_bytes_max = budget.total_bytes - batch.bytes.len();
+        let has_result = validate(append, &mut budget, false);
+        budget.total_bytes = budget.total_bytes.min(left_bytes_max);
+        has_result
+    });
+
+    connection.turn.count(TURN_BYTES_MAX - budget.total_bytes);
+    !is_complete
+}
+
+/// Validates the other batches. At most `held_bytes_max` of their decompressed records are in memory.
+pub(super) async fn finish(
+    mut topics: Vec<TopicAppends>,
+    pools: &Pools,
+    held_bytes_max: usize,
+) -> Vec<TopicAppends> {
+    for (pool, bytes_max, is_last) in
+        [(&pools.large, LARGE_BYTES_MAX, false), (&pools.huge, HUGE_BYTES_MAX, true)]
+    {
+        if remaining(&mut topics).next().is_none() {
+            break;
+        }
+        let work = move || {
+            let mut budget = DecompressionBudget::new(bytes_max, bytes_max.min(held_bytes_max));
+            for append in remaining(&mut topics) {
+                if !validate(append, &mut budget, is_last) {
+                    break;
+                }
+            }
+            topics
+        };
+        topics = pool.run(work).await;
+    }
+    topics
+}
+
+/// The batches that must be validated before their append. The append itself reads uncompressed records, unless a check of
+/// their schemas comes first.
+fn remaining(topics: &mut [TopicAppends]) -> impl Iterator<Item = &mut PartitionAppend> {
+    topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|append| match &append.input {
+        Ok((partition, Records::Batch(batch))) => {
+            append.validated.is_none()
+                && (append.unchecked.is_some() || partition.needs_decoding(&batch.header))
+        }
+        Ok((_, Records::Legacy(messages))) => !messages.is_empty(),
+        Ok((_, Records::Conditional(_))) | Err(_) => false,
+    })
+}
+
+/// Returns `false` if the batch needs a larger budget, and there is one.
+fn validate(append: &mut PartitionAppend, budget: &mut DecompressionBudget, is_last: bool) -> bool {
+    let Ok((partition, records)) = &mut append.input else { return true };
+    if let Records::Legacy(messages) = records {
+        match legacy::to_batch(messages, &mut budget.held_bytes).map_err(LogError::from) {
+            Ok(Some(batch)) => *records = Records::Batch(batch),
+            Ok(None) => messages.clear(),
+            Err(LogError::DecompressedTooLarge(_)) if !is_last => return false,
+            Err(error) => {
+                append.input = Err(error.into());
+                return true;
+            }
+        }
+    }
+
+    let Records::Batch(batch) = records else { return true };
+    let validated = partition.validate(batch.clone(), budget);
+    match validated {
+        Err(LogError::DecompressedTooLarge(_)) if !is_last => return false,
+        Err(_) => append.unchecked = None,
+        Ok(_) => {}
+    }
+    append.validated = Some(Box::new(validated));
+    true
+}
