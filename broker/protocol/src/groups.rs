@@ -11,7 +11,7 @@ use std::ops::Range;
 pub use self::judge::{History, judge};
 pub use self::sample::{MemberSample, PartitionSample, Sample, TopicSample};
 pub use self::verdict::Verdict;
-pub use crate::messages::group_topics::{GroupVerdict, LagPoint, TopicVerdict};
+pub use crate::messages::group_topics::{GroupVerdict, LagPoint, OffsetRange, TopicVerdict};
 
 /// The protocol of a group. Streams groups (KIP-1071) are not served, so they have no kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

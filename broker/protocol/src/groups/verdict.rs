@@ -1,6 +1,11 @@
 //! The verdicts on a group's lag, and the words in which all programs show them.
 
-use crate::messages::group_topics::{GroupVerdict, TopicVerdict};
+use std::ops::Range;
+
+use crate::messages::group_topics::{GroupVerdict, OffsetRange, TopicVerdict};
+
+/// A sentence names the endangered offsets of this many partitions.
+const NAMED_RANGES_MAX: usize = 4;
 
 /// Whether a group keeps up, and why not. A worse verdict is greater. The numbers are sent and stored.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -80,7 +85,22 @@ impl Verdict {
     }
 }
 
+impl OffsetRange {
+    /// These offsets of a partition.
+    #[must_use]
+    pub const fn new(partition: i32, offsets: Range<i64>) -> Self {
+        Self { partition, start_offset: offsets.start, end_offset: offsets.end }
+    }
+}
+
 impl TopicVerdict {
+    /// The offset from which seconds and scaling count in a partition without a commit. `None` if all its records count.
+    #[must_use]
+    pub fn mark(&self, partition: i32) -> Option<i64> {
+        let at = self.before_marks.binary_search_by_key(&partition, |range| range.partition).ok()?;
+        Some(self.before_marks[at].end_offset)
+    }
+
     /// The verdict on the topic's worst partition.
     #[must_use]
     pub fn verdict(&self) -> Verdict {
@@ -189,6 +209,34 @@ impl GroupVerdict {
             Verdict::Stalled => format!("Has not advanced for {} {place}", duration(worst.still_ms)),
             Verdict::Crashing => format!("One member after another leaves {place}"),
         }
+    }
+
+    /// The offsets that a change of members or partitions can skip, with their topic and partition.
+    pub fn endangered(&self) -> impl Iterator<Item = (&str, i32, Range<i64>)> {
+        self.topics.iter().flat_map(|topic| {
+            let ranges = topic.endangered.iter();
+            ranges.map(|range| (topic.name.as_str(), range.partition, range.start_offset..range.end_offset))
+        })
+    }
+
+    /// A sentence about [`GroupVerdict::endangered`], without a full stop. `None` if there are no such offsets.
+    #[must_use]
+    pub fn explain_endangered(&self) -> Option<String> {
+        let named = self.endangered().take(NAMED_RANGES_MAX).map(|(topic, partition, offsets)| match offsets
+            .end
+            .saturating_sub(1)
+        {
+            last if last == offsets.start => format!("offset {last} of {topic}-{partition}"),
+            last => format!("offsets {} to {last} of {topic}-{partition}", offsets.start),
+        });
+        let named = Vec::from_iter(named).join(", ");
+        let others = match self.endangered().skip(NAMED_RANGES_MAX).count() {
+            0 => String::new(),
+            1 => " and offsets of 1 other partition".to_owned(),
+            others => format!(" and offsets of {others} other partitions"),
+        };
+        (!named.is_empty())
+            .then(|| format!("A rebalance can skip {named}{others}, because the group has no commit there"))
     }
 
     /// The command that prints the record at which a stalled or crashing group continues. It has no connection options.

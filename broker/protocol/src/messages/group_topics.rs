@@ -198,6 +198,20 @@ pub struct TopicVerdict {
     pub has_rates: bool,
     pub read_per_second: f64,
     pub written_per_second: f64,
+    /// The offsets that a rebalance can skip, because their partition has no commit. Sorted by partition.
+    pub endangered: Vec<OffsetRange>,
+    /// The offsets in partitions without a commit that are older than the group's first member there. They count as lag in
+    /// records, but the group may never read them. Sorted by partition.
+    pub before_marks: Vec<OffsetRange>,
+}
+
+/// Some offsets of a partition. The end is exclusive.
+#[derive(Debug, Clone, PartialEq, Eq, Message)]
+#[non_exhaustive]
+pub struct OffsetRange {
+    pub partition: i32,
+    pub start_offset: i64,
+    pub end_offset: i64,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]
