@@ -13,6 +13,7 @@ use millrace_protocol::{LogRecord, Message, Uuid};
 
 use crate::any_group::{AnyGroup, GroupState};
 use crate::consumer::ConsumerRecord;
+use crate::marks::{dormant_value, only_marks};
 use crate::record::{GroupRecord, KEY_VERSION, RecordDecodeError, decode_value, encode_key, encode_value};
 use crate::shard::{Now, Shard};
 
@@ -58,12 +59,20 @@ impl GroupTopicRecord {
 pub(crate) struct StoredTopics {
     /// Sorted by topic. Most groups have one topic, for which a map would need ten times the memory.
     groups: BTreeMap<Arc<str>, Vec<(Box<str>, GroupTopicValue)>>,
-    /// With the topics in which offsets were deleted.
-    outdated: BTreeMap<Arc<str>, BTreeSet<String>>,
-    /// The outdated groups that DeleteGroups has removed. Their records look like those of groups that have expired.
-    deleted: BTreeSet<Arc<str>>,
+    outdated: BTreeMap<Arc<str>, Changes>,
     /// By group without any commit, and topic: a growth that the group still follows.
     growths: BTreeMap<(Arc<str>, Uuid), Growth>,
+}
+
+/// What has happened to an outdated group, as far as its state does not show it.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    /// Whether DeleteGroups has removed it. Its records look like those of a group that has expired.
+    is_deleted: bool,
+    /// The topics in which offsets were deleted.
+    deletions: BTreeSet<String>,
+    /// The topics in which a first commit was below its mark.
+    pub(crate) read_histories: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -89,19 +98,25 @@ impl StoredTopics {
     }
 
     pub(crate) fn notice_deletion(&mut self, group: &str) {
-        self.deleted.insert(group.into());
-        self.outdated.entry(group.into()).or_default();
+        self.changes_of(group).is_deleted = true;
+    }
+
+    /// Makes the group outdated.
+    pub(crate) fn changes_of(&mut self, group: &str) -> &mut Changes {
+        self.outdated.entry(group.into()).or_default()
     }
 
     /// Notes that a record may have changed the topics of its group.
     pub(crate) fn notice(&mut self, record: &GroupRecord) {
         let group: &str = match record {
             GroupRecord::OffsetCommit(key, None) => {
-                self.outdated.entry(key.group.as_str().into()).or_default().insert(key.topic.clone());
+                self.changes_of(&key.group).deletions.insert(key.topic.clone());
                 return;
             }
             GroupRecord::OffsetCommit(key, _)
-                if self.named(&key.group, &key.topic).is_none_or(|stored| stored.is_group_deleted) =>
+                if self
+                    .named(&key.group, &key.topic)
+                    .is_none_or(|stored| stored.is_group_deleted || stored.is_dormant) =>
             {
                 &key.group
             }
@@ -204,37 +219,38 @@ impl Shard {
     pub fn update_topics(&mut self, now: Now) -> Vec<GroupTopicRecord> {
         let mut records = Vec::new();
         for _ in 0..UPDATED_GROUPS_MAX {
-            let Some((id, with_deletions)) = self.stored_topics.outdated.pop_first() else { break };
-            for name in self.topic_names(&self.metadata.image, &id) {
-                let value = self.next_value(&id, name, with_deletions.contains(name), now);
+            let Some((id, changes)) = self.stored_topics.outdated.pop_first() else { break };
+            let mut names = self.topic_names(&self.metadata.image, &id);
+            names.extend(self.stored_topics.of(&id).iter().map(|(name, _)| &**name));
+            for name in names {
+                let mut value = self.next_value(&id, name, &changes, now);
+                if let Some(value) = &mut value {
+                    // `max.message.bytes` may have been lowered, and a rejected record would unload the shard.
+                    value.marks.truncate(self.entries_max(&id).saturating_sub(value.settled.len()));
+                }
                 if value.as_ref() != self.stored_topics.named(&id, name) {
                     records.push(GroupTopicRecord::new(&id, name, value));
                 }
             }
-            self.stored_topics.deleted.remove(&id);
         }
         records
     }
 
-    /// The topics that a group subscribes to, has offsets in, lists, or has a record for.
+    /// The topics that a group subscribes to, has offsets in, lists, or has a record for that is not dormant.
     pub(crate) fn topic_names<'a>(&'a self, image: &'a ClusterImage, id: &'a str) -> BTreeSet<&'a str> {
         let mut names = self.groups().get(id).map(AnyGroup::subscribed_topics).unwrap_or_default();
         names.extend(self.committed.offsets(id).into_iter().flatten().map(|(name, _)| &**name));
         names.extend(listed_topics(image, id));
-        names.extend(self.stored_topics.of(id).iter().map(|(name, _)| &**name));
+        let stored = self.stored_topics.of(id).iter().filter(|(_, stored)| !stored.is_dormant);
+        names.extend(stored.map(|(name, _)| &**name));
         names
     }
 
-    fn next_value(
-        &self,
-        id: &Arc<str>,
-        name: &str,
-        has_deletions: bool,
-        now: Now,
-    ) -> Option<GroupTopicValue> {
+    fn next_value(&self, id: &Arc<str>, name: &str, changes: &Changes, now: Now) -> Option<GroupTopicValue> {
         let image = &self.metadata.image;
         let topic = image.topics.by_name(name).filter(|_| !self.metadata.has_kafka_brokers)?;
         let group = self.groups().get(id);
+        let has_deletions = changes.deletions.contains(name);
         let (offsets, has_offsets) = (self.committed.offsets(id), self.has_commits(id));
         let is_subscribed = group.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
         // Some clients commit nothing in a topic without records, so a group that is stopped keeps all its topics. One that
@@ -248,21 +264,28 @@ impl Shard {
             && group.is_some_and(|group| group.state() != GroupState::Stable || !is_abandoned);
         let is_listed = listed_topics(image, id).any(|listed| listed == name);
         let is_read = is_subscribed || offsets.is_some_and(|offsets| offsets.contains_key(name)) || is_listed;
+        let keeps_marks = !has_offsets && !changes.is_deleted && changes.deletions.is_empty();
         let mut value = match stored {
-            Some(stored) if is_read || may_return => stored.clone(),
+            Some(stored) if !stored.is_dormant && (is_read || may_return) => stored.clone(),
+            Some(stored) if is_read => only_marks(topic, stored),
+            Some(stored) if keeps_marks => return dormant_value(topic, stored, now),
             None if is_read => initial_value(topic),
             _ => return None,
         };
         if group.is_some() {
             value.is_group_deleted = false;
-        } else if self.stored_topics.deleted.contains(id) {
+        } else if changes.is_deleted {
             value = initial_value(topic);
             value.is_group_deleted = true;
         }
         if has_deletions {
             // A partition whose offset was deleted is not one that the group has never read.
             value.initial_partitions = topic.partition_count();
+            value.marks.clear();
+            value.reads_history = false;
         }
+        value.reads_history |= changes.read_histories.contains(name);
+        self.update_marks(id, name, is_subscribed, &mut value);
         // A group that never commits would otherwise read the added partitions again after each rebalance.
         if !has_offsets
             && !is_listed

@@ -15,6 +15,7 @@
 //! | `any_group.rs` | what all kinds of group have in common |
 //! | `offsets.rs` | commit, fetch, delete, expire |
 //! | `group_topics.rs`, `positions.rs` | what is stored about the topics of a group; added partitions and lost records |
+//! | `marks.rs` | where the partitions without a commit ended when a group began to read them |
 //! | `samples.rs` | the input of the verdict on a group's lag |
 //! | `describe.rs` | list, describe, delete groups; metrics |
 //! | `committed_state.rs`, `record.rs` | the replayed state; the records |
@@ -27,6 +28,7 @@ mod committed_state;
 mod consumer;
 mod describe;
 mod group_topics;
+mod marks;
 mod metadata;
 mod offsets;
 mod outcome;
@@ -47,6 +49,7 @@ pub use self::committed_state::{CommittedGroup, CommittedState, Offsets};
 pub use self::consumer::{Assignor, ConsumerHeartbeat, ConsumerRecord, ConsumerSettings, TopicFilter};
 pub use self::describe::GroupSummary;
 pub use self::group_topics::GroupTopicRecord;
+pub use self::marks::MarkTime;
 pub use self::offsets::Commit;
 pub use self::outcome::{GroupEvent, Outcome, Reply, Token, append_error};
 pub use self::positions::{Position, TopicPositions};

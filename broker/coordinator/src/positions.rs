@@ -15,9 +15,9 @@ use crate::group_topics::{GroupTopicRecord, has_kafka_brokers, initial_value, li
 use crate::samples::decode_assignment;
 use crate::shard::{Now, Shard};
 
-/// The size of [`SettledOffsets`] in a record, and at most that of all other fields without the group id.
-const SETTLED_BYTES: usize = 21;
-const RECORD_BYTES: usize = 460;
+/// The maximum size of [`SettledOffsets`] or a mark in a record, and that of all other fields without the group id.
+const ENTRY_BYTES: usize = 23;
+const RECORD_BYTES: usize = 480;
 
 /// The progress of a group in one topic.
 #[derive(Debug, Clone, Copy)]
@@ -29,15 +29,19 @@ pub struct TopicPositions<'a> {
     pub is_listed: bool,
     /// Whether only that setting remains of a deleted group. It has no lag or loss until a member joins or commits.
     pub is_group_deleted: bool,
-    group_id: &'a str,
-    offsets: Option<&'a BTreeMap<i32, OffsetCommitValue>>,
-    stored: Option<&'a GroupTopicValue>,
+    pub(crate) group_id: &'a str,
+    pub(crate) offsets: Option<&'a BTreeMap<i32, OffsetCommitValue>>,
+    pub(crate) stored: Option<&'a GroupTopicValue>,
     /// The first partition that is read from its start because it was added.
-    first_added: i32,
+    pub(crate) first_added: i32,
+    /// Whether partitions that were empty at their marks are read from their start. That needs a commit in the topic, because a
+    /// group that never commits would read them again after each rebalance.
+    pub(crate) follows_marks: bool,
+    pub(crate) is_subscribed: bool,
     /// Whether members read all partitions. Consumers that assign partitions by hand may read only some.
     is_read_whole: bool,
     /// Maximum number of [`SettledOffsets`] in a record. `None` while no records are written.
-    settled_max: Option<usize>,
+    pub(crate) settled_max: Option<usize>,
 }
 
 /// Where a group reads next in a partition.
@@ -51,14 +55,14 @@ pub struct Position {
 }
 
 impl TopicPositions<'_> {
-    fn commit(&self, index: i32) -> Option<&OffsetCommitValue> {
+    pub(crate) fn commit(&self, index: i32) -> Option<&OffsetCommitValue> {
         self.offsets?.get(&index).filter(|commit| [Uuid::ZERO, self.topic.id].contains(&commit.topic_id))
     }
 
     /// Whether the group reads a partition from its first record if it has no commit there.
     #[must_use]
     pub fn reads_from_start(&self, index: i32) -> bool {
-        self.is_listed || index >= self.first_added
+        self.is_listed || index >= self.first_added || self.protecting_mark(index).is_some()
     }
 
     /// `None` if the `auto.offset.reset` of a member decides.
@@ -69,7 +73,7 @@ impl TopicPositions<'_> {
             None if self.is_group_deleted => return None,
             None if index >= self.first_added => (0, -1),
             None if self.is_listed => (-1, -1),
-            None => return None,
+            None => self.protecting_mark(index).map(|mark| (mark.offset.max(mark.counted_from), -1))?,
         };
         let all = self.stored.map_or(&[][..], |stored| &stored.settled);
         let settled = all.binary_search_by_key(&index, |settled| settled.partition).ok().map(|at| &all[at]);
@@ -79,7 +83,7 @@ impl TopicPositions<'_> {
 
     /// The partitions that have a [`Position`].
     pub fn positions(&self) -> impl Iterator<Item = (i32, Position)> {
-        let first = if self.is_listed { 0 } else { self.first_added };
+        let first = if self.is_listed || self.follows_marks { 0 } else { self.first_added };
         let earlier = self.offsets.into_iter().flat_map(move |offsets| offsets.range(..first));
         let indexes = earlier.map(|(index, _)| *index).chain(first..self.topic.partition_count());
         indexes.filter_map(|index| Some((index, self.position(index)?)))
@@ -107,7 +111,14 @@ impl TopicPositions<'_> {
         let partitions = (0..self.topic.partition_count()).filter_map(|index| {
             let mut partition =
                 PartitionSample::new(index, self.commit(index).map(|commit| commit.offset), None);
-            partition.reads_from_start = self.reads_from_start(index);
+            partition.is_protected = self.reads_from_start(index);
+            // A running member can have started a little after the mark.
+            partition.reads_from_start =
+                self.is_listed || index >= self.first_added || (partition.is_protected && !has_members);
+            if !partition.reads_from_start {
+                partition.mark = self.mark(index).map(|mark| mark.offset);
+                partition.counted_from = self.counted_from(index);
+            }
             (is_read_whole || partition.committed.is_some() || partition.reads_from_start)
                 .then_some(partition)
         });
@@ -116,6 +127,10 @@ impl TopicPositions<'_> {
         let commits = self.offsets.into_iter().flat_map(BTreeMap::values);
         topic.commit_age_ms = commits.map(|commit| now.wall_ms.saturating_sub(commit.commit_timestamp)).min();
         topic.is_listed = self.is_listed;
+        topic.reads_history = self
+            .stored
+            .filter(|stored| stored.reads_history || stored.marks.iter().any(|mark| !mark.is_late))
+            .map(|stored| stored.reads_history);
         topic
     }
 
@@ -182,6 +197,11 @@ impl Shard {
         self.reads_added_partitions = is_enabled;
     }
 
+    /// How many settled offsets and marks fit into a record of this group.
+    pub(crate) fn entries_max(&self, id: &str) -> usize {
+        self.settings.record_bytes_max.saturating_sub(RECORD_BYTES + id.len()) / ENTRY_BYTES
+    }
+
     /// The ids of all groups.
     pub fn group_ids(&self) -> impl Iterator<Item = &Arc<str>> {
         self.groups().iter().map(AnyGroup::id)
@@ -200,10 +220,12 @@ impl Shard {
             image.topics.by_name(name).filter(|_| !matches!(group, Some(AnyGroup::Share(_))))?;
         let consumers = group.filter(|group| group.protocol_type() == CONSUMER_PROTOCOL_TYPE);
         let offsets = self.committed.offsets(id).and_then(|offsets| offsets.get(name));
-        let stored = self.stored_topics.get(id, topic);
+        let stored = self.stored_topics.get(id, topic).filter(|stored| !stored.is_dormant);
         let with_added = stored.filter(|_| self.reads_added_partitions && consumers.is_some());
-        let settled_max =
-            self.settings.record_bytes_max.saturating_sub(RECORD_BYTES + id.len()) / SETTLED_BYTES;
+        let settled_max = self.entries_max(id).saturating_sub(stored.map_or(0, |stored| stored.marks.len()));
+        let follows_marks = with_added.is_some_and(|stored| !stored.marks.is_empty())
+            && (offsets.is_some() || self.committed.pending.of_group(id).any(|(pending, _)| pending == name));
+        let is_subscribed = consumers.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
         Some(TopicPositions {
             topic,
             is_listed: listed_topics(image, id).any(|listed| listed == name),
@@ -212,7 +234,9 @@ impl Shard {
             offsets,
             stored,
             first_added: with_added.map_or(i32::MAX, |stored| stored.initial_partitions),
-            is_read_whole: consumers.is_some_and(|group| group.is_empty() || group.is_subscribed_to(name)),
+            follows_marks,
+            is_subscribed,
+            is_read_whole: is_subscribed || consumers.is_some_and(AnyGroup::is_empty),
             settled_max: (stored.is_some() || !has_kafka_brokers(image)).then_some(settled_max),
         })
     }

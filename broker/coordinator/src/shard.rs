@@ -239,6 +239,9 @@ impl Shard {
 
     /// Applies a record: all records while loading, later those that `handle` and `tick` returned.
     pub fn replay(&mut self, record: &GroupRecord) {
+        if self.is_loaded {
+            self.notice_first_commit(record);
+        }
         self.deleted_share_groups.remember(record, &self.committed);
         self.committed.replay(record);
         if !self.is_loaded {
@@ -262,6 +265,7 @@ impl Shard {
         if self.is_loaded
             && let GroupRecord::OffsetCommit(key, Some(_)) = record
         {
+            self.notice_first_commit(record);
             self.ensure_group(&key.group);
         }
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::track::{MemberKey, NONE, PATIENCE_MS, PAUSE_MIN_MS, Step, Track};
 use super::trend::{Chart, Rates, Trend};
 use super::{MemberSample, PartitionSample, Progress, Sample, TopicSample, Verdict, lag};
-use crate::messages::group_topics::{GroupVerdict, LagPoint, StoredVerdict, TopicVerdict};
+use crate::messages::group_topics::{GroupVerdict, LagPoint, OffsetRange, StoredVerdict, TopicVerdict};
 
 /// A longer time between two samples means an outage, in which members may have been unable to commit.
 const INTERVAL_MAX_MS: i64 = 35_000;
@@ -160,6 +160,8 @@ impl<'a> Round<'a> {
             history.tracks = tracks.collect();
         }
 
+        history.reads_from_start = topic.reads_history.unwrap_or(history.reads_from_start);
+        history.reads_history |= history.reads_from_start;
         let has_commits =
             history.advanced_ms.is_some_and(|at_ms| self.sample.now_ms - at_ms < PAUSE_MIN_MS.into());
         for (track, (partition, step)) in history.tracks.iter_mut().zip(&mut steps) {
@@ -168,8 +170,8 @@ impl<'a> Round<'a> {
                 continue;
             };
             self.follow_owner(track, &topic.name);
-            if history.reads_from_start {
-                track.count_from_start();
+            if let Some(offset) = history.reads_from_start.then_some(0).or(partition.counted_from) {
+                track.count_from(offset.min(readable.end));
             }
             *step = track.measure(partition, readable.clone(), has_offsets, elapsed_ms);
             if partition.is_part_of_queue() {
@@ -183,7 +185,7 @@ impl<'a> Round<'a> {
 
             history.rates.count(step.read, step.written);
             self.chart.rates.count(step.read, step.written);
-            history.reads_from_start |= step.reads_from_start;
+            history.reads_from_start |= step.reads_from_start && topic.reads_history.is_none();
             history.reads_history |= step.reads_history;
             history.advanced_ms = step.advanced_after_ms.map(|_| self.sample.now_ms).or(history.advanced_ms);
 
@@ -274,6 +276,12 @@ impl<'a> Round<'a> {
 
             if verdict != Verdict::Unused {
                 judged.wait_ms = judged.wait_ms.max(track.wait_ms().into());
+                let has_start = partition.committed.is_some() || partition.reads_from_start;
+                if !has_start && !topic.history.reads_from_start {
+                    let range = |offsets| OffsetRange::new(track.index, offsets);
+                    judged.endangered.extend(track.endangered(partition).map(range));
+                    judged.before_marks.extend(track.before_mark(partition).map(range));
+                }
             }
             let code = verdict as i8;
             judged.partitions =
@@ -425,11 +433,20 @@ impl History {
 
     /// Sets [`PartitionSample::after_mark`].
     pub fn add_marks(&self, topic: &mut TopicSample) {
-        let Ok(at) = self.find(&topic.name) else { return };
-        for partition in topic.partitions.iter_mut().filter(|partition| partition.committed.is_none()) {
-            partition.after_mark =
-                self.topics[at].track(partition.index).map(|track| track.mark).filter(|mark| *mark > 0);
+        let known = self.find(&topic.name).ok().map(|at| &self.topics[at]);
+        if topic.reads_history.unwrap_or(known.is_some_and(|known| known.reads_from_start)) {
+            return;
         }
+        for partition in topic.partitions.iter_mut().filter(|partition| partition.committed.is_none()) {
+            let mark = partition.counted_from.or_else(|| Some(known?.track(partition.index)?.mark));
+            partition.after_mark = mark.filter(|mark| *mark > 0);
+        }
+    }
+
+    /// Whether a partition has had its owner for long enough that it has applied its `auto.offset.reset`.
+    #[must_use]
+    pub fn has_started(&self, topic: &str, index: i32) -> bool {
+        self.find(topic).is_ok_and(|at| self.topics[at].track(index).is_some_and(|track| track.has_started()))
     }
 
     /// The lag and the rates in all topics together for each of the last 60 minutes, the oldest first.

@@ -45,6 +45,8 @@ pub struct TopicSample {
     pub is_listed: bool,
     /// The age of the last commit, if it is known. Without it, a group with commits is never unused.
     pub commit_age_ms: Option<i64>,
+    /// Whether a commit below a stored mark has proved that the group reads older records. `None` if no mark can prove it.
+    pub reads_history: Option<bool>,
     /// The partitions that the group reads.
     pub partitions: Vec<PartitionSample>,
 }
@@ -61,6 +63,12 @@ pub struct PartitionSample {
     pub readable: Option<Range<i64>>,
     /// Whether the group is known to start at the first record if it has no commit.
     pub reads_from_start: bool,
+    /// Whether a new owner would start at the first record, wherever the current one has started.
+    pub is_protected: bool,
+    /// Without a commit: the stored mark. Otherwise the history sets one when it has seen an owner.
+    pub mark: Option<i64>,
+    /// Without a commit: the highest offset at which the first owner can have started, if it is stored.
+    pub counted_from: Option<i64>,
     /// Whether the next record belongs to an open transaction.
     pub is_blocked: bool,
     /// Whether `held.partitions` withholds the records.

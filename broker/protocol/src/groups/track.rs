@@ -95,11 +95,32 @@ impl Track {
         }
     }
 
-    /// Makes the records before the mark count.
-    pub(super) const fn count_from_start(&mut self) {
-        if self.committed == NONE && self.mark != 0 {
-            (self.mark, self.is_mark_provisional, self.is_measured) = (0, false, false);
+    /// Replaces the mark.
+    pub(super) const fn count_from(&mut self, offset: i64) {
+        if self.committed == NONE {
+            self.is_measured &= self.mark == offset;
+            (self.mark, self.is_mark_provisional) = (offset, false);
         }
+    }
+
+    /// Whether the owner has applied its `auto.offset.reset`.
+    pub(super) const fn has_started(&self) -> bool {
+        self.owners.owned_ms >= RESET_MS
+    }
+
+    /// The offsets after the mark, which the next owner of a partition without a commit may skip.
+    pub(super) fn endangered(&self, partition: &PartitionSample) -> Option<Range<i64>> {
+        let readable = partition.readable.as_ref().filter(|_| !partition.is_protected)?;
+        let mark = partition.mark.or((self.mark != NONE).then_some(self.mark))?;
+        let first_record = partition.after_mark.filter(|_| mark == self.mark).unwrap_or(mark);
+        Some(first_record.max(readable.start)..readable.end).filter(|offsets| !offsets.is_empty())
+    }
+
+    /// The offsets that the owner of a partition without a commit may have skipped at its start.
+    pub(super) fn before_mark(&self, partition: &PartitionSample) -> Option<Range<i64>> {
+        let readable = partition.readable.as_ref()?;
+        let mark = if self.mark == NONE || self.is_mark_provisional { partition.mark? } else { self.mark };
+        Some(readable.start..mark.min(readable.end)).filter(|offsets| !offsets.is_empty())
     }
 
     /// Continues the measurement. `has_offsets` is false if the group has no commit in the whole topic.
@@ -125,7 +146,7 @@ impl Track {
         }
         if !needs_mark {
             self.mark = NONE;
-        } else if self.mark == NONE && self.owners.owned_ms >= RESET_MS {
+        } else if self.mark == NONE && self.has_started() {
             self.mark = end;
         } else if self.mark == NONE && is_unowned && has_offsets {
             (self.mark, self.is_mark_provisional) = (end, true);

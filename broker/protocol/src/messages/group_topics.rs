@@ -144,6 +144,31 @@ pub struct GroupTopicValue {
     /// Whether the group was deleted, and has this topic only because it is in `consumer.earliest.topics`.
     #[field(tag = 1)]
     pub is_group_deleted: bool,
+    /// Sorted by partition. A mark has no effect once its partition has a commit.
+    #[field(tag = 2)]
+    pub marks: Vec<PartitionMark>,
+    /// Whether a member's first commit in some partition was below the mark.
+    #[field(tag = 3)]
+    pub reads_history: bool,
+    /// Whether the group has left the topic without any commit, so that only its marks remain.
+    #[field(tag = 4)]
+    pub is_dormant: bool,
+}
+
+/// Where a partition ended when a group began to read it without a commit.
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct PartitionMark {
+    pub partition: i32,
+    /// The last stable offset.
+    pub offset: i64,
+    /// The end offset after the members had applied their `auto.offset.reset`, or -1. They may have started there.
+    #[field(default = -1)]
+    pub counted_from: i64,
+    /// Whether no record preceded `offset`.
+    pub was_empty: bool,
+    /// Whether a member may have started before the mark was set. A commit below it proves nothing then.
+    pub is_late: bool,
 }
 
 /// Offsets whose deletion is no new loss: they were counted already, or have no records.

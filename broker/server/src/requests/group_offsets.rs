@@ -3,6 +3,7 @@
 pub(super) mod transactional;
 
 use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 
 use millrace_coordinator::{Commit, Input, Reply, Shard};
 use millrace_metadata::acls::{Operation, Resource};
@@ -289,7 +290,7 @@ async fn group_topics(groups: &Groups, access: &Access, id: String) -> Result<Gr
 
 /// Topics that the client may not describe get an error if it has named them, and are omitted otherwise.
 async fn fetch_group(
-    groups: &Groups,
+    groups: &Arc<Groups>,
     metadata: &MetadataView,
     context: &RequestContext,
     group: &OffsetFetchRequestGroup,
@@ -343,10 +344,11 @@ async fn fetch_group(
             !is_deleted && access.allows(Operation::DESCRIBE, Resource::topic(&topic.name))
         });
         // A request for all offsets gets only real commits.
-        if group.topics.is_some()
-            && let Err(code) = groups.add_start_offsets(&group.group_id, &mut fetched.topics).await
-        {
-            ask_to_retry(&mut fetched, code, require_stable);
+        if group.topics.is_some() {
+            match groups.add_start_offsets(&group.group_id, &mut fetched.topics).await {
+                Ok(()) => groups.mark_partitions(&group.group_id, &fetched.topics).await,
+                Err(code) => ask_to_retry(&mut fetched, code, require_stable),
+            }
         }
         fetched.topics.extend(failed);
     }

@@ -103,7 +103,12 @@ pub(super) struct GroupMetrics {
 
 impl GroupMetrics {
     /// May read from the disk.
-    pub(super) fn read(service: &Service, lookup: &mut Lookup<'_>, now_ms: i64) -> Self {
+    pub(super) fn read(
+        service: &Service,
+        lookup: &mut Lookup<'_>,
+        verdicts: &[GroupVerdict],
+        now_ms: i64,
+    ) -> Self {
         let (mut groups, broker) = (Vec::new(), Principal::broker());
         let mut notable = service.own_group_topics();
         let losses = write_losses(&notable);
@@ -117,13 +122,28 @@ impl GroupMetrics {
         // These groups have `consumer.earliest.topics`, but have had no member yet.
         groups
             .extend(notable.into_iter().map(|(name, topics)| Group::new(name, 0, &Offsets::new(), &topics)));
-        for (topic, rows) in groups.iter_mut().flat_map(|group| group.topics.iter_mut()) {
-            for row in rows {
-                let lag = match row.committed() {
-                    Some(offset) => service.lag(&broker, lookup, (topic, row.index), offset, now_ms),
-                    None => service.lag_from_start(&broker, lookup, (topic, row.index), now_ms),
-                };
-                if let Some(lag) = lag {
+
+        let mut marked = BTreeMap::new();
+        for group in verdicts {
+            let topics = group.topics.iter().filter(|topic| !topic.before_marks.is_empty());
+            marked.extend(topics.map(|topic| ((group.group_id.as_str(), topic.name.as_str()), topic)));
+        }
+        for group in &mut groups {
+            for (topic, rows) in &mut group.topics {
+                let marks = marked.get(&(&*group.name, &**topic)).copied();
+                for row in rows {
+                    let partition = (&**topic, row.index);
+                    let lag = match row.committed() {
+                        Some(offset) => service.lag(&broker, lookup, partition, offset, now_ms),
+                        None => service.lag_from_start(&broker, lookup, partition, now_ms),
+                    };
+                    let Some(mut lag) = lag else { continue };
+                    if let Some(mark) =
+                        marks.and_then(|marks| marks.mark(row.index)).filter(|_| !row.has_commit)
+                    {
+                        lag.seconds =
+                            service.lag(&broker, lookup, partition, mark, now_ms).and_then(|lag| lag.seconds);
+                    }
                     row.set_lag(lag);
                 }
             }

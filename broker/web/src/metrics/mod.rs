@@ -71,7 +71,7 @@ pub(super) fn scrape(
     let mut transactions = Exposition::default();
     transactions::write_metrics(&mut transactions, service, now_ms());
     let mut lookup = record_times.start_scrape(&image);
-    let groups = GroupMetrics::read(service, &mut lookup, now_ms());
+    let groups = GroupMetrics::read(service, &mut lookup, &verdicts, now_ms());
     let queues = QueueMetrics::read(service, queues, &mut lookup, now_ms());
     let searches = lookup.finish();
     record_times.finish_scrape(searches);

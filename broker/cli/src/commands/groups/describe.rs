@@ -264,7 +264,8 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
     }
     let age = lag.seconds().filter(|seconds| *seconds > 0.0);
     let age = age.map_or(String::new(), |seconds| format!(", the oldest {} ago", duration(seconds)));
-    fields.push(("lag", format!("{}{age}", lag.total(|sum| units::plural(sum, "record")))));
+    let bound = if lag.is_upper_bound() { "up to " } else { "" };
+    fields.push(("lag", format!("{bound}{}{age}", lag.total(|sum| units::plural(sum, "record")))));
     if let lost @ 1.. = lag.lost_records() {
         fields.push(("lost", units::plural(lost, "record")));
     }
@@ -273,6 +274,12 @@ fn fields(lag: &GroupLag) -> Vec<(&'static str, String)> {
         fields.push(("why", lag.verdict.explain()));
     }
     fields.extend(lag.verdict.record_command().map(|command| ("next record", command)));
+    if let Some(risk) = lag.verdict.explain_endangered() {
+        fields.push(("risk", risk));
+        let remedy = "Keep the members and partitions until it commits there, or set its offsets with `millrace groups reset`. \
+                      Members with auto.offset.reset=earliest skip nothing";
+        fields.push(("remedy", remedy.to_owned()));
+    }
     fields
 }
 

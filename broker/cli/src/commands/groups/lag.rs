@@ -117,7 +117,38 @@ impl GroupLag {
     pub(super) fn seconds(&self) -> Option<f64> {
         let oldest =
             self.partitions.iter().filter_map(|partition| partition.lag_seconds).max_by(f64::total_cmp);
-        oldest.filter(|seconds| self.records().is_some_and(|records| records == 0 || *seconds > 0.0))
+        let is_known = |lag: &PartitionLag| {
+            lag.records() == Some(0) || (self.mark(lag).is_some() && lag.lag_seconds.is_some())
+        };
+        oldest.filter(|seconds| {
+            self.records().is_some() && (*seconds > 0.0 || self.partitions.iter().all(is_known))
+        })
+    }
+
+    /// Without a commit: the offset before which the group may never read.
+    fn mark(&self, lag: &PartitionLag) -> Option<i64> {
+        let mut topics = self.verdict.topics.iter();
+        lag.committed.is_none().then(|| topics.find(|topic| topic.name == lag.topic)?.mark(lag.partition))?
+    }
+
+    /// Whether [`GroupLag::records`] includes records that the group may never read.
+    pub(super) fn is_upper_bound(&self) -> bool {
+        self.records().is_some() && self.partitions.iter().any(|lag| self.mark(lag).is_some())
+    }
+
+    /// Leaves the records before the verdict's marks out of the lag in seconds.
+    pub(super) async fn count_seconds_from_marks(&mut self, session: &Session) {
+        let marked = self.partitions.iter().enumerate().filter_map(|(at, lag)| {
+            let records = (lag.end? - self.mark(lag)?).max(0);
+            Some((at, PartitionLag { lag: Some(records), lag_seconds: None, ..lag.clone() }))
+        });
+        let (rows, mut marked): (Vec<_>, Vec<_>) = marked.unzip();
+
+        // After an error, the age is unknown.
+        read_lags(session, &mut marked).await;
+        for (at, lag) in rows.into_iter().zip(marked) {
+            self.partitions[at].lag_seconds = lag.lag_seconds;
+        }
     }
 }
 

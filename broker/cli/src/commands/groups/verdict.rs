@@ -47,6 +47,7 @@ impl Histories {
                 );
                 lag.verdict.is_queue = lag.is_share();
             }
+            lag.count_seconds_from_marks(session).await;
         }
     }
 }
@@ -69,6 +70,8 @@ pub(super) fn sample(lag: &GroupLag, now_ms: i64) -> Sample {
                 0,
             );
         }
+        let described = lag.topics.iter().flatten().find(|topic| topic.name == rows[0].topic);
+        let from_start = described.map(|topic| &topic.from_start);
         let partitions = rows.iter().map(|row| {
             let mut partition = PartitionSample::new(
                 row.partition,
@@ -76,6 +79,7 @@ pub(super) fn sample(lag: &GroupLag, now_ms: i64) -> Sample {
                 row.end.zip(row.lag).map(|(end, lag)| end - lag..end),
             );
             partition.is_beyond_end = row.committed.zip(row.end).is_some_and(|(offset, end)| offset > end);
+            partition.reads_from_start = from_start.is_some_and(|indexes| indexes.contains(&row.partition));
             partition
         });
         TopicSample::new(&rows[0].topic, has_members, partitions.collect())
@@ -100,6 +104,13 @@ pub(super) fn add_json(group: &mut Value, verdict: &GroupVerdict) {
     group["wait_seconds"] = json!(verdict.wait_seconds());
     if let Some(command) = verdict.record_command() {
         group["record_command"] = json!(command);
+    }
+
+    let endangered = Vec::from_iter(verdict.endangered().map(|(topic, partition, offsets)| {
+        json!({ "topic": topic, "partition": partition, "start_offset": offsets.start, "end_offset": offsets.end })
+    }));
+    if !endangered.is_empty() {
+        group["endangered"] = endangered.into();
     }
 }
 

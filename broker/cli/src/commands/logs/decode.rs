@@ -7,7 +7,7 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use millrace_protocol::messages::group_records as g;
 use millrace_protocol::messages::group_topics::{
-    GroupTopicKey, GroupTopicValue, SettledOffsets, StoredVerdict,
+    GroupTopicKey, GroupTopicValue, PartitionMark, SettledOffsets, StoredVerdict,
 };
 use millrace_protocol::messages::metadata_records as m;
 use millrace_protocol::messages::share_records as s;
@@ -368,8 +368,9 @@ messages! {
     GroupTopicKey { group_id, topic }
     GroupTopicValue {
         topic_id, initial_partitions, unsubscribed_timestamp_ms, lost_records, lost_timestamp_ms, settled, verdict,
-        is_group_deleted
+        is_group_deleted, marks, reads_history, is_dormant
     }
+    PartitionMark { partition, offset, counted_from, was_empty, is_late }
     StoredVerdict { code, partition, committed, wait_ms, departures, timestamp_ms, pause_ms, learned_patience_ms }
     SettledOffsets { partition, start_offset, end_offset }
     g::ConsumerProtocolSubscription { topics, user_data, owned_partitions, generation_id, rack_id }

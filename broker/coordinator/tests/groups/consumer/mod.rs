@@ -3,6 +3,7 @@
 
 mod assignors;
 mod heartbeats;
+mod marks;
 mod migration;
 mod model;
 mod offsets;

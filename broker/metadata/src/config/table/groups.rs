@@ -24,7 +24,8 @@ pub(super) static GROUPS: &[ConfigDef] = &[
         Some("true"),
         Any,
         "Millrace only: whether a consumer group reads a partition from its first record if it was added after the \
-         group began to read the topic. With false, auto.offset.reset decides as in Kafka, and can skip records.",
+         group began to read the topic, or was empty then. With false, auto.offset.reset decides as in Kafka, and \
+         can skip records.",
     ),
     broker(
         "group.min.session.timeout.ms",

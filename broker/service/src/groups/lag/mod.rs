@@ -198,9 +198,13 @@ impl RecordTimes {
             add(&position.topic, position.index, position.start_offset, true);
         }
         let mut uncommitted = Vec::new();
-        for topic in service.groups.notable_topics().values().flatten() {
-            uncommitted.extend(topic.uncommitted().filter_map(|index| remote_id(&topic.name, index)));
-        }
+        service.groups.for_each_topic(&image, |_, topic| {
+            let described = topic.describe();
+            for (id, index) in described.uncommitted().filter_map(|index| remote_id(&described.name, index)) {
+                uncommitted.push((id, index));
+                commits.extend(topic.counted_from(index).map(|mark| (id, index, mark)));
+            }
+        });
         ends.extend(uncommitted.iter().map(|id| (*id, LATEST)));
         // A broker that does not respond has no lags in this scrape.
         let groups = &service.groups;

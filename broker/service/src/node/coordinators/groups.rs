@@ -4,6 +4,7 @@
 mod beyond_end;
 mod histories;
 mod losses;
+mod marks;
 mod share;
 mod starts;
 mod transactions;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use millrace_client::net::ConnectionKind;
 use millrace_metadata::image::ClusterImage;
-use millrace_partitions::{Failure, FetchIsolation, Partition};
+use millrace_partitions::{Failure, FetchIsolation};
 use millrace_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use millrace_protocol::{ErrorCode, Uuid};
 
@@ -44,32 +44,36 @@ impl Leaders<'_> {
         ids: &[PartitionId],
         timeout: Duration,
     ) -> Offsets {
-        self.offsets(image, ids, EARLIEST, |partition| Ok(partition.log_start_offset()), timeout).await
+        self.offsets(image, ids, EARLIEST, FetchIsolation::HighWatermark, timeout).await
     }
 
     /// The high watermarks. A new leader has an error until it knows which records are committed (KIP-207).
     pub(crate) async fn ends(self, image: &ClusterImage, ids: &[PartitionId], timeout: Duration) -> Offsets {
-        let end = |partition: &Partition| partition.latest_offset(FetchIsolation::HighWatermark);
-        self.offsets(image, ids, LATEST, end, timeout).await
+        self.offsets(image, ids, LATEST, FetchIsolation::HighWatermark, timeout).await
     }
 
-    async fn offsets(
+    /// The offsets at [`EARLIEST`] or [`LATEST`].
+    pub(crate) async fn offsets(
         self,
         image: &ClusterImage,
         ids: &[PartitionId],
         timestamp: i64,
-        read_local: fn(&Partition) -> Result<i64, ErrorCode>,
+        isolation: FetchIsolation,
         timeout: Duration,
     ) -> Offsets {
         let (mut offsets, mut remote) = (Offsets::new(), BTreeMap::new());
         for &id in ids {
             if let Ok(partition) = self.partitions.leader(id.0, id.1) {
-                offsets.insert(id, read_local(&partition));
+                let offset = match timestamp {
+                    EARLIEST => Ok(partition.log_start_offset()),
+                    _ => partition.latest_offset(isolation),
+                };
+                offsets.insert(id, offset);
             } else {
                 remote.insert(id, timestamp);
             }
         }
-        offsets.extend(self.remote_offsets(image, remote, timeout).await);
+        offsets.extend(self.isolated_offsets(image, remote, isolation, timeout).await);
         offsets
     }
 

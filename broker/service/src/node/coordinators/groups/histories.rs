@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use millrace_coordinator::{GroupTopicRecord, Now, Reply, Shard};
+use millrace_coordinator::{GroupTopicRecord, MarkTime, Now, Reply, TopicPositions};
 use millrace_metadata::config::patience;
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC, ResourceType};
-use millrace_protocol::groups::{GroupVerdict, History, MemberSample, Sample, judge};
+use millrace_protocol::groups::{GroupVerdict, History, MemberSample, Sample, TopicSample, judge};
 use millrace_runtime::clock::{now_ms, steady_ms};
+use tokio::sync::oneshot;
 
 use super::losses::listing_groups;
+use super::marks::Logs;
 use super::{GroupShard, Groups, Record};
 use crate::coordinators::shard::CoordinatorResult;
 
@@ -50,15 +52,20 @@ impl Watched {
         self.history.abandoned_topics().chain(left).collect()
     }
 
-    fn records(&self, shard: &Shard, image: &ClusterImage, group: &str) -> Vec<GroupTopicRecord> {
-        let records = shard.positions(image, group).filter_map(|topic| {
-            topic.store_verdict(self.history.to_store(
-                &topic.topic.name,
-                topic.stored_verdict()?,
-                now_ms(),
-            )?)
-        });
-        records.collect()
+    fn verdict_record(&self, topic: &TopicPositions<'_>) -> Option<GroupTopicRecord> {
+        topic.store_verdict(self.history.to_store(&topic.topic.name, topic.stored_verdict()?, now_ms())?)
+    }
+
+    /// Adds the partitions whose owner runs without a complete mark, for example because they had no leader at its start.
+    fn add_unmarked(&self, topic: &TopicSample, positions: &TopicPositions<'_>, logs: &mut Logs) {
+        for partition in topic.partitions.iter().filter(|partition| partition.committed.is_none()) {
+            if let Some(readable) = &partition.readable
+                && positions.lacks_mark(partition.index, MarkTime::AfterStart)
+                && self.history.has_started(&topic.name, partition.index)
+            {
+                logs.entry(positions.topic.id).or_default().insert(partition.index, readable.clone());
+            }
+        }
     }
 }
 
@@ -88,9 +95,7 @@ impl Groups {
             sample.departed = watched.map(|watched| watched.departed.clone()).unwrap_or_default();
 
             for topic in &mut sample.topics {
-                if let Some(watched) = watched {
-                    watched.history.add_marks(topic);
-                }
+                watched.map_or(&History::default(), |watched| &watched.history).add_marks(topic);
                 let Some(positions) = shard.groups.positions_in(image, group, &topic.name) else { continue };
                 let beyond_end = BTreeSet::from_iter(self.partitions_beyond_end(group, &positions));
                 for partition in &mut topic.partitions {
@@ -109,12 +114,18 @@ impl Groups {
         group: &Arc<str>,
         mut sample: Sample,
     ) -> Option<GroupVerdict> {
+        let mut unmarked = Logs::new();
+        let mut is_outdated = false;
         let judge_in = |shard: &GroupShard| {
             let mut histories = shard.histories.borrow_mut();
             let watched = histories.0.entry(Arc::clone(group)).or_default();
-            for topic in &sample.topics {
-                let positions = shard.groups.positions_in(image, group, &topic.name);
-                if let Some(stored) = positions.as_ref().and_then(|positions| positions.stored_verdict()) {
+            let topics = sample
+                .topics
+                .iter()
+                .filter_map(|topic| Some((topic, shard.groups.positions_in(image, group, &topic.name)?)));
+            let topics = Vec::from_iter(topics);
+            for (topic, positions) in &topics {
+                if let Some(stored) = positions.stored_verdict() {
                     watched.history.resume(topic, stored, now_ms());
                 }
             }
@@ -128,15 +139,25 @@ impl Groups {
             let mut verdict =
                 judge(&mut watched.history, &sample, patience(image.configs.of(ResourceType::Group, group)));
             verdict.group_id = group.to_string();
-            let has_records = !watched.records(&shard.groups, image, group).is_empty();
+            for (topic, positions) in &topics {
+                is_outdated |= watched.verdict_record(positions).is_some();
+                watched.add_unmarked(topic, positions, &mut unmarked);
+            }
             if sample.topics.is_empty() && watched.departed.is_empty() {
                 histories.forget(group);
             }
-            (verdict, has_records.then_some(shard.partition))
+            verdict
         };
-        let (verdict, outdated_partition) = self.runtime.read(group, judge_in).ok()?;
-        if outdated_partition.is_some_and(|index| self.accepts_writes(index)) {
-            self.store_verdicts(image, group);
+        let verdict = self.runtime.read(group, judge_in).ok()?;
+
+        // Nothing waits for these records: without them, the next coordinator only measures again.
+        if is_outdated {
+            self.store_topics(group, |shard, topic| {
+                shard.histories.borrow().0.get(group)?.verdict_record(topic)
+            });
+        }
+        if !unmarked.is_empty() {
+            self.store_marks(group, &unmarked, MarkTime::AfterStart);
         }
         Some(verdict)
     }
@@ -149,20 +170,31 @@ impl Groups {
         })
     }
 
-    /// Does not wait for the records: without them, the next coordinator only measures again.
-    fn store_verdicts(&self, image: &ClusterImage, group: &str) {
+    /// Writes a record for some topics of a group. The reply follows their commit. `None` if nothing is written.
+    pub(super) fn store_topics(
+        &self,
+        group: &str,
+        record: impl Fn(&GroupShard, &TopicPositions<'_>) -> Option<GroupTopicRecord>,
+    ) -> Option<oneshot::Receiver<Reply>> {
+        if !self.accepts_writes(self.partition_of(group)?) {
+            return None;
+        }
+
+        let image = self.metadata.load();
+        let mut has_records = false;
         let started = self.runtime.start_with(group, |shard, token, _| {
-            let watched = shard.histories.get_mut().0.get(group);
-            let records =
-                watched.into_iter().flat_map(|watched| watched.records(&shard.groups, image, group));
+            let shard = &*shard;
+            let records = shard.groups.positions(&image, group).filter_map(|topic| record(shard, &topic));
+            let records: Vec<_> = records.map(Record::Topic).collect();
+            has_records = !records.is_empty();
             CoordinatorResult {
-                records: records.map(Record::Topic).collect(),
+                records,
                 is_atomic: false,
                 replies: vec![(token, Reply::Executed)],
                 ..CoordinatorResult::default()
             }
         });
-        drop(started);
+        started.ok().filter(|_| has_records)
     }
 
     /// Adds the last hour, unless the group has just moved to another coordinator.

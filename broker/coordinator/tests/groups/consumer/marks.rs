@@ -1,0 +1,153 @@
+//! The marks of partitions without a commit. `tests/python/durability/test_marks.py` has real clients.
+
+use millrace_coordinator::{Commit, MarkTime, TopicPositions};
+use millrace_protocol::groups::{GroupVerdict, History, Verdict, judge};
+
+use super::*;
+
+fn update(shard: &mut TestShard) {
+    for record in shard.inner.update_topics(shard.now()) {
+        shard.inner.replay_topic(&record);
+    }
+}
+
+fn positions(shard: &TestShard) -> TopicPositions<'_> {
+    shard.inner.positions_in(&shard.image, "g", "t").unwrap()
+}
+
+fn join(shard: &mut TestShard) -> i32 {
+    let epoch = shard.consumer_heartbeat(joining("a", "t")).member_epoch;
+    update(shard);
+    epoch
+}
+
+fn leave(shard: &mut TestShard) {
+    shard.consumer_heartbeat(beat("a", -1));
+    update(shard);
+}
+
+fn mark(shard: &mut TestShard, ends: [i64; 4], time: MarkTime) {
+    let logs = (0..).zip(ends.map(|end| 0..end)).collect();
+    let record = positions(shard).store_marks(&logs, time).unwrap();
+    shard.inner.replay_topic(&record);
+}
+
+/// A group whose member has this epoch. Only partition 3 was empty.
+fn marked(time: MarkTime) -> (TestShard, i32) {
+    let mut shard = shard();
+    let epoch = join(&mut shard);
+    mark(&mut shard, [50, 50, 50, 0], time);
+    (shard, epoch)
+}
+
+/// Commits in partition 0.
+fn commit(shard: &mut TestShard, member: &str, epoch: i32, offset: i64) {
+    let commit = crate::support::commit("g", member, epoch, &[("t", 0, offset)]);
+    let commit = Commit { api_version: 9, topic_ids: vec![topic_id('t')], ..commit };
+    assert_eq!(shard.commit_request(commit), [ErrorCode::NONE]);
+    update(shard);
+}
+
+/// The verdict of a new coordinator after two minutes without a change.
+fn verdict(shard: &TestShard, ends: [i64; 4]) -> GroupVerdict {
+    let mut sample = shard.inner.sample(&shard.image, "g", &BTreeSet::new(), shard.now());
+    for (partition, end) in sample.topics[0].partitions.iter_mut().zip(ends) {
+        partition.readable = Some(partition.committed.unwrap_or(0)..end);
+    }
+    let mut history = History::default();
+    for _ in 0..8 {
+        judge(&mut history, &sample, None);
+        sample.now_ms += 15_000;
+    }
+    judge(&mut history, &sample, None)
+}
+
+fn endangered(shard: &TestShard) -> Vec<i32> {
+    verdict(shard, [60, 60, 50, 10]).endangered().map(|(_, partition, _)| partition).collect()
+}
+
+#[test]
+fn a_commit_protects_the_partitions_that_were_empty_unless_the_setting_is_off() {
+    let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
+    assert!(!positions(&shard).reads_from_start(3));
+    assert_eq!(endangered(&shard), [0, 1, 3]);
+
+    commit(&mut shard, "a", epoch, 55);
+    assert_eq!(positions(&shard).describe().from_start, [3]);
+    assert_eq!(endangered(&shard), [1]);
+
+    shard.inner.set_reads_added_partitions(false);
+    assert!(!positions(&shard).reads_from_start(3));
+    assert_eq!(endangered(&shard), [1, 3]);
+}
+
+#[test]
+fn only_the_first_commit_of_a_member_below_a_timely_mark_proves_that_it_reads_history() {
+    let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
+    commit(&mut shard, "a", epoch, 20);
+    commit(&mut shard, "a", epoch, 50);
+    assert_eq!(endangered(&shard), [0; 0]);
+    assert_eq!(verdict(&shard, [50, 50, 50, 0]).verdict(), Verdict::Stalled);
+
+    let (mut shard, epoch) = marked(MarkTime::AfterStart);
+    commit(&mut shard, "a", epoch, 20);
+    assert_eq!(endangered(&shard), [1]);
+
+    let (mut shard, _) = marked(MarkTime::BeforeAnswer);
+    leave(&mut shard);
+    commit(&mut shard, "", -1, 10);
+    shard.advance(ASSIGNMENT_INTERVAL_MS);
+    let epoch = join(&mut shard);
+    commit(&mut shard, "a", epoch, 20);
+    assert_eq!(endangered(&shard), [1]);
+}
+
+#[test]
+fn records_that_arrive_while_a_member_starts_count_only_after_a_commit_among_them() {
+    for (first_commit, expected) in [(60, Verdict::KeepingUp), (52, Verdict::Stalled)] {
+        let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
+        mark(&mut shard, [55, 51, 50, 1], MarkTime::AfterStart);
+        commit(&mut shard, "a", epoch, first_commit);
+        commit(&mut shard, "a", epoch, 60);
+        assert_eq!(verdict(&shard, [60, 51, 50, 1]).verdict(), expected);
+        assert_eq!(verdict(&shard, [60, 51, 51, 1]).verdict(), Verdict::Stalled);
+    }
+}
+
+#[test]
+fn a_group_without_commits_keeps_its_marks_for_an_hour_unless_it_is_deleted() {
+    for (minutes, is_deleted, is_kept) in [(59, false, true), (71, false, false), (0, true, false)] {
+        let (mut shard, _) = marked(MarkTime::BeforeAnswer);
+        leave(&mut shard);
+        assert_eq!(shard.inner.positions(&shard.image, "g").count(), 0, "marks alone give no lag");
+        if is_deleted {
+            shard.send(Input::DeleteGroups(vec!["g".to_owned()]));
+        }
+        shard.advance(minutes * 60_000);
+        update(&mut shard);
+
+        join(&mut shard);
+        assert_eq!(positions(&shard).lacks_mark(3, MarkTime::BeforeAnswer), !is_kept);
+    }
+}
+
+#[test]
+fn marks_expire_with_the_offsets() {
+    let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
+    commit(&mut shard, "a", epoch, 55);
+    leave(&mut shard);
+    shard.advance(Settings::default().offsets_retention_ms + 600_000);
+    update(&mut shard);
+
+    join(&mut shard);
+    assert!(positions(&shard).lacks_mark(3, MarkTime::BeforeAnswer));
+}
+
+#[test]
+fn a_topic_gets_no_marks_that_would_exceed_a_record() {
+    let mut shard = shard();
+    shard.set_partitions('t', 100);
+    join(&mut shard);
+    shard.inner.set_record_bytes_max(2000);
+    assert!(!positions(&shard).lacks_mark(0, MarkTime::BeforeAnswer));
+}
