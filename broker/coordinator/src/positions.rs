@@ -123,7 +123,9 @@ impl TopicPositions<'_> {
                 .then_some(partition)
         });
 
-        let mut topic = TopicSample::new(&self.topic.name, has_members, partitions.collect());
+        let expected = if is_read_whole { self.topic.partition_count() as usize } else { 0 };
+        let mut topic = TopicSample::new(&self.topic.name, has_members, Vec::with_capacity(expected));
+        topic.partitions.extend(partitions);
         let commits = self.offsets.into_iter().flat_map(BTreeMap::values);
         topic.commit_age_ms = commits.map(|commit| now.wall_ms.saturating_sub(commit.commit_timestamp)).min();
         topic.is_listed = self.is_listed;

@@ -3,8 +3,8 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash, Hasher};
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use super::track::{MemberKey, NONE, PATIENCE_MS, PAUSE_MIN_MS, Step, Track};
@@ -16,6 +16,7 @@ use crate::messages::group_topics::{GroupVerdict, LagPoint, OffsetRange, StoredV
 const INTERVAL_MAX_MS: i64 = 35_000;
 const CATCH_UP_MAX_MS: i64 = 3_600_000;
 const UNUSED_AFTER_MS: i64 = 24 * 3_600_000;
+const FNV_PRIME: u64 = 0x100_0000_01b3;
 
 /// What [`judge`] remembers of one group. Its size follows the last sample.
 #[derive(Debug, Clone, Default)]
@@ -24,7 +25,7 @@ pub struct History {
     /// Sorted by name.
     topics: Vec<TopicHistory>,
     /// Only members that are behind have one. The key is a hash of the assignment, so a restart keeps the trend.
-    trends: Vec<(u64, Trend)>,
+    trends: Box<[(u64, Trend)]>,
     chart: Chart,
 }
 
@@ -79,16 +80,22 @@ pub fn judge(history: &mut History, sample: &Sample, patience: Option<Duration>)
     round.chart.finish(round.lag, round.elapsed_ms);
     history.chart = round.chart;
     history.topics.clear();
+    history.topics.reserve_exact(measured.len());
     history.topics.extend(measured.into_iter().map(|topic| topic.history));
     history.topics.shrink_to_fit();
     history.topics.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     GroupVerdict { has_members: !sample.members.is_empty(), topics, ..GroupVerdict::default() }
 }
 
-type Assignments<'a> = BTreeSet<(&'a str, i32, MemberKey)>;
+/// Sorted. The partition precedes its topic, so that a search compares few names.
+type Assignments<'a> = Vec<(i32, &'a str, MemberKey)>;
+
+fn hash(text: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(text)
+}
 
 fn key(member: &MemberSample) -> MemberKey {
-    (BuildHasherDefault::<DefaultHasher>::default().hash_one(&member.id) as MemberKey).max(1)
+    (hash(&member.id) as MemberKey).max(1)
 }
 
 fn assignments(members: &[MemberSample]) -> Assignments<'_> {
@@ -96,10 +103,17 @@ fn assignments(members: &[MemberSample]) -> Assignments<'_> {
     for member in members {
         let key = key(member);
         for (topic, indexes) in &member.partitions {
-            all.extend(indexes.iter().map(|index| (topic.as_str(), *index, key)));
+            all.extend(indexes.iter().map(|index| (*index, topic.as_str(), key)));
         }
     }
+    all.sort_unstable();
     all
+}
+
+fn assignees(all: &[(i32, &str, MemberKey)], topic: &str, index: i32) -> impl Iterator<Item = MemberKey> {
+    let first = all.partition_point(|assigned| (assigned.0, assigned.1) < (index, topic));
+    let found = all[first..].iter().take_while(move |assigned| assigned.0 == index && assigned.1 == topic);
+    found.map(|assigned| assigned.2)
 }
 
 /// One call of [`judge`].
@@ -119,7 +133,8 @@ struct Round<'a> {
 /// The partitions of one member together, or all those without an owner.
 #[derive(Default)]
 struct Load {
-    assignment: DefaultHasher,
+    /// A hash of the partitions.
+    assignment: u64,
     lag: i64,
     read: i64,
     patience_ms: u32,
@@ -162,6 +177,7 @@ impl<'a> Round<'a> {
 
         history.reads_from_start = topic.reads_history.unwrap_or(history.reads_from_start);
         history.reads_history |= history.reads_from_start;
+        let topic_hash = hash(&topic.name);
         let has_commits =
             history.advanced_ms.is_some_and(|at_ms| self.sample.now_ms - at_ms < PAUSE_MIN_MS.into());
         for (track, (partition, step)) in history.tracks.iter_mut().zip(&mut steps) {
@@ -195,7 +211,8 @@ impl<'a> Round<'a> {
                 let counts_all = track.mark == NONE || history.reads_history;
                 let unread = if counts_all { records } else { (track.end - step.next).max(0) };
                 let load = self.loads.entry(track.owners.current).or_default();
-                (&topic.name, track.index, counts_all).hash(&mut load.assignment);
+                let partition_hash = topic_hash ^ ((track.index as u64) << 1) ^ u64::from(counts_all);
+                load.assignment = (load.assignment ^ partition_hash).wrapping_mul(FNV_PRIME);
                 load.add(track, step, unread, track.patience_ms(self.patience_ms));
             }
         }
@@ -206,15 +223,14 @@ impl<'a> Round<'a> {
     }
 
     fn follow_owner(&self, track: &mut Track, topic: &'a str) {
-        let partition = (topic, track.index, 0)..=(topic, track.index, MemberKey::MAX);
         let previous = track.owners.current;
-        let owner = self.owners.range(partition.clone()).next().map_or(0, |(.., member)| *member);
+        let owner = assignees(&self.owners, topic, track.index).next().unwrap_or(0);
         track.owners.follow(owner, self.elapsed_ms, track.patience_ms(self.patience_ms));
 
-        for (.., member) in self.departed.range(partition).filter(|(.., member)| *member != previous) {
-            track.owners.depart(*member);
+        for member in assignees(&self.departed, topic, track.index).filter(|member| *member != previous) {
+            track.owners.depart(member);
         }
-        if previous != 0 && !self.members.contains_key(&previous) {
+        if previous != 0 && previous != owner && !self.members.contains_key(&previous) {
             track.owners.depart(previous);
         }
 
@@ -224,11 +240,11 @@ impl<'a> Round<'a> {
         }
     }
 
-    fn follow_trends(&mut self, known: Vec<(u64, Trend)>) -> Vec<(u64, Trend)> {
+    fn follow_trends(&mut self, known: Box<[(u64, Trend)]>) -> Box<[(u64, Trend)]> {
         let mut known = BTreeMap::from_iter(known);
         let trends = self.loads.values_mut().filter(|load| load.is_slow).filter_map(|load| {
             let period_ms = load.patience_ms.max(PATIENCE_MS).into();
-            let key = load.assignment.finish();
+            let key = load.assignment;
             let mut trend = known.remove(&key).or_else(|| load.has_advanced.then(Trend::default))?;
             if load.has_advanced {
                 trend.add(load.lag, load.read, self.sample.now_ms, period_ms);
@@ -519,6 +535,7 @@ impl History {
             }
             _ => {}
         }
+        self.topics.reserve_exact(1);
         self.topics.insert(at, TopicHistory { tracks, ..TopicHistory::new(&topic.name) });
     }
 }

@@ -9,6 +9,9 @@ const PERIODS: usize = 4;
 const RATE_WINDOW_MIN_MS: u32 = 10_000;
 const MINUTE_MS: u32 = 60_000;
 const POINTS_MAX: usize = 60;
+/// A number of a point is an `f32` without its sign and its last bits, which leaves four digits.
+const NUMBER_BITS: u32 = 21;
+const DROPPED_BITS: u32 = 31 - NUMBER_BITS;
 
 /// The lowest lag in each of the last periods. The lag between two commits says nothing about the trend.
 #[derive(Debug, Clone, Default)]
@@ -39,6 +42,7 @@ impl Trend {
             let is_first = self.lows.is_empty() || now_ms - self.added_ms > period_ms;
             self.period_end_ms = if is_first { now_ms } else { now_ms + period_ms };
             self.lows.drain(..self.lows.len().saturating_sub(PERIODS));
+            self.lows.reserve_exact(PERIODS + 1 - self.lows.len());
             self.lows.push_back(low);
         }
         (self.added_ms, self.step) = (now_ms, step);
@@ -75,21 +79,35 @@ pub(super) struct Rates {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Chart {
     pub(super) rates: Rates,
-    /// The lag and both rates, or NaN.
-    points: VecDeque<[f32; 3]>,
+    points: VecDeque<Point>,
+}
+
+/// The lag and both rates, or NaN.
+#[derive(Debug, Clone, Copy)]
+struct Point(u64);
+
+impl Point {
+    fn new(numbers: [f32; 3]) -> Self {
+        let short = numbers.map(|number| u64::from(number.abs().to_bits() >> DROPPED_BITS));
+        Self(short.into_iter().fold(0, |bits, number| (bits << NUMBER_BITS) | number))
+    }
+
+    fn numbers(self) -> [f32; 3] {
+        [2, 1, 0].map(|at: u32| f32::from_bits(((self.0 >> (at * NUMBER_BITS)) as u32) << DROPPED_BITS).abs())
+    }
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Counts {
-    read: f64,
-    written: f64,
+    read: f32,
+    written: f32,
     ms: u32,
 }
 
 impl Rates {
     pub(super) fn count(&mut self, read: i64, written: i64) {
-        self.running.read += read as f64;
-        self.running.written += written as f64;
+        self.running.read += read as f32;
+        self.running.written += written as f32;
     }
 
     /// Ends a sample, and returns whether a minute has ended.
@@ -108,7 +126,7 @@ impl Rates {
     pub(super) fn per_second(&self) -> Option<(f64, f64)> {
         let Self { running, previous, .. } = self;
         let ms = running.ms + previous.ms;
-        let rate = |records: f64| records * 1000.0 / f64::from(ms);
+        let rate = |records: f32| f64::from(records) * 1000.0 / f64::from(ms);
         (ms >= RATE_WINDOW_MIN_MS)
             .then(|| (rate(running.read + previous.read), rate(running.written + previous.written)))
     }
@@ -120,14 +138,15 @@ impl Chart {
         if self.rates.finish(elapsed_ms) {
             let known = lag.zip(self.rates.per_second());
             self.points.drain(..self.points.len().saturating_sub(POINTS_MAX - 1));
-            self.points.push_back(
+            self.points.reserve_exact(POINTS_MAX - self.points.len());
+            self.points.push_back(Point::new(
                 known.map_or([f32::NAN; 3], |(lag, rates)| [lag as f32, rates.0 as f32, rates.1 as f32]),
-            );
+            ));
         }
     }
 
     pub(super) fn points(&self) -> Vec<LagPoint> {
-        let points = self.points.iter().map(|&[lag, read, written]| match lag {
+        let points = self.points.iter().map(|point| point.numbers()).map(|[lag, read, written]| match lag {
             0.0.. => {
                 LagPoint { lag: lag as i64, read_per_second: read.into(), written_per_second: written.into() }
             }

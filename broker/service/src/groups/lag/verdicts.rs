@@ -28,7 +28,7 @@ use crate::service::Service;
 
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Only this many samples are in memory at once.
-const GROUPS_PER_STEP: usize = 500;
+const GROUPS_PER_STEP: usize = 250;
 /// The fetches from other brokers in each step of a request. The regular check continues the other searches.
 const REQUEST_FETCHES_MAX: usize = 32;
 
@@ -79,6 +79,7 @@ struct Log {
     start: i64,
     stable_end: i64,
     end: i64,
+    is_held: bool,
 }
 
 impl Log {
@@ -173,8 +174,12 @@ impl<'a> Pass<'a> {
             partition.after_mark = partition.after_mark.map(|mark| first_record(Some(mark)));
             let next = partition.after_mark.unwrap_or(start);
             partition.is_blocked = next == log.stable_end && next < log.end;
-            partition.is_held = self.service.partitions.holds().get(id.0, id.1).is_some();
+            partition.is_held = log.is_held;
         }
+    }
+
+    fn is_held(&self, (topic_id, index): PartitionId) -> bool {
+        self.service.partitions.holds().get(topic_id, index).is_some()
     }
 
     fn leader(&self, (topic_id, index): PartitionId) -> i32 {
@@ -203,6 +208,7 @@ impl<'a> Pass<'a> {
                     start: replica.log_start_offset(),
                     end: replica.high_watermark(),
                     stable_end: replica.upper_bound(FetchIsolation::LastStable),
+                    is_held: self.is_held(id),
                 });
                 remote.extend((log.is_none() && !self.silent.contains(&self.leader(id))).then_some(id));
                 self.logs.insert(id, log);
@@ -225,9 +231,15 @@ impl<'a> Pass<'a> {
         for id in remote {
             let [start, end, stable_end] =
                 [&starts, &ends, &stable_ends].map(|offsets| offsets.get(&id)?.ok());
+            let is_held = self.is_held(id);
             self.logs.insert(
                 id,
-                start.zip(end).map(|(start, end)| Log { start, end, stable_end: stable_end.unwrap_or(end) }),
+                start.zip(end).map(|(start, end)| Log {
+                    start,
+                    end,
+                    stable_end: stable_end.unwrap_or(end),
+                    is_held,
+                }),
             );
             if !ends.contains_key(&id) {
                 self.silent.insert(self.leader(id));

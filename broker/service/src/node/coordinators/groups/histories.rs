@@ -18,9 +18,9 @@ use crate::coordinators::shard::CoordinatorResult;
 /// Further members that leave between two samples are noticed only if a sample has seen them.
 const DEPARTED_MAX: usize = 16;
 
-/// By group id. They end with their shard.
+/// By group id. They end with their shard. The nodes of a map are half empty, so boxes save memory.
 #[derive(Default)]
-pub(super) struct Histories(BTreeMap<Arc<str>, Watched>);
+pub(super) struct Histories(BTreeMap<Arc<str>, Box<Watched>>);
 
 #[derive(Default)]
 struct Watched {
@@ -73,12 +73,14 @@ impl Groups {
     /// The groups to judge. Those that only list topics may belong to other brokers. A crashing group without commits can
     /// expire between two restarts, and then has only its history.
     pub(crate) fn judged_groups(&self, image: &ClusterImage) -> Vec<Arc<str>> {
-        let mut ids: BTreeSet<Arc<str>> = listing_groups(image).map(Arc::from).collect();
+        let mut ids: Vec<Arc<str>> = listing_groups(image).map(Arc::from).collect();
         let shards = self.runtime.read_all(|shard| {
             ids.extend(shard.groups.group_ids().chain(shard.histories.borrow().0.keys()).cloned());
         });
         shards.for_each(drop);
-        ids.into_iter().collect()
+        ids.sort();
+        ids.dedup();
+        ids
     }
 
     /// `None` if this broker is not the coordinator.
@@ -88,7 +90,7 @@ impl Groups {
                 return Sampled::Queue { has_members: members > 0 };
             }
             let histories = shard.histories.borrow();
-            let watched = histories.0.get(group);
+            let watched = histories.0.get(group).map(Box::as_ref);
             let abandoned = watched.map(Watched::abandoned_topics).unwrap_or_default();
             let now = Now { wall_ms: now_ms(), steady_ms: steady_ms() };
             let mut sample = shard.groups.sample(image, group, &abandoned, now);
@@ -96,6 +98,9 @@ impl Groups {
 
             for topic in &mut sample.topics {
                 watched.map_or(&History::default(), |watched| &watched.history).add_marks(topic);
+                if !self.beyond_end.load().contains_key(group) {
+                    continue;
+                }
                 let Some(positions) = shard.groups.positions_in(image, group, &topic.name) else { continue };
                 let beyond_end = BTreeSet::from_iter(self.partitions_beyond_end(group, &positions));
                 for partition in &mut topic.partitions {
