@@ -56,3 +56,37 @@ def test_a_local_time_needs_no_file_for_its_zone(cluster: Commands, tmp_path: Pa
     local.environment["TZ"] = "Asia/Shangai"
     assert "TZ=Asia/Shangai is not a known" in local.error("topics trim hours --before '2026-01-31 20:00' --yes", 2)
     assert local.out("topics trim hours --before 2026-01-31T13:00+08:00 --yes").startswith("deleted 1 record ")
+
+
+def committed(cluster: Commands, group: str) -> int:
+    return json.loads(cluster.out(f"groups describe {group} -o json"))[0]["partitions"][0]["committed"]
+
+
+def test_a_skip_moves_nothing_once_the_group_has_moved_on(cluster: Commands) -> None:
+    cluster.run("topics create skipped --partitions 1")
+    # The records have the offsets 0, 2 and 4.
+    cluster.client("single-transactions", "skipped", "commit", "commit", "commit")
+    for offset in [0, 2]:
+        skip = f"groups reset skipping --topic skipped:0@{offset} --shift 1 --yes"
+        cluster.run("groups reset skipping --topic skipped:0@4 --shift 1 --yes", status=1)
+        cluster.run(skip)
+        assert f"is at offset {offset + 1} of skipped-0, not at {offset}" in cluster.run(skip, status=1).stderr
+        assert committed(cluster, "skipping") == offset + 1
+
+    for selection in ["skipped@3", "skipped:0,1@3", "skipped:0@", "skipped:0@-1"]:
+        assert "orders:3@1207" in cluster.run(f"groups reset skipping --topic {selection} --shift 1 --yes", status=2).stderr
+
+
+def test_a_reset_warns_outside_the_log_and_refuses_a_unix_time(cluster: Commands) -> None:
+    cluster.run("topics create clamped --partitions 1")
+    cluster.client("single-transactions", "clamped", "commit", "commit")
+    cluster.run("groups reset clamping --topic clamped --to 1 --yes")
+    for number in [1798880000, 1798880000000, 1798880000000000000]:
+        assert "--to @1798880000000 " in cluster.run(f"groups reset clamping --to {number} --yes", status=1).stderr
+    assert committed(cluster, "clamping") == 1
+
+    warnings = {"--to 99": "99 is beyond the end", "--shift 9": "10 is beyond the end", "--shift -2": "before the start", "--to 2099-01-01": "future"}
+    for option, warning in warnings.items():
+        assert warning in cluster.run(f"groups reset clamping {option} --dry-run").stderr
+    for option in ["--to 0", "--to 3", "--shift -1", "--to latest", "--to 1h"]:
+        assert "warning" not in cluster.run(f"groups reset clamping {option} --dry-run").stderr

@@ -1,9 +1,12 @@
 //! `millrace groups reset`, with functions for `--reset-offsets` of Kafka's tools.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::str::FromStr;
 
 use clap::{ArgGroup, Args};
-use millrace_client::{CommittedOffset, IsolationLevel, TopicPartition};
+use millrace_client::{CommittedOffset, IsolationLevel, LagCache, TopicPartition};
 use millrace_protocol::groups::GroupKind;
 use serde::Serialize;
 
@@ -21,15 +24,18 @@ use crate::commands::units;
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
 
+/// The Unix times from 2001 to 2100.
+const PLAUSIBLE_SECONDS: Range<i64> = 1_000_000_000..4_102_444_800;
+
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["to", "shift"]))]
 pub(super) struct ResetArgs {
     /// Name of the group
     #[arg(add = completion::groups())]
     group: String,
-    /// Only this topic or these partitions (default: all in which the group has a position)
+    /// Only this topic or these partitions (default: all in which the group has a position); TOPIC:3@1207 resets only if the group is at that offset
     #[arg(add = completion::topics(), short, long = "topic", value_name = "TOPIC[:0,2-4]")]
-    topics: Vec<Selection>,
+    topics: Vec<GuardedSelection>,
     /// New position: earliest, latest, an offset, -10 (the last ten), a time, or 90m (ago)
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
     to: Option<Position>,
@@ -45,6 +51,31 @@ pub(super) struct ResetArgs {
     /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
+}
+
+/// A selection, or one partition with the offset at which the group must be: `orders:3@1207`.
+#[derive(Debug, Clone)]
+struct GuardedSelection {
+    selection: Selection,
+    required: Option<(TopicPartition, i64)>,
+}
+
+impl FromStr for GuardedSelection {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let Some((selection, offset)) = text.split_once('@') else {
+            return Ok(Self { selection: text.parse()?, required: None });
+        };
+        let selection: Selection = selection.parse()?;
+        let (Some(&[index]), Ok(offset @ 0..)) = (selection.partitions.as_deref(), offset.parse::<i64>())
+        else {
+            return Err(format!(
+                "cannot read '{text}' as one partition with an offset, such as orders:3@1207"
+            ));
+        };
+        Ok(Self { required: Some((TopicPartition::new(selection.topic.as_str(), index), offset)), selection })
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -63,8 +94,11 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
         _ => GroupKind::Consumer,
     };
     let committed = committed(session, kind, &args.group).await?;
+    let selections = Vec::from_iter(args.topics.iter().map(|topic| topic.selection.clone()));
+    let mut partitions = partitions(session, &selections, &committed).await?;
+    let required = Vec::from_iter(args.topics.iter().filter_map(|topic| topic.required.clone()));
+    check_required(session, kind, &args.group, &required).await?;
     check_members(session, kind, &args.group).await?;
-    let mut partitions = partitions(session, &args.topics, &committed).await?;
     if args.topics.is_empty() && args.shift.is_none() && kind == GroupKind::Consumer {
         partitions.extend(read_from_start(session, &args.group).await?);
     }
@@ -75,8 +109,11 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     if committed.is_empty() && !screen.is_json() {
         screen.warn(format!("group '{}' is new, or has no committed offsets", args.group));
     }
+
+    let mut origins = committed.clone();
+    origins.extend(required.iter().cloned());
     let mut targets = match args.shift {
-        Some(by) => shifted(session, &partitions, &committed, by).await?,
+        Some(by) => shifted(session, &partitions, &origins, by).await?,
         None => args.to.unwrap_or(Position::Latest).offsets(session, &partitions).await?,
     };
     // A group can still have offsets of a deleted topic.
@@ -97,6 +134,8 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
             .await?;
         targets = tails.into_iter().map(|(partition, tail)| (partition, tail.start)).collect();
     }
+    check_clamped(session, &args, &origins, &targets, screen).await?;
+
     let changes = offset_changes(&committed, &targets);
     if !screen.is_json() {
         screen.table(&table(&changes));
@@ -104,6 +143,8 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     if !args.dry_run {
         screen.io().flush();
         screen.confirm(&format!("Apply these offsets to group '{}'?", args.group), args.yes)?;
+        // A member may have come and gone during the question.
+        check_required(session, kind, &args.group, &required).await?;
         commit(session, kind, &args.group, targets).await?;
     }
     if screen.is_json() {
@@ -114,6 +155,114 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
         screen.note(format!("Offsets of group '{}' were changed.", args.group));
     }
     Ok(())
+}
+
+/// Fails unless the group continues at each of these offsets. As in its verdict, it passes deleted records, transaction markers
+/// and aborted records.
+async fn check_required(
+    session: &Session,
+    kind: GroupKind,
+    group: &str,
+    required: &[(TopicPartition, i64)],
+) -> Result<(), Failure> {
+    if required.is_empty() {
+        return Ok(());
+    }
+    let partitions = Vec::from_iter(required.iter().map(|(partition, _)| partition.clone()));
+    let logs = session.offset_ranges(&partitions).await?;
+    let committed = committed(session, kind, group).await?;
+
+    for (partition, offset) in required {
+        let Some(log) = logs.get(partition) else {
+            return Err(Failure::new(format!("no leader has reported the offsets of {partition}")));
+        };
+        let position = committed.get(partition).map_or(log.start, |commit| log.start.max(*commit));
+        let mut is_there = position == *offset;
+        if position < *offset && *offset <= log.end {
+            let between = vec![(partition.clone(), position..*offset)];
+            let lag = session.admin().lags(between, &mut LagCache::default()).await.pop().transpose()?;
+            is_there = lag.is_some_and(|lag| lag.records == 0);
+        }
+        if is_there {
+            continue;
+        }
+
+        return Err(if committed.contains_key(partition) {
+            Failure::new(format!("group '{group}' is at offset {position} of {partition}, not at {offset}"))
+                .hint("no offsets were changed; `millrace groups describe` shows whether the group still needs a reset")
+        } else {
+            Failure::new(format!(
+                "group '{group}' has no commit in {partition}, which starts at offset {position}"
+            ))
+            .hint(format!(
+                "no offsets were changed; to skip the earlier records too, use @{position} with --to"
+            ))
+        });
+    }
+    Ok(())
+}
+
+/// Warns about targets that differ from what was asked for, because they are limited to their logs. Refuses a Unix time in place
+/// of an offset, which would skip all records.
+async fn check_clamped(
+    session: &Session,
+    args: &ResetArgs,
+    origins: &Offsets,
+    targets: &Offsets,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let wanted: Offsets = match (args.shift, args.to) {
+        (Some(by), _) => {
+            let partitions = Vec::from_iter(targets.keys().cloned());
+            let starts = Position::Earliest.offsets(session, &partitions).await?;
+            let wanted = starts.iter().map(|(partition, start)| {
+                (partition.clone(), origins.get(partition).unwrap_or(start).saturating_add(by))
+            });
+            wanted.collect()
+        }
+        (_, Some(Position::Offset(offset))) => {
+            targets.keys().map(|partition| (partition.clone(), offset)).collect()
+        }
+        (_, Some(Position::Time(ms))) if ms > units::now_ms() => {
+            screen.warn(format!(
+                "{} is in the future, so the group skips all earlier records",
+                units::local_time(ms)
+            ));
+            return Ok(());
+        }
+        _ => return Ok(()),
+    };
+
+    for (side, place) in [(Ordering::Greater, "beyond the end"), (Ordering::Less, "before the start")] {
+        let mut clamped = wanted.iter().filter_map(|(partition, offset)| {
+            let target = targets.get(partition)?;
+            (offset.cmp(target) == side).then_some((partition, *offset, *target))
+        });
+        let Some((partition, offset, target)) = clamped.next() else { continue };
+        let problem = format!("offset {offset} is {place} of {partition}");
+        if let Some(ms) = as_time_ms(offset).filter(|_| side.is_gt() && args.shift.is_none()) {
+            return Err(Failure::new(format!("{problem}, and looks like a Unix time")).hint(format!(
+                "no offsets were changed; use --to @{ms} for {}, or --to latest to skip all records",
+                units::local_time(ms)
+            )));
+        }
+        let others = match clamped.count() {
+            0 => String::new(),
+            count => format!(
+                "; the position is also {place} of {}",
+                units::plural(count as i64, "other partition")
+            ),
+        };
+        screen.warn(format!("{problem}, so the reset uses {target}{others}"));
+    }
+    Ok(())
+}
+
+/// The time that a number would mean in seconds, milliseconds, microseconds or nanoseconds.
+fn as_time_ms(number: i64) -> Option<i64> {
+    let mut units = [1_i64, 1000, 1_000_000, 1_000_000_000].into_iter();
+    let per_second = units.find(|per_second| PLAUSIBLE_SECONDS.contains(&(number / per_second)))?;
+    (i128::from(number) * 1000 / i128::from(per_second)).try_into().ok()
 }
 
 /// The partitions without a commit that a group would read from their first record, such as added ones.
