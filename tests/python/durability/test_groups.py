@@ -173,6 +173,66 @@ def test_added_partitions_are_read_from_their_start(brokers: Brokers, topic: str
     assert not any(member.values() & history for member in running + restarted)
 
 
+def begin_first_backlog(brokers: Brokers, name: str) -> tuple[Member, set[str]]:
+    """A new group with the name of its topic works in partition 0, while the records of three other partitions wait."""
+    member = Member(brokers, "confluent-kafka:classic", name, name)
+    brokers.await_reading(name, [member])
+    return member, {value for partition in range(4) for value in brokers.write(name, partition, "slow", 250)}
+
+
+@pytest.mark.parametrize("change", [pytest.param("member", marks=pytest.mark.ci), pytest.param("partitions", marks=pytest.mark.long)])
+def test_a_rebalance_skips_nothing_of_the_first_backlog(brokers: Brokers, change: str) -> None:
+    name = f"new-{change}"
+    brokers.run(f"topics create {name} --partitions 4 --replicas 1")
+    first, values = begin_first_backlog(brokers, name)
+    members, assigned = [first], [2, 2] if change == "member" else [8]
+    if change == "member":
+        members.append(Member(brokers, first.library, name, name))
+    else:
+        brokers.run(f"topics alter {name} --partitions 8")
+    until("the group has rebalanced", lambda: [member["partitions"] for member in brokers.group(name)["members"]] == assigned, DEADLINE_S, 0.3)
+    assert "endangered" not in brokers.group(name)
+
+    def missing() -> set[str]:
+        return values.difference(*map(Member.values, members))
+
+    for member in members:
+        os.kill(member.pid, signal.SIGUSR1)
+    until(lambda: f"the members get the other {len(missing())} records", lambda: not missing(), DEADLINE_S)
+
+
+@pytest.mark.long
+def test_the_marks_of_a_first_backlog_outlast_their_coordinator(brokers: Brokers) -> None:
+    brokers.run("topics create mixed --partitions 5")
+    history = brokers.write("mixed", 3, "history", 10) | brokers.write("mixed", 4, "history", 10)
+    first, values = begin_first_backlog(brokers, "mixed")
+    first.terminate()
+
+    def check_risk() -> None:
+        group = until("the group is described", lambda: (group := brokers.group("mixed")).get("lag") and group, DEADLINE_S, 0.5)
+        assert group["endangered"] == [{"topic": "mixed", "partition": 3, "start_offset": 10, "end_offset": 260}]
+        assert [group["partitions"][4][field] for field in ["lag", "lag_seconds"]] == [10, 0]
+
+    check_risk()
+    text = brokers.run("groups describe mixed").stdout
+    assert "up to " in text and "can skip offsets 10 to 259 of mixed-3," in text, text
+    assert re.findall(r'group_lag_seconds{.*group="mixed".*partition="4"} (.*)', "".join(brokers.get("/metrics"))) == ["0"]
+
+    brokers.brokers[brokers.group("mixed")["coordinator"]].kill()
+    check_risk()
+    brokers.recover()
+    for broker in brokers.brokers:
+        broker.kill()
+    brokers.recover()
+    check_risk()
+
+    second = Member(brokers, first.library, "mixed", "mixed")
+    until("the next member reads", second.values, DEADLINE_S)
+    os.kill(second.pid, signal.SIGUSR1)
+    second.receives({value for value in values - first.values() if not value.startswith("slow-3")})
+    assert not (first.values() | second.values()) & history
+
+
 def test_a_listed_topic_is_read_from_its_first_remaining_record(brokers: Brokers) -> None:
     group = "größen"
     brokers.run("topics create listed --partitions 3 --replicas 1")

@@ -293,7 +293,12 @@ impl<'a> Round<'a> {
             if verdict != Verdict::Unused {
                 judged.wait_ms = judged.wait_ms.max(track.wait_ms().into());
                 let has_start = partition.committed.is_some() || partition.reads_from_start;
-                if !has_start && !topic.history.reads_from_start {
+                // A guess from the samples does not end the risk after a stored mark.
+                let reads_history = topic
+                    .sample
+                    .reads_history
+                    .unwrap_or(topic.history.reads_from_start && partition.mark.is_none());
+                if !has_start && !reads_history {
                     let range = |offsets| OffsetRange::new(track.index, offsets);
                     judged.endangered.extend(track.endangered(partition).map(range));
                     judged.before_marks.extend(track.before_mark(partition).map(range));

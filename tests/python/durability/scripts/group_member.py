@@ -1,7 +1,7 @@
 """A member of a group that prints each value. Its arguments are the library, the brokers, the group and the topic.
 
 It has its library's defaults, but looks for new partitions every five seconds instead of minutes. It hangs on the value `hang`
-until it gets SIGUSR1, and leaves the group on SIGTERM.
+and takes its time with values that begin with `slow` until it gets SIGUSR1. It leaves the group on SIGTERM.
 """
 
 import asyncio
@@ -18,6 +18,8 @@ def process(value: bytes) -> None:
     print(value.decode().rstrip("."), flush=True)
     if value == b"hang":
         released.wait()
+    elif value.startswith(b"slow"):
+        released.wait(0.1)
 
 
 def kafka_python() -> None:
