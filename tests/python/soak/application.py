@@ -19,6 +19,7 @@ from harness.waiting import until
 
 from .application_ledger import ApplicationLedger
 from .services import LIBRARIES, NEEDS, Service
+from .verdicts import VerdictWatch
 
 DEADLINE_S = 180
 TRAFFIC_INTERVAL_S = 0.5
@@ -38,7 +39,7 @@ SETTINGS = {
 
 
 class Application:
-    """The ledger is updated, and all processes are watched, whenever the test waits. All logs go to `results`."""
+    """The ledger is updated, and all processes and verdicts are watched, whenever the test waits. All logs go to `results`."""
 
     def __init__(self, directory: Path, results: Path) -> None:
         require(*NEEDS)
@@ -54,6 +55,10 @@ class Application:
         # The topics that get records all the time.
         self.busy_topics: list[str] = []
         self.last_processed_at: dict[str, float] = {}
+        self.verdicts = VerdictWatch(self.cluster)
+        self._started_at: dict[str, float] = {}
+        # What each service had to process in the previous round of verdicts.
+        self._backlogs: dict[str, set[int]] = {}
         self._results, self._sending, self._closed = results, threading.RLock(), threading.Event()
         threading.Thread(target=self._send_traffic, daemon=True).start()
 
@@ -67,6 +72,7 @@ class Application:
         with self._sending:
             self.busy_topics = []
             self._closed.set()
+        self.verdicts.close()
         for service in self.services.values():
             service.close()
         self.cluster.close()
@@ -117,6 +123,17 @@ class Application:
                         service.is_consuming = False
                     case _:
                         raise AssertionError(f"{service.name}: {line[:500]}")
+        self.verdicts.poll(self._health_since)
+
+    def _health_since(self, since: float) -> dict[str, bool]:
+        """By group: whether its consumer has run since the previous call, and has processed all that was acknowledged then."""
+        running = [name for name, started_at in self._started_at.items() if started_at < since]
+        healthy = {name for name in running if name in self._backlogs and not self.ledger.unprocessed(name, self._backlogs[name])}
+        self._backlogs = {name: self.backlog(name) for name in self.services}
+        # An open transaction of the pipeline rightly blocks the reader of its invoices.
+        if "pipeline" not in healthy:
+            healthy.discard("accounts")
+        return {service.group: name in healthy for name, service in self.services.items()}
 
     def write(self, topic: str, count: int = 200, size: int = 100, producers: Iterable[str] = ()) -> set[int]:
         """Sends records, and returns their numbers when they are acknowledged."""
@@ -155,10 +172,12 @@ class Application:
         for service in (self.services[name] for name in services):
             service.tell("start", service.group, service.topic)
             service.is_consuming = True
+            self._started_at[service.name] = time.monotonic()
 
     def stop(self, *services: str) -> None:
         for name in services:
             self.services[name].tell("stop")
+            self._started_at.pop(name, None)
         for name in services:
             self.wait(f"{name} has stopped", lambda name=name: not self.services[name].is_consuming)
 

@@ -43,6 +43,9 @@ def live(app: Application, names: list[str], choices: random.Random) -> None:
         check_lag(app)
     audit(app)
     print(time.strftime("%T"), f"all {len(app.ledger.records):,} records are accounted for", flush=True)
+    check = app.verdicts.check
+    app.wait("the verdicts have been compared", lambda: check.compared)
+    print(f"{check.compared} verdicts were compared, {check.checked_as_healthy} of them on healthy groups", flush=True)
 
 
 @pytest.mark.ci
