@@ -7,13 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use millrace_metadata::config::earliest_topics;
 use millrace_metadata::image::{ClusterImage, ResourceType, TopicImage};
+use millrace_protocol::groups::Verdict;
 use millrace_protocol::messages::group_topics::{GroupTopicKey, GroupTopicValue};
 use millrace_protocol::wire::{EncodeError, Reader};
 use millrace_protocol::{LogRecord, Message, Uuid};
 
 use crate::any_group::{AnyGroup, GroupState};
 use crate::consumer::ConsumerRecord;
-use crate::marks::{dormant_value, only_marks};
+use crate::marks::lasting_marks;
 use crate::record::{GroupRecord, KEY_VERSION, RecordDecodeError, decode_value, encode_key, encode_value};
 use crate::shard::{Now, Shard};
 
@@ -21,6 +22,10 @@ use crate::shard::{Now, Shard};
 const UPDATED_GROUPS_MAX: usize = 1000;
 /// How long a group without any commit reads added partitions from their start. Clients find them within five minutes by default.
 const UNCOMMITTED_GROWTH_MS: i64 = 3_600_000;
+/// How long a record outlasts the last member of a group without commits, which may only be restarting.
+const DORMANT_MS: i64 = 3_600_000;
+/// A shard keeps no further dormant records once they need this much memory. Each pod may have a group of its own.
+const DORMANT_BYTES_MAX: usize = 512 << 10;
 
 /// A record about one topic of a group. Apache Kafka and earlier versions skip it.
 #[derive(Debug, Clone, PartialEq)]
@@ -60,6 +65,7 @@ pub(crate) struct StoredTopics {
     /// Sorted by topic. Most groups have one topic, for which a map would need ten times the memory.
     groups: BTreeMap<Arc<str>, Vec<(Box<str>, GroupTopicValue)>>,
     outdated: BTreeMap<Arc<str>, Changes>,
+    dormant_bytes: usize,
     /// By group without any commit, and topic: a growth that the group still follows.
     growths: BTreeMap<(Arc<str>, Uuid), Growth>,
 }
@@ -95,6 +101,28 @@ impl StoredTopics {
     /// Ignores the record of an earlier topic with the same name.
     pub(crate) fn get(&self, group: &str, topic: &TopicImage) -> Option<&GroupTopicValue> {
         self.named(group, &topic.name).filter(|stored| stored.topic_id == topic.id)
+    }
+
+    /// The topics in which a group without commits keeps crashing.
+    pub(crate) fn crashed_topics<'a>(&'a self, group: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+        let crashed = self.of(group).iter().filter(|(_, stored)| stored.is_dormant && is_crashing(stored));
+        crashed.map(|(name, _)| &**name)
+    }
+
+    /// What remains of a topic that a group without commits has left.
+    fn dormant_value(
+        &self,
+        topic: &TopicImage,
+        stored: &GroupTopicValue,
+        now: Now,
+    ) -> Option<GroupTopicValue> {
+        if stored.is_dormant {
+            return (now.wall_ms.saturating_sub(stored.unsubscribed_timestamp_ms) < DORMANT_MS)
+                .then(|| stored.clone());
+        }
+        let mut value = lasting_value(topic, stored);
+        (value.is_dormant, value.unsubscribed_timestamp_ms) = (true, now.wall_ms);
+        (self.dormant_bytes < DORMANT_BYTES_MAX).then_some(value)
     }
 
     pub(crate) fn notice_deletion(&mut self, group: &str) {
@@ -150,9 +178,48 @@ pub(crate) fn initial_value(topic: &TopicImage) -> GroupTopicValue {
     value
 }
 
+fn is_crashing(stored: &GroupTopicValue) -> bool {
+    stored.verdict.code == Verdict::Crashing as i8
+}
+
+/// A new value with what outlasts members that have committed nothing.
+fn lasting_value(topic: &TopicImage, stored: &GroupTopicValue) -> GroupTopicValue {
+    let mut value = initial_value(topic);
+    value.marks = lasting_marks(&stored.marks);
+    if is_crashing(stored) {
+        value.verdict = stored.verdict.clone();
+    }
+    value
+}
+
 impl Shard {
+    /// The topics that a group without commits has recently left. [`Shard::positions`] lacks them, because they have no lag.
+    pub fn dormant_topics<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+        id: &'a str,
+    ) -> impl Iterator<Item = &'a str> {
+        let read = self.topic_names(image, id);
+        self.stored_topics.of(id).iter().map(|(name, _)| &**name).filter(move |name| !read.contains(name))
+    }
+
+    /// The groups whose stored verdict is `crashing`. They may have expired just before it was stored.
+    pub fn crashing_groups(&self) -> impl Iterator<Item = &Arc<str>> {
+        let groups = self.stored_topics.groups.iter();
+        groups.filter(|(_, topics)| topics.iter().any(|(_, stored)| is_crashing(stored))).map(|(id, _)| id)
+    }
+
     /// Applies a record: all of them while loading, later those that this shard has returned.
     pub fn replay_topic(&mut self, GroupTopicRecord(key, value): &GroupTopicRecord) {
+        let dormant_bytes = |value: Option<&GroupTopicValue>| {
+            value.filter(|value| value.is_dormant).map_or(0, |value| {
+                key.group_id.len() + key.topic.len() + size_of_val(value) + size_of_val(&value.marks[..])
+            })
+        };
+        self.stored_topics.dormant_bytes -=
+            dormant_bytes(self.stored_topics.named(&key.group_id, &key.topic));
+        self.stored_topics.dormant_bytes += dormant_bytes(value.as_ref());
+
         let groups = &mut self.stored_topics.groups;
         let topics = groups.entry(key.group_id.as_str().into()).or_insert_with(|| Vec::with_capacity(1));
         match (topics.binary_search_by(|(name, _)| (**name).cmp(key.topic.as_str())), value) {
@@ -264,11 +331,13 @@ impl Shard {
             && group.is_some_and(|group| group.state() != GroupState::Stable || !is_abandoned);
         let is_listed = listed_topics(image, id).any(|listed| listed == name);
         let is_read = is_subscribed || offsets.is_some_and(|offsets| offsets.contains_key(name)) || is_listed;
-        let keeps_marks = !has_offsets && !changes.is_deleted && changes.deletions.is_empty();
+        let may_restart = !has_offsets && !changes.is_deleted && changes.deletions.is_empty();
         let mut value = match stored {
             Some(stored) if !stored.is_dormant && (is_read || may_return) => stored.clone(),
-            Some(stored) if is_read => only_marks(topic, stored),
-            Some(stored) if keeps_marks => return dormant_value(topic, stored, now),
+            Some(stored) if is_read => lasting_value(topic, stored),
+            Some(stored) if may_restart && (group.is_some() || stored.is_dormant) => {
+                return self.stored_topics.dormant_value(topic, stored, now);
+            }
             None if is_read => initial_value(topic),
             _ => return None,
         };

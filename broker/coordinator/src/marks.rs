@@ -4,16 +4,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use millrace_metadata::image::TopicImage;
 use millrace_protocol::messages::group_topics::{GroupTopicValue, PartitionMark};
 
-use crate::group_topics::{GroupTopicRecord, initial_value};
+use crate::group_topics::GroupTopicRecord;
 use crate::positions::TopicPositions;
 use crate::record::GroupRecord;
-use crate::shard::{Now, Shard};
-
-/// How long marks outlast the last member of a group without commits.
-const DORMANT_MS: i64 = 3_600_000;
+use crate::shard::Shard;
 
 /// When the offsets for a mark are read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +34,11 @@ impl TopicPositions<'_> {
         find(&self.stored?.marks, index).filter(|_| !self.has_commit(index))
     }
 
-    /// The mark of a partition that is read from its start because `earliest` and `latest` have meant the same there.
-    pub(crate) fn protecting_mark(&self, index: i32) -> Option<&PartitionMark> {
-        self.mark(index).filter(|mark| self.follows_marks && mark.was_empty)
+    /// The mark of a partition that is read from its start because it was empty. It was the log start offset then.
+    #[must_use]
+    pub fn protecting_mark(&self, index: i32) -> Option<i64> {
+        let is_protected = self.follows_marks && !self.is_listed;
+        self.mark(index).filter(|mark| is_protected && mark.was_empty).map(|mark| mark.offset)
     }
 
     /// The offset from which the verdict and the lag in seconds count in a partition without a commit, if it is stored.
@@ -73,7 +71,8 @@ impl TopicPositions<'_> {
     #[must_use]
     pub fn store_marks(&self, logs: &BTreeMap<i32, Range<i64>>, time: MarkTime) -> Option<GroupTopicRecord> {
         let stored = self.stored?;
-        let is_late = time == MarkTime::AfterStart || self.offsets.is_some() || !stored.marks.is_empty();
+        let has_started = self.offsets.is_some() || stored.marks.iter().any(|mark| mark.counted_from >= 0);
+        let is_late = time == MarkTime::AfterStart || has_started;
 
         let mut value = stored.clone();
         for (&index, log) in logs.iter().filter(|(index, _)| self.lacks_mark(**index, time)) {
@@ -90,29 +89,22 @@ impl TopicPositions<'_> {
         }
         (value != *stored).then(|| GroupTopicRecord::new(self.group_id, &self.topic.name, Some(value)))
     }
-}
 
-/// A new value with the marks of `stored`.
-pub(crate) fn only_marks(topic: &TopicImage, stored: &GroupTopicValue) -> GroupTopicValue {
-    let mut value = initial_value(topic);
-    value.marks.clone_from(&stored.marks);
-    value.marks.iter_mut().for_each(|mark| mark.counted_from = -1);
-    value
-}
-
-/// What remains of a topic that a group without commits has left. Its members may only be restarting.
-pub(crate) fn dormant_value(
-    topic: &TopicImage,
-    stored: &GroupTopicValue,
-    now: Now,
-) -> Option<GroupTopicValue> {
-    if stored.is_dormant {
-        return (now.wall_ms.saturating_sub(stored.unsubscribed_timestamp_ms) < DORMANT_MS)
-            .then(|| stored.clone());
+    /// The record that ends the protection of a group that never commits. Otherwise a first commit after weeks would replay the
+    /// other partitions.
+    #[must_use]
+    pub fn end_protection(&self) -> Option<GroupTopicRecord> {
+        let mut value = self.stored.filter(|stored| stored.marks.iter().any(|mark| mark.was_empty))?.clone();
+        value.marks.iter_mut().for_each(|mark| (mark.was_empty, mark.is_late) = (false, true));
+        Some(GroupTopicRecord::new(self.group_id, &self.topic.name, Some(value)))
     }
-    let mut value = only_marks(topic, stored);
-    (value.is_dormant, value.unsubscribed_timestamp_ms) = (true, now.wall_ms);
-    (!value.marks.is_empty()).then_some(value)
+}
+
+/// The marks that outlast members without a commit. The next ones apply their `auto.offset.reset` again.
+pub(crate) fn lasting_marks(marks: &[PartitionMark]) -> Vec<PartitionMark> {
+    let mut marks = Vec::from_iter(marks.iter().filter(|mark| mark.was_empty).cloned());
+    marks.iter_mut().for_each(|mark| (mark.counted_from, mark.is_late) = (-1, true));
+    marks
 }
 
 impl Shard {
@@ -144,14 +136,17 @@ impl Shard {
         let offsets = self.committed.offsets(id).and_then(|offsets| offsets.get(topic));
         let commit =
             |mark: &PartitionMark| Some(offsets?.get(&mark.partition)?.offset).filter(|offset| *offset >= 0);
-        let has_started_early = value.marks.iter().any(|mark| {
+        let has_started_early = value.marks.iter().filter(|mark| !mark.is_late).any(|mark| {
             commit(mark).is_some_and(|offset| mark.offset < offset && offset < mark.counted_from)
         });
         if has_started_early && is_subscribed {
-            value.marks.iter_mut().for_each(|mark| mark.counted_from = mark.offset);
+            value
+                .marks
+                .iter_mut()
+                .filter(|mark| !mark.is_late)
+                .for_each(|mark| mark.counted_from = mark.offset);
         } else if offsets.is_none() && !is_subscribed {
-            // The next members apply their `auto.offset.reset` again.
-            value.marks.iter_mut().for_each(|mark| mark.counted_from = -1);
+            value.marks = lasting_marks(&value.marks);
         }
 
         // Otherwise each first commit would write the marks of all other partitions again.

@@ -280,7 +280,8 @@ impl Shard {
                     }
                 }
             }
-            if remaining == 0 && group.is_empty() {
+            // A crashing group stays in the lists between its restarts.
+            if remaining == 0 && group.is_empty() && self.stored_topics.crashed_topics(id).next().is_none() {
                 outcome.records.extend(group.tombstones());
             }
         }

@@ -17,7 +17,7 @@ use crate::shard::{Now, Shard};
 
 /// The maximum size of [`SettledOffsets`] or a mark in a record, and that of all other fields without the group id.
 const ENTRY_BYTES: usize = 23;
-const RECORD_BYTES: usize = 480;
+const RECORD_BYTES: usize = 496;
 
 /// The progress of a group in one topic.
 #[derive(Debug, Clone, Copy)]
@@ -32,6 +32,8 @@ pub struct TopicPositions<'a> {
     pub(crate) group_id: &'a str,
     pub(crate) offsets: Option<&'a BTreeMap<i32, OffsetCommitValue>>,
     pub(crate) stored: Option<&'a GroupTopicValue>,
+    /// As `stored`, but also if the record is dormant.
+    record: Option<&'a GroupTopicValue>,
     /// The first partition that is read from its start because it was added.
     pub(crate) first_added: i32,
     /// Whether partitions that were empty at their marks are read from their start. That needs a commit in the topic, because a
@@ -65,7 +67,7 @@ impl TopicPositions<'_> {
         self.is_listed || index >= self.first_added || self.protecting_mark(index).is_some()
     }
 
-    /// `None` if the `auto.offset.reset` of a member decides.
+    /// `None` if the `auto.offset.reset` of a member decides, or has decided.
     #[must_use]
     pub fn position(&self, index: i32) -> Option<Position> {
         let (offset, commit_timestamp_ms) = match self.commit(index).filter(|commit| commit.offset >= 0) {
@@ -73,7 +75,7 @@ impl TopicPositions<'_> {
             None if self.is_group_deleted => return None,
             None if index >= self.first_added => (0, -1),
             None if self.is_listed => (-1, -1),
-            None => self.protecting_mark(index).map(|mark| (mark.offset.max(mark.counted_from), -1))?,
+            None => return None,
         };
         let all = self.stored.map_or(&[][..], |stored| &stored.settled);
         let settled = all.binary_search_by_key(&index, |settled| settled.partition).ok().map(|at| &all[at]);
@@ -83,7 +85,7 @@ impl TopicPositions<'_> {
 
     /// The partitions that have a [`Position`].
     pub fn positions(&self) -> impl Iterator<Item = (i32, Position)> {
-        let first = if self.is_listed || self.follows_marks { 0 } else { self.first_added };
+        let first = if self.is_listed { 0 } else { self.first_added };
         let earlier = self.offsets.into_iter().flat_map(move |offsets| offsets.range(..first));
         let indexes = earlier.map(|(index, _)| *index).chain(first..self.topic.partition_count());
         indexes.filter_map(|index| Some((index, self.position(index)?)))
@@ -139,13 +141,13 @@ impl TopicPositions<'_> {
     /// `None` if the group has no record for this topic.
     #[must_use]
     pub fn stored_verdict(&self) -> Option<&StoredVerdict> {
-        self.stored.map(|stored| &stored.verdict)
+        self.record.map(|stored| &stored.verdict)
     }
 
     /// The record that replaces [`TopicPositions::stored_verdict`]. `None` if it could be too large.
     #[must_use]
     pub fn store_verdict(&self, verdict: StoredVerdict) -> Option<GroupTopicRecord> {
-        let mut value = self.stored.filter(|stored| Some(stored.settled.len()) < self.settled_max)?.clone();
+        let mut value = self.record.filter(|stored| Some(stored.settled.len()) < self.settled_max)?.clone();
         value.verdict = verdict;
         Some(GroupTopicRecord::new(self.group_id, &self.topic.name, Some(value)))
     }
@@ -222,9 +224,10 @@ impl Shard {
             image.topics.by_name(name).filter(|_| !matches!(group, Some(AnyGroup::Share(_))))?;
         let consumers = group.filter(|group| group.protocol_type() == CONSUMER_PROTOCOL_TYPE);
         let offsets = self.committed.offsets(id).and_then(|offsets| offsets.get(name));
-        let stored = self.stored_topics.get(id, topic).filter(|stored| !stored.is_dormant);
+        let record = self.stored_topics.get(id, topic);
+        let stored = record.filter(|stored| !stored.is_dormant);
         let with_added = stored.filter(|_| self.reads_added_partitions && consumers.is_some());
-        let settled_max = self.entries_max(id).saturating_sub(stored.map_or(0, |stored| stored.marks.len()));
+        let settled_max = self.entries_max(id).saturating_sub(record.map_or(0, |stored| stored.marks.len()));
         let follows_marks = with_added.is_some_and(|stored| !stored.marks.is_empty())
             && (offsets.is_some() || self.committed.pending.of_group(id).any(|(pending, _)| pending == name));
         let is_subscribed = consumers.is_some_and(|group| !group.is_empty() && group.is_subscribed_to(name));
@@ -235,6 +238,7 @@ impl Shard {
             group_id: id,
             offsets,
             stored,
+            record,
             first_added: with_added.map_or(i32::MAX, |stored| stored.initial_partitions),
             follows_marks,
             is_subscribed,

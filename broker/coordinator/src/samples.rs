@@ -55,7 +55,9 @@ impl Shard {
         };
 
         let mut names = self.topic_names(image, id);
-        names.extend(abandoned);
+        let mut abandoned: BTreeSet<&str> = abandoned.clone();
+        abandoned.extend(self.stored_topics.crashed_topics(id));
+        names.extend(&abandoned);
         let is_rebalancing = group.is_some_and(|group| group.state() != GroupState::Stable);
         let requested = group.filter(|_| is_rebalancing).and_then(requested_topics);
         let topics = names.into_iter().filter_map(|name| {

@@ -233,6 +233,48 @@ def test_the_marks_of_a_first_backlog_outlast_their_coordinator(brokers: Brokers
     assert not (first.values() | second.values()) & history
 
 
+@pytest.mark.long
+def test_an_unused_partition_without_a_leader_stops_no_member(brokers: Brokers) -> None:
+    brokers.run("topics create sparse --partitions 2 --replicas 1")
+    first = Member(brokers, "confluent-kafka:classic", "sparse", "sparse")
+    brokers.await_reading("sparse", [first])
+    first.terminate()
+    available, waiting = (brokers.write("sparse", partition, "new", 10) for partition in range(2))
+
+    brokers.brokers[json.loads(brokers.run("topics describe sparse -o json").stdout)[0]["partitions"][1]["leader"]].stop()
+    second = Member(brokers, first.library, "sparse", "sparse")
+    second.receives(available)
+    brokers.recover()
+    second.receives(waiting)
+
+
+@pytest.mark.long
+def test_crashes_before_the_first_commit_outlast_their_coordinator(tmp_path: Path) -> None:
+    with contextlib.closing(Brokers(tmp_path, {"offsets.retention.check.interval.ms": 10_000})) as brokers:
+
+        def crash() -> None:
+            brokers.consumer("doomed-group", "doomed", "crash").wait(DEADLINE_S)
+
+        def shows(expected: dict[str, set[str]]) -> None:
+            until(lambda: f"{brokers.verdicts('doomed-')} is {expected}", lambda: brokers.verdicts("doomed-") == expected, DEADLINE_S, 1)
+
+        brokers.recover()
+        brokers.run("topics create doomed --partitions 1")
+        brokers.run("produce doomed", "poison\n")
+        for _ in range(3):
+            crash()
+        assert "crashing" in brokers.verdicts("doomed-")["group"]
+
+        for _ in range(2):
+            crash()
+            shows({"group": {"crashing"}})
+            brokers.brokers[brokers.group("doomed-group")["coordinator"]].kill()
+            shows({"group": {"crashing"}})
+            brokers.recover()
+        brokers.run("groups delete doomed-group --yes")
+        shows({})
+
+
 def test_a_listed_topic_is_read_from_its_first_remaining_record(brokers: Brokers) -> None:
     group = "größen"
     brokers.run("topics create listed --partitions 3 --replicas 1")

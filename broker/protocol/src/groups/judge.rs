@@ -16,6 +16,10 @@ use crate::messages::group_topics::{GroupVerdict, LagPoint, OffsetRange, StoredV
 const INTERVAL_MAX_MS: i64 = 35_000;
 const CATCH_UP_MAX_MS: i64 = 3_600_000;
 const UNUSED_AFTER_MS: i64 = 24 * 3_600_000;
+/// A group whose members have had records for this long without any commit does not commit at all.
+const UNCOMMITTED_MAX_MS: u32 = 3_600_000;
+/// How far the stored time of the last crash may be off.
+const DEPARTURE_ERROR_MAX_MS: u64 = 30_000;
 const FNV_PRIME: u64 = 0x100_0000_01b3;
 
 /// What [`judge`] remembers of one group. Its size follows the last sample.
@@ -38,6 +42,8 @@ struct TopicHistory {
     /// When a sample last had members, and when one last had a higher commit.
     members_ms: Option<i64>,
     advanced_ms: Option<i64>,
+    /// For how long members have had records without any commit.
+    uncommitted_ms: u32,
     /// Whether the group seems to read the records before the marks. This affects only trends.
     reads_history: bool,
     /// Whether that is so clear that these records can be late.
@@ -217,6 +223,11 @@ impl<'a> Round<'a> {
             }
         }
 
+        if has_offsets {
+            history.uncommitted_ms = 0;
+        } else if topic.has_members && history.tracks.iter().any(Track::is_waiting) {
+            history.uncommitted_ms = history.uncommitted_ms.saturating_add(elapsed_ms);
+        }
         history.rates.finish(elapsed_ms);
         history.members_ms = topic.has_members.then_some(self.sample.now_ms).or(history.members_ms);
         MeasuredTopic { sample: topic, history, has_offsets, steps }
@@ -470,6 +481,12 @@ impl History {
         self.find(topic).is_ok_and(|at| self.topics[at].track(index).is_some_and(|track| track.has_started()))
     }
 
+    /// Whether members have had records of this topic for an hour, and have committed none.
+    #[must_use]
+    pub fn never_commits(&self, topic: &str) -> bool {
+        self.find(topic).is_ok_and(|at| self.topics[at].uncommitted_ms >= UNCOMMITTED_MAX_MS)
+    }
+
     /// The lag and the rates in all topics together for each of the last 60 minutes, the oldest first.
     #[must_use]
     pub fn chart(&self) -> Vec<LagPoint> {
@@ -494,11 +511,14 @@ impl History {
         // A group that was never seen to read has no members before any record is late.
         let is_late = |track: &&Track| track.verdict != Verdict::NoMembers || track.wait_ms() > PATIENCE_MS;
         let bad = tracks.iter().filter(|track| track.verdict.is_problem()).filter(is_late);
-        if let Some(worst) = bad.max_by_key(|track| (track.verdict, track.wait_ms())) {
+        if let Some(worst) = bad.rev().max_by_key(|track| (track.verdict, track.wait_ms())) {
             (next.code, next.partition, next.committed) = (worst.verdict as i8, worst.index, worst.committed);
             (next.mark, next.is_mark_provisional) = (worst.mark, worst.is_mark_provisional);
             (next.wait_ms, next.departures, next.timestamp_ms) =
                 (worst.wait_ms(), worst.owners.departures.into(), wall_ms);
+            if worst.verdict == Verdict::Crashing {
+                next.departure_timestamp_ms = wall_ms - i64::from(worst.owners.since_departure_ms);
+            }
         }
 
         let is_close = |one: u32, other: u32| one.abs_diff(other) <= one.max(other) / 4;
@@ -511,6 +531,7 @@ impl History {
         };
         let is_current = next.code == stored.code
             && is_same_problem
+            && next.departure_timestamp_ms.abs_diff(stored.departure_timestamp_ms) <= DEPARTURE_ERROR_MAX_MS
             && is_close(next.pause_ms, stored.pause_ms)
             && is_close(next.learned_patience_ms, stored.learned_patience_ms);
         (!is_current).then_some(next)
@@ -531,12 +552,15 @@ impl History {
                 (track.verdict, track.previous_ms) = (verdict, stored.wait_ms)
             }
             Some(track) if track.committed == stored.committed => {
-                let since_ms = wall_ms.saturating_sub(stored.timestamp_ms).clamp(0, u32::MAX.into()) as u32;
-                let wait_ms = stored.wait_ms.saturating_add(since_ms);
+                let since_ms = |at_ms: i64| wall_ms.saturating_sub(at_ms).clamp(0, u32::MAX.into()) as u32;
+                let wait_ms = stored.wait_ms.saturating_add(since_ms(stored.timestamp_ms));
                 (track.verdict, track.noted, track.running_ms, track.still_ms) =
                     (verdict, i64::MAX, wait_ms, wait_ms);
                 (track.mark, track.is_mark_provisional) = (stored.mark, stored.is_mark_provisional);
                 track.owners.departures = stored.departures.try_into().unwrap_or(0);
+                if stored.departure_timestamp_ms > 0 {
+                    track.owners.since_departure_ms = since_ms(stored.departure_timestamp_ms);
+                }
             }
             _ => {}
         }

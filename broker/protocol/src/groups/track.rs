@@ -246,7 +246,7 @@ pub(super) struct Owners {
     pub(super) departures: u8,
     owned_ms: u32,
     last_departed: MemberKey,
-    since_departure_ms: u32,
+    pub(super) since_departure_ms: u32,
 }
 
 impl Owners {

@@ -150,7 +150,7 @@ pub struct GroupTopicValue {
     /// Whether a member's first commit in some partition was below the mark.
     #[field(tag = 3)]
     pub reads_history: bool,
-    /// Whether the group has left the topic without any commit, so that only its marks remain.
+    /// Whether the group has left the topic without any commit, so that only marks and crashes remain.
     #[field(tag = 4)]
     pub is_dormant: bool,
 }
@@ -167,7 +167,7 @@ pub struct PartitionMark {
     pub counted_from: i64,
     /// Whether no record preceded `offset`.
     pub was_empty: bool,
-    /// Whether a member may have started before the mark was set. A commit below it proves nothing then.
+    /// Whether the members may have started at another time than the mark was set. Their commits prove nothing then.
     pub is_late: bool,
 }
 
@@ -267,4 +267,7 @@ pub struct StoredVerdict {
     /// The last long pause between two commits, or 0.
     pub pause_ms: u32,
     pub learned_patience_ms: u32,
+    /// When the last member of a crashing group has left, or 0.
+    #[field(tag = 0)]
+    pub departure_timestamp_ms: i64,
 }

@@ -195,7 +195,7 @@ async fn check_required(
                 "group '{group}' has no commit in {partition}, which starts at offset {position}"
             ))
             .hint(format!(
-                "no offsets were changed; to skip the earlier records too, use @{position} with --to"
+                "no offsets were changed; to skip all records up to {offset}, use --topic {}:{}@{position} --to {}", partition.topic, partition.partition, offset.saturating_add(1)
             ))
         });
     }

@@ -371,7 +371,9 @@ messages! {
         is_group_deleted, marks, reads_history, is_dormant
     }
     PartitionMark { partition, offset, counted_from, was_empty, is_late }
-    StoredVerdict { code, partition, committed, wait_ms, departures, timestamp_ms, pause_ms, learned_patience_ms }
+    StoredVerdict {
+        code, partition, committed, wait_ms, departures, timestamp_ms, pause_ms, learned_patience_ms, departure_timestamp_ms
+    }
     SettledOffsets { partition, start_offset, end_offset }
     g::ConsumerProtocolSubscription { topics, user_data, owned_partitions, generation_id, rack_id }
     g::SubscriptionTopicPartition { topic, partitions }

@@ -1,7 +1,8 @@
-//! The marks of partitions without a commit. `tests/python/durability/test_marks.py` has real clients.
+//! The marks of partitions without a commit. `tests/python/durability/test_groups.py` has real clients.
 
 use millrace_coordinator::{Commit, MarkTime, TopicPositions};
 use millrace_protocol::groups::{GroupVerdict, History, Verdict, judge};
+use millrace_protocol::messages::group_topics::StoredVerdict;
 
 use super::*;
 
@@ -42,7 +43,11 @@ fn marked(time: MarkTime) -> (TestShard, i32) {
 
 /// Commits in partition 0.
 fn commit(shard: &mut TestShard, member: &str, epoch: i32, offset: i64) {
-    let commit = crate::support::commit("g", member, epoch, &[("t", 0, offset)]);
+    commit_in(shard, member, epoch, 0, offset);
+}
+
+fn commit_in(shard: &mut TestShard, member: &str, epoch: i32, index: i32, offset: i64) {
+    let commit = crate::support::commit("g", member, epoch, &[("t", index, offset)]);
     let commit = Commit { api_version: 9, topic_ids: vec![topic_id('t')], ..commit };
     assert_eq!(shard.commit_request(commit), [ErrorCode::NONE]);
     update(shard);
@@ -93,7 +98,8 @@ fn only_the_first_commit_of_a_member_below_a_timely_mark_proves_that_it_reads_hi
     commit(&mut shard, "a", epoch, 20);
     assert_eq!(endangered(&shard), [1]);
 
-    let (mut shard, _) = marked(MarkTime::BeforeAnswer);
+    let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
+    commit_in(&mut shard, "a", epoch, 2, 50);
     leave(&mut shard);
     commit(&mut shard, "", -1, 10);
     shard.advance(ASSIGNMENT_INTERVAL_MS);
@@ -128,6 +134,7 @@ fn a_group_without_commits_keeps_its_marks_for_an_hour_unless_it_is_deleted() {
 
         join(&mut shard);
         assert_eq!(positions(&shard).lacks_mark(3, MarkTime::BeforeAnswer), !is_kept);
+        assert!(positions(&shard).lacks_mark(0, MarkTime::BeforeAnswer), "the new member starts elsewhere");
     }
 }
 
@@ -150,4 +157,31 @@ fn a_topic_gets_no_marks_that_would_exceed_a_record() {
     join(&mut shard);
     shard.inner.set_record_bytes_max(2000);
     assert!(!positions(&shard).lacks_mark(0, MarkTime::BeforeAnswer));
+}
+
+#[test]
+fn a_crashing_group_without_commits_or_marks_stays_until_its_verdict_ends() {
+    let mut shard = shard();
+    join(&mut shard);
+    leave(&mut shard);
+    for (code, count) in [(Verdict::Crashing as i8, 1), (0, 0)] {
+        let mut stored = StoredVerdict::default();
+        stored.code = code;
+        let record = positions(&shard).store_verdict(stored).unwrap();
+        shard.inner.replay_topic(&record);
+        shard.advance(600_000);
+        update(&mut shard);
+
+        assert_eq!(shard.inner.group_ids().count(), count);
+        assert_eq!(shard.inner.sample(&shard.image, "g", &BTreeSet::new(), shard.now()).topics.len(), count);
+    }
+}
+
+#[test]
+fn a_late_first_commit_replays_nothing() {
+    let (mut shard, epoch) = marked(MarkTime::BeforeAnswer);
+    let record = positions(&shard).end_protection().unwrap();
+    shard.inner.replay_topic(&record);
+    commit(&mut shard, "a", epoch, 55);
+    assert!(!positions(&shard).reads_from_start(3));
 }

@@ -640,3 +640,36 @@ fn progress_in_one_partition_of_a_queue_does_not_hide_a_stuck_one() {
     assert_eq!(worst(5, None, |second| (second, 0)), KeepingUp, "long jobs");
     assert_eq!(worst(0, None, |second| (1000, 1000 - second)), CatchingUp, "one partition after another");
 }
+
+#[test]
+fn crashes_before_any_commit_outlast_coordinators_until_ten_minutes_after_the_last() {
+    situation(|group| {
+        group.start_without_commits(0, 100);
+        group.reads = 0;
+        group.crash(&[20, 40, 80], 5);
+        for _ in 0..4 {
+            group.move_coordinator();
+            assert_eq!(group.crash(&[300], 5), [Crashing]);
+        }
+
+        group.move_coordinator();
+        group.is_stopped = true;
+        assert_eq!(group.run(4 * MINUTE), [Crashing]);
+        assert_eq!(group.run(2 * MINUTE), [Crashing, Unused]);
+        assert_eq!(group.stored.code, 0);
+    });
+}
+
+#[test]
+fn a_group_never_commits_if_it_has_had_records_for_an_hour() {
+    situation(|group| {
+        group.start_without_commits(0, 0);
+        (group.reads, group.writes) = (0, 0);
+        group.run(5 * MINUTE);
+        group.writes = 1;
+        group.run(59 * MINUTE);
+        assert!(!group.history.never_commits("orders"));
+        group.run(2 * MINUTE);
+        assert!(group.history.never_commits("orders"));
+    });
+}

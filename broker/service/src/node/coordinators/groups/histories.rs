@@ -52,8 +52,12 @@ impl Watched {
         self.history.abandoned_topics().chain(left).collect()
     }
 
-    fn verdict_record(&self, topic: &TopicPositions<'_>) -> Option<GroupTopicRecord> {
-        topic.store_verdict(self.history.to_store(&topic.topic.name, topic.stored_verdict()?, now_ms())?)
+    /// The record that brings a topic in line with the history. A second change follows after the next sample.
+    fn record(&self, topic: &TopicPositions<'_>) -> Option<GroupTopicRecord> {
+        match self.history.to_store(&topic.topic.name, topic.stored_verdict()?, now_ms()) {
+            Some(verdict) => topic.store_verdict(verdict),
+            None => self.history.never_commits(&topic.topic.name).then(|| topic.end_protection())?,
+        }
     }
 
     /// Adds the partitions whose owner runs without a complete mark, for example because they had no leader at its start.
@@ -76,6 +80,7 @@ impl Groups {
         let mut ids: Vec<Arc<str>> = listing_groups(image).map(Arc::from).collect();
         let shards = self.runtime.read_all(|shard| {
             ids.extend(shard.groups.group_ids().chain(shard.histories.borrow().0.keys()).cloned());
+            ids.extend(shard.groups.crashing_groups().cloned());
         });
         shards.for_each(drop);
         ids.sort();
@@ -145,7 +150,7 @@ impl Groups {
                 judge(&mut watched.history, &sample, patience(image.configs.of(ResourceType::Group, group)));
             verdict.group_id = group.to_string();
             for (topic, positions) in &topics {
-                is_outdated |= watched.verdict_record(positions).is_some();
+                is_outdated |= watched.record(positions).is_some();
                 watched.add_unmarked(topic, positions, &mut unmarked);
             }
             if sample.topics.is_empty() && watched.departed.is_empty() {
@@ -157,9 +162,7 @@ impl Groups {
 
         // Nothing waits for these records: without them, the next coordinator only measures again.
         if is_outdated {
-            self.store_topics(group, |shard, topic| {
-                shard.histories.borrow().0.get(group)?.verdict_record(topic)
-            });
+            self.store_topics(group, |shard, topic| shard.histories.borrow().0.get(group)?.record(topic));
         }
         if !unmarked.is_empty() {
             self.store_marks(group, &unmarked, MarkTime::AfterStart);
@@ -189,7 +192,13 @@ impl Groups {
         let mut has_records = false;
         let started = self.runtime.start_with(group, |shard, token, _| {
             let shard = &*shard;
-            let records = shard.groups.positions(&image, group).filter_map(|topic| record(shard, &topic));
+            let dormant = shard.groups.dormant_topics(&image, group);
+            let dormant = dormant.filter_map(|name| shard.groups.positions_in(&image, group, name));
+            let records = shard
+                .groups
+                .positions(&image, group)
+                .chain(dormant)
+                .filter_map(|topic| record(shard, &topic));
             let records: Vec<_> = records.map(Record::Topic).collect();
             has_records = !records.is_empty();
             CoordinatorResult {

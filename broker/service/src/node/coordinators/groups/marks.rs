@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use millrace_coordinator::{MarkTime, Reply};
 use millrace_partitions::FetchIsolation;
-use millrace_protocol::Uuid;
 use millrace_protocol::messages::offset_fetch_v10::OffsetFetchResponseTopics;
+use millrace_protocol::{ErrorCode, Uuid};
 use tokio::sync::oneshot;
 
 use super::{Groups, PartitionId};
@@ -77,7 +77,14 @@ impl Groups {
 
         let mut logs = Logs::new();
         for (id, start) in starts {
-            if let Some(&Ok(end @ 0..)) = ends.get(&id) {
+            let end = match ends.get(&id).copied() {
+                // As in `log_starts`.
+                Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
+                    self.partitions.replica(id.0, id.1).ok().map(|replica| replica.upper_bound(isolation))
+                }
+                listed => listed.and_then(Result::ok),
+            };
+            if let Some(end @ 0..) = end {
                 logs.entry(id.0).or_default().insert(id.1, start..end);
             }
         }

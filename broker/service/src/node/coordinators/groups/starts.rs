@@ -51,8 +51,14 @@ impl Groups {
                 let id = id(topic, at);
                 let partition = &mut topic.partitions[at];
                 let committed = partition.committed_offset;
-                match id.and_then(|id| starts.get(&id)) {
-                    Some(&start) if start > committed => {
+                let start = id.and_then(|id| {
+                    starts
+                        .get(&id)
+                        .copied()
+                        .or_else(|| is_last.then(|| self.start_at_mark(&image, group, id))?)
+                });
+                match start {
+                    Some(start) if start > committed => {
                         (partition.committed_offset, partition.committed_leader_epoch) = (start, -1);
                     }
                     None if committed < 0 || id.is_some_and(|id| self.has_deleted(id, committed)) => {
@@ -77,6 +83,14 @@ impl Groups {
             }
             tokio::time::sleep(RETRY).await;
         }
+    }
+
+    /// The log start offset of a partition that was empty at its mark, unless it is known to have moved. Many groups have such
+    /// a partition, and its absent leader must not keep them from the others.
+    fn start_at_mark(&self, image: &ClusterImage, group: &str, id: PartitionId) -> Option<i64> {
+        let name = &image.topics.by_id(id.0)?.name;
+        let mark = self.read(group, |shard| shard.positions_in(image, group, name)?.protecting_mark(id.1));
+        mark.ok()?.filter(|mark| !self.has_deleted(id, *mark))
     }
 
     /// The log start offsets on the leaders that answer.
