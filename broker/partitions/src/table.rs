@@ -11,6 +11,7 @@ use imbl::{HashMap, HashSet, OrdMap};
 use millrace_log::{Log, LogConfig, LogDir, LogError, LogManager, LogSpec, Replication, TopicPartition};
 use millrace_metadata::config::Hold;
 use millrace_metadata::controller::SKIPPED_EPOCHS;
+use millrace_metadata::image::TopicsImage;
 use millrace_protocol::{ErrorCode, Uuid};
 use millrace_replication::leader::{ActiveBrokers, PartitionState};
 use millrace_runtime::clock::now_ms;
@@ -92,6 +93,8 @@ struct Table {
     names_by_id: HashMap<Uuid, Arc<str>>,
     /// Replicas without a log, because a disk is full or has failed.
     offline: HashSet<(Arc<str>, i32)>,
+    /// The topics of the whole cluster.
+    topics: TopicsImage,
 }
 
 impl Replica {
@@ -125,14 +128,35 @@ impl Replica {
 
 impl Table {
     fn find(&self, topic: TopicRef<'_>, index: i32) -> Result<&Arc<Partition>, ErrorCode> {
-        let name = match topic {
-            TopicRef::Name(name) => name,
-            TopicRef::Id(id) => self.names_by_id.get(&id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?,
+        let found = self.local_name(topic).and_then(|name| self.by_name.get(name)?.get(&index));
+        found.ok_or_else(|| self.error_without_log(topic, index))
+    }
+
+    fn local_name<'a>(&'a self, topic: TopicRef<'a>) -> Option<&'a str> {
+        match topic {
+            TopicRef::Name(name) => Some(name),
+            TopicRef::Id(id) => self.names_by_id.get(&id).map(|name| &**name),
+        }
+    }
+
+    /// The error of all APIs for a partition that has no log here (`ReplicaManager.getPartitionOrError`).
+    fn error_without_log(&self, topic: TopicRef<'_>, index: i32) -> ErrorCode {
+        let name = self.local_name(topic);
+        let in_cluster = match topic {
+            TopicRef::Name(name) => self.topics.by_name(name),
+            TopicRef::Id(id) => self.topics.by_id(id),
         };
-        self.by_name.get(name).and_then(|topic| topic.get(&index)).ok_or_else(|| {
-            let is_offline = !self.offline.is_empty() && self.offline.contains(&(Arc::from(name), index));
-            if is_offline { ErrorCode::KAFKA_STORAGE_ERROR } else { ErrorCode::UNKNOWN_TOPIC_OR_PARTITION }
-        })
+
+        if name.is_some_and(|name| self.offline.contains(&(Arc::from(name), index))) {
+            ErrorCode::KAFKA_STORAGE_ERROR
+        } else if in_cluster.is_some_and(|topic| topic.partition(index).is_some()) {
+            // Only this error makes every client look for the leader.
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        } else if name.is_some() || in_cluster.is_some() {
+            ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+        } else {
+            ErrorCode::UNKNOWN_TOPIC_ID
+        }
     }
 
     fn get(&self, replica: &Replica) -> Option<&Arc<Partition>> {
@@ -218,7 +242,7 @@ impl Partitions {
     ///
     /// # Errors
     /// `NOT_LEADER_OR_FOLLOWER` if another broker is the leader, `KAFKA_STORAGE_ERROR` if the log
-    /// could not be opened, `UNKNOWN_TOPIC_OR_PARTITION` and `UNKNOWN_TOPIC_ID`.
+    /// could not be opened, `UNKNOWN_TOPIC_OR_PARTITION` or `UNKNOWN_TOPIC_ID` if the cluster has no such partition.
     pub fn leader<'a>(
         &self,
         topic: impl Into<TopicRef<'a>>,
@@ -244,7 +268,7 @@ impl Partitions {
     /// Finds a partition that has a replica on this broker.
     ///
     /// # Errors
-    /// As [`Partitions::leader`], without `NOT_LEADER_OR_FOLLOWER`.
+    /// As [`Partitions::leader`], with `NOT_LEADER_OR_FOLLOWER` only if this broker has no replica.
     pub fn replica<'a>(
         &self,
         topic: impl Into<TopicRef<'a>>,
@@ -472,6 +496,15 @@ impl Partitions {
     /// The ids of the data directories that have failed or are full, according to the last check.
     pub fn offline_dirs(&self) -> watch::Receiver<Vec<Uuid>> {
         self.offline_dirs.subscribe()
+    }
+
+    /// Sets the topics of the whole cluster, and returns the previous ones. Call it before their replicas are added or removed.
+    pub fn replace_topics(&self, topics: &TopicsImage) -> TopicsImage {
+        let _writer = self.writer.lock();
+        let mut table = Table::clone(&self.table.load());
+        let previous = std::mem::replace(&mut table.topics, topics.clone());
+        self.table.store(Arc::new(table));
+        previous
     }
 
     /// Opens or creates the logs of new replicas, and applies the configuration and leadership of all. Returns the

@@ -148,6 +148,7 @@ impl Partition {
 
     /// Completes all waiting requests with an error, because the topic is deleted or the replica has moved to another broker.
     pub(crate) fn end_requests(&self, code: ErrorCode) {
+        self.removal_error.get_or_init(|| code);
         let replicas = self.replicas.lock().take();
         if let Some(replicas) = replicas {
             replicas.end(Err(code));
@@ -286,8 +287,8 @@ impl Partition {
         let end = OffsetAndEpoch { epoch: leadership.leader_epoch, ..end };
         let mut replicas = self.replicas.lock();
         let Some(replicas) = &mut *replicas else {
-            let is_deleted = leadership.is_replicated;
-            return if is_deleted { Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) } else { Ok(None) };
+            let code = self.removal_error.get().copied().unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            return if leadership.is_replicated { Err(code) } else { Ok(None) };
         };
         match self.with_context(|context| replicas.leader.check_committed(end, context)) {
             Some(result) => result.map(|()| None),

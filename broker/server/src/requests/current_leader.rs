@@ -47,7 +47,7 @@ struct Moved<'a> {
     topic: &'a str,
     topic_id: Uuid,
     index: i32,
-    error_code: &'a mut ErrorCode,
+    error_code: ErrorCode,
     leader_id: &'a mut i32,
     leader_epoch: &'a mut i32,
 }
@@ -57,13 +57,11 @@ impl<'a> Moved<'a> {
     fn by_id(
         topic_id: Uuid,
         index: i32,
-        error_code: &'a mut ErrorCode,
+        error_code: ErrorCode,
         leader_id: &'a mut i32,
         leader_epoch: &'a mut i32,
     ) -> Self {
-        if !is_unknown(*error_code) {
-            (*leader_id, *leader_epoch) = (-1, -1);
-        }
+        (*leader_id, *leader_epoch) = (-1, -1);
         Self { topic: "", topic_id, index, error_code, leader_id, leader_epoch }
     }
 }
@@ -79,12 +77,7 @@ fn correct_error(quorum: &Quorum, code: &mut ErrorCode) {
 }
 
 pub(super) const fn has_moved(code: ErrorCode) -> bool {
-    matches!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH) || is_unknown(code)
-}
-
-/// Whether this broker has no replica. If the topic exists, other brokers have them.
-const fn is_unknown(code: ErrorCode) -> bool {
-    matches!(code, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID)
+    matches!(code, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH)
 }
 
 /// Adds the leaders to a Produce response.
@@ -102,7 +95,7 @@ pub(super) fn add_to_produce(
             topic: &topic.name,
             topic_id: topic.topic_id,
             index: partition.index,
-            error_code: &mut partition.error_code,
+            error_code: partition.error_code,
             leader_id: &mut partition.current_leader.leader_id,
             leader_epoch: &mut partition.current_leader.leader_epoch,
         }));
@@ -133,7 +126,7 @@ pub(super) fn add_to_fetch(
             topic: &topic.topic,
             topic_id: topic.topic_id,
             index: partition.partition_index,
-            error_code: &mut partition.error_code,
+            error_code: partition.error_code,
             leader_id: &mut partition.current_leader.leader_id,
             leader_epoch: &mut partition.current_leader.leader_epoch,
         }));
@@ -154,8 +147,8 @@ pub(super) fn add_to_share_fetch(
         for partition in &mut topic.partitions {
             let (topic_id, index, leader) =
                 (topic.topic_id, partition.partition_index, &mut partition.current_leader);
-            let mut codes = [&mut partition.error_code, &mut partition.acknowledge_error_code].into_iter();
-            if let Some(error_code) = codes.find(|code| has_moved(**code)) {
+            let mut codes = [partition.error_code, partition.acknowledge_error_code].into_iter();
+            if let Some(error_code) = codes.find(|code| has_moved(*code)) {
                 moved.push(Moved::by_id(
                     topic_id,
                     index,
@@ -174,11 +167,6 @@ pub(super) fn add_to_share_fetch(
         rack,
     });
     response.node_endpoints = endpoints.collect();
-    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        if has_moved(partition.error_code) && is_unknown(partition.acknowledge_error_code) {
-            partition.acknowledge_error_code = partition.error_code;
-        }
-    }
 }
 
 /// Adds the leaders to a ShareAcknowledge response.
@@ -192,7 +180,7 @@ pub(super) fn add_to_share_acknowledge(
     for topic in &mut response.responses {
         for partition in topic.partitions.iter_mut().filter(|it| has_moved(it.error_code)) {
             let (index, error_code, leader) =
-                (partition.partition_index, &mut partition.error_code, &mut partition.current_leader);
+                (partition.partition_index, partition.error_code, &mut partition.current_leader);
             moved.push(Moved::by_id(
                 topic.topic_id,
                 index,
@@ -209,7 +197,7 @@ pub(super) fn add_to_share_acknowledge(
     response.node_endpoints = endpoints.collect();
 }
 
-/// Corrects the error codes. If the version of the response `has_leaders`, also sets the leaders, and returns their addresses.
+/// If the version of the response `has_leaders`, sets the leaders, and returns their addresses.
 fn add_leaders(
     quorum: &Quorum,
     metadata: &MetadataView,
@@ -217,7 +205,7 @@ fn add_leaders(
     has_leaders: bool,
     moved: Vec<Moved<'_>>,
 ) -> Vec<NodeEndpoint> {
-    if moved.is_empty() {
+    if moved.is_empty() || !has_leaders {
         return Vec::new();
     }
     let (image, node_id) = (metadata.load(), quorum.node_id());
@@ -229,17 +217,11 @@ fn add_leaders(
         let Some(partition) = topic.and_then(|topic| topic.partition(index)) else { continue };
         // This broker leads the partition, but has just deleted it, or is waiting for other records. franz-go would try again without a
         // pause if the response named a leader.
-        if partition.leader == node_id && *error_code != ErrorCode::FENCED_LEADER_EPOCH {
+        if partition.leader == node_id && error_code != ErrorCode::FENCED_LEADER_EPOCH {
             continue;
         }
-        if is_unknown(*error_code) {
-            // Clients look for the new leader after this error (`ReplicaManager.getPartitionOrError`).
-            *error_code = ErrorCode::NOT_LEADER_OR_FOLLOWER;
-        }
-        if has_leaders {
-            (*leader_id, *leader_epoch) = (view.leader_id(partition), partition.leader_epoch);
-            leader_ids.insert(*leader_id);
-        }
+        (*leader_id, *leader_epoch) = (view.leader_id(partition), partition.leader_epoch);
+        leader_ids.insert(*leader_id);
     }
     let endpoints = leader_ids.into_iter().filter_map(|node_id| {
         let (broker, endpoint) = (image.broker(node_id)?, view.endpoint(node_id)?);

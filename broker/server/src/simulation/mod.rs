@@ -17,6 +17,7 @@ mod files;
 mod handovers;
 mod idle;
 mod leader_changes;
+mod moved_partitions;
 mod network;
 mod recovery;
 mod repairs;

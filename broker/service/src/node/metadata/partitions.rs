@@ -43,8 +43,6 @@ pub struct PartitionPublisher {
     partitions: Arc<Partitions>,
     config: Arc<LiveConfig>,
     metrics: Arc<Metrics>,
-    /// The topics of the image that was applied last.
-    topics: Mutex<TopicsImage>,
     moved: Mutex<MovedReplicas>,
     has_moved: Notify,
 }
@@ -57,7 +55,7 @@ impl MetadataPublisher for PartitionPublisher {
     fn start(&self, image: &ClusterImage) {
         self.follow_config();
         self.partitions.set_active_brokers(active_brokers(image), racks(image));
-        self.topics.lock().clone_from(&image.topics);
+        self.partitions.replace_topics(&image.topics);
         image.topics.iter().for_each(|topic| self.update_hold(image, topic));
         let replicas: Vec<_> =
             image.topics.iter().flat_map(|topic| self.replicas(image, topic, None)).collect();
@@ -71,7 +69,8 @@ impl MetadataPublisher for PartitionPublisher {
             self.follow_config();
         }
         self.partitions.set_active_brokers(active_brokers(image), racks(image));
-        self.count_changes(image, delta);
+        let before = self.partitions.replace_topics(&image.topics);
+        self.count_changes(&before, image, delta);
         for topic in &delta.deleted_topics {
             log_failures(self.partitions.remove(topic.id));
             self.partitions.update_hold(topic.id, None);
@@ -110,8 +109,8 @@ impl MetadataPublisher for PartitionPublisher {
 impl PartitionPublisher {
     /// Opens no partition before it gets its first image.
     pub fn new(partitions: Arc<Partitions>, config: Arc<LiveConfig>, metrics: Arc<Metrics>) -> Self {
-        let (node_id, topics, moved) = (config.load().node_id, Mutex::default(), Mutex::default());
-        Self { node_id, partitions, config, metrics, topics, moved, has_moved: Notify::new() }
+        let node_id = config.load().node_id;
+        Self { node_id, partitions, config, metrics, moved: Mutex::default(), has_moved: Notify::new() }
     }
 
     fn follow_config(&self) {
@@ -230,8 +229,7 @@ impl PartitionPublisher {
 
     /// Logs elections that may lose records, and counts elections and changes of in-sync replicas. A broker that is starting
     /// reads old changes from the log; they do not count.
-    fn count_changes(&self, image: &ClusterImage, delta: &ImageDelta) {
-        let before = std::mem::replace(&mut *self.topics.lock(), image.topics.clone());
+    fn count_changes(&self, before: &TopicsImage, image: &ClusterImage, delta: &ImageDelta) {
         let is_ready = self.metrics.is_ready();
         let mut unclean = 0_usize;
         for (id, changed) in &delta.topics {
