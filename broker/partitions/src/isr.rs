@@ -9,12 +9,15 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use millrace_protocol::Uuid;
 use millrace_replication::leader::{ActiveBrokers, IsrProposal};
+use millrace_runtime::rate_limit::RateLimited;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 /// How long clients still see a broker that has died or stopped.
 const LISTED_AFTER_LEAVING: Duration = Duration::from_secs(5);
+/// How often all replicas are checked, in case a change was not announced.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The racks of the registered brokers, by node id (`broker.rack`).
 pub type Racks = BTreeMap<i32, String>;
@@ -39,6 +42,7 @@ pub struct IsrManager {
     /// The partitions whose followers the next check examines, by topic id and number.
     unsettled: Mutex<BTreeSet<(Uuid, i32)>>,
     health_reports: AtomicU64,
+    sweeps: RateLimited,
 }
 
 impl IsrManager {
@@ -54,6 +58,7 @@ impl IsrManager {
             proposed: Notify::new(),
             unsettled: Mutex::default(),
             health_reports: AtomicU64::new(0),
+            sweeps: RateLimited::new(SWEEP_INTERVAL),
         }
     }
 
@@ -111,6 +116,11 @@ impl IsrManager {
 
     pub(crate) fn take_unsettled(&self) -> BTreeSet<(Uuid, i32)> {
         std::mem::take(&mut *self.unsettled.lock())
+    }
+
+    /// Whether this check has to visit all replicas. Returns true once in each interval.
+    pub(crate) fn begins_sweep(&self) -> bool {
+        self.sweeps.admit().is_some()
     }
 
     /// Records that a replica may need a repair or a comparison before it can be in sync.

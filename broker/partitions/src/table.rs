@@ -301,9 +301,16 @@ impl Partitions {
         found
     }
 
-    /// Calls [`Partition::check_replicas`] for the partitions that have changed or wait for a follower.
+    /// Calls [`Partition::check_replicas`] for the partitions that have changed or wait for a follower. Once a minute, it does
+    /// so for all partitions, and raises [`Partitions::health_version`].
     pub fn check_unsettled(&self) {
-        for (topic_id, index) in self.isr_manager.take_unsettled() {
+        let unsettled = self.isr_manager.take_unsettled();
+        if self.isr_manager.begins_sweep() {
+            self.isr_manager.report_health();
+            return self.for_each(|partition| partition.check_replicas());
+        }
+
+        for (topic_id, index) in unsettled {
             if let Ok(partition) = self.replica(topic_id, index) {
                 partition.check_replicas();
             }

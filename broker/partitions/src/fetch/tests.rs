@@ -16,6 +16,7 @@ use crate::metrics::PartitionMetrics;
 use crate::{Leadership, Replica, Throttled};
 
 mod memory;
+mod sweep;
 mod tiering;
 
 const WAIT: Duration = Duration::from_secs(60);
