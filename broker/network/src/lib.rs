@@ -12,6 +12,7 @@ mod logins;
 mod outbound;
 mod peers;
 mod refusals;
+mod resolver;
 mod response;
 mod send;
 mod session;

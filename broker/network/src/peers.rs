@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use millrace_client::config::ClientConfig;
 use millrace_client::net::{
-    ByteStream, Connection, ConnectionKind, ConnectionOptions, Connector, ExclusiveConnection, NodeAddress,
-    Pool, RequestOptions, Security,
+    ByteStream, Connection, ConnectionKind, ConnectionOptions, Connector, Dialer as _, ExclusiveConnection,
+    NodeAddress, Pool, RequestOptions, Security,
 };
 use millrace_client::{Backoff, ClientError};
 use millrace_metadata::image::ClusterImage;
@@ -16,9 +16,10 @@ use millrace_protocol::messages::describe_replicas::{
 };
 use millrace_protocol::{ApiKey, ErrorCode, Request};
 use tokio::io::AsyncReadExt as _;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 
 use crate::Identity;
+use crate::resolver::Resolver;
 
 /// This timeout does not grow. The kernel accepts connections even for a busy process, and a long attempt would be slow to
 /// notice that a node is back or has a new address.
@@ -54,6 +55,7 @@ pub struct Peers {
     listener: String,
     /// Opens the connections instead of TCP.
     connector: Option<Arc<dyn Connector>>,
+    resolver: Arc<Resolver>,
 }
 
 impl Peers {
@@ -75,13 +77,22 @@ impl Peers {
         client.reconnect = Backoff::from_ms(20, 200);
         client.connect = Backoff { first: CONNECT_TIMEOUT, longest: CONNECT_TIMEOUT };
         client.connector.clone_from(&connector);
-        let pool = |client, security| Pool::new(Arc::new(ClientConfig { security, ..client }));
+        let resolver = Arc::new(Resolver::default());
+        let pool = |client, security| {
+            Pool::new(Arc::new(ClientConfig { security, ..client })).with_dialer(resolver.clone())
+        };
         let brokers =
             pool(client.clone(), security.brokers.clone()).with_handshake_timeout(HANDSHAKE_TIMEOUT);
         // Votes and heartbeats must not wait behind a long handshake with a controller that has been replaced.
         client.timeouts.request = CONTROLLER_SILENCE_MAX;
         let controllers = pool(client, security.controllers.clone());
-        Self { brokers, controllers, security, client_id, listener, connector }
+        Self { brokers, controllers, security, client_id, listener, connector, resolver }
+    }
+
+    /// Sets the cluster of this node, once. From then on, a node of that cluster is reached at its last address while DNS is
+    /// slow or fails. That needs its id in the [`NodeAddress`].
+    pub fn set_cluster_id(&self, cluster_id: &str) {
+        self.resolver.cluster_id.get_or_init(|| cluster_id.into());
     }
 
     /// The address at which other brokers reach a broker. `None` if it is not registered.
@@ -99,8 +110,8 @@ impl Peers {
         if self.connector.is_some() {
             return by_name;
         }
-        let Ok(found) = lookup_host((&*node.host, node.port)).await else { return by_name };
-        let (v4, v6): (Vec<_>, Vec<_>) = found.partition(SocketAddr::is_ipv4);
+        let Ok(found) = self.resolver.look_up(node).await else { return by_name };
+        let (v4, v6): (Vec<_>, Vec<_>) = found.into_iter().partition(SocketAddr::is_ipv4);
         let addresses = if v4.len() >= v6.len() { v4 } else { v6 };
         if addresses.len() < 2 {
             return by_name;
@@ -240,7 +251,8 @@ impl Peers {
     /// # Errors
     /// [`ClientError::Unknown`] if the broker has no address for other brokers; otherwise as [`Connection::connect`].
     pub async fn connect(&self, image: &ClusterImage, node_id: i32) -> Result<Connection, ClientError> {
-        Connection::connect(self.known_address(image, node_id)?, &self.broker_options()).await
+        let connection = self.connect_exclusive(image, node_id, 0).await?;
+        Ok(Connection::share(connection, &self.broker_options()))
     }
 
     /// As [`Peers::connect`], for a caller that sends one request after another. `slow_handshakes` is the number of
@@ -256,7 +268,7 @@ impl Peers {
     ) -> Result<ExclusiveConnection, ClientError> {
         let address = self.known_address(image, node_id)?;
         let handshake_timeout = HANDSHAKE_TIMEOUT.exact_wait(slow_handshakes.saturating_add(1));
-        ExclusiveConnection::connect(address, &self.broker_options(), handshake_timeout).await
+        self.resolver.dial(address, &self.broker_options(), handshake_timeout).await
     }
 
     fn broker_options(&self) -> ConnectionOptions {
@@ -286,17 +298,18 @@ impl Peers {
     async fn open_stream(&self, address: &NodeAddress) -> std::io::Result<Box<dyn ByteStream>> {
         match &self.connector {
             Some(connector) => connector.connect(address).await,
-            None => Ok(Box::new(TcpStream::connect((&*address.host, address.port)).await?)),
+            None => {
+                // A refusal at a remembered address would prove nothing, because the node may have moved.
+                let current = self.resolver.look_up(address).await.map_err(std::io::Error::other)?;
+                Ok(Box::new(TcpStream::connect(&current[..]).await?))
+            }
         }
     }
 
-    /// Closes the connections to addresses that the cluster does not use any more.
+    /// Closes the connections to addresses that no broker uses any more.
     pub fn retain(&self, image: &ClusterImage) {
-        for pool in [&self.brokers, &self.controllers] {
-            pool.retain(|address| {
-                address.id.is_none_or(|id| self.address(image, id).as_ref() == Some(address))
-            });
-        }
+        self.brokers
+            .retain(|address| address.id.is_none_or(|id| self.address(image, id).as_ref() == Some(address)));
     }
 }
 

@@ -37,6 +37,10 @@ const BACKOFF: Duration = Duration::from_millis(20);
 const CHANGE_INTERVAL: Duration = Duration::from_millis(200);
 /// With many partitions the interval grows, so that a Fetch is answered before the next one replaces it.
 const CHANGE_INTERVAL_PER_PARTITION: Duration = Duration::from_micros(30);
+/// If a new connection takes longer than this, the previous one is used again as soon as its Fetch is answered.
+const RECONNECT_WAIT: Duration = Duration::from_millis(100);
+/// How long that answer may take, in addition to the time that the leader waits for records.
+const RECOVERY_MAX: Duration = Duration::from_secs(2);
 /// How often the fetcher checks whether throttled partitions can be copied again.
 const THROTTLE_PAUSE: Duration = Duration::from_millis(100);
 /// How often the fetcher checks whether a Streams group still has members.
@@ -78,12 +82,62 @@ impl Shard {
 /// What a fetcher keeps from one connection to the next.
 #[derive(Default)]
 struct ShardState {
+    link: LeaderLink,
     session: FetchSession,
     /// Errors since the last response or change of the partitions.
     failures: u32,
+    is_storing: Arc<AtomicBool>,
+}
+
+/// The connection of a fetcher.
+#[derive(Default)]
+struct LeaderLink {
+    /// After a change of the partitions, it may still wait for the response to an abandoned Fetch.
+    connection: Option<ExclusiveConnection>,
+    /// The registration of the process at its other end.
+    broker_epoch: Option<i64>,
     /// Consecutive attempts to connect whose TLS handshake has timed out.
     slow_handshakes: u32,
-    is_storing: Arc<AtomicBool>,
+}
+
+impl LeaderLink {
+    /// A connection that is ready for a request. A new one is usually faster than the response to an abandoned Fetch, but the
+    /// previous one is given up only for one that works.
+    async fn ready(
+        &mut self,
+        fetchers: &Fetchers,
+        leader_id: i32,
+    ) -> Result<&mut ExclusiveConnection, ClientError> {
+        let image = (fetchers.image)();
+        let broker_epoch = image.broker(leader_id).map(|broker| broker.epoch);
+        if std::mem::replace(&mut self.broker_epoch, broker_epoch) != broker_epoch {
+            self.connection = None;
+        }
+
+        let Self { connection, slow_handshakes, .. } = self;
+        let mut failure = ClientError::Closed;
+        let new = async {
+            let connected = fetchers.peers.connect_exclusive(&image, leader_id, *slow_handshakes).await;
+            let is_slow = connected.as_ref().is_err_and(ClientError::is_handshake_timeout);
+            *slow_handshakes = if is_slow { *slow_handshakes + 1 } else { 0 };
+            connected.map_err(|error| failure = error)
+        };
+        let previous = async {
+            let previous = connection.as_mut()?;
+            tokio::time::sleep(RECONNECT_WAIT).await;
+            let wait_max = (fetchers.config)().fetch_wait_max + RECOVERY_MAX;
+            let is_ready = tokio::time::timeout(wait_max, previous.recover()).await.unwrap_or(false);
+            connection.take().filter(|_| is_ready)
+        };
+
+        let ready = tokio::select! {
+            biased;
+            Ok(new) = new => new,
+            Some(previous) = previous => previous,
+            else => return Err(failure),
+        };
+        Ok(connection.insert(ready))
+    }
 }
 
 /// A partition that this broker follows.
@@ -96,10 +150,10 @@ struct FollowedPartition {
     failures: u32,
 }
 
-struct Fetcher {
+struct Fetcher<'a> {
     node_id: i32,
     config: ReplicationConfig,
-    connection: ExclusiveConnection,
+    connection: &'a mut ExclusiveConnection,
     session: FetchSession,
     followed: HashMap<Key, FollowedPartition>,
     /// Partitions whose position the next request must contain.
@@ -202,12 +256,13 @@ impl Fetchers {
             leaderships.mark_unchanged();
             let followed = followed_partitions(&self.partitions, shard);
             if followed.is_empty() {
+                state.link.connection = None;
                 if leaderships.changed().await.is_err() {
                     return;
                 }
                 continue;
             }
-            // When the leader gets or loses partitions, the pending Fetch is abandoned with its connection, because it may wait
+            // When the leader gets or loses partitions, the pending Fetch is abandoned, because it may wait
             // for up to `replica.fetch.wait.max.ms`.
             let is_changed = wait_for_change(&mut leaderships, change_interval(followed.len()), || {
                 !is_same(&followed_partitions(&self.partitions, shard), &followed)
@@ -220,6 +275,7 @@ impl Fetchers {
                 }
                 error = fetch(shard, self, &followed, &mut state) => {
                     debug!(leader = shard.leader_id, "cannot fetch from the leader: {error}");
+                    state.link.connection = None;
                     state.is_storing.store(false, Ordering::Release);
                     let longest = (self.config)().fetch_backoff_max;
                     tokio::time::sleep(backoff(state.failures, longest)).await;
@@ -311,11 +367,8 @@ async fn fetch(
     followed: &[(Arc<Partition>, i32)],
     state: &mut ShardState,
 ) -> ClientError {
-    let ShardState { session, failures, slow_handshakes, is_storing } = state;
-    let connected = fetchers.peers.connect_exclusive(&(fetchers.image)(), leader_id, *slow_handshakes).await;
-    let is_slow = connected.as_ref().is_err_and(ClientError::is_handshake_timeout);
-    *slow_handshakes = if is_slow { *slow_handshakes + 1 } else { 0 };
-    let connection = match connected {
+    let ShardState { link, session, failures, is_storing } = state;
+    let connection = match link.ready(fetchers, leader_id).await {
         Ok(connection) => connection,
         Err(error) => return error,
     };
@@ -396,7 +449,7 @@ async fn fetch(
     }
 }
 
-impl Fetcher {
+impl Fetcher<'_> {
     /// When the first partition can be fetched again, if all are left out. The leader would respond to an empty Fetch at once.
     fn all_paused_until(&self) -> Option<Instant> {
         let (until, _) = self.paused.first()?;

@@ -93,8 +93,7 @@ impl Replicas {
     /// Sends a request. Returns the response, and the records that a Fetch has read.
     pub(crate) async fn call(&self, to: i32, request: &Request) -> Result<(Response, Bytes), ClientError> {
         let unknown = || ClientError::Unknown { what: format!("an address of controller {to}") };
-        // Without the id, these connections are separate from those for the partitions of the same node.
-        let to = NodeAddress { id: None, ..self.address(to).ok_or_else(unknown)? };
+        let to = self.address(to).ok_or_else(unknown)?;
         let cluster_id = Some(self.cluster_id.clone());
         let topic_name = CLUSTER_METADATA_TOPIC.to_owned();
         let response = match request {
@@ -243,7 +242,7 @@ impl Replicas {
         progress: impl Fn() -> F,
     ) -> Result<Bytes, ControllerError> {
         let unknown = || ClientError::Unknown { what: format!("an address of controller {leader}") };
-        let leader = NodeAddress { id: None, ..self.address(leader).ok_or_else(unknown)? };
+        let leader = self.address(leader).ok_or_else(unknown)?;
         let mut bytes = BytesMut::new();
         loop {
             let partition = FetchSnapshotRequestPartition {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use millrace_client::net::{ConnectionKind, NodeAddress};
+use millrace_client::net::ConnectionKind;
 use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use tokio::time::timeout;
 
@@ -32,7 +32,7 @@ impl Service {
     pub async fn identity_problems_of_controllers(&self) -> Vec<String> {
         let (image, voters) = (self.metadata.load(), self.quorum.voters());
         let ask = |id: i32| async move {
-            let address = NodeAddress { id: None, ..self.quorum.address(id)? };
+            let address = self.quorum.address(id)?;
             let request =
                 DescribeClusterRequest { endpoint_type: CONTROLLER_ENDPOINTS, ..Default::default() };
             let call = self.peers.call_controller(&address, ConnectionKind::Shared, request, CALL_TIMEOUT);

@@ -13,11 +13,14 @@ use rustix::process::Signal;
 
 use super::clients::Target;
 use super::disk::Disk;
+use super::dns::{self, Lookups, NameServer};
 use super::network::{self, Host, address};
 use super::{POLL_INTERVAL, RECOVERY_MAX, TOPIC};
 
 pub(super) const PORT: u16 = 9092;
 pub(super) const CONTROLLER_PORT: u16 = 9093;
+/// For other brokers, if they use host names. Clients always get addresses.
+const BROKERS_PORT: u16 = 9091;
 pub(super) const HTTP_PORT: u16 = 9644;
 
 /// The brokers of a test. They have default settings, except for `min.insync.replicas=2`.
@@ -28,6 +31,8 @@ pub(super) struct Layout<'a> {
     pub(super) disk_mib: u64,
     /// Environment variables, as `NAME=VALUE`.
     pub(super) environment: &'a [&'a str],
+    /// If set, the nodes know each other by host names, and their lookups begin like this.
+    pub(super) lookups: Option<Lookups>,
     /// Further settings of a broker.
     pub(super) settings: &'a dyn Fn(Host) -> Vec<String>,
 }
@@ -39,6 +44,7 @@ impl Default for Layout<'_> {
             controllers: &[1, 2, 3],
             disk_mib: 1024,
             environment: &[],
+            lookups: None,
             settings: &|_| Vec::new(),
         }
     }
@@ -50,6 +56,7 @@ pub(super) struct Brokers {
     /// For the logs of brokers and clients.
     pub(super) directory: PathBuf,
     disks: Vec<Disk>,
+    name_server: Option<NameServer>,
     /// The brokers that the test has stopped. All others must be running.
     stopped: BTreeSet<Host>,
 }
@@ -66,7 +73,9 @@ impl Brokers {
             paths::report_skipped("faults-disks", "cannot mount ext4 file systems on loop devices");
             return None;
         };
-        let voters = layout.controllers.iter().map(|id| format!("{id}@{}", address(*id, CONTROLLER_PORT)));
+        let name_server = layout.lookups.map(NameServer::start);
+        let host = |id| if name_server.is_some() { dns::name(id) } else { address(id, 0).ip().to_string() };
+        let voters = layout.controllers.iter().map(|id| format!("{id}@{}:{CONTROLLER_PORT}", host(*id)));
         let voters = voters.collect::<Vec<_>>().join(",");
         let start = |id: Host| {
             let mut settings = vec![
@@ -76,10 +85,19 @@ impl Brokers {
                 format!("http.listen={}", address(id, HTTP_PORT)),
                 "min.insync.replicas=2".to_owned(),
             ];
-            if layout.controllers.contains(&id) {
-                let (clients, controller) = (address(id, PORT), address(id, CONTROLLER_PORT));
-                settings.push(format!("listeners=PLAINTEXT://{clients},CONTROLLER://{controller}"));
+            let mut listeners = format!("listeners=PLAINTEXT://{}", address(id, PORT));
+            if name_server.is_some() {
+                settings.extend([
+                    format!("advertised.{listeners},BROKERS://{}:{BROKERS_PORT}", host(id)),
+                    "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,BROKERS:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned(),
+                    "inter.broker.listener.name=BROKERS".to_owned(),
+                ]);
+                listeners += &format!(",BROKERS://{}", address(id, BROKERS_PORT));
             }
+            if layout.controllers.contains(&id) {
+                listeners += &format!(",CONTROLLER://{}", address(id, CONTROLLER_PORT));
+            }
+            settings.push(listeners);
             settings.extend((layout.settings)(id));
             let settings: Vec<_> = settings.iter().map(String::as_str).collect();
             let enter = network::launcher_with_shared_mounts(id);
@@ -89,7 +107,7 @@ impl Brokers {
         let mut cluster = Cluster { brokers: (1..=layout.brokers).map(start).collect() };
         cluster.brokers.iter_mut().for_each(Millrace::wait_ready);
         cluster.wait_complete();
-        Some(Self { cluster, directory, disks, stopped: BTreeSet::new() })
+        Some(Self { cluster, directory, disks, name_server, stopped: BTreeSet::new() })
     }
 
     pub(super) fn ids(&self) -> impl Iterator<Item = Host> + use<> {
@@ -98,6 +116,10 @@ impl Brokers {
 
     pub(super) fn disk(&mut self, id: Host) -> &mut Disk {
         &mut self.disks[usize::try_from(id - 1).unwrap()]
+    }
+
+    pub(super) fn set_lookups(&self, id: Host, lookups: Lookups) {
+        self.name_server.as_ref().expect("the nodes have no host names").set(id, lookups);
     }
 
     pub(super) fn connect(&self, id: Host) -> Connection {

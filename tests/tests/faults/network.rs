@@ -117,6 +117,23 @@ pub(super) fn connect(brokers: Host) {
     }
 }
 
+/// Replaces a file of the system, only for the processes of this test. Call it after [`connect`].
+pub(super) fn replace_file(path: &str, text: &str) {
+    assert!(std::env::var_os(ISOLATED).is_some(), "the test has no mount namespace of its own");
+    let own = format!("/run/{}", path.replace('/', "-"));
+    std::fs::write(&own, text).unwrap();
+
+    // With systemd, the file can be a link into /run, which is empty here.
+    if let Ok(link) = std::fs::read_link(path)
+        && let Ok(rest) = link.strip_prefix("/run").or_else(|_| link.strip_prefix("../run"))
+    {
+        let target = std::path::Path::new("/run").join(rest);
+        std::fs::create_dir_all(target.parent().unwrap()).unwrap();
+        std::fs::write(target, "").unwrap();
+    }
+    run("mount", &["--bind", &own, path]);
+}
+
 /// Drops all packets from one host to another, without an error for the sender.
 pub(super) fn cut(from: Host, to: Host) {
     neighbour(from, "replace", to, &["lladdr", NOWHERE, "nud", "permanent"]);

@@ -5,6 +5,7 @@ use std::fmt;
 use fastrand::Rng;
 
 use super::damage::Damage;
+use super::dns::Lookups;
 use super::network::{CLIENTS, Host};
 
 const FAULTS_MAX: usize = 3;
@@ -39,6 +40,8 @@ pub(super) enum Fault {
     SlowDisk { delay_ms: u64 },
     /// The broker receives no more than this.
     SlowLink { bytes_per_second: u32 },
+    /// The name lookups of the broker are slow or fail.
+    Lookups(Lookups),
     /// All packets between the broker and these hosts are lost, or only those in one direction.
     Cut { hosts: Vec<Host>, sent: bool, received: bool },
 }
@@ -76,8 +79,9 @@ pub(super) struct Round {
 }
 
 /// Draws the next round for brokers with the ids 1 to `brokers`. One broker at a time may lose data, because an acknowledged
-/// record may be on two disks only. `is_synced` is true if brokers sync each record before they acknowledge it.
-pub(super) fn next_round(rng: &mut Rng, brokers: Host, is_synced: bool) -> Round {
+/// record may be on two disks only. `is_synced` is true if brokers sync each record before they acknowledge it, and
+/// `has_names` if they know each other by host names.
+pub(super) fn next_round(rng: &mut Rng, brokers: Host, is_synced: bool, has_names: bool) -> Round {
     let mut hosts: Vec<Host> = (1..=brokers).collect();
     rng.shuffle(&mut hosts);
     if rng.u8(0..8) == 0 {
@@ -88,7 +92,7 @@ pub(super) fn next_round(rng: &mut Rng, brokers: Host, is_synced: bool) -> Round
     // The other replicas are certainly in sync only at the start of the round.
     let needs_others = rng.u8(0..5) < 2;
     for (at, broker) in hosts.into_iter().enumerate() {
-        let fault = match rng.u8(0..10) {
+        let fault = match rng.u8(0..12) {
             0 if at == 0 && needs_others => Fault::LoseUnsynced,
             1 | 2 if at == 0 && needs_others => Fault::Backlog,
             _ if at == 0 && needs_others => Fault::Damage {
@@ -103,6 +107,7 @@ pub(super) fn next_round(rng: &mut Rng, brokers: Host, is_synced: bool) -> Round
             4 => Fault::HangDisk,
             5 => Fault::SlowDisk { delay_ms: rng.u64(100..1500) },
             6 => Fault::SlowLink { bytes_per_second: 20_000 << rng.u8(0..8) },
+            7 | 8 if has_names => Fault::Lookups(rng.choice(Lookups::FAULTS).unwrap()),
             _ => cut(rng, broker, brokers),
         };
         let earliest_ms = if needs_others { DETECTION_MS } else { 0 };

@@ -23,6 +23,7 @@ use tokio::runtime::Runtime;
 use super::brokers::{Brokers, HTTP_PORT, Layout};
 use super::clients::{Client, Target};
 use super::damage::{Damage, copy_directory};
+use super::dns::Lookups;
 use super::network::{self, Host, address};
 use super::plan::{self, Fault, PlannedFault, Round};
 use super::replicas::{Copies, Values, compare_bytes, compare_values, latest_values, stored_batches};
@@ -75,7 +76,7 @@ fn inject_faults(brokers: Host, security: Option<Security>) {
         );
         match setting::<u8>("NONE") {
             Some(_) => std::thread::sleep(Duration::from_secs(1)),
-            None => test.run_round(&plan::next_round(&mut rng, brokers, is_synced)),
+            None => test.run_round(&plan::next_round(&mut rng, brokers, is_synced, test.security.is_none())),
         }
     }
     test.finish();
@@ -118,7 +119,9 @@ impl Test {
             settings.extend(security.iter().flat_map(|security| security.settings(id)));
             settings
         };
-        let layout = Layout { brokers: count, settings: &settings, ..Layout::default() };
+        // The certificates are for addresses.
+        let lookups = security.is_none().then_some(Lookups::Working);
+        let layout = Layout { brokers: count, lookups, settings: &settings, ..Layout::default() };
         let kind = if security.is_some() { "secured-brokers" } else { "brokers" };
         let brokers = Brokers::start(&format!("{count}-{kind}"), &layout)?;
         // A broker that knows the topics also knows these ACLs.
@@ -225,6 +228,7 @@ impl Test {
             Fault::FillDisk => self.brokers.disk(id).fill(0),
             Fault::HangDisk => self.brokers.disk(id).freeze(),
             Fault::SlowDisk { delay_ms } => self.brokers.disk(id).slow_down(Duration::from_millis(delay_ms)),
+            Fault::Lookups(lookups) => self.brokers.set_lookups(id, lookups),
             Fault::SlowLink { bytes_per_second } => network::limit(id, bytes_per_second),
             Fault::Cut { .. } => {
                 for (from, to) in links(id, &planned.fault) {
@@ -249,6 +253,7 @@ impl Test {
             }
             Fault::Pause => self.brokers.signal(id, Signal::CONT),
             Fault::FillDisk | Fault::HangDisk | Fault::SlowDisk { .. } => self.brokers.disk(id).restore(),
+            Fault::Lookups(_) => self.brokers.set_lookups(id, Lookups::Working),
             Fault::SlowLink { .. } => network::remove_limit(id),
             Fault::Cut { .. } => {
                 for link in links(id, &planned.fault) {

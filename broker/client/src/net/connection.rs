@@ -29,7 +29,7 @@ use tracing::debug;
 
 pub use self::exclusive::ExclusiveConnection;
 use self::login::{SaslSession, Transport};
-use super::{ApiVersionTable, ByteStream, Connector, NodeAddress, Security, tls};
+use super::{ApiVersionTable, ByteStream, Connector, NodeAddress, Route, Security, tls};
 use crate::backoff::after;
 use crate::error::ClientError;
 
@@ -166,14 +166,20 @@ impl Connection {
         options: &ConnectionOptions,
         handshake_timeout: Duration,
     ) -> Result<Self, ClientError> {
-        let ExclusiveConnection { codec, socket, session, correlation_id, .. } =
-            Box::pin(ExclusiveConnection::connect(address, options, handshake_timeout)).await?;
+        let connection = Box::pin(ExclusiveConnection::connect(address, options, handshake_timeout)).await?;
+        Ok(Self::share(connection, options))
+    }
+
+    /// Lets several callers use a connection that has just been opened with `options`.
+    #[must_use]
+    pub fn share(connection: ExclusiveConnection, options: &ConnectionOptions) -> Self {
+        let ExclusiveConnection { codec, socket, session, correlation_id, .. } = connection;
         let in_flight_max = options.in_flight_max.clamp(1, Semaphore::MAX_PERMITS);
         // Every queued request holds a permit, so the queue cannot overflow.
         let (outgoing, to_write) = mpsc::channel(in_flight_max);
         let (name, response_bytes_max) = (codec.address.to_string(), options.response_bytes_max);
         let task = tokio::spawn(exchange_frames(name, socket.stream, session, to_write, response_bytes_max));
-        Ok(Self {
+        Self {
             codec,
             request_timeout: options.request_timeout,
             outgoing,
@@ -182,7 +188,7 @@ impl Connection {
             last_used: Mutex::new(Instant::now()),
             throttled_until: Mutex::default(),
             task: task.abort_handle(),
-        })
+        }
     }
 
     /// The broker's API versions.
@@ -463,13 +469,20 @@ fn encode_frame<M: Message>(
 
 /// Tries all addresses of the host in order. Each has its share of the timeout, because packets to the first one,
 /// often an IPv6 address, may be dropped.
-async fn connect(address: &NodeAddress, options: &ConnectionOptions) -> Result<TcpStream, ClientError> {
+async fn connect(
+    address: &NodeAddress,
+    route: &Route,
+    options: &ConnectionOptions,
+) -> Result<TcpStream, ClientError> {
     let no_answer = |limit: Duration| format!("no answer in {} ms", limit.as_millis());
     let attempt = async {
-        let addresses = lookup_host((&*address.host, address.port))
-            .await
-            .map_err(|error| (format!("name lookup failed: {error}"), false))?;
-        let addresses: Vec<SocketAddr> = addresses.collect();
+        let addresses: Vec<SocketAddr> = match route {
+            Route::Current(addresses) | Route::Remembered(addresses, _) => addresses.clone(),
+            Route::ByName => lookup_host((&*address.host, address.port))
+                .await
+                .map_err(|error| (format!("name lookup failed: {error}"), false))?
+                .collect(),
+        };
         let timeout_per_address = options.connect_timeout / addresses.len().max(1) as u32;
         let mut last = ("the host name has no address".to_owned(), false);
         for address in addresses {
@@ -518,11 +531,12 @@ async fn connect_with(
 /// Opens the stream, with TLS if the options have it.
 async fn open_stream(
     address: &NodeAddress,
+    route: &Route,
     options: &ConnectionOptions,
     handshake_timeout: Duration,
 ) -> Result<Box<dyn ByteStream>, ClientError> {
     let stream: Box<dyn ByteStream> = match &options.connector {
-        None => Box::new(connect(address, options).await?),
+        None => Box::new(connect(address, route, options).await?),
         Some(connector) => connect_with(&**connector, address, options.connect_timeout).await?,
     };
     let Some(tls) = &options.security.tls else { return Ok(stream) };
@@ -636,6 +650,7 @@ async fn read_responses(
 
 /// Reads one frame and returns it without its length. Small frames are slices of a shared buffer. A large frame has
 /// its own buffer, so that a slice of it does not keep other frames in memory.
+/// All bytes stay in `buffer` until the frame is complete, so another call can continue one that was cancelled.
 async fn read_frame(
     reader: &mut (impl AsyncRead + Unpin),
     buffer: &mut BytesMut,
@@ -648,24 +663,30 @@ async fn read_frame(
             return Err(std::io::Error::other("the broker closed the connection"));
         }
     }
-    let length = buffer.get_i32();
+    let length = (&buffer[..]).get_i32();
     let length = usize::try_from(length).ok().filter(|length| *length <= bytes_max).ok_or_else(|| {
         std::io::Error::other(format!("a response of {length} bytes exceeds the limit of {bytes_max}"))
     })?;
-    if length <= buffer.len() {
+    let end = 4 + length;
+    if end <= buffer.len() {
+        buffer.advance(4);
         return Ok(buffer.split_to(length).freeze());
     }
+
     // With room for one more byte, the last read shows that the socket is empty. That saves a read that would find nothing.
-    let mut frame = BytesMut::with_capacity(length + 1);
-    frame.extend_from_slice(&buffer.split());
-    while frame.len() < length {
-        let room = (length + 1 - frame.len()) as u64;
-        if reader.take(room).read_buf(&mut frame).await? == 0 {
+    let mut small = std::mem::replace(buffer, BytesMut::with_capacity(end + 1));
+    buffer.extend_from_slice(&small.split());
+    while buffer.len() < end {
+        let room = (end + 1 - buffer.len()) as u64;
+        if reader.take(room).read_buf(buffer).await? == 0 {
             return Err(std::io::Error::other("the broker closed the connection within a response"));
         }
     }
-    buffer.extend_from_slice(&frame[length..]);
-    frame.truncate(length);
+
+    let mut frame = std::mem::replace(buffer, small);
+    buffer.extend_from_slice(&frame[end..]);
+    frame.truncate(end);
+    frame.advance(4);
     Ok(frame.freeze())
 }
 

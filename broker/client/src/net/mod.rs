@@ -4,6 +4,7 @@ mod connection;
 mod connector;
 mod issuer;
 mod pool;
+mod route;
 mod security;
 mod tls;
 
@@ -20,6 +21,7 @@ pub use connector::{ByteStream, Connecting, Connector};
 pub use issuer::{IssuerError, check_location, read_location};
 pub(crate) use pool::run_locked;
 pub use pool::{ConnectionKind, Pool};
+pub use route::{Dialer, Dialing, Route};
 pub use security::{Login, Security};
 pub(crate) use tls::HANDSHAKE_FAILED;
 pub use tls::Tls;

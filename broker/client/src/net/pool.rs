@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Connection, ConnectionOptions, NodeAddress};
+use super::{Connection, ConnectionOptions, Dialer, NodeAddress};
 use crate::backoff::{Backoff, Failures};
 use crate::config::ClientConfig;
 use crate::error::ClientError;
@@ -63,6 +63,7 @@ pub struct Pool {
     config: Arc<ClientConfig>,
     /// `None` if a TLS handshake has the same timeout as connecting.
     handshake_timeout: Option<Backoff>,
+    dialer: Option<Arc<dyn Dialer>>,
     /// `None` after the client was closed.
     slots: Mutex<Option<Slots>>,
 }
@@ -71,13 +72,19 @@ impl Pool {
     /// A pool without connections. It does not use `bootstrap_servers`.
     #[must_use]
     pub fn new(config: Arc<ClientConfig>) -> Self {
-        Self { config, handshake_timeout: None, slots: Mutex::new(Some(Slots::new())) }
+        Self { config, handshake_timeout: None, dialer: None, slots: Mutex::new(Some(Slots::new())) }
     }
 
     /// Gives TLS handshakes their own timeout, which grows each time that it expires.
     #[must_use]
     pub fn with_handshake_timeout(self, timeout: Backoff) -> Self {
         Self { handshake_timeout: Some(timeout), ..self }
+    }
+
+    /// Lets `dialer` open the connections.
+    #[must_use]
+    pub fn with_dialer(self, dialer: Arc<dyn Dialer>) -> Self {
+        Self { dialer: Some(dialer), ..self }
     }
 
     /// Returns the connection to a broker and opens it if necessary. Waits for the reconnect backoff after
@@ -101,6 +108,7 @@ impl Pool {
         }
         let (config, address) = (Arc::clone(&self.config), address.clone());
         let handshake_timeout = self.handshake_timeout;
+        let dialer = self.dialer.clone();
         run_locked(slot.lock_owned(), move |mut slot| async move {
             if let Some(connection) = slot.reusable(max_idle) {
                 return Ok(connection);
@@ -112,7 +120,13 @@ impl Pool {
             let (options, attempt) = (options(&config, &slot.failures), slot.slow_handshakes + 1);
             let handshake_timeout =
                 handshake_timeout.map_or(options.connect_timeout, |timeout| timeout.exact_wait(attempt));
-            let connected = Connection::open(address, &options, handshake_timeout).await;
+            let connected = match dialer {
+                None => Connection::open(address, &options, handshake_timeout).await,
+                Some(dialer) => {
+                    let dialed = dialer.dial(address, &options, handshake_timeout).await;
+                    dialed.map(|connection| Connection::share(connection, &options))
+                }
+            };
             let is_slow = connected.as_ref().is_err_and(ClientError::is_handshake_timeout);
             slot.slow_handshakes = if is_slow { attempt } else { 0 };
             match connected {

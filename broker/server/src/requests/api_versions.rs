@@ -70,7 +70,8 @@ pub(super) fn api_versions(
     }
 }
 
-/// A client that has reached another broker than it expects must start again with its bootstrap servers (KIP-1242).
+/// A client that has reached another broker than it expects must start again with its bootstrap servers (KIP-1242). Unlike in
+/// Kafka, controllers check this too, so that other nodes can use their last address while DNS fails.
 fn check(
     cluster_id: &str,
     node_id: i32,
@@ -83,11 +84,7 @@ fn check(
     }
     let is_misrouted =
         request.cluster_id.as_deref().is_some_and(|id| (id, request.node_id) != (cluster_id, node_id));
-    if is_misrouted && !context.session.is_for_controller {
-        Err(ErrorCode::REBOOTSTRAP_REQUIRED)
-    } else {
-        Ok(())
-    }
+    if is_misrouted { Err(ErrorCode::REBOOTSTRAP_REQUIRED) } else { Ok(()) }
 }
 
 fn entry(api_key: ApiKey) -> ApiVersion {

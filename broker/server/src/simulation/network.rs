@@ -66,6 +66,8 @@ struct HostState {
     paused: Option<Ports>,
     /// How long the process takes to read what arrives at some sockets.
     lag: Option<(Ports, Duration)>,
+    /// If set, each attempt to connect fails after this time.
+    lookup_failure: Option<Duration>,
     /// Once this disk has halted, the process sends nothing.
     disk: Option<SimDisk>,
 }
@@ -210,6 +212,12 @@ impl Network {
     pub(super) fn cut_port(&self, from: HostId, to: HostId, port: u16) {
         self.log(&format!("cut {from}>{to}:{port}"));
         self.state.lock().cuts.insert((from, to, Some(port)));
+    }
+
+    /// Makes each new connection of a host fail after `delay`, as without DNS. Its open connections continue.
+    pub(super) fn fail_lookups(&self, host: HostId, delay: Duration) {
+        self.log(&format!("fail lookups {host} {delay:?}"));
+        self.state.lock().hosts.entry(host).or_default().lookup_failure = Some(delay);
     }
 
     /// Limits the rate of each connection from one host to another one.
@@ -375,6 +383,13 @@ impl Process {
     }
 
     async fn connect(self, address: SocketAddr) -> io::Result<Socket> {
+        let lookup_failure =
+            self.network.state.lock().hosts.get(&self.host).and_then(|host| host.lookup_failure);
+        if let Some(delay) = lookup_failure {
+            tokio::time::sleep(delay).await;
+            return Err(io::Error::other("the name lookup has failed"));
+        }
+
         let IpAddr::V4(ip) = address.ip() else { return Err(ErrorKind::AddrNotAvailable.into()) };
         let to = ip.octets()[3];
         self.network.travel(self.host, to, Some(address.port())).await;

@@ -32,6 +32,7 @@ pub(super) fn spawn(tasks: &Tasks, services: &Arc<Services>) {
     services.partitions.clock().await_others();
     tasks.spawn(maintain_logs(Arc::clone(services)));
     tasks.spawn(maintain_metadata(Arc::clone(services)));
+    tasks.spawn(look_up_other_nodes(Arc::clone(services)));
     tasks.spawn(flush_logs(Arc::clone(services)));
     if services.config.load().log.cleaner.enabled {
         tasks.spawn(compact_logs(Arc::clone(services)));
@@ -160,6 +161,33 @@ async fn maintain_metadata(services: Arc<Services>) {
     loop {
         tokio::time::sleep(METADATA_INTERVAL).await;
         maintain(&services).await;
+    }
+}
+
+/// Keeps the last address of each node current. After a failover, this node needs some to which it has never connected.
+async fn look_up_other_nodes(services: Arc<Services>) {
+    loop {
+        let mut nodes = Vec::new();
+        nodes.extend(
+            services.quorum.voters().keys.iter().filter_map(|voter| services.quorum.address(voter.id)),
+        );
+        let image = services.metadata.load();
+        nodes.extend(
+            image
+                .brokers
+                .keys()
+                .filter(|id| image.is_active(**id))
+                .filter_map(|id| services.peers.address(&image, *id)),
+        );
+        drop(image);
+
+        let mut hosts = HashSet::new();
+        for node in nodes {
+            if node.id != Some(services.quorum.node_id()) && hosts.insert(Arc::clone(&node.host)) {
+                services.peers.resolve(&node).await;
+            }
+        }
+        next_tick(METADATA_INTERVAL).await;
     }
 }
 

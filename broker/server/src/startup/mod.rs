@@ -366,6 +366,7 @@ fn open_services(
         ..VotersRecordVoter::default()
     };
     let (metadata_tasks, cluster_id) = (Tasks::default(), logs.cluster_id());
+    peers.set_cluster_id(cluster_id);
     let quorum = Quorum::open(
         &settings.cluster.quorum,
         &settings.log.metadata,

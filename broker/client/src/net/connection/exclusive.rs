@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use millrace_protocol::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use millrace_protocol::messages::api_versions_v5;
 use millrace_protocol::{ApiKey, ErrorCode, Message, Request};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, Sleep, sleep, timeout};
@@ -18,10 +19,11 @@ use super::{
 };
 use crate::backoff::after;
 use crate::error::ClientError;
-use crate::net::{ApiVersionTable, ByteStream, Login, NodeAddress, tls};
+use crate::net::{ApiVersionTable, ByteStream, Login, NodeAddress, Route, tls};
 
 /// A connection for a single caller. Unlike a [`Connection`](super::Connection), it has no task and no queues, and notices only
-/// during a request that the broker has closed it. After a request has timed out or was cancelled, all further ones fail.
+/// during a request that the broker has closed it. After a request has timed out or was cancelled, all further ones fail
+/// until [`ExclusiveConnection::recover`] succeeds.
 #[non_exhaustive]
 pub struct ExclusiveConnection {
     pub(super) codec: Codec,
@@ -40,6 +42,8 @@ pub(super) struct Socket {
     response_bytes_max: usize,
     /// Whether a request has begun, and its response has not been read.
     is_in_request: bool,
+    /// The correlation id of that request, once all of it is written.
+    awaited: Option<i32>,
 }
 
 impl ExclusiveConnection {
@@ -52,12 +56,26 @@ impl ExclusiveConnection {
         options: &ConnectionOptions,
         handshake_timeout: Duration,
     ) -> Result<Self, ClientError> {
+        Self::connect_via(address, &Route::ByName, options, handshake_timeout).await
+    }
+
+    /// As [`ExclusiveConnection::connect`], to the addresses of `route`.
+    ///
+    /// # Errors
+    /// Also [`ClientError::Unreachable`] if the node at a remembered address does not confirm who it is.
+    pub async fn connect_via(
+        address: NodeAddress,
+        route: &Route,
+        options: &ConnectionOptions,
+        handshake_timeout: Duration,
+    ) -> Result<Self, ClientError> {
         let socket = Socket {
-            stream: open_stream(&address, options, handshake_timeout).await?,
+            stream: open_stream(&address, route, options, handshake_timeout).await?,
             buffer: BytesMut::new(),
             read_bytes: READ_BYTES_MIN,
             response_bytes_max: options.response_bytes_max,
             is_in_request: false,
+            awaited: None,
         };
         let mut connection = Self {
             codec: Codec {
@@ -71,7 +89,10 @@ impl ExclusiveConnection {
             request_timeout: options.request_timeout,
             timer: Box::pin(sleep(options.request_timeout)),
         };
-        connection.codec.versions = connection.negotiate().await?;
+        connection.codec.versions = match route {
+            Route::ByName | Route::Current(_) => connection.negotiate().await?,
+            Route::Remembered(_, cluster_id) => connection.confirm_identity(cluster_id).await?,
+        };
         if let Some(login) = &options.security.sasl {
             // Boxed, so that it needs no memory in other connections.
             Box::pin(connection.log_in(login)).await?;
@@ -99,6 +120,13 @@ impl ExclusiveConnection {
         let version = self.codec.version_of::<R>(options)?;
         let response = self.exchange(R::API_KEY, version, options, &request).await?;
         self.codec.decode(R::API_KEY, version, response)
+    }
+
+    /// Waits for the response to a cancelled request, and discards it. Returns whether another request can follow. The caller
+    /// limits the time.
+    pub async fn recover(&mut self) -> bool {
+        let may_be_in_login = self.session.as_ref().is_some_and(|session| session.is_due(Instant::now()));
+        !self.socket.is_in_request || !may_be_in_login && self.socket.receive().await.is_ok()
     }
 
     /// Sends a request and returns the bytes of the response.
@@ -143,26 +171,75 @@ impl ExclusiveConnection {
     /// responds in version 0 with its versions (KIP-511).
     async fn negotiate(&mut self) -> Result<ApiVersionTable, ClientError> {
         let api = ApiKey::ApiVersions;
-        let options = RequestOptions::with_timeout(self.request_timeout);
         let request = ApiVersionsRequest {
             client_software_name: "millrace".to_owned(),
             client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
         };
         let mut version = ApiVersionsRequest::VERSIONS.last;
         for _ in 0..2 {
-            let response = self.exchange(api, version, options, &request).await?;
-            // The error code follows the correlation id in all versions.
-            let unsupported = response.get(4..6) == Some(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes()[..]);
-            let response: ApiVersionsResponse =
-                self.codec.decode(api, if unsupported { 0 } else { version }, response)?;
+            let response = self.api_versions(&request, version).await?;
             let versions = ApiVersionTable::from_response(&response);
-            if !unsupported {
+            if response.error_code != ErrorCode::UNSUPPORTED_VERSION {
                 ClientError::check(api, response.error_code, self.codec.address.to_string())?;
                 return Ok(versions);
             }
             version = versions.usable_up_to(api, version).unwrap_or(0);
         }
         Err(self.codec.unsupported(api, Some("it rejects the version that it advertised".to_owned())))
+    }
+
+    /// Requests the API versions from exactly the expected node (KIP-1242). Some listeners accept any id, such as those of
+    /// Kafka's controllers, so the node must first refuse a wrong one.
+    async fn confirm_identity(&mut self, cluster_id: &str) -> Result<ApiVersionTable, ClientError> {
+        let address = self.codec.address.host_and_port();
+        let unconfirmed = |reason: &str| ClientError::Unreachable {
+            address: address.clone(),
+            reason: reason.to_owned(),
+            refused: false,
+        };
+        let node_id = self
+            .codec
+            .address
+            .id
+            .filter(|id| *id >= 0)
+            .ok_or_else(|| unconfirmed("its node id is not known"))?;
+
+        let refusal = self.ask_for_node(cluster_id, node_id ^ 1).await?;
+        if refusal.error_code != ErrorCode::REBOOTSTRAP_REQUIRED {
+            return Err(unconfirmed("the node at its last address does not confirm its id"));
+        }
+
+        let response = self.ask_for_node(cluster_id, node_id).await?;
+        if response.error_code.is_err() {
+            return Err(unconfirmed("another node has its last address"));
+        }
+        Ok(ApiVersionTable::from_response(&response))
+    }
+
+    async fn ask_for_node(
+        &mut self,
+        cluster_id: &str,
+        node_id: i32,
+    ) -> Result<ApiVersionsResponse, ClientError> {
+        let request = api_versions_v5::ApiVersionsRequest {
+            client_software_name: "millrace".to_owned(),
+            client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            cluster_id: Some(cluster_id.to_owned()),
+            node_id,
+        };
+        self.api_versions(&request, api_versions_v5::ApiVersionsRequest::VERSIONS.last).await
+    }
+
+    async fn api_versions<M: Message>(
+        &mut self,
+        request: &M,
+        version: i16,
+    ) -> Result<ApiVersionsResponse, ClientError> {
+        let options = RequestOptions::with_timeout(self.request_timeout);
+        let response = self.exchange(ApiKey::ApiVersions, version, options, request).await?;
+        // The error code follows the correlation id in all versions.
+        let unsupported = response.get(4..6) == Some(&ErrorCode::UNSUPPORTED_VERSION.0.to_be_bytes()[..]);
+        self.codec.decode(ApiKey::ApiVersions, if unsupported { 0 } else { version }, response)
     }
 
     async fn log_in(&mut self, login: &Arc<Login>) -> Result<(), ClientError> {
@@ -192,6 +269,14 @@ impl Transport for Socket {
         self.stream.write_all(frame).await?;
         // TLS keeps the end of the frame if the socket is full.
         self.stream.flush().await?;
+        self.awaited = Some(correlation_id);
+        self.receive().await
+    }
+}
+
+impl Socket {
+    async fn receive(&mut self) -> io::Result<Bytes> {
+        let correlation_id = self.awaited.ok_or_else(|| io::Error::other("the request is incomplete"))?;
         let response =
             read_frame(&mut self.stream, &mut self.buffer, self.read_bytes, self.response_bytes_max).await?;
         if !response.starts_with(&correlation_id.to_be_bytes()) || !self.buffer.is_empty() {
@@ -200,6 +285,7 @@ impl Transport for Socket {
         // A small response takes one read. The start of a large one is copied to a buffer of its own.
         self.read_bytes = if response.len() < READ_BYTES_MAX { READ_BYTES_MAX } else { READ_BYTES_MIN };
         self.is_in_request = false;
+        self.awaited = None;
         Ok(response)
     }
 }

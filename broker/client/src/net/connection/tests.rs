@@ -130,7 +130,23 @@ async fn a_connection_to_a_machine_that_is_gone_ends() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address =
         NodeAddress { id: None, host: "localhost".into(), port: listener.local_addr().unwrap().port() };
-    let stream = connect(&address, &ConnectionOptions::default()).await.unwrap();
+    let stream = connect(&address, &Route::ByName, &ConnectionOptions::default()).await.unwrap();
     // The system closes it if sent data is not acknowledged within `request.timeout.ms`.
     assert_eq!(rustix::net::sockopt::tcp_user_timeout(&stream), Ok(30_000));
+}
+
+#[tokio::test]
+async fn a_read_can_be_cancelled_after_any_byte() {
+    let sent = b"\0\0\0\x05first\0\0\0\x04next";
+    for cut in 0..9 {
+        let (mut broker, mut client) = tokio::io::duplex(64);
+        let mut buffer = BytesMut::new();
+        broker.write_all(&sent[..cut]).await.unwrap();
+        assert!(read_frame(&mut client, &mut buffer, 8, 100).now_or_never().is_none());
+
+        broker.write_all(&sent[cut..]).await.unwrap();
+        for expected in ["first", "next"] {
+            assert_eq!(read_frame(&mut client, &mut buffer, 8, 100).await.unwrap(), expected);
+        }
+    }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_client::ClientError;
-use millrace_client::net::{ConnectionKind, NodeAddress};
+use millrace_client::net::ConnectionKind;
 use millrace_metadata::controller::ControllerApi;
 use millrace_network::Identity;
 use millrace_protocol::messages::broker_heartbeat_v2::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
@@ -200,8 +200,6 @@ impl ControllerChannel {
     ) -> Result<R::Response, ControllerError> {
         let ActiveController { quorum, peers, .. } = &*self.local;
         let address = quorum.address(controller).ok_or(ControllerError::NotController)?;
-        // Without the id, these connections are separate from those for the partitions of the same node.
-        let address = NodeAddress { id: None, ..address };
         let is_replaced = async {
             let _ = quorum.wait_for(|status| status.leader != Some(controller)).await;
             tokio::time::sleep(LATE_RESPONSE_MAX).await;

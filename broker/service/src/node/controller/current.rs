@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use millrace_client::net::{ConnectionKind, NodeAddress};
+use millrace_client::net::ConnectionKind;
 use millrace_metadata::image::{CLUSTER_METADATA_TOPIC, CLUSTER_METADATA_TOPIC_ID, ClusterImage};
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
@@ -73,7 +73,7 @@ impl ControllerChannel {
         let mut response = if voter == quorum.node_id() {
             quorum.fetch(&request).await
         } else {
-            let address = NodeAddress { id: None, ..quorum.address(voter)? };
+            let address = quorum.address(voter)?;
             peers.call_controller(&address, ConnectionKind::Shared, request, CALL_TIMEOUT).await.ok()?
         };
         Some(response.responses.pop()?.partitions.pop()?.current_leader.leader_epoch)
