@@ -72,6 +72,10 @@ pub struct UserSpec {
     /// it, and follows its changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub password_from: Option<PasswordSource>,
+    /// Whether a new password closes the connections that have logged in with an earlier one (default: false). Set it
+    /// before you replace a password that has leaked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub close_connections_on_rotation: Option<bool>,
     /// Name of the Secret that the operator writes for clients (default: NAME-kafka). Cannot change.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253), regex(pattern = crate::schema::OBJECT_NAME))]

@@ -40,6 +40,8 @@ pub(crate) enum ConnectionError {
     Rejected(String),
     #[error("{0}")]
     Closed(String),
+    #[error("the password of its login is revoked")]
+    Revoked,
     #[error("idle for {0:?}")]
     Idle(Duration),
     #[error("the client has not read its responses for {0:?}")]
@@ -50,7 +52,7 @@ impl ConnectionError {
     /// Whether this is part of normal operation: a client has disconnected, or was idle.
     pub(crate) fn is_expected(&self) -> bool {
         let error = match self {
-            Self::Idle(_) | Self::Closed(_) => return true,
+            Self::Idle(_) | Self::Closed(_) | Self::Revoked => return true,
             Self::Frame(FrameError::Io(error)) | Self::Io(error) => error,
             _ => return false,
         };
@@ -142,6 +144,23 @@ impl<H: Handler> Connection<H> {
     pub(crate) async fn run(mut self, shutdown: &CancellationToken) -> Result<(), ConnectionError> {
         // Each check of a token takes its lock, and all connections share the parent.
         let shutdown = &shutdown.child_token();
+        if self.is_login_due() {
+            Box::pin(self.log_in(shutdown)).await?;
+        }
+
+        let Some(revoked) = self.sasl.as_ref().and_then(|sasl| sasl.revoked.clone()) else {
+            return self.serve(shutdown).await;
+        };
+        tokio::select! {
+            biased;
+            () = revoked.cancelled() => {}
+            served = self.serve(shutdown) => return served,
+        }
+        Box::pin(self.answer_password_change()).await;
+        Err(ConnectionError::Revoked)
+    }
+
+    async fn serve(&mut self, shutdown: &CancellationToken) -> Result<(), ConnectionError> {
         let mut cancelled = pin!(shutdown.cancelled());
         // Moving a timer to a later time takes no lock, unlike replacing it.
         let mut idle_timer = pin!(sleep(self.idle_max));

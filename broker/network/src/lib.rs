@@ -14,6 +14,7 @@ mod peers;
 mod refusals;
 mod resolver;
 mod response;
+mod revocations;
 mod send;
 mod session;
 mod stream;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use millrace_metadata::image::UsersImage;
 use parking_lot::Mutex;
 
 use crate::client_sockets::ClientSockets;
@@ -93,6 +94,11 @@ impl Connections {
     /// Ends the connections of all clients, also those that are not accepted yet. Works while their tasks are blocked.
     pub fn close_clients(&self) {
         self.client_sockets.close_all();
+    }
+
+    /// Ends the connections and HTTP requests whose passwords `users` has revoked. Call it after each change of the metadata.
+    pub fn follow_users(&self, users: &UsersImage) {
+        self.logins.revocations.follow(users);
     }
 
     /// Counts a new connection, unless it exceeds a limit.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use crate::revocations::Revocations;
 use crate::{ByteBudget, TokenVerifier};
 
 /// How long a login can take.
@@ -46,6 +47,7 @@ pub(crate) struct Logins {
     pub(crate) budget: ByteBudget,
     /// Derives keys for PLAIN, and verifies tokens.
     pub(crate) cpu_pool: CpuPool,
+    pub(crate) revocations: Revocations,
     next_number: AtomicU64,
     /// By listener, the oldest first. A cancelled token closes its connection.
     pending: Mutex<HashMap<Arc<str>, BTreeMap<u64, CancellationToken>>>,
@@ -73,6 +75,7 @@ impl Logins {
         Self {
             budget: ByteBudget::new(BUDGET_BYTES),
             cpu_pool: CpuPool::new(cores.div_ceil(2)),
+            revocations: Revocations::default(),
             next_number: AtomicU64::new(0),
             pending: Mutex::default(),
             logged: Mutex::default(),

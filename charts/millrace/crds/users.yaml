@@ -101,6 +101,9 @@ spec:
                     rule: 'self.resource == ''Cluster'' ? (!has(self.name) && !has(self.prefix)) : (has(self.name) != has(self.prefix))'
                 maxItems: 256
                 type: array
+              closeConnectionsOnRotation:
+                description: 'Whether a new password closes the connections that have logged in with an earlier one (default: false). Set it before you replace a password that has leaked.'
+                type: boolean
               clusterRef:
                 description: BrokerCluster that the user logs in to. Cannot change.
                 properties:

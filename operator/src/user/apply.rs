@@ -9,7 +9,7 @@ use millrace_protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
 };
 use millrace_protocol::{ApiKey, ErrorCode};
-use millrace_security::sasl::{ITERATIONS_DEFAULT, SaltedPassword, ScramHash};
+use millrace_security::sasl::{SaltedPassword, ScramHash};
 
 use super::plan::{UserChange, UserObservation, plan};
 use super::secret::{ClientSettings, Credential};
@@ -60,7 +60,18 @@ pub async fn apply(
     admin: &Admin,
     user: &ValidatedUser,
     settings: &ClientSettings,
+    observed: UserObservation,
+) -> ApplyOutcome {
+    apply_with(admin, user, settings, observed, false).await
+}
+
+/// As [`apply`]. With `closes_connections`, a new password closes the connections of earlier ones.
+pub async fn apply_with(
+    admin: &Admin,
+    user: &ValidatedUser,
+    settings: &ClientSettings,
     mut observed: UserObservation,
+    closes_connections: bool,
 ) -> ApplyOutcome {
     let mut outcome = ApplyOutcome::default();
     if matches!(settings.credential, Credential::Password(_)) {
@@ -78,7 +89,9 @@ pub async fn apply(
         }
     }
     for change in plan(user, &observed) {
-        if let Err(error) = execute(admin, &user.name, &settings.credential, &change).await {
+        if let Err(error) =
+            execute(admin, &user.name, &settings.credential, &change, closes_connections).await
+        {
             return ApplyOutcome { error: Some(error), ..outcome };
         }
         outcome.applied.push(change);
@@ -96,11 +109,12 @@ pub(super) async fn execute(
     name: &str,
     credential: &Credential,
     change: &UserChange,
+    closes_connections: bool,
 ) -> Result<(), ClientError> {
     match change {
         UserChange::SetPassword(hash) => {
             let Credential::Password(password) = credential else { return Ok(()) };
-            let salted = SaltedPassword::new(*hash, password.expose(), ITERATIONS_DEFAULT);
+            let salted = SaltedPassword::replacement(*hash, password.expose(), closes_connections);
             admin.set_password(name, &salted.map_err(ClientError::Usage)?).await
         }
         UserChange::DeletePassword(hash) => delete_password(admin, name, *hash).await,

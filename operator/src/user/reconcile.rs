@@ -18,7 +18,7 @@ use millrace_metadata::acls::AclFilter;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use super::apply::{self, apply, observe};
+use super::apply::{self, apply_with, observe};
 use super::leftovers;
 use super::plan::{UserChange, restrictions};
 use super::polling::PolledSecrets;
@@ -267,7 +267,7 @@ impl UserReconciler<'_> {
         }
         let existing = acls::describe(admin, &acls::of_principal(principal(&user.name))).await?;
         for change in restrictions(&user.acls, &existing) {
-            apply::execute(admin, &user.name, &Credential::External, &change).await?;
+            apply::execute(admin, &user.name, &Credential::External, &change, false).await?;
             self.event(change.reason(), change.to_string()).await;
         }
         Ok(())
@@ -336,7 +336,8 @@ impl UserReconciler<'_> {
         let refusal = self.with_scope(&entity.cluster, cluster, |scope| {
             scope.restrict(&mut user, &observed.acls, &defaults)
         });
-        let outcome = apply(admin, &user, &settings, observed).await;
+        let closes_connections = self.object.spec.close_connections_on_rotation == Some(true);
+        let outcome = apply_with(admin, &user, &settings, observed, closes_connections).await;
         // Last, so that a pod that waits for the Secret can log in at once.
         let written = self.write_secret(secret, &settings.files(), false).await;
         for change in &outcome.applied {

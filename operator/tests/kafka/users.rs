@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_client::{
-    Admin, ClientError, CommittedOffset, ProducerConfig, Record, TopicPartition, TransactionalProducer,
+    Admin, Client, ClientConfig, ClientError, CommittedOffset, ProducerConfig, Record, TopicPartition,
+    TransactionalProducer,
 };
 use millrace_operator::certificates::ClientAccess;
 use millrace_operator::kafka::connect::connect;
 use millrace_operator::metrics::now_seconds;
 use millrace_operator::resource::ObjectKey;
-use millrace_operator::user::apply::{ApplyOutcome, apply, observe, remove};
+use millrace_operator::user::apply::{ApplyOutcome, apply_with, observe, remove};
 use millrace_operator::user::plan::{UserChange, UserObservation};
 use millrace_operator::user::secret::{ClientSettings, Files};
 use millrace_operator::user::validate::validate;
@@ -82,12 +83,20 @@ impl Secured {
 
     /// Reconciles the User `shop/NAME` of a cluster in another namespace, and updates `secret`.
     fn try_reconcile(&self, name: &str, spec: &str, secret: &mut Files) -> ApplyOutcome {
-        let spec = serde_yaml::from_str(&format!("{{clusterRef: {{name: main, namespace: infra}}, {spec}}}"))
-            .unwrap();
+        let spec: millrace_crds::UserSpec =
+            serde_yaml::from_str(&format!("{{clusterRef: {{name: main, namespace: infra}}, {spec}}}"))
+                .unwrap();
         let user = validate(&ObjectKey::new("shop", name), &spec).unwrap();
         let settings = ClientSettings::new(&user, &self.access, secret, now_seconds() as u64).unwrap();
         *secret = settings.files();
-        self.runtime.block_on(apply(&self.admin, &user, &settings, self.observe(name)))
+        let closes_connections = spec.close_connections_on_rotation == Some(true);
+        self.runtime.block_on(apply_with(
+            &self.admin,
+            &user,
+            &settings,
+            self.observe(name),
+            closes_connections,
+        ))
     }
 
     fn reconcile(&self, name: &str, spec: &str, secret: &mut Files) -> Vec<UserChange> {
@@ -134,6 +143,7 @@ fn users_on_a_secured_broker() {
     the_example_for_streams_allows_only_its_own_transactions(&cluster);
     a_password_of_someone_else_is_replaced_or_deleted(&cluster);
     only_the_users_own_rights_are_changed_and_removed(&cluster);
+    a_new_password_closes_connections_on_request(&cluster);
     settled_users_cause_no_writes(&cluster, 4);
     a_login_that_fails_is_reported_and_does_not_delay_acls(&mut cluster);
 }
@@ -197,6 +207,25 @@ fn a_password_of_someone_else_is_replaced_or_deleted(cluster: &Secured) {
     assert_eq!(changes, ScramHash::ALL.map(UserChange::DeletePassword));
     let refused = cluster.client(&before, "topics list");
     assert!(refused.err.contains("SASL_AUTHENTICATION_FAILED"), "{}", refused.err);
+}
+
+fn a_new_password_closes_connections_on_request(cluster: &Secured) {
+    let mut secret = Files::new();
+    cluster.reconcile("leaked", "", &mut secret);
+    let lines = secret["client.properties"].expose().lines().filter_map(|line| line.split_once('='));
+    let config =
+        ClientConfig::from_properties(lines.map(|(key, value)| (key, value.replace("\\n", "\n")))).unwrap();
+    let application = cluster.runtime.block_on(async { Admin::new(Client::new(config).unwrap()) });
+    let request = || cluster.runtime.block_on(application.describe_cluster());
+    request().unwrap();
+
+    let closing = "closeConnectionsOnRotation: true";
+    assert_eq!(cluster.reconcile("leaked", closing, &mut secret), []);
+    cluster.reconcile("leaked", "", &mut Files::new());
+    request().unwrap();
+
+    cluster.reconcile("leaked", closing, &mut Files::new());
+    assert_eq!(request().unwrap_err().code(), Some(ErrorCode::SASL_AUTHENTICATION_FAILED));
 }
 
 fn only_the_users_own_rights_are_changed_and_removed(cluster: &Secured) {

@@ -192,6 +192,26 @@ def test_a_user_is_changed_gets_a_new_password_and_is_deleted(secured, millrace)
     secured.wait_for("secret billing-kafka", "is deleted", lambda found: found is None)
 
 
+def test_a_rotation_on_request_and_a_deletion_revoke_logins(secured: KafkaNamespace, millrace: Callable[..., Done]) -> None:
+    def audited(event: str) -> int:
+        return sum(event in line and "User:leaked" in line for line in secured.kubectl("logs main-broker-0").splitlines())
+
+    def rotate(part: str) -> None:
+        commands = readme_commands(part, "broker/docs/kubernetes/users.md")
+        secured.shell.run(commands.replace("kubectl", "kubectl -n users").replace("billing", "leaked"))
+        assert visible(millrace, secret(secured, "leaked")) == {"other"}
+
+    secured.apply(user("leaked", consume=[{"topic": "other"}]))
+    secured.wait_ready("user/leaked")
+    rotate("password")
+    assert audited("logged in") > 0 and audited("logins revoked") == 0
+
+    rotate("leak")
+    revoked = until("the broker has revoked the logins", lambda: audited("logins revoked"))
+    secured.kubectl("delete user leaked --timeout=30s")
+    until("the broker has revoked the new logins too", lambda: audited("logins revoked") > revoked)
+
+
 def test_the_secret_of_another_application_is_left_alone(secured, millrace):
     secured.kubectl("create secret generic taken-kafka --from-literal=password=theirs")
     before = secured.get("secret taken-kafka")

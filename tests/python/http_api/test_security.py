@@ -15,7 +15,7 @@ from harness.credentials import AUTHORIZER, Issuer, create_ca, issue, jaas, metr
 from harness.paths import MILLRACE
 from harness.ports import free_port
 
-from .support import DEAD_LETTERS, Api, basic, records, reply_on, started, until
+from .support import DEAD_LETTERS, Api, Cluster, basic, records, reply_on, started, until
 
 LARGE = {"records": [{"key": str(it), "value": "a" * 10_000} for it in range(90)]}
 READ = "/topics/t/partitions/0/records?offset=0"
@@ -161,6 +161,30 @@ def test_a_waiting_worker_gets_no_job_after_its_permission_ends(secured):
         everywhere(worker, 403, "/queues/wait/receive", {"topic": "wait"})
         secured.ok("/topics/wait", records("after"))
         assert reply_on(connection).json["records"] == []
+
+
+@pytest.mark.parametrize(("name", "command"), [("deleted", "delete --yes"), ("rotated", "create --replace --close-connections")])
+def test_a_revoked_password_ends_its_requests_on_every_broker(secured: Cluster, name: str, command: str) -> None:
+    worker, receive = new_user(secured, name), f"/queues/{name}/receive"
+    secured.ok(f"/topics/{name}", records("before"))
+    acl(secured, "--add", name, "All", "--topic", name, "--group", name)
+    [job] = until(lambda: worker.call(receive, {"topic": name})[1].get("records"))
+    secured.ok(f"/queues/{name}/acknowledge", {"accept": [job["receipt"]]})
+    everywhere(worker, 200, receive, {"topic": name})
+
+    with ExitStack() as stack:
+        polls = [stack.enter_context(worker.connect(broker)) for broker in range(len(secured.ports))]
+        for connection in polls:
+            worker.send(connection, receive, {"topic": name, "waitMs": 20_000})
+        upload = stack.enter_context(worker.connect())
+        worker.send(upload, f"/topics/{name}", "half", "text/plain", headers={"Content-Length": "8"})
+        secured.command("users", *command.split(), name)
+        for reply in map(reply_on, [*polls, upload]):
+            assert (reply.status, reply.json["message"]) == (401, "The password was deleted or replaced during the request.")
+
+    secured.ok(f"/topics/{name}", records("after"))
+    [job] = until(lambda: secured.ok(receive, {"topic": name})["records"])
+    assert job["value"] == "after"
 
 
 def test_a_quota_limits_only_its_user(secured):

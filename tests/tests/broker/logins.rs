@@ -14,6 +14,8 @@ use millrace_security::Secret;
 use millrace_security::sasl::{Login, Mechanism};
 use millrace_tests::{Connection, Kafka, Millrace, http_get, local_address, metric, paths, until};
 
+mod revocation;
+
 const SCRAM: &str = "SCRAM-SHA-512";
 const ADMIN: &str = "sasl.scram.initial.users=SCRAM-SHA-512=[name=admin,password=admin-secret]";
 const PLAIN_MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
@@ -337,6 +339,15 @@ fn nodes_log_in_to_each_other_and_renew_their_sessions() {
     let logins = || https.iter().filter_map(|address| metric(*address, &series)).sum::<f64>();
     let before = logins();
     until("sessions are renewed", || (logins() >= before + 4.0).then_some(()));
+
+    let password = admin(0, "users create leaver", "").unwrap();
+    let mut connections = clients.map(Connection::open);
+    for connection in &mut connections {
+        assert_eq!(log_in(connection, SCRAM, "leaver", password.trim()).0.error_code, ErrorCode::NONE);
+    }
+    admin(0, "users delete leaver --yes", "").unwrap();
+    connections.iter_mut().for_each(Connection::wait_until_closed);
+
     admin(2, "produce orders", "three\n").unwrap();
     for log in brokers.map(|broker| broker.process.output()) {
         assert!(!log.contains("has expired") && !log.contains("wrong password"), "{log}");

@@ -9,7 +9,7 @@ use millrace_protocol::messages::describe_user_scram_credentials::{
     DescribeUserScramCredentialsRequest, UserName,
 };
 use millrace_security::Secret;
-use millrace_security::sasl::{ITERATIONS_DEFAULT, SaltedPassword, ScramHash, random_text};
+use millrace_security::sasl::{SaltedPassword, ScramHash, random_text};
 use serde::Serialize;
 use serde_json::json;
 
@@ -30,6 +30,9 @@ pub(super) struct CreateArgs {
     /// Replace the password if the user exists
     #[arg(long)]
     replace: bool,
+    /// Also close the user's open connections, as after a leak
+    #[arg(long, requires = "replace")]
+    close_connections: bool,
 }
 
 #[derive(Debug, Clone, Args)]
@@ -81,7 +84,7 @@ pub(super) async fn create(
     args: CreateArgs,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let CreateArgs { name, password_file, replace } = args;
+    let CreateArgs { name, password_file, replace, close_connections } = args;
     if !replace && users(session).await?.iter().any(|user| user.name == name) {
         return Err(Failure::new(format!("user {name} already exists")).hint("--replace sets a new password"));
     }
@@ -90,7 +93,10 @@ pub(super) async fn create(
         Some(path) => read_password(path, screen)?,
     };
     for hash in ScramHash::ALL {
-        let salted = SaltedPassword::new(hash, &password, ITERATIONS_DEFAULT).map_err(Failure::new)?;
+        // Only the last change closes connections, because this command may use one of them.
+        let closes_connections = close_connections && ScramHash::ALL.last() == Some(&hash);
+        let salted =
+            SaltedPassword::replacement(hash, &password, closes_connections).map_err(Failure::new)?;
         session.admin().set_password(&name, &salted).await?;
     }
     wait_until_visible(session, &name, ScramHash::ALL.len()).await;
@@ -144,14 +150,16 @@ pub(super) async fn delete(
         return Err(Failure::new(format!("user {name} does not exist")).suggest(&name, names));
     };
     screen.confirm(&format!("Delete user {name}?"), yes)?;
-    for hash in user.mechanisms.iter().filter_map(|name| ScramHash::from_name(name)) {
+    let mut hashes = Vec::from_iter(user.mechanisms.iter().filter_map(|name| ScramHash::from_name(name)));
+    hashes.sort_by_key(|hash| session.logs_in_with(&name, *hash));
+    for hash in hashes {
         session.admin().delete_password(&name, hash).await?;
     }
     wait_until_visible(session, &name, 0).await;
     if screen.is_json() {
         screen.json(user);
     } else {
-        screen.line(format!("Deleted user {name}. Its ACLs and its open connections remain."));
+        screen.line(format!("Deleted user {name}. Its ACLs remain."));
     }
     warn_of_periodic_jobs(session, &name, screen).await;
     Ok(())

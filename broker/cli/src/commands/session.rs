@@ -14,6 +14,7 @@ use millrace_client::{
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_cluster::DescribeClusterRequest;
 use millrace_protocol::messages::metadata::MetadataRequest;
+use millrace_security::sasl::{Mechanism, ScramHash};
 use tokio::time::{sleep, timeout};
 
 use super::connection::ConnectionArgs;
@@ -224,6 +225,12 @@ impl Session {
 
     pub(crate) fn unreachable(&self) -> &BTreeSet<i32> {
         &self.unreachable
+    }
+
+    /// Whether deleting this credential would end the login of this command.
+    pub(crate) fn logs_in_with(&self, user: &str, hash: ScramHash) -> bool {
+        let login = self.client().config().security.sasl.as_ref();
+        login.is_some_and(|login| login.user() == user && login.mechanism() == Mechanism::Scram(hash))
     }
 
     pub(crate) fn admin(&self) -> &Admin {

@@ -387,11 +387,18 @@ async fn alter_user(
         _ => return Err(Failure::usage("only a single user with a name can have SCRAM credentials")),
     };
     let session = args.client.connect(io).await?;
-    for hash in deleted {
+    // The command's own login must last until its final request.
+    let (own, others): (Vec<_>, Vec<_>) = deleted.partition(|hash| session.logs_in_with(name, *hash));
+    for hash in others {
         session.admin().delete_password(name, hash).await?;
     }
     for password in &added {
         session.admin().set_password(name, password).await?;
+    }
+    for hash in own {
+        if added.iter().all(|password| password.hash != hash) {
+            session.admin().delete_password(name, hash).await?;
+        }
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use millrace_metadata::image::ClusterImage;
 use millrace_protocol::header::{RequestHeader, request_header_version};
 use millrace_protocol::messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use millrace_protocol::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
@@ -17,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{Connection, ConnectionError, InFlightRequest};
+use super::{Connection, ConnectionError, InFlightRequest, first_response};
 use crate::frame::{Frame, FrameError, FrameLimits};
 use crate::logins::{LOGIN_MAX, Logins, PENDING_MAX, SaslListener};
 use crate::tokens::Unverified;
@@ -26,6 +27,8 @@ use crate::{Chunk, Dispatched, Handler, Response, Session};
 /// The challenge for a token that is refused, and how long the client has to confirm it (RFC 7628).
 const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 const CONFIRMATION_MAX: Duration = Duration::from_secs(3);
+/// How long a revoked connection stays open for the response to its change of a password.
+const LAST_RESPONSE_MAX: Duration = Duration::from_secs(10);
 
 /// The state of a connection of a SASL listener.
 pub(crate) struct Sasl {
@@ -36,11 +39,23 @@ pub(crate) struct Sasl {
     expires: Option<Instant>,
     /// The SaslHandshake of a renewal. It waits until all earlier requests are answered.
     renewal: Option<Frame>,
+    /// Set by a first login with a password of the cluster.
+    pub(super) revoked: Option<CancellationToken>,
+    /// The API of the newest request.
+    last_api: Option<ApiKey>,
 }
 
 impl Sasl {
     pub(crate) fn new(listener: Arc<SaslListener>, logins: Arc<Logins>) -> Self {
-        Self { listener, logins, mechanism: None, expires: None, renewal: None }
+        Self {
+            listener,
+            logins,
+            mechanism: None,
+            expires: None,
+            renewal: None,
+            revoked: None,
+            last_api: None,
+        }
     }
 
     /// Whether no request can start before [`Connection::log_in`].
@@ -96,8 +111,13 @@ impl<H: Handler> Connection<H> {
     /// Returns a request that can start now. Keeps the one that starts a renewal.
     pub(super) fn check_session(&mut self, frame: Frame) -> Result<Option<Frame>, ConnectionError> {
         let Some(sasl) = &mut self.sasl else { return Ok(Some(frame)) };
+        if sasl.revoked.as_ref().is_some_and(CancellationToken::is_cancelled) {
+            return Err(ConnectionError::Revoked);
+        }
+        sasl.last_api = api_of(&frame.bytes);
+
         let Some(expires) = sasl.expires else { return Ok(Some(frame)) };
-        if api_of(&frame.bytes) == Some(ApiKey::SaslHandshake) {
+        if sasl.last_api == Some(ApiKey::SaslHandshake) {
             sasl.renewal = Some(frame);
             return Ok(None);
         }
@@ -108,6 +128,24 @@ impl<H: Handler> Connection<H> {
         let text =
             format!("the session of user {} has expired, and the client has not renewed it", shown(user));
         Err(report(&*self.handler, &self.session, &sasl.logins, "expired", text))
+    }
+
+    /// Sends the only response that a revoked connection still gets. A client that has revoked its own password could not log in
+    /// again to learn the result.
+    pub(super) async fn answer_password_change(&mut self) {
+        let last_api = self.sasl.as_ref().and_then(|sasl| sasl.last_api);
+        // A request starts only when all earlier responses are sent, and none may start now.
+        let has_started = self.in_flight.len() == 1 && self.outbound.is_empty();
+        if last_api != Some(ApiKey::AlterUserScramCredentials) || !has_started {
+            return;
+        }
+
+        let answer = async {
+            let response = first_response(&mut self.in_flight).await.ok()?;
+            self.in_flight.clear();
+            self.respond(response).await.ok()
+        };
+        let _is_sent = timeout(LAST_RESPONSE_MAX, answer).await;
     }
 
     /// Runs a login or a renewal within its limits. No request may be in progress.
@@ -155,6 +193,8 @@ impl<H: Handler> Connection<H> {
     async fn exchange(&mut self, sasl: &mut Sasl, received: &mut Instant) -> Result<(), Stop> {
         let (mechanism, mut lifetime, has_headers) = self.handshake(sasl).await?;
         let mut exchange = ServerExchange::new(mechanism);
+        // The first token chooses the credential.
+        let mut first_image: Option<Arc<ClusterImage>> = None;
         loop {
             let frame = self.login_frame().await?;
             *received = Instant::now();
@@ -169,10 +209,10 @@ impl<H: Handler> Connection<H> {
             let fail = |failure| {
                 refuse(cause_text(mechanism, &failure), client_message(mechanism, &failure, is_renewal))
             };
+            let image: &ClusterImage = first_image.get_or_insert_with(|| self.handler.metadata());
             let step = {
-                let (image, excluded) =
-                    (self.handler.metadata(), self.handler.excluded_user(&self.session.listener));
-                exchange.step(&token, &sasl.listener.users, &UsersExcept { cluster: &*image, excluded })
+                let excluded = self.handler.excluded_user(&self.session.listener);
+                exchange.step(&token, &sasl.listener.users, &UsersExcept { cluster: image, excluded })
             };
             let (user, token) = match step.map_err(fail)? {
                 Step::Challenge(token) => {
@@ -195,6 +235,13 @@ impl<H: Handler> Connection<H> {
                     (verified.user, Vec::new())
                 }
             };
+            if !is_renewal {
+                sasl.revoked = sasl
+                    .logins
+                    .revocations
+                    .watch(image, &sasl.listener.users, mechanism, &user)
+                    .map_err(fail)?;
+            }
             if let Err(before) = self.session.log_in(&user) {
                 let text = format!("user {} has renewed the session of user {}", shown(&user), shown(before));
                 let message = format!(

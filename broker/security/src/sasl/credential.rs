@@ -20,6 +20,8 @@ pub const ITERATIONS_DEFAULT: i32 = 4096;
 const RANDOM_LETTERS: usize = 25;
 /// The letters at the end of a salt that are its mark. Another salt has them by chance with a probability of 2^-41.
 const MARK_LETTERS: usize = 8;
+/// The mark of a password that ends the earlier logins of its user. In the salt, it passes through any controller.
+const CLOSES_CONNECTIONS: &str = "closes connections";
 
 /// The hash function of a SCRAM mechanism, with its number in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,6 +105,19 @@ impl SaltedPassword {
         Ok(Self::derive(hash, password, with_mark(random_text()?.as_bytes(), mark), ITERATIONS_DEFAULT))
     }
 
+    /// Derives the key with the default iterations. With `closes_connections`, brokers that store the result close all
+    /// connections that have logged in with an earlier password of the user.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn replacement(hash: ScramHash, password: &str, closes_connections: bool) -> Result<Self, String> {
+        if closes_connections {
+            Self::marked(hash, password, CLOSES_CONNECTIONS)
+        } else {
+            Self::new(hash, password, ITERATIONS_DEFAULT)
+        }
+    }
+
     /// Derives the key, which takes milliseconds. Like Kafka, this does not normalize the password.
     pub(super) fn derive(hash: ScramHash, password: &str, salt: Vec<u8>, iterations: i32) -> Self {
         let (hmac, algorithm) = hash.algorithms();
@@ -150,6 +165,11 @@ impl ScramCredential {
     /// Whether the credential belongs to this password. Takes milliseconds, and not a constant time.
     pub fn has_password(&self, hash: ScramHash, password: &str) -> bool {
         SaltedPassword::derive(hash, password, self.salt.clone(), self.iterations).credential() == *self
+    }
+
+    /// See [`SaltedPassword::replacement`].
+    pub fn closes_connections(&self) -> bool {
+        self.is_marked(CLOSES_CONNECTIONS)
     }
 
     /// Whether [`SaltedPassword::marked`] has made the credential with this mark.

@@ -72,6 +72,29 @@ pub struct ListenerUsers {
     pub own: Option<(String, ScramHash, ScramCredential)>,
 }
 
+impl ListenerUsers {
+    /// Which of the cluster's credentials decides a login. `None` if the listener's configuration or a token decides it.
+    pub fn cluster_hash(
+        &self,
+        mechanism: Mechanism,
+        user: &str,
+        cluster: &dyn ScramUsers,
+    ) -> Option<ScramHash> {
+        match mechanism {
+            Mechanism::Scram(hash) => self.own_credential(user, hash).is_none().then_some(hash),
+            Mechanism::Plain if !self.passwords.contains_key(user) => {
+                self.plain_with.iter().copied().find(|hash| cluster.get(*hash, user).is_some())
+            }
+            Mechanism::Plain | Mechanism::OAuthBearer => None,
+        }
+    }
+
+    fn own_credential(&self, user: &str, hash: ScramHash) -> Option<&ScramCredential> {
+        let (own, own_hash, credential) = self.own.as_ref()?;
+        (own == user && *own_hash == hash).then_some(credential)
+    }
+}
+
 /// Why a login has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -286,7 +309,9 @@ fn plain(token: &str, listener: &ListenerUsers, cluster: &dyn ScramUsers) -> Res
         }
         Some(_) => (None, Cause::WrongPassword),
         None => (
-            listener.plain_with.iter().find_map(|hash| Account::find(user, *hash, cluster)),
+            listener
+                .cluster_hash(Mechanism::Plain, user, cluster)
+                .and_then(|hash| Account::find(user, hash, cluster)),
             Cause::UnknownUser,
         ),
     };
@@ -367,11 +392,9 @@ fn challenge(
     }
     // Computed for every user, so that the time is the same.
     let decoy = Account::decoy(&user, hash, cluster, Cause::UnknownUser);
-    let account = match &listener.own {
-        Some((own, own_hash, credential)) if *own == user && *own_hash == hash => {
-            Account { user, hash, credential: credential.clone(), decoy: None }
-        }
-        _ => Account::find(&user, hash, cluster).unwrap_or(decoy),
+    let account = match listener.own_credential(&user, hash) {
+        Some(credential) => Account { user, hash, credential: credential.clone(), decoy: None },
+        None => Account::find(&user, hash, cluster).unwrap_or(decoy),
     };
     let nonces = format!("{client_nonce}{nonce}");
     let salt = BASE64_STANDARD.encode(&account.credential.salt);

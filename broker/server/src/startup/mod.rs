@@ -158,6 +158,7 @@ pub(crate) async fn run_in(
     if creates_quorum {
         services.quorum.create().await;
     }
+    services.metadata_tasks.spawn(revoke_logins(Arc::clone(&services.service)));
     // Recovery may take minutes, so it must be possible to interrupt it.
     let logs = Arc::clone(services.partitions.logs());
     let interrupt = tokio::spawn(interrupt_recovery(logs, shutdown.clone()));
@@ -274,6 +275,14 @@ async fn start_broker(services: &Arc<Services>, maintenance: &Tasks) -> anyhow::
         restorer.wait_for_topics().await;
     }
     Ok(())
+}
+
+/// Runs until it is cancelled.
+async fn revoke_logins(service: Arc<Service>) {
+    let mut changes = service.metadata.subscribe();
+    while changes.changed().await.is_ok() {
+        service.connections.follow_users(&service.metadata.load().users);
+    }
 }
 
 async fn interrupt_recovery(logs: Arc<LogManager>, shutdown: CancellationToken) {

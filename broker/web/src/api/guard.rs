@@ -22,6 +22,7 @@ use millrace_network::{BudgetPart, HttpClient, LoginError};
 use millrace_runtime::blocking::measure;
 use millrace_service::Sender;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::error::ApiError;
 use super::{Api, DESCRIPTION_PATH};
@@ -44,27 +45,22 @@ pub(super) async fn check(
     next: Next,
 ) -> Response {
     // On the heap, so that the requests that wait for jobs stay small.
-    let (request, sender, memory) = match Box::pin(admit(&api, &client, request)).await {
+    let Admitted { request, sender, revoked, memory } = match Box::pin(admit(&api, &client, request)).await {
         Ok(admitted) => admitted,
-        Err(error) => {
-            let mut response = error.into_response();
-            if response.status() == StatusCode::UNAUTHORIZED {
-                let challenges =
-                    client.challenges().map(|it| (WWW_AUTHENTICATE, HeaderValue::from_static(it)));
-                challenges.for_each(|(name, value)| _ = response.headers_mut().append(name, value));
-            }
-            return response;
-        }
+        Err(error) => return refuse(&client, error),
     };
     let meter = sender.as_ref().and_then(|sender| sender.principal.meter.as_deref());
     let mut running = Box::pin(next.run(request));
-    let mut response = poll_fn(|context| {
+    let metered = poll_fn(|context| {
         let Some(meter) = meter else { return running.as_mut().poll(context) };
         let (result, busy) = measure(|| running.as_mut().poll(context));
         meter.add_busy(busy);
         result
-    })
-    .await;
+    });
+    let mut response = match until_revoked(revoked.as_ref(), metered).await {
+        Ok(response) => response,
+        Err(error) => return refuse(&client, error),
+    };
     drop(memory);
     if let Some(sender) = sender.filter(|_| response.status() == StatusCode::TOO_MANY_REQUESTS) {
         response.headers_mut().insert(RETRY_AFTER, sender.throttle_time().as_secs().saturating_add(1).into());
@@ -74,22 +70,52 @@ pub(super) async fn check(
     Box::pin(reserve_for(&api, response)).await
 }
 
-/// The request with its whole body in memory, and with its sender as an extension.
-async fn admit(
-    api: &Api,
-    client: &HttpClient,
+fn refuse(client: &HttpClient, error: ApiError) -> Response {
+    let mut response = error.into_response();
+    if response.status() == StatusCode::UNAUTHORIZED {
+        for challenge in client.challenges() {
+            response.headers_mut().append(WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        }
+    }
+    response
+}
+
+/// Cancels a part of a request when its login is revoked.
+async fn until_revoked<T>(
+    revoked: Option<&CancellationToken>,
+    work: impl Future<Output = T>,
+) -> Result<T, ApiError> {
+    let Some(revoked) = revoked else { return Ok(work.await) };
+    tokio::select! {
+        biased;
+        () = revoked.cancelled() => {
+            Err(ApiError::new(StatusCode::UNAUTHORIZED, "The password was deleted or replaced during the request."))
+        }
+        result = work => Ok(result),
+    }
+}
+
+struct Admitted {
+    /// It has its whole body in memory, and its sender as an extension.
     request: Request,
-) -> Result<(Request, Option<Sender>, Option<BudgetPart>), ApiError> {
+    sender: Option<Sender>,
+    revoked: Option<CancellationToken>,
+    memory: Option<BudgetPart>,
+}
+
+async fn admit(api: &Api, client: &HttpClient, request: Request) -> Result<Admitted, ApiError> {
     let allowed = check_site(api, client, &request);
     let (mut head, body) = request.into_parts();
     let announced = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let sender = match allowed {
+    let login = match allowed {
         Err(error) => Err(error),
-        Ok(()) if head.uri.path() == DESCRIPTION_PATH => Ok(None),
-        Ok(()) => log_in(api, client, head.headers.get(AUTHORIZATION)).await.map(Some),
+        Ok(()) if head.uri.path() == DESCRIPTION_PATH => Ok((None, None)),
+        Ok(()) => log_in(api, client, head.headers.get(AUTHORIZATION))
+            .await
+            .map(|(sender, revoked)| (Some(sender), revoked)),
     };
-    let sender = match sender.and_then(|it| check_body(&head.headers, announced).map(|()| it)) {
-        Ok(sender) => sender,
+    let (sender, revoked) = match login.and_then(|it| check_body(&head.headers, announced).map(|()| it)) {
+        Ok(login) => login,
         Err(error) => {
             if !head.headers.contains_key(EXPECT) {
                 discard(body).await;
@@ -105,11 +131,12 @@ async fn admit(
             format!("The body has not arrived within {BODY_TIME_MAX:?}."),
         )
     };
-    let (bytes, memory) = timeout(BODY_TIME_MAX, read(api, body)).await.map_err(late)??;
+    let reading = timeout(BODY_TIME_MAX, read(api, body));
+    let (bytes, memory) = until_revoked(revoked.as_ref(), reading).await?.map_err(late)??;
     if let Some(sender) = &sender {
         head.extensions.insert(sender.clone());
     }
-    Ok((Request::from_parts(head, bytes.into()), sender, memory))
+    Ok(Admitted { request: Request::from_parts(head, bytes.into()), sender, revoked, memory })
 }
 
 /// No page is served here, so any request from a page comes from another website. Only the address bar may open a URL.
@@ -149,9 +176,13 @@ fn check_body(headers: &HeaderMap, announced_bytes: usize) -> Result<(), ApiErro
     if announced_bytes > BODY_BYTES_MAX { Err(too_large()) } else { Ok(()) }
 }
 
-async fn log_in(api: &Api, client: &HttpClient, header: Option<&HeaderValue>) -> Result<Sender, ApiError> {
-    match client.identify(header.map(HeaderValue::as_bytes)).await {
-        Ok(identity) => Ok(api.service.sender(identity, &client.listener)),
+async fn log_in(
+    api: &Api,
+    client: &HttpClient,
+    header: Option<&HeaderValue>,
+) -> Result<(Sender, Option<CancellationToken>), ApiError> {
+    match client.log_in(header.map(HeaderValue::as_bytes)).await {
+        Ok((identity, revoked)) => Ok((api.service.sender(identity, &client.listener), revoked)),
         Err(LoginError::Refused(message)) => Err(ApiError::new(StatusCode::UNAUTHORIZED, message)),
         Err(LoginError::Unavailable(message)) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, message)),
     }

@@ -15,6 +15,7 @@ use millrace_security::sasl::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::logins::Logins;
@@ -75,16 +76,29 @@ impl HttpClient {
     /// # Errors
     /// The listener has SASL, and the header has no valid login.
     pub async fn identify(&self, authorization: Option<&[u8]>) -> Result<Identity, LoginError> {
-        let Some(verifier) = &self.verifier else { return Ok(self.connected.clone()) };
+        Ok(self.log_in(authorization).await?.0)
+    }
+
+    /// As [`HttpClient::identify`]. A login with a password of the cluster also has a token, which is cancelled when that password
+    /// is revoked. The request must end then.
+    ///
+    /// # Errors
+    /// As [`HttpClient::identify`].
+    pub async fn log_in(
+        &self,
+        authorization: Option<&[u8]>,
+    ) -> Result<(Identity, Option<CancellationToken>), LoginError> {
+        let Some(verifier) = &self.verifier else { return Ok((self.connected.clone(), None)) };
         let header = authorization.ok_or_else(|| {
             LoginError::Refused("This listener needs a login in the header Authorization.".to_owned())
         })?;
-        let name = match verifier.recall(header, self.address()) {
-            Some(name) => name,
+        let Login { user, revoked } = match verifier.recall(header, self.address()) {
+            Some(login) => login,
             None => Box::pin(verifier.log_in(header, self)).await?,
         };
         self.has_logged_in.notify_one();
-        Ok(Identity { principal: Principal { kind: "User".to_owned(), name }, address: self.address() })
+        let principal = Principal { kind: "User".to_owned(), name: user };
+        Ok((Identity { principal, address: self.address() }, revoked))
     }
 }
 
@@ -104,8 +118,14 @@ pub(super) struct Verifier {
     remembered: Mutex<HashMap<([u64; 2], IpAddr), Remembered>>,
 }
 
-struct Remembered {
+#[derive(Clone)]
+struct Login {
     user: String,
+    revoked: Option<CancellationToken>,
+}
+
+struct Remembered {
+    login: Login,
     until: Instant,
     /// Of a login with a password. It ends when they change.
     credentials: Option<[Option<ScramCredential>; 2]>,
@@ -157,20 +177,21 @@ impl Verifier {
         (self.hashers.each_ref().map(|hasher| hasher.hash_one(header)), address)
     }
 
-    fn recall(&self, header: &[u8], address: IpAddr) -> Option<String> {
+    fn recall(&self, header: &[u8], address: IpAddr) -> Option<Login> {
         let (key, image) = (self.key(header, address), (self.image)());
         let remembered = self.remembered.lock();
-        let Remembered { user, until, credentials } = remembered.get(&key)?;
+        let Remembered { login, until, credentials } = remembered.get(&key)?;
         let is_current = credentials.as_ref().is_none_or(|credentials| {
             ScramHash::ALL
                 .into_iter()
                 .zip(credentials)
-                .all(|(hash, known)| image.get(hash, user) == known.as_ref())
+                .all(|(hash, known)| image.get(hash, &login.user) == known.as_ref())
         });
-        (is_current && Instant::now() < *until).then(|| user.clone())
+        let is_revoked = login.revoked.as_ref().is_some_and(CancellationToken::is_cancelled);
+        (is_current && !is_revoked && Instant::now() < *until).then(|| login.clone())
     }
 
-    async fn log_in(&self, header: &[u8], client: &HttpClient) -> Result<String, LoginError> {
+    async fn log_in(&self, header: &[u8], client: &HttpClient) -> Result<Login, LoginError> {
         let (address, listener, received) = (client.address(), &client.listener, Instant::now());
         let scheme = str::from_utf8(header).ok().and_then(|text| text.split_once(' '));
         let (mechanism, name, result) =
@@ -180,15 +201,16 @@ impl Verifier {
             };
         (self.observe)(address, result.as_ref().map(|_| mechanism).map_err(|refusal| refusal.reason));
         match result {
-            Ok(login) => {
-                let user = login.user.clone();
+            Ok(checked) => {
+                let login = checked.login.clone();
+                let user = &login.user;
                 info!(target: "audit", principal = format!("User:{user}"), %address, %listener, mechanism = %name, "logged in");
                 let mut remembered = self.remembered.lock();
                 if remembered.len() >= REMEMBERED_LOGINS_MAX {
                     remembered.clear();
                 }
-                remembered.insert(self.key(header, address), login);
-                Ok(user)
+                remembered.insert(self.key(header, address), checked);
+                Ok(login)
             }
             Err(Refusal { text, error, .. }) => {
                 if self.logins.is_news(address, &text) {
@@ -229,7 +251,11 @@ impl Verifier {
             Ok(_) => Err(Failure { user: None, cause: Cause::Invalid("it is not a password") }),
             Err(failure) => Err(failure),
         };
-        let user = checked.map_err(|Failure { user, cause }| {
+        let checked = checked.and_then(|user| {
+            let revoked = self.logins.revocations.watch(&image, &self.sasl.users, Mechanism::Plain, &user)?;
+            Ok(Login { user, revoked })
+        });
+        let login = checked.map_err(|Failure { user, cause }| {
             let user = format!("{:.100}", user.unwrap_or_default());
             let text = match cause {
                 Cause::UnknownUser => format!("there is no user {user:?}"),
@@ -239,8 +265,8 @@ impl Verifier {
             let error = LoginError::Refused("The user name or the password is wrong.".to_owned());
             Refusal { reason: "credentials", text, error }
         })?;
-        let credentials = Some(ScramHash::ALL.map(|hash| image.get(hash, &user).cloned()));
-        Ok(Remembered { user, until: Instant::now() + REMEMBERED_MAX, credentials })
+        let credentials = Some(ScramHash::ALL.map(|hash| image.get(hash, &login.user).cloned()));
+        Ok(Remembered { login, until: Instant::now() + REMEMBERED_MAX, credentials })
     }
 
     async fn check_token(&self, token: &str) -> Result<Remembered, Refusal> {
@@ -252,7 +278,11 @@ impl Verifier {
         match tokens.verify(&Secret::new(token), &self.logins.cpu_pool).await {
             Ok(verified) => {
                 let until = Instant::now() + verified.lifetime.min(REMEMBERED_MAX);
-                Ok(Remembered { user: verified.user, until, credentials: None })
+                Ok(Remembered {
+                    login: Login { user: verified.user, revoked: None },
+                    until,
+                    credentials: None,
+                })
             }
             Err(Unverified::Invalid(error)) => Err(Refusal {
                 reason: "credentials",

@@ -231,7 +231,8 @@ impl MetadataLoader {
         let (storage, offset, image) = (self.quorum.storage(), self.applied_offset(), self.image.load());
         if offset < storage.start_offset() {
             let (records, position) = storage.read_snapshot()?;
-            let (next, _) = ClusterImage::new(&image.cluster_id).apply(&records)?;
+            let (mut next, _) = ClusterImage::new(&image.cluster_id).apply(&records)?;
+            next.users.continue_from(&image.users);
             let delta = ImageDelta::between(&image, &next);
             *self.transaction.lock() = MetadataTransaction::default();
             return Ok((next, delta, position.offset));
