@@ -20,6 +20,7 @@ cluster:
 topics:
   uploads:
     partitions: 1
+    deletionPolicy: Retain
     config:
       retention.ms: 3600000
       segment.ms: 600000

@@ -30,4 +30,5 @@ metadata:
 spec:
   clusterRef:
     name: main
+  deletionPolicy: Retain
   partitions: 3

@@ -6,6 +6,7 @@ metadata:
 spec:
   clusterRef:
     name: main
+  deletionPolicy: Retain
   partitions: 1
   config:
     # Unfinished jobs do not expire. At 1 GiB of them, a partition refuses new ones.
@@ -19,6 +20,7 @@ metadata:
 spec:
   clusterRef:
     name: main
+  deletionPolicy: Retain
   partitions: 1
   config:
     errors.deadletterqueue.group.enable: true

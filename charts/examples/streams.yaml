@@ -28,5 +28,6 @@ metadata:
 spec:
   clusterRef:
     name: main
+  deletionPolicy: Retain
   config:
     cleanup.policy: compact

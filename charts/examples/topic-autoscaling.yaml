@@ -7,6 +7,7 @@ metadata:
 spec:
   clusterRef:
     name: main
+  deletionPolicy: Retain
   # The minimum.
   partitions: 2
   autoscaling:

@@ -165,18 +165,24 @@ def test_rollback_does_what_the_notes_warn_of(shell, release):
     chart = f"millrace charts/millrace --namespace {release.name} {IMAGE_VALUES} --set cluster.enabled=true"
     millrace = f"kubectl -n {release.name} exec -i main-broker-0 -- millrace"
     notes = shell.run(f"helm install {chart} --set topics.orders.partitions=2")
-    assert "helm rollback deletes the topics" in notes and "--set topics.orders.deletionPolicy=Retain" in notes, notes
+    assert "--set 'topics.orders.deletionPolicy=Retain'" in notes, notes
     shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3")
     refused = shell.try_run(f"helm rollback millrace 1 --namespace {release.name}")
     assert refused.code != 0 and "partitions can be added, not removed" in refused.err, str(refused)
 
-    shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.lost.partitions=1,topics.kept.deletionPolicy=Retain")
+    notes = shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.lost.partitions=1,topics.kept.deletionPolicy=Retain")
+    assert "do not have deletionPolicy: Retain: lost, orders." in notes, notes
     release.wait_ready("brokercluster/main", "topic/orders", "topic/lost", "topic/kept")
     shell.run(f"{millrace} produce kept", stdin="hello\n")
     shell.run(f"helm rollback millrace 2 --namespace {release.name}")
     release.wait_for("topics", "are only orders", lambda topics: len(topics["items"]) == 1)
     listed = release.kubectl("exec main-broker-0 -- kafka-topics --bootstrap-server localhost:9092 --list")
     assert set(listed.split()) - {"__consumer_offsets"} == {"kept", "orders"}
+    assert shell.run(f"{millrace} consume kept --from-beginning --until-end") == "hello\n"
+
+    # The next upgrade takes the topic back.
+    shell.run(f"helm upgrade {chart} --set topics.orders.partitions=3,topics.kept.deletionPolicy=Retain")
+    release.wait_ready("topic/kept")
     assert shell.run(f"{millrace} consume kept --from-beginning --until-end") == "hello\n"
 
 
