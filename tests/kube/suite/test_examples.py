@@ -58,6 +58,20 @@ def test_streams(kafka):
     assert "resourceType=TRANSACTIONAL_ID, name=word-count-, patternType=PREFIXED" in listed, listed
 
 
+def test_istio_ambient(kafka: KafkaNamespace) -> None:
+    """The local node has no Istio, and does not enforce NetworkPolicies."""
+    default = kafka.get("networkpolicy main-broker")["spec"]["ingress"]
+    assert 15008 not in [port["port"] for rule in default for port in rule["ports"]]
+
+    kafka.apply(example("istio-ambient.yaml"))
+    policy = kafka.get("networkpolicy main-istio-ambient")["spec"]
+    labels = ",".join(f"{key}={value}" for key, value in policy["podSelector"]["matchLabels"].items())
+    assert kafka.kubectl(f"get pods -l {labels} -o name").split() == [f"pod/main-broker-{broker}" for broker in range(3)]
+    [tunnel] = policy["ingress"]
+    brokers, operator, _clients = tunnel["from"]
+    assert brokers == {"podSelector": policy["podSelector"]} and operator in default[0]["from"]
+
+
 def test_offset_reset(kafka):
     records = [str(number) for number in range(100)]
     read = lambda: kafka.tool("kafka-console-consumer --topic orders --group billing --from-beginning --max-messages 100").split()
