@@ -48,6 +48,10 @@ pub struct Generation {
     pub continuous_from: i64,
     /// Compaction may have removed records in favour of others before this offset, so no restore ends before it.
     pub compacted_to: i64,
+    /// How far the leader had compacted its log when it uploaded it whole, or 0. The generation still has the records that
+    /// later compactions have removed.
+    #[serde(default)]
+    pub cleaned_to: i64,
     /// The last batch, by which a leader recognises that its log continues the generation.
     pub last_batch: Option<LastBatch>,
     /// Whether the log has lost records that this generation has. It then expires only by the topic's retention.

@@ -432,7 +432,8 @@ impl Upload<'_> {
         }
         let (rewrites, end) = (self.log.rewrites(), self.log.high_watermark());
         let compacted_to = self.log.active_segment_offset().max(self.log.cleaned_elsewhere()).min(end);
-        let mut generation = Generation { compacted_to, ..self.empty_generation() };
+        let cleaned_to = self.log.first_dirty_offset();
+        let mut generation = Generation { compacted_to, cleaned_to, ..self.empty_generation() };
         while generation.end_offset < end {
             match self.read_object(generation.end_offset..end, draft.next_version(), true).await? {
                 Some(object) => {

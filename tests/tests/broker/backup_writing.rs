@@ -135,6 +135,42 @@ fn a_copy_of_the_disks_gets_the_backup_only_on_request_and_moves_no_start() {
     assert!(run(&production, "backup verify -o json").unwrap().contains("\"records\": 1000"));
 }
 
+fn write_lines(broker: &Millrace, options: &str, lines: &str) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, lines).unwrap();
+    run(broker, &format!("produce {options} --file {}", file.path().display())).unwrap();
+}
+
+#[test]
+fn an_erased_key_leaves_the_store_and_the_other_keys_are_restored() {
+    let (store, directory) = (ObjectStore::directory(), tempfile::tempdir().unwrap());
+    let settings = [FAST, "object.storage.restore.window.ms=2000", "log.cleaner.backoff.ms=100"];
+    let broker = start_in(directory.path(), &store, &settings);
+    let compacted = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    broker.create_topic("orders", &compacted);
+    let others = String::from_iter((0..1000).map(|number| format!("{number}:{number:02000}\n")));
+    for lines in [&format!("Zoë:Hauptstraße\n{others}"), "Zoë:\n"] {
+        write_lines(&broker, "orders -K : --tombstones", lines);
+        next_point(&broker);
+    }
+    let search = || {
+        Command::new("grep")
+            .args(["-rqs", "Hauptstraße"])
+            .arg(backup_directory(&store))
+            .status()
+            .unwrap()
+            .code()
+    };
+    assert_eq!(search(), Some(0));
+
+    // This closes the segment with the tombstone.
+    write_lines(&broker, "orders -K :", "last:1\n");
+    until("the value has left the store", || (search() == Some(1)).then_some(()));
+    run(&broker, "backup restore orders --as copy").unwrap();
+    let read = |topic: &str| run(&broker, &format!("consume {topic} --from-beginning --until-end")).unwrap();
+    assert!(count(&broker, "copy") == 1002 && read("copy") == read("orders"));
+}
+
 #[test]
 fn a_topic_that_no_point_has_comes_back_with_all_records() {
     let store = ObjectStore::directory();

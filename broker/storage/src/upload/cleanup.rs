@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use millrace_log::LogConfig;
+use millrace_log::Log;
 
 use super::{Progress, Upload, UploadError};
 use crate::manifest::{Entry, Generation, Manifest, Page};
@@ -33,6 +33,22 @@ impl Upload<'_> {
             && progress.bytes > 2 * self.log.size_bytes() + self.limits.small_bytes
     }
 
+    /// Whether the log must be uploaded again, so that the records that compaction has removed expire with the restore points.
+    /// That waits until the `oldest` point has the last such upload, so it happens at most once in a window.
+    fn is_erasure_due(&self, manifest: &Manifest, oldest: &PointPartition) -> bool {
+        let Some(current) = manifest.current() else { return false };
+        let Some(first) = current.pages.first().or(current.objects.first()) else { return false };
+
+        let was_compacted = self.log.first_dirty_offset() > current.cleaned_to.max(first.start_offset);
+        let has_waited =
+            manifest.generation(oldest.generation).is_some_and(|old| old.cleaned_to == current.cleaned_to);
+        // A new leader may not know yet that all uploaded records are committed.
+        let has_all_records = !self.log.is_tiered()
+            && self.log.remote_range().is_none()
+            && self.log.high_watermark() >= current.end_offset;
+        was_compacted && has_waited && has_all_records
+    }
+
     /// Cleans up the partition. `oldest` is what the oldest restore point has of it, and `now_ms` the time by which records
     /// expire. Also returns the names of the objects that the store has lost.
     ///
@@ -56,7 +72,7 @@ impl Upload<'_> {
                 let start =
                     self.log.remote_range().map_or(oldest.start, |it| it.start_offset.min(oldest.start));
                 let oldest = PointPartition { start, ..oldest.clone() };
-                expire(&mut draft.manifest, &oldest, &self.log.config(), now_ms);
+                expire(&mut draft.manifest, &oldest, self.log, now_ms);
             }
             // After the manifest was read, so that the listing has all its objects.
             let listed =
@@ -87,7 +103,9 @@ impl Upload<'_> {
                 }
             }
         }
-        if self.has_shrunk(&self.save(&mut draft).await?) {
+        if self.has_shrunk(&self.save(&mut draft).await?)
+            || oldest.is_some_and(|oldest| self.is_erasure_due(&draft.manifest, oldest))
+        {
             self.rebuild(&mut draft).await?;
         }
         lost.sort_unstable();
@@ -135,15 +153,17 @@ impl Upload<'_> {
 }
 
 /// Removes what lies before the oldest restore point. Later points have neither a lower generation nor a lower start.
-fn expire(manifest: &mut Manifest, oldest: &PointPartition, config: &LogConfig, now_ms: Option<i64>) {
+fn expire(manifest: &mut Manifest, oldest: &PointPartition, log: &Log, now_ms: Option<i64>) {
     if manifest.current().is_none_or(|current| current.number < oldest.generation) {
         return;
     }
-    let retention = &config.retention;
+    let retention = &log.config().retention;
+    // After a compaction, the lost records may include values of erased keys.
+    let can_expire = retention.policy.delete || log.first_dirty_offset() > 0;
     let is_past_retention = |generation: &Generation| {
         let entries = generation.pages.iter().chain(&generation.objects);
         let newest_ms = entries.map(|entry| entry.max_timestamp_ms).max().unwrap_or(0);
-        retention.policy.delete
+        can_expire
             && retention.ms >= 0
             && newest_ms >= 0
             && now_ms.is_some_and(|now_ms| now_ms.saturating_sub(newest_ms) > retention.ms)

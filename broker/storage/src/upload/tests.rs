@@ -75,11 +75,15 @@ impl Leader {
     fn compact(&self) {
         for now_ms in [NOW_MS + 1, NOW_MS + 2] {
             self.write(self.epoch, 1, "last");
-            self.log.roll(NOW_MS).unwrap();
-            self.log.flush_inactive_segments().unwrap();
-            let range = self.log.cleanable(now_ms).unwrap().unwrap();
-            assert!(!self.log.compact(&range, &mut OffsetMap::new(1 << 16), now_ms).unwrap().incomplete);
+            self.compact_once(now_ms);
         }
+    }
+
+    fn compact_once(&self, now_ms: i64) {
+        self.log.roll(NOW_MS).unwrap();
+        self.log.flush_inactive_segments().unwrap();
+        let range = self.log.cleanable(now_ms).unwrap().unwrap();
+        assert!(!self.log.compact(&range, &mut OffsetMap::new(1 << 16), now_ms).unwrap().incomplete);
     }
 
     fn upload(&self) -> Upload<'_> {
@@ -353,6 +357,71 @@ async fn no_generation_has_a_value_without_its_tombstone() {
     let restored = table(Some(&after)).await;
     assert_eq!((restored.get("deleted".as_bytes()), restored.len(), after.behind.as_ref()), (None, 42, None));
     assert!(table(Some(&before)).await["deleted".as_bytes()].is_some());
+}
+
+fn has_text(bucket: &SimStore, text: &str) -> bool {
+    bucket.objects().values().any(|bytes| String::from_utf8_lossy(bytes).contains(text))
+}
+
+/// Two replicas take turns. Each of the first rounds erases a key, and the log never shrinks to half its size.
+#[tokio::test(start_paused = true)]
+async fn erased_keys_leave_within_two_windows_with_one_upload_in_each() {
+    const WINDOW: usize = 4;
+    const KEYS: usize = 10;
+    let (bucket, key) = (SimStore::new(1), |number: usize| format!("<erased {number}>"));
+    let policy = CleanupPolicy { delete: false, compact: true };
+    let mut replicas = [1000, 700].map(|segment_bytes| Leader::with(&bucket, 0, segment_bytes, policy));
+    for replica in &replicas {
+        (0..KEYS).for_each(|number| replica.append(0, &key(number), Some("secret")));
+        replica.write(0, 60, "a");
+    }
+
+    let mut points = Vec::new();
+    for round in 0..KEYS + 4 * WINDOW {
+        // The tombstone is uploaded before its compaction, as with a store that is never down.
+        for now_ms in [NOW_MS + 1, NOW_MS + 2].into_iter().filter(|_| round < KEYS) {
+            for replica in &replicas {
+                if now_ms == NOW_MS + 1 {
+                    replica.append(0, &key(round), None);
+                }
+                replica.write(0, 1, "b");
+            }
+            replicas[round % 2].point().await;
+            replicas.iter().for_each(|replica| replica.compact_once(now_ms));
+        }
+        let leader = &replicas[round % 2];
+        let point = leader.point().await;
+        assert_eq!(point.behind, None);
+        points.push((restore(&bucket, Some(&point)).await.unwrap(), point));
+
+        let kept = &points[round.saturating_sub(WINDOW - 1)..];
+        assert!(leader.clean(&kept[0].1).await.is_empty());
+        for (records, point) in kept {
+            assert_eq!(restore(&bucket, Some(point)).await.unwrap(), *records);
+        }
+        assert!(manifest(&bucket).generations.len() <= 2);
+        assert!(round < 2 * WINDOW || !has_text(&bucket, &key(round - 2 * WINDOW)), "round {round}");
+        replicas.iter_mut().for_each(|replica| replica.epoch += 1);
+    }
+    assert_eq!(manifest(&bucket).current().unwrap().number, 5, "an idle log is not uploaded again");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_records_of_a_compacted_topic_expire_only_after_a_compaction_and_the_retention() {
+    let (bucket, policy) = (SimStore::new(1), CleanupPolicy { delete: false, compact: true });
+    let [old, wiped] = [0, 1].map(|epoch| Leader::with(&bucket, epoch, 1000, policy));
+    old.write(0, 20, "secret");
+    old.point().await;
+    wiped.write(1, 3, "b");
+    let stays_at = async |now_ms| {
+        wiped.upload().clean(Some(&wiped.point().await), Some(now_ms)).await.unwrap();
+        has_text(&bucket, "secret")
+    };
+
+    assert!(stays_at(NOW_MS + RETENTION_MS + 1).await);
+    wiped.compact();
+    assert!(stays_at(NOW_MS + RETENTION_MS).await);
+    assert!(!stays_at(NOW_MS + RETENTION_MS + 1).await);
 }
 
 #[tokio::test(start_paused = true)]
