@@ -17,6 +17,9 @@ pub struct Cluster {
     pub token: String,
     /// Rises whenever the owner may have changed: with `millrace backup take-over`, and after a start from moved disks.
     pub takeovers: u32,
+    /// The number of the newest restore point when the owner took the backup from another copy of the cluster, or 0.
+    #[serde(default)]
+    pub inherited_point: u64,
     /// The oldest restore point. All points from this one to `newest` exist, and no others count.
     pub oldest: Option<PointSummary>,
     /// The newest restore point.
@@ -28,6 +31,12 @@ pub struct Cluster {
 }
 
 impl Cluster {
+    /// Whether another copy of the cluster may have written the restore point with this number.
+    #[must_use]
+    pub fn has_inherited(&self, point: u64) -> bool {
+        point <= self.inherited_point
+    }
+
     /// The newest complete restore point, unless it has expired.
     #[must_use]
     pub fn kept_complete(&self) -> Option<PointSummary> {

@@ -221,6 +221,7 @@ impl Owner {
         }
         commit(next).await?;
         let (cluster, etag) = found.unzip();
+        let was_foreign = known.zip(cluster.as_ref()).is_some_and(|(known, cluster)| !known.owns(cluster));
         let mut cluster = cluster.unwrap_or_else(|| Cluster {
             cluster_id: image.cluster_id.to_string(),
             created_ms: now_ms,
@@ -232,6 +233,9 @@ impl Owner {
         // A controller may have failed between the two writes that publish a point.
         if let Some(point) = read_point(&store, next_number(&cluster)).await? {
             add_point(&mut cluster, &point);
+        }
+        if was_foreign {
+            cluster.inherited_point = next_number(&cluster) - 1;
         }
         let bytes = envelope::encode(&cluster);
         let etag = match etag {

@@ -241,7 +241,9 @@ impl RemoteLog<'_> {
         read: impl FnOnce(&Manifest) -> Result<T, RemoteError>,
     ) -> Result<T, RemoteError> {
         let key = self.key(layout::MANIFEST);
-        let Content::Manifest(manifest) = self.cache.get(&key, Kind::Manifest)? else {
+        let Content::Manifest(manifest) =
+            self.cache.get(&key, Kind::Manifest { remote_end: self.range.end_offset })?
+        else {
             return Err(self.lacks(self.range.start_offset));
         };
         if self.range.is_unconfirmed() {

@@ -124,6 +124,8 @@ fn a_copy_of_the_disks_gets_the_backup_only_on_request_and_moves_no_start() {
     next_point(&staging);
     assert_eq!(count(&production, "orders"), 1000);
     drop(staging);
+    // Production has not tried to write since, so it has not noticed the new owner.
+    assert!(run(&production, "backup verify").unwrap_err().contains("another copy of this cluster"));
     run(&production, "backup take-over --yes").unwrap();
     run(&production, "backup now").unwrap();
 
@@ -139,6 +141,49 @@ fn write_lines(broker: &Millrace, options: &str, lines: &str) {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, lines).unwrap();
     run(broker, &format!("produce {options} --file {}", file.path().display())).unwrap();
+}
+
+/// Both clusters start once from the same disks, so they write the same offsets in the same leader epoch.
+#[test]
+fn production_neither_copies_nor_serves_the_records_of_a_clone() {
+    let [store, off_site] = [(); 2].map(|()| ObjectStore::directory());
+    let [original, cloned] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let read = |broker: &Millrace| run(broker, "consume orders --from-beginning --until-end").unwrap();
+    let offload = |broker: &Millrace, offset: i64| {
+        let segment = broker.data.join(format!("orders-0/{offset:020}.log"));
+        until("the record has left the disk", || (!segment.exists()).then_some(()));
+        next_point(broker);
+    };
+    let mut production = start_in(original.path(), &store, &[FAST]);
+    production.create_topic("orders", &TIERED);
+    write_lines(&production, "orders", "common\n");
+    offload(&production, 0);
+    production.process.kill();
+
+    copy(&production.data, cloned.path());
+    let clone = start_in(cloned.path(), &store, &[FAST]);
+    run(&clone, "backup take-over --yes").unwrap();
+    write_lines(&clone, "orders", "clone\n");
+    offload(&clone, 1);
+    drop(clone);
+
+    production.restart();
+    let commands =
+        [&format!("backup copy --to {}", off_site.url), "backup verify", "backup restore orders --as old"];
+    for command in commands {
+        let error = run(&production, command).unwrap_err();
+        assert!(error.contains("another copy of this cluster"), "{command}: {error}");
+    }
+    run(&production, &format!("backup verify --url {}", store.url)).unwrap();
+    write_lines(&production, "orders", "production\n");
+    assert_eq!(read(&production), "common\nproduction\n");
+
+    run(&production, "backup take-over --yes").unwrap();
+    offload(&production, 1);
+    assert_eq!(read(&production), "common\nproduction\n");
+    for command in commands {
+        run(&production, command).unwrap();
+    }
 }
 
 #[test]

@@ -47,12 +47,20 @@ const ERRORS_MAX: usize = 16;
 static FAILURES: RateLimited = RateLimited::new(Duration::from_secs(30));
 
 /// How an object is loaded.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    Manifest,
+    /// A manifest counts only for the remote range that the replica had before the download. Beyond that range, it can list
+    /// the records of a copy of the cluster, with the same offsets and leader epochs.
+    Manifest {
+        remote_end: i64,
+    },
     Page,
     Aborted,
-    Records { bytes: u64, checksum: u32, is_ahead: bool },
+    Records {
+        bytes: u64,
+        checksum: u32,
+        is_ahead: bool,
+    },
 }
 
 impl Kind {
@@ -71,6 +79,7 @@ pub(super) enum Content {
 
 #[derive(Debug)]
 struct Slot {
+    kind: Kind,
     /// `None` while it is loaded.
     content: Option<Result<Content, StoreError>>,
     /// What it counts for [`DOCUMENT_BYTES_MAX`]. Errors count too.
@@ -108,6 +117,7 @@ impl State {
         if self.loads < LOADS_MAX {
             let now = Instant::now();
             let slot = Slot {
+                kind,
                 content: None,
                 document_bytes: 0,
                 loaded_at: now,
@@ -214,6 +224,7 @@ impl RemoteCache {
                 (now, (slot.loaded_at + PROTECTED_MAX).min(now + PROTECTED_IDLE));
             match slot.content.clone() {
                 None => return Err(RemoteError::Pending),
+                Some(Ok(Content::Manifest(_))) if slot.kind != kind => {}
                 Some(Ok(content)) => return Ok(content),
                 Some(Err(_)) if slot.is_retry_due() => reloaded_for = std::mem::take(&mut slot.reloaded_for),
                 Some(Err(error)) if error.kind == ErrorKind::Unavailable => return Err(RemoteError::Pending),
@@ -255,7 +266,8 @@ impl RemoteCache {
             return error.into();
         }
         let reloaded_for = std::mem::take(&mut slot.reloaded_for);
-        state.request(key, Kind::Manifest, reloaded_for);
+        let kind = slot.kind;
+        state.request(key, kind, reloaded_for);
         self.requested.notify_one();
         RemoteError::Pending
     }
@@ -362,7 +374,7 @@ async fn download(
     }
     let parse = |bytes: Bytes| {
         let content = match kind {
-            Kind::Manifest => Content::Manifest(Arc::new(envelope::decode(&bytes)?)),
+            Kind::Manifest { .. } => Content::Manifest(Arc::new(envelope::decode(&bytes)?)),
             Kind::Aborted => Content::Aborted(Arc::new(envelope::decode(&bytes)?)),
             Kind::Page | Kind::Records { .. } => Content::Page(Arc::new(envelope::decode(&bytes)?)),
         };

@@ -42,7 +42,7 @@ pub(super) async fn run(session: &Session, args: &CopyArgs, screen: &mut Screen<
     };
     config.check().map_err(|error| Failure::usage(error.reason))?;
     let target = Store::open(&config, Arc::new(OsDisk))?;
-    let (backup, point) = args.point.find(session, screen).await?;
+    let (backup, point) = args.point.find_own(session, screen).await?;
     // A partial point must not replace a complete one. But the copy may have the objects that the source has lost.
     if !point.is_consistent() {
         check_complete(&backup, &point)?;

@@ -9,6 +9,7 @@ mod restore;
 mod verify;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use millrace_client::ClientError;
@@ -17,6 +18,7 @@ use millrace_protocol::messages::describe_backup_v1::{DescribeBackupRequest, Des
 use millrace_storage::point::Point;
 use millrace_storage::{Backup, Credentials, LATEST, Store, StoreConfig, StoreError};
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use super::failure::Failure;
 use super::screen::Screen;
@@ -27,6 +29,10 @@ use super::units;
 const DOWNLOAD_BYTES_MAX: usize = 128 << 20;
 /// Maximum number of warnings about one partial restore point.
 const SHORTCOMINGS_SHOWN: usize = 10;
+/// How long a controller can take to learn of its own restore point, as after a start.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
+const CONFIRMATION_PAUSE: Duration = Duration::from_millis(100);
+const FENCED: &str = "another copy of this cluster owns the backup";
 
 #[derive(Debug, Clone, Args)]
 pub struct BackupArgs {
@@ -213,6 +219,50 @@ impl PointArgs {
         }
         Ok((backup, point))
     }
+
+    /// As [`PointArgs::find`]. If the command means the cluster's backup, this refuses the records of another copy of the cluster.
+    async fn find_own(&self, session: &Session, screen: &mut Screen<'_>) -> Result<(Backup, Point), Failure> {
+        let (backup, point) = self.find(session, screen).await?;
+        if self.store.url.is_some() || describe(session).await?.backup != backup.name {
+            return Ok((backup, point));
+        }
+
+        confirm_owner(session, &backup, &point).await?;
+        if backup.cluster.has_inherited(point.number) {
+            let doubt = format!(
+                "{} is from before the take-over, so another copy of this cluster may have written it",
+                point_name(&backup, &point)
+            );
+            if self.at.is_none() {
+                return Err(Failure::new(doubt).hint("take a new point with `millrace backup now`"));
+            }
+            screen.warn(doubt);
+        }
+        Ok((backup, point))
+    }
+}
+
+/// A controller notices a new owner only with its next restore point, but it never reports the points of that owner.
+async fn confirm_owner(session: &Session, backup: &Backup, point: &Point) -> Result<(), Failure> {
+    let deadline = Instant::now() + CONFIRMATION_MAX;
+    let reason = loop {
+        let state = describe(session).await?;
+        if state.is_fenced {
+            break FENCED.to_owned();
+        }
+        let cannot_know = !state.is_enabled || !state.is_known && backup.lacks_cluster_object();
+        if cannot_know || state.newest_point >= point.number.cast_signed() {
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            break format!(
+                "the cluster does not know {}, so another copy of this cluster may have written it",
+                point_name(backup, point)
+            );
+        }
+        sleep(CONFIRMATION_PAUSE).await;
+    };
+    Err(Failure::new(reason).hint("see `millrace cluster health` and `millrace backup take-over --help`; --url reads the backup of any owner"))
 }
 
 fn check_complete(backup: &Backup, point: &Point) -> Result<(), Failure> {
@@ -231,9 +281,7 @@ pub(super) fn problems(state: &DescribeBackupResponse) -> Vec<String> {
     let mut problems = Vec::new();
     let cause = state.last_error.as_ref().map_or_else(String::new, |error| format!(": {error}"));
     if state.is_fenced {
-        problems.push(
-            "another copy of this cluster owns the backup; see `millrace backup take-over --help`".to_owned(),
-        );
+        problems.push(format!("{FENCED}; see `millrace backup take-over --help`"));
     } else if state.is_enabled && state.complete_point < 0 && !cause.is_empty() {
         problems.push(format!("the backup has no complete restore point{cause}"));
     } else if state.complete_point >= 0

@@ -19,7 +19,7 @@ const PARTITIONS_MAX: usize = 16;
 const SUSPECTS_MAX: usize = 1000;
 
 pub(super) async fn run(session: &Session, args: &PointArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let (backup, point) = args.find(session, screen).await?;
+    let (backup, point) = args.find_own(session, screen).await?;
     let mut errors = Vec::new();
     if let Err(error) = backup.image(&point).await {
         errors.push(format!("metadata: {}", about_object(error)?));

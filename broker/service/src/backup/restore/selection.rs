@@ -88,6 +88,10 @@ impl<'a> Wanted<'a> {
         };
         Ok(Self { name, id, records: records.ok_or_else(malformed)? })
     }
+
+    pub(super) fn has_time(&self) -> bool {
+        matches!(self.records, Records::At(_))
+    }
 }
 
 impl Selection {

@@ -191,13 +191,28 @@ impl Restorer {
         image: &ClusterImage,
         wanted: &Wanted<'_>,
     ) -> Result<(Backup, Selection), ApiError> {
-        let (Some(store), Some(ownership)) = (&self.own, Ownership::of(image)) else {
+        let (Some(store), Some(ownership)) = (&self.own, Ownership::of(&self.service.metadata.load())) else {
             return Err(invalid(
                 "This cluster has written no backup, and a topic is restored only from its own one."
                     .to_owned(),
             ));
         };
         let backup = Backup::open(store, &ownership.backup).await.map_err(unreadable)?;
+        // The token may have been renewed during the read.
+        let is_owner = backup.lacks_cluster_object()
+            || ownership.owns(&backup.cluster)
+            || Ownership::of(&self.service.metadata.load())
+                .is_some_and(|renewed| renewed.owns(&backup.cluster));
+        let is_foreign = !is_owner
+            || backup.cluster.newest.is_some_and(|newest| backup.cluster.has_inherited(newest.number));
+        if is_foreign && !wanted.has_time() {
+            return Err(invalid(
+                "The newest records in the backup are those of another copy of this cluster. Choose a time with --at, or run \
+                 millrace backup take-over and millrace backup now first."
+                    .to_owned(),
+            ));
+        }
+
         let (name, selection) = (wanted.name, self.select(&backup, image, wanted).await?);
         let is_uploaded = selection.old.configs.of(ResourceType::Topic, name).get(BACKUP_ENABLE);
         if is_uploaded.is_some_and(|value| value.trim().eq_ignore_ascii_case("false")) {
