@@ -93,6 +93,13 @@ impl StoredTopics {
         self.groups.get(group).map_or(&[], Vec::as_slice)
     }
 
+    /// All records, with their groups and topics.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str, &GroupTopicValue)> {
+        self.groups
+            .iter()
+            .flat_map(|(group, topics)| topics.iter().map(move |(name, stored)| (&**group, &**name, stored)))
+    }
+
     pub(crate) fn named(&self, group: &str, topic: &str) -> Option<&GroupTopicValue> {
         let topics = self.of(group);
         topics.binary_search_by(|(name, _)| (**name).cmp(topic)).ok().map(|at| &topics[at].1)

@@ -17,6 +17,7 @@
 //! | `group_topics.rs`, `positions.rs` | what is stored about the topics of a group; added partitions and lost records |
 //! | `marks.rs` | where the partitions without a commit ended when a group began to read them |
 //! | `samples.rs` | the input of the verdict on a group's lag |
+//! | `undelete.rs` | positions in deleted and undeleted topics |
 //! | `describe.rs` | list, describe, delete groups; metrics |
 //! | `committed_state.rs`, `record.rs` | the replayed state; the records |
 //! | `timers.rs`, `metadata.rs` | deadlines; the metadata of the cluster |
@@ -41,6 +42,7 @@ pub mod share;
 mod streams;
 mod timers;
 pub mod transactions;
+mod undelete;
 
 pub use millrace_protocol::groups::GroupKind;
 
@@ -56,3 +58,4 @@ pub use self::positions::{Position, TopicPositions};
 pub use self::record::{GroupRecord, RecordDecodeError};
 pub use self::shard::{Input, Now, Settings, Shard};
 pub use self::share::members::{ShareCommand, ShareGroupRecord, ShareInput};
+pub use self::undelete::{KeptRecord, TopicChanges};

@@ -30,11 +30,12 @@ use crate::share::members::{
     Activities, DeletedGroups, ShareGroupManager, ShareInput, forget_deleted_topics,
 };
 use crate::timers::{TimerKey, Timers};
+use crate::undelete::KeptPositions;
 
 /// The first SyncGroup version that requires protocol type and protocol name (KIP-559).
 const FIRST_SYNC_WITH_PROTOCOL: i16 = 5;
 /// Maximum size of a record in a batch, without key and value.
-const RECORD_OVERHEAD_BYTES: usize = 32;
+pub(crate) const RECORD_OVERHEAD_BYTES: usize = 32;
 
 /// The current time on two clocks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -143,10 +144,11 @@ pub struct Shard {
     consumer_refreshes: Refreshes,
     pub(crate) share_activities: Activities,
     deleted_share_groups: DeletedGroups,
+    pub(crate) kept: KeptPositions,
     timers: Timers,
     rng: Rng,
     is_loaded: bool,
-    clock_uncertainty_ms: i64,
+    pub(crate) clock_uncertainty_ms: i64,
 }
 
 impl Shard {
@@ -164,6 +166,7 @@ impl Shard {
             consumer_refreshes: Refreshes::default(),
             share_activities: Activities::default(),
             deleted_share_groups: DeletedGroups::default(),
+            kept: KeptPositions::default(),
             timers: Timers::default(),
             rng: Rng::with_seed(seed),
             is_loaded: false,
@@ -194,13 +197,14 @@ impl Shard {
         ConsumerGroupManager { settings, committed, metadata, refreshes, classic_groups, timers, rng }
     }
 
-    fn share(&mut self) -> ShareGroupManager<'_> {
+    pub(crate) fn share(&mut self) -> ShareGroupManager<'_> {
         ShareGroupManager {
             settings: &self.settings,
             committed: &self.committed,
             metadata: &self.metadata,
             classic_groups: &self.classic_groups,
             deleted: &self.deleted_share_groups,
+            kept: &self.kept,
             activities: &mut self.share_activities,
             timers: &mut self.timers,
         }
@@ -224,6 +228,9 @@ impl Shard {
 
     /// Sets the newest metadata. A consumer group notices changes of its topics at its next heartbeat.
     pub fn set_image(&mut self, image: Arc<ClusterImage>) {
+        if self.is_loaded && !Arc::ptr_eq(&self.metadata.image, &image) {
+            self.kept.notice_image(&self.metadata.image, &image);
+        }
         let had_kafka_brokers = self.metadata.has_kafka_brokers;
         self.metadata.set_image(image);
         if self.metadata.has_kafka_brokers != had_kafka_brokers {
@@ -248,6 +255,7 @@ impl Shard {
             return;
         }
         self.stored_topics.notice(record);
+        self.kept.notice(record);
         match record {
             GroupRecord::GroupMetadata(key, None) => self.classic().remove_group(&key.group),
             // The first commit of a group without members creates it.
@@ -286,6 +294,7 @@ impl Shard {
     /// Starts to serve after loading. The session timeouts of all members start now.
     pub fn on_loaded(&mut self, now: Now) -> Outcome {
         self.is_loaded = true;
+        self.notice_deleted_topics();
         let outcome = self.classic().load(now);
         self.consumer().load(now);
         self.share().load(now);
@@ -330,6 +339,7 @@ impl Shard {
             TimerKey::Expiry => {
                 let mut outcome = Outcome::default();
                 self.expire_offsets(now.wall_ms.saturating_sub(self.clock_uncertainty_ms), &mut outcome);
+                self.kept.review_soon();
                 self.notice_growths(now);
                 self.invalidate_topics();
                 let next_ms = now.steady_ms.saturating_add(self.settings.offsets_retention_check_interval_ms);

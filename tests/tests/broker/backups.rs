@@ -166,8 +166,6 @@ fn backs_up_and_restores(store: &ObjectStore) {
     assert!(deleted["offsets"] == 21_000 && deleted["deleted_ms"].is_i64(), "{topics}");
     node.shows_a_bar("backup restore orders");
     assert!(node.records("orders") == all);
-    // The deletion of a topic also deletes the offsets of its groups.
-    node.ok("consume orders --group billing --from-beginning --count 1500");
     // A point leaves out a topic until the controller has noted the end of its restore.
     until("the topic is in the backup again", || {
         let topics = node.json("backup list --topics");

@@ -7,6 +7,7 @@ mod details;
 mod record;
 #[cfg(test)]
 mod tests;
+mod undelete;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +18,7 @@ use millrace_protocol::messages::share_records::{ShareSnapshotValue, ShareUpdate
 
 pub use self::details::DetailedRecord;
 pub use self::record::{Key, StateRecord};
+pub use self::undelete::UNDELETE_EPOCH;
 
 /// A start offset, an epoch or a count that is not known.
 const UNKNOWN: i32 = -1;
@@ -231,7 +233,8 @@ impl Shard {
                 }
                 // A late copy of the first request must not erase the progress since. The group would skip to the end of the log.
                 let is_late = start_offset == NO_OFFSET && !self.unread.contains(&key);
-                Ok((!is_late).then(|| initialize(image, key, entry, state_epoch, start_offset, now_ms)))
+                let state = initialize(image, &key, entry, state_epoch, start_offset, now_ms);
+                Ok((!is_late).then_some(StateRecord::Snapshot(key, Some(state))))
             }
             (Operation::Summary, _) => {
                 let summary = |entry: &Entry| ShareSnapshotValue { state_batches: Vec::new(), ..entry.state };
@@ -374,16 +377,16 @@ fn check(
 
 fn initialize(
     image: &ClusterImage,
-    key: Key,
+    key: &Key,
     entry: Option<&Entry>,
     state_epoch: i32,
     start_offset: i64,
     now_ms: i64,
-) -> StateRecord {
+) -> ShareSnapshotValue {
     // Kafka stores the leader epoch 0. A leader could not tell such a start offset from one whose records were lost in its election.
     let partition = image.topics.by_id(key.topic_id).and_then(|topic| topic.partition(key.partition));
     let leader_epoch = partition.filter(|_| start_offset > 0).map_or(0, |partition| partition.leader_epoch);
-    let snapshot = ShareSnapshotValue {
+    ShareSnapshotValue {
         snapshot_epoch: entry.map_or(0, |entry| entry.state.snapshot_epoch.wrapping_add(1)),
         state_epoch,
         leader_epoch,
@@ -392,6 +395,5 @@ fn initialize(
         create_timestamp: now_ms,
         write_timestamp: now_ms,
         state_batches: Vec::new(),
-    };
-    StateRecord::Snapshot(key, Some(snapshot))
+    }
 }

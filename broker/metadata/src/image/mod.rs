@@ -10,6 +10,7 @@ pub(crate) mod restores;
 mod snapshot;
 mod topics;
 mod transaction;
+mod undeletes;
 mod unsupported;
 mod unused;
 mod users;

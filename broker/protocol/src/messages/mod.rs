@@ -74,6 +74,7 @@ pub mod init_producer_id;
 pub mod initialize_share_group_state;
 pub mod jobs;
 pub mod join_group;
+pub mod kept_positions;
 pub mod leave_group;
 pub mod list_config_resources;
 pub mod list_groups;

@@ -324,6 +324,9 @@ async fn fetch_group(
         member_epoch: group.member_epoch,
         topics: group.topics.is_some().then_some(allowed),
     };
+    if let Err(code) = groups.await_undeletes(&request).await {
+        return response(code, Vec::new());
+    }
     let read = |shard: &Shard| {
         let fetched =
             if require_stable { shard.fetch_stable_offsets(&request) } else { shard.fetch_offsets(&request) };

@@ -1,6 +1,7 @@
 //! Restores of whole clusters and of single topics from a backup.
 
 mod mistakes;
+mod positions;
 mod scheduled;
 
 use std::collections::BTreeMap;

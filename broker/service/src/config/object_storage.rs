@@ -49,6 +49,12 @@ pub struct RestoreConfig {
 }
 
 impl ObjectStorageConfig {
+    /// How long coordinators keep the positions in a deleted topic. The backup has its records for somewhat more than one window.
+    pub(crate) fn keep_positions_ms(&self) -> i64 {
+        let kept = if self.has_backup { self.window.saturating_mul(2) } else { Duration::ZERO };
+        i64::try_from(kept.as_millis()).unwrap_or(i64::MAX)
+    }
+
     pub(super) fn read(values: &Values<'_>) -> Result<Self, InvalidSetting> {
         let (store, source) = (store(values, URL)?, store(values, RESTORE_URL)?);
         let time = values.text(RESTORE_TIME).map(|text| {

@@ -394,7 +394,9 @@ fn a_restore_names_what_would_surprise_the_clients_of_the_topic() {
     node.warns("backup restore held --as copy --dry-run", "copy has held.partitions=1:");
     node.warns("backup restore held --as copy --dry-run", "the subjects of held are not copied");
     node.ok("topics delete orders --yes");
-    node.warns("backup restore orders", "groups have no offsets");
+    assert_eq!(node.json("backup restore orders --dry-run")["warnings"], json!([]));
+    fs::remove_dir_all(node.backup_directory().join("tails")).unwrap();
+    node.warns("backup restore orders --at 0s", "groups may have no offsets");
 }
 
 #[test]

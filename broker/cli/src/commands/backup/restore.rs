@@ -82,9 +82,6 @@ pub(super) async fn run(
     let (CreatedTopic { id, num_partitions: partitions, .. }, warnings) =
         create(session, args, args.dry_run, screen).await?;
     warnings.iter().for_each(|warning| screen.warn(warning));
-    if name == args.topic && args.offsets.is_none() && !screen.is_json() {
-        screen.warn("groups have no offsets in a restored topic; set them with `millrace groups reset` before consumers start");
-    }
     let offsets = if args.dry_run { None } else { Some(wait(session, name, id, screen).await?) };
     let counted = units::plural(partitions.into(), "partition");
     if screen.is_json() {

@@ -9,6 +9,7 @@ use millrace_protocol::messages::group_records as g;
 use millrace_protocol::messages::group_topics::{
     GroupTopicKey, GroupTopicValue, PartitionMark, SettledOffsets, StoredVerdict,
 };
+use millrace_protocol::messages::kept_positions::{KeptPositionKey, KeptPositionValue};
 use millrace_protocol::messages::metadata_records as m;
 use millrace_protocol::messages::share_records as s;
 use millrace_protocol::messages::transaction_records as t;
@@ -187,6 +188,9 @@ fn offsets(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
             value,
             decode_value::<g::ConsumerGroupRegularExpressionValue>,
         ),
+        Some(KeptPositionKey::RECORD_TYPE) => {
+            record::<KeptPositionKey>("KeptPosition", key, value, decode_value::<KeptPositionValue>)
+        }
         Some(GroupTopicKey::RECORD_TYPE) => {
             record::<GroupTopicKey>("GroupTopic", key, value, decode_value::<GroupTopicValue>)
         }
@@ -364,6 +368,8 @@ macro_rules! messages {
 messages! {
     g::OffsetCommitKey { group, topic, partition }
     g::OffsetCommitValue { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id }
+    KeptPositionKey { group_id, topic_id, partition }
+    KeptPositionValue { topic, deleted_timestamp_ms, restored_topic_id, offset, metadata, initial_partitions, settled }
     g::GroupMetadataKey { group }
     GroupTopicKey { group_id, topic }
     GroupTopicValue {

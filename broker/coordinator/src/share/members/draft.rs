@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use millrace_metadata::image::ClusterImage;
+use millrace_protocol::Uuid;
 use millrace_protocol::messages::share_records as r;
 
 use super::group::{ShareGroup, ShareGroupRecord, StateTopics, Subscription};
@@ -22,6 +23,8 @@ pub(super) struct Draft {
     pub(super) image: Arc<ClusterImage>,
     /// The command that follows the records.
     pub(super) running: Option<Running>,
+    /// The undeleted topics in which the group gets its old state.
+    pub(super) undeleted: Vec<Uuid>,
     first_epoch: i32,
 }
 
@@ -33,7 +36,8 @@ impl ShareGroupManager<'_> {
             let new = ShareGroup::new(id.into());
             ShareGroup { epoch: self.deleted.last_epoch(id).unwrap_or(new.epoch), ..new }
         });
-        Draft::new(group, Arc::clone(&self.metadata.image))
+        let undeleted = self.kept.awaited_by_queue(id, &self.metadata.image);
+        Draft { undeleted, ..Draft::new(group, Arc::clone(&self.metadata.image)) }
     }
 
     /// Adds the records and the command of a draft to the outcome, if the records fit into one batch. Returns the group as it
@@ -61,7 +65,15 @@ impl ShareGroupManager<'_> {
 impl Draft {
     pub(super) fn new(group: ShareGroup, image: Arc<ClusterImage>) -> Self {
         let first_epoch = group.epoch;
-        Self { group, records: Vec::new(), events: Vec::new(), image, running: None, first_epoch }
+        Self {
+            group,
+            records: Vec::new(),
+            events: Vec::new(),
+            image,
+            running: None,
+            undeleted: Vec::new(),
+            first_epoch,
+        }
     }
 
     fn write(&mut self, record: ShareGroupRecord) {

@@ -40,6 +40,7 @@ use crate::metadata::Metadata;
 use crate::outcome::{Outcome, Rejection, Reply, Token};
 use crate::shard::{Now, Settings};
 use crate::timers::{TimerKey, Timers};
+use crate::undelete::KeptPositions;
 
 /// A request for a share group.
 #[derive(Debug, Clone, PartialEq)]
@@ -98,6 +99,7 @@ pub(crate) struct ShareGroupManager<'a> {
     /// A share group cannot have the id of one of them.
     pub(crate) classic_groups: &'a ClassicGroups,
     pub(crate) deleted: &'a DeletedGroups,
+    pub(crate) kept: &'a KeptPositions,
     pub(crate) activities: &'a mut Activities,
     pub(crate) timers: &'a mut Timers,
 }

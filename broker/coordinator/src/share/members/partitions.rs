@@ -42,6 +42,11 @@ pub enum ShareCommand {
     Delete(delete::DeleteShareGroupStateRequest),
 }
 
+impl ShareCommand {
+    /// The start offset in all partitions of an undeleted topic. The caller replaces it with the state in the deleted topic.
+    pub const INHERITED_OFFSET: i64 = -2;
+}
+
 /// A command without a result yet.
 #[derive(Debug)]
 pub(super) struct Running {
@@ -110,6 +115,11 @@ impl Draft {
             let start_offset = if topics.has_initialized(topic.id) { 0 } else { NO_OFFSET };
             let missing = partitions_of(topic).filter(|partition| !topics.initialized.contains(partition));
             offsets.extend(missing.map(|partition| (partition, start_offset)));
+        }
+        // This needs no member, so that a stopped queue shows its lag again.
+        let undeleted = self.undeleted.iter().filter(|id| !topics.has_initialized(**id));
+        for topic in undeleted.filter_map(|id| image.topics.by_id(*id)) {
+            offsets.extend(partitions_of(topic).map(|partition| (partition, ShareCommand::INHERITED_OFFSET)));
         }
         self.initialize(offsets);
     }
@@ -300,6 +310,13 @@ impl ShareGroupManager<'_> {
         let wait_ms = if has_failed { retry_ms(activity.failures) } else { 0 };
         activity.failures = if has_failed { activity.failures.saturating_add(1) } else { 0 };
         self.timers.schedule(TimerKey::ShareCommand(group), now.steady_ms + wait_ms);
+    }
+
+    /// Schedules [`Self::next_command`], unless that will run anyway.
+    pub(crate) fn plan_command_soon(&mut self, group: Arc<str>, now: Now) {
+        if self.command_wait_ms(&group).is_none() {
+            self.schedule_command(group, false, now);
+        }
     }
 
     /// Starts the next command of a group, if it needs one.

@@ -12,7 +12,9 @@ use millrace_protocol::wire::EncodeError;
 
 use super::batches::AVAILABLE;
 use super::record::VERSION;
-use super::{BATCH_BYTES, Key, Operation, Reply, SNAPSHOT_BYTES, Shard, StateRecord, UNKNOWN};
+use super::{
+    BATCH_BYTES, Key, Operation, Reply, SNAPSHOT_BYTES, Shard, StateRecord, UNDELETE_EPOCH, UNKNOWN, invalid,
+};
 use crate::record::{RecordDecodeError, decode_value, encode_value};
 
 /// Encoded sizes: a reservation, and an upper bound for the rest of the details.
@@ -100,6 +102,22 @@ impl Shard {
         written: StateDetails,
         now_ms: i64,
     ) -> (Option<DetailedRecord>, Reply, StateDetails) {
+        let operation = match operation {
+            Operation::Read { leader_epoch: UNDELETE_EPOCH } => {
+                return match self.entries.get(&key) {
+                    Some(entry) => (None, Ok(entry.state.clone()), entry.details.clone()),
+                    None => (None, Err(invalid("The deleted topic has no state.")), StateDetails::default()),
+                };
+            }
+            Operation::Write { state_epoch, update } if update.leader_epoch == UNDELETE_EPOCH => {
+                let inherited = self.inherit(image, key, state_epoch, update, now_ms);
+                let reply = inherited.as_ref().map(|_| Default::default()).map_err(|refusal| *refusal);
+                let record = inherited.ok().flatten().map(|record| self.add_details(record, written));
+                return (record, reply, StateDetails::default());
+            }
+            other => other,
+        };
+
         let read =
             self.entries.get(&key).filter(|_| matches!(operation, Operation::Read { leader_epoch: 0.. }));
         let read = read.map(|entry| entry.details.clone()).unwrap_or_default();

@@ -14,16 +14,17 @@ use millrace_protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult,
 };
 use millrace_protocol::messages::describe_log_dirs::DescribeLogDirsRequest;
-use millrace_protocol::{ApiKey, ErrorCode};
+use millrace_protocol::{ApiKey, ErrorCode, Uuid};
 use millrace_storage::Backup;
 use millrace_storage::owner::Ownership;
+use millrace_storage::tail::Tail;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
 use super::Restorer;
 use super::cluster::show_time;
 use super::selection::{Selection, Wanted, invalid, unreadable};
-use super::survey::Surveyed;
+use super::survey::{Surveyed, range_in};
 
 /// The time for the search in the backup. A broker that has forwarded the request waits a little longer.
 const SEARCH_MAX: Duration = Duration::from_secs(15);
@@ -82,6 +83,10 @@ impl Restorer {
         warnings.extend_from_slice(&selection.warnings);
         if topic.name != name {
             warnings.extend(describe_inherited(old, name, &topic.name));
+        } else if loss.is_some()
+            || timeout_at(deadline, self.keeps_positions(&backup, topic_id)).await == Ok(false)
+        {
+            warnings.push("groups may have no offsets in this topic; check them with `millrace groups describe` before consumers start".to_owned());
         }
         warnings.extend(check_gaps(topic, &partitions)?);
 
@@ -90,8 +95,16 @@ impl Restorer {
         let decided = self.controller.local.decide(|image, _| {
             let config = self.service.config.load();
             let settings = config.controller_settings();
-            let Decision { records, reply } =
+            let Decision { mut records, reply } =
                 restore_topic(image, topic, (old, &source), &settings, &mut fastrand::Rng::new());
+            // After a loss, the groups have read other records at these offsets.
+            if reply.error_code.is_ok() && topic.name == name && loss.is_none() {
+                records.extend(image.note_undelete(
+                    topic_id,
+                    reply.topic_id,
+                    &restored_ends(&selection, &partitions),
+                ));
+            }
             match check_space(&records, &partitions, &free) {
                 Ok(()) if !validate_only => Decision { records, reply: Ok(reply) },
                 checked => Decision::unchanged(checked.map(|()| reply)),
@@ -113,6 +126,13 @@ impl Restorer {
             result.error_message = Some(abridge(warnings).join("\n"));
         }
         Ok(result)
+    }
+
+    /// Whether the coordinators are known to have the positions of the groups in a deleted topic.
+    async fn keeps_positions(&self, backup: &Backup, topic_id: Uuid) -> bool {
+        let Ok(Some(tail)) = Tail::read(&backup.store, topic_id).await else { return false };
+        let age_ms = self.service.partitions.clock().now_ms().saturating_sub(tail.time_ms);
+        tail.keeps_positions && age_ms < self.service.config.load().object_storage.keep_positions_ms()
     }
 
     /// Adds the old defaults on which the topic relied to its request, where today's would delete more records.
@@ -222,6 +242,21 @@ impl Restorer {
         }
         Ok((backup, selection))
     }
+}
+
+/// For each partition, an offset up to which the restore has the records that groups have read.
+fn restored_ends(selection: &Selection, surveyed: &[Surveyed]) -> Vec<i64> {
+    if !surveyed.is_empty() {
+        return surveyed.iter().map(|partition| partition.end_offset).collect();
+    }
+    let has_all_records = !selection.ends_at_point && selection.shortfall.is_none();
+    let end = |index| match &selection.point {
+        _ if has_all_records => i64::MAX,
+        Some(point) => range_in(point, selection.topic_id, index).end,
+        None => 0,
+    };
+    let count = selection.old.topics.by_id(selection.topic_id).map_or(0, |topic| topic.partition_count());
+    (0..count).map(end).collect()
 }
 
 /// Warns about the settings of a topic that keep clients from using its copy.

@@ -1,13 +1,17 @@
-//! Which nodes copy the metadata log at present, according to the active controller.
+//! Which nodes copy the metadata log at present, and how far it is committed, according to the active controller.
 
 use std::time::Duration;
 
+use millrace_client::net::ConnectionKind;
 use millrace_metadata::image::CLUSTER_METADATA_TOPIC;
+use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::describe_quorum::{
     DescribeQuorumPartition, DescribeQuorumRequest, DescribeQuorumResponse, DescribeQuorumTopic,
     QuorumReplica,
 };
 use millrace_quorum::{ControllerError, Quorum};
+
+use super::{ControllerChannel, Origin};
 
 /// The ids of the nodes that have sent a Fetch recently. An id is in both lists if two processes use it.
 #[derive(Debug, Default)]
@@ -60,5 +64,22 @@ impl Fetching {
         let ids =
             |replicas: &[QuorumReplica]| replicas.iter().filter(is_recent).map(|it| it.replica_id).collect();
         Ok(Self { voters: ids(&quorum.current_voters), observers: ids(&quorum.observers) })
+    }
+}
+
+impl ControllerChannel {
+    /// The high watermark of the metadata log. `None` if no active controller answers.
+    pub(crate) async fn high_watermark(&self) -> Option<i64> {
+        let quorum = &self.local.quorum;
+        if !quorum.is_active() {
+            let response =
+                self.send(Origin::Broker, ConnectionKind::Shared, &Fetching::request()).await.ok()?;
+            // A broker that may not describe the cluster knows only the result of its last fetch.
+            if response.error_code != ErrorCode::CLUSTER_AUTHORIZATION_FAILED {
+                let log = response.topics.first()?.partitions.first()?;
+                return (log.error_code.is_ok() && log.high_watermark >= 0).then_some(log.high_watermark);
+            }
+        }
+        Some(quorum.status().high_watermark)
     }
 }

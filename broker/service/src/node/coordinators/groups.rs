@@ -8,6 +8,7 @@ mod marks;
 mod share;
 mod starts;
 mod transactions;
+mod undelete;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,8 +18,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use millrace_coordinator::{
-    Assignor, ConsumerSettings, GroupEvent, GroupRecord, GroupSummary, GroupTopicRecord, Input, Now, Outcome,
-    Reply, Settings, Shard, ShareCommand, Token,
+    Assignor, ConsumerSettings, GroupEvent, GroupRecord, GroupSummary, GroupTopicRecord, Input, KeptRecord,
+    Now, Outcome, Reply, Settings, Shard, ShareCommand, Token,
 };
 use millrace_metadata::image::{ClusterImage, GROUP_METADATA_TOPIC};
 use millrace_network::Peers;
@@ -192,6 +193,7 @@ struct Context {
 enum Record {
     Group(GroupRecord),
     Topic(GroupTopicRecord),
+    Kept(KeptRecord),
 }
 
 /// The groups of one partition.
@@ -201,6 +203,7 @@ struct GroupShard {
     histories: RefCell<Histories>,
     is_loaded: bool,
     partition: i32,
+    keep_positions_ms: i64,
     /// Ends the commands of this shard. Its successor repeats them.
     dropped: CancellationToken,
 }
@@ -257,6 +260,7 @@ impl CoordinatorShard for GroupShard {
             histories: RefCell::default(),
             is_loaded: false,
             partition,
+            keep_positions_ms: context.config.load().object_storage.keep_positions_ms(),
             dropped: CancellationToken::new(),
         }
     }
@@ -265,10 +269,14 @@ impl CoordinatorShard for GroupShard {
         match record {
             Record::Group(record) => record.encode(),
             Record::Topic(record) => record.encode(),
+            Record::Kept(record) => record.encode(),
         }
     }
 
     fn decode(key: Bytes, value: Option<Bytes>) -> anyhow::Result<Option<Record>> {
+        if let Some(record) = KeptRecord::decode(&key, value.as_ref())? {
+            return Ok(Some(Record::Kept(record)));
+        }
         Ok(match GroupTopicRecord::decode(&key, value.as_ref())? {
             Some(record) => Some(Record::Topic(record)),
             None => GroupRecord::decode(key, value)?.map(Record::Group),
@@ -287,6 +295,7 @@ impl CoordinatorShard for GroupShard {
                 self.groups.replay(record);
             }
             (Record::Topic(record), _) => self.groups.replay_topic(record),
+            (Record::Kept(record), _) => self.groups.replay_kept(record),
         }
     }
 
@@ -303,16 +312,14 @@ impl CoordinatorShard for GroupShard {
         self.call(|groups| groups.on_loaded(now))
     }
 
-    /// Deletes the committed offsets of topics that were deleted, also if the topic was created again.
-    fn on_topics_deleted(&mut self, image: &ClusterImage) -> CoordinatorResult<Self> {
-        let offsets = self.groups.delete_topic_offsets(|name, id| {
-            image.topics.by_name(name).is_some_and(|topic| id.is_zero() || topic.id == id)
-        });
-        let records =
-            offsets.records.into_iter().chain(self.groups.forget_deleted_share_topics(image).records);
-        let records = records.map(Record::Group).collect();
-        self.groups.invalidate_deleted_topics(image);
-        CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
+    /// The shard has noticed the deletion in its image, but a commit that was checked before it may have arrived since.
+    fn on_topics_deleted(&mut self, _: &ClusterImage) -> CoordinatorResult<Self> {
+        self.groups.notice_deleted_topics();
+        CoordinatorResult::default()
+    }
+
+    fn must_tick(&self) -> bool {
+        self.groups.must_follow_topics()
     }
 
     fn set_clock_uncertainty_ms(&mut self, uncertainty_ms: i64) {
@@ -329,10 +336,13 @@ impl CoordinatorShard for GroupShard {
 
     fn handle(&mut self, token: Token, input: Input, now: Now) -> CoordinatorResult<Self> {
         let is_commit = matches!(input, Input::Commit(_));
-        let result = self.call(|groups| groups.handle(token, input, now));
+        let mut result = self.call(|groups| groups.handle(token, input, now));
         if let Some((_, Reply::DeleteGroups(results))) = result.replies.last() {
             for deleted in results.iter().filter(|result| result.error_code.is_ok()) {
                 self.histories.get_mut().forget(&deleted.group_id);
+                result
+                    .records
+                    .extend(self.groups.forget_kept(&deleted.group_id).into_iter().map(Record::Kept));
             }
         }
         CoordinatorResult { is_atomic: is_commit || result.is_atomic, ..result }
@@ -340,10 +350,17 @@ impl CoordinatorShard for GroupShard {
 
     fn next_deadline_ms(&self) -> Option<i64> {
         // The runtime runs due timers before it releases the lock and sends the replies.
-        if self.groups.has_outdated_topics() { Some(0) } else { self.groups.next_deadline_ms() }
+        if self.must_tick() || self.groups.has_outdated_topics() {
+            Some(0)
+        } else {
+            self.groups.next_deadline_ms()
+        }
     }
 
     fn tick(&mut self, now: Now) -> CoordinatorResult<Self> {
+        if self.must_tick() {
+            return self.follow_topics(now);
+        }
         if self.groups.has_outdated_topics() {
             let records = self.groups.update_topics(now).into_iter().map(Record::Topic).collect();
             return CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() };

@@ -73,6 +73,11 @@ pub(super) trait CoordinatorShard: Sized + Send + 'static {
     /// When to call [`Self::tick`], on the steady clock.
     fn next_deadline_ms(&self) -> Option<i64>;
 
+    /// Whether [`Self::tick`] must precede any other change, because the shard has not followed its newest image yet.
+    fn must_tick(&self) -> bool {
+        false
+    }
+
     /// Handles the first timer that is due.
     fn tick(&mut self, now: Now) -> CoordinatorResult<Self>;
 

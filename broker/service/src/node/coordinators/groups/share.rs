@@ -94,7 +94,8 @@ impl Groups {
     pub(super) async fn execute(&self, command: ShareCommand) {
         let mut results = BTreeMap::new();
         let group_id = match command {
-            ShareCommand::Initialize(request) => {
+            ShareCommand::Initialize(mut request) => {
+                results.extend(self.inherit_states(&mut request).await);
                 let group_id = request.group_id.clone();
                 for topic in self.share_states.initialize(request).await.results {
                     results.extend(
@@ -253,8 +254,8 @@ impl Groups {
     }
 }
 
-/// The topics that keep their jobs for a group that starts at the first record. After such a topic is deleted and restored, the
-/// group has no state in it.
+/// The topics that keep their jobs for a group that starts at the first record. After such a topic is deleted and created again,
+/// the group has no state in it.
 fn waiting_topics(image: &ClusterImage, group: &str) -> Vec<Uuid> {
     let reset = image.configs.of(ResourceType::Group, group).get("share.auto.offset.reset");
     if reset.is_none_or(|reset| reset.trim() != "earliest") {

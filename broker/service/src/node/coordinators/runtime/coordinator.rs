@@ -319,7 +319,7 @@ impl<S: CoordinatorShard> Coordinator<S> {
 
     /// Changes the shard if it is loaded. Then updates the timer, releases the lock, and sends the replies.
     fn write(
-        &self,
+        self: &Arc<Self>,
         mut state: MutexGuard<'_, State<S>>,
         change: impl FnOnce(&mut ActiveShard<S>, &mut Replies<S::Reply>) -> Result<(), MustReload>,
     ) {
@@ -327,12 +327,20 @@ impl<S: CoordinatorShard> Coordinator<S> {
         active.shard.set_record_bytes_max(record_bytes_max(&active.partition));
         active.shard.set_image((self.shared.image)());
         let mut replies = Replies { ready: Vec::new(), end: None };
-        match change(active, &mut replies) {
+        match self.follow_image(active, &mut replies).and_then(|()| change(active, &mut replies)) {
             Ok(()) => self.set_deadline(active.shard.next_deadline_ms().unwrap_or(NO_DEADLINE_MS)),
             Err(MustReload) => self.fail(&mut state),
         }
         drop(state);
         self.send(replies);
+    }
+
+    fn follow_image(
+        self: &Arc<Self>,
+        active: &mut ActiveShard<S>,
+        replies: &mut Replies<S::Reply>,
+    ) -> Result<(), MustReload> {
+        if active.shard.must_tick() { self.run_timers(active, replies) } else { Ok(()) }
     }
 
     fn run_timers(

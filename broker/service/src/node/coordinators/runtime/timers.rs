@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use millrace_metadata::image::{ClusterImage, SCHEDULED_JOBS_TOPIC};
+use millrace_metadata::image::ClusterImage;
 use millrace_runtime::clock::steady_ms;
 use tokio::sync::{Notify, watch};
 
@@ -90,9 +90,9 @@ impl<S: CoordinatorShard> Runtime<S> {
         let mut changed = self.coordinators();
         changed.retain(|coordinator| coordinator.apply_leadership());
         load::load_all(changed);
-        // Scheduled jobs must follow an undelete while the metadata still has the note of its restore.
-        let has_undeleted = S::TOPIC == SCHEDULED_JOBS_TOPIC
-            && image.restored_topics().any(|id| previous.topics.by_id(id).is_none());
+        // Groups follow an undelete, and scheduled jobs must do so while the metadata still has the note of its restore.
+        let has_undeleted = image.has_undeleted_since(previous)
+            || image.restored_topics().any(|id| previous.topics.by_id(id).is_none());
         if has_undeleted || image.topics.has_deleted_topics_since(&previous.topics) {
             self.coordinators().iter().for_each(Coordinator::on_topics_deleted);
         }

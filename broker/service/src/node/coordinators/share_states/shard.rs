@@ -53,6 +53,17 @@ impl StateShard {
         records.into_iter().map(|record| self.states.keep_details(record)).collect()
     }
 
+    /// With a backup, the states of deleted topics stay for an undelete.
+    fn follow_deletions(&self, image: &ClusterImage) -> Vec<StateRecord> {
+        let keep_ms = self.context.config.load().object_storage.keep_positions_ms();
+        if keep_ms == 0 {
+            return self.states.delete_unknown_topics(image);
+        }
+        let clock = self.context.partitions.clock();
+        let expired_ms = clock.confirmed_ms().map_or(i64::MIN, |now_ms| now_ms.saturating_sub(keep_ms));
+        self.states.keep_unknown_topics(image, clock.now_ms(), expired_ms)
+    }
+
     fn schedule_check(&mut self, now: Now) {
         let interval_ms = self.context.config.load().groups.share.prune_interval_ms;
         self.next_check_ms = Some(now.steady_ms.saturating_add(interval_ms));
@@ -118,7 +129,7 @@ impl CoordinatorShard for StateShard {
     }
 
     fn on_topics_deleted(&mut self, image: &ClusterImage) -> CoordinatorResult<Self> {
-        let records = self.keep_details(self.states.delete_unknown_topics(image));
+        let records = self.keep_details(self.follow_deletions(image));
         CoordinatorResult { records, is_atomic: false, ..CoordinatorResult::default() }
     }
 
@@ -152,8 +163,10 @@ impl CoordinatorShard for StateShard {
         self.schedule_check(now);
         let offset = std::mem::replace(&mut self.prunable_before, self.states.first_needed_offset());
         let age_ms = self.context.config.load().groups.share.cold_snapshot_interval_ms;
+        let mut records = self.states.snapshot_cold_keys(age_ms, now.wall_ms);
+        records.extend(self.follow_deletions(&self.context.metadata.load()));
         CoordinatorResult {
-            records: self.keep_details(self.states.snapshot_cold_keys(age_ms, now.wall_ms)),
+            records: self.keep_details(records),
             is_atomic: false,
             replies: Vec::new(),
             commands: vec![Prune { partition: self.partition, leader_epoch: self.leader_epoch, offset }],
