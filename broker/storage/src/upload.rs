@@ -214,7 +214,7 @@ impl Draft {
         let number = generations.last().map_or(0, |it| it.number).max(generation_min) + 1;
         // A restore point needs no generation for a partition without records.
         generations.pop_if(|it| it.last_batch.is_none());
-        generations.push(Generation { number, has_lost_records: false, ..generation });
+        generations.push(Generation { number, has_lost_records: false, cleaned_at_loss: None, ..generation });
     }
 }
 

@@ -158,19 +158,27 @@ fn expire(manifest: &mut Manifest, oldest: &PointPartition, log: &Log, now_ms: O
         return;
     }
     let retention = &log.config().retention;
-    // After a compaction, the lost records may include values of erased keys.
-    let can_expire = retention.policy.delete || log.first_dirty_offset() > 0;
+    for lost in manifest.generations.iter_mut().filter(|generation| generation.has_lost_records) {
+        lost.cleaned_at_loss.get_or_insert(log.first_dirty_offset());
+    }
     let is_past_retention = |generation: &Generation| {
         let entries = generation.pages.iter().chain(&generation.objects);
         let newest_ms = entries.map(|entry| entry.max_timestamp_ms).max().unwrap_or(0);
-        can_expire
+        let may_have_erased_keys = generation.cleaned_at_loss < Some(log.first_dirty_offset());
+        (retention.policy.delete || may_have_erased_keys)
             && retention.ms >= 0
             && newest_ms >= 0
             && now_ms.is_some_and(|now_ms| now_ms.saturating_sub(newest_ms) > retention.ms)
     };
     manifest
         .generations
-        .retain(|it| it.number >= oldest.generation || (it.has_lost_records && !is_past_retention(it)));
+        .retain(|old| {
+        let is_kept = old.number >= oldest.generation || (old.has_lost_records && !is_past_retention(old));
+        if old.has_lost_records && !is_kept {
+            tracing::info!(partition = %log.partition(), "records that the partition had lost expire in the backup");
+        }
+        is_kept
+    });
     if let Some(generation) = manifest.generations.iter_mut().find(|it| it.number == oldest.generation) {
         let start = generation.start_offset.max(oldest.start.min(generation.end_offset));
         generation.start_offset = start;

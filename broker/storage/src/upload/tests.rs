@@ -407,12 +407,13 @@ async fn erased_keys_leave_within_two_windows_with_one_upload_in_each() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_records_of_a_compacted_topic_expire_only_after_a_compaction_and_the_retention() {
+async fn lost_records_of_a_compacted_topic_expire_only_after_a_later_compaction_and_the_retention() {
     let (bucket, policy) = (SimStore::new(1), CleanupPolicy { delete: false, compact: true });
     let [old, wiped] = [0, 1].map(|epoch| Leader::with(&bucket, epoch, 1000, policy));
     old.write(0, 20, "secret");
     old.point().await;
     wiped.write(1, 3, "b");
+    wiped.compact();
     let stays_at = async |now_ms| {
         wiped.upload().clean(Some(&wiped.point().await), Some(now_ms)).await.unwrap();
         has_text(&bucket, "secret")
