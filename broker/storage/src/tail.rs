@@ -43,7 +43,7 @@ pub struct Tail {
     pub leader_epoch: i32,
     /// Its own settings.
     pub configs: BTreeMap<String, String>,
-    /// Whether the version that has deleted it keeps the positions of its groups for an undelete.
+    /// Whether the brokers that have deleted it keep the positions of its groups for an undelete.
     #[serde(default)]
     pub keeps_positions: bool,
 }
@@ -93,7 +93,10 @@ impl Tail {
             replication_factor: topic.partition(0).map_or(1, |partition| partition.replication_factor()),
             leader_epoch: topic.partitions.values().map(|partition| partition.leader_epoch).fold(0, i32::max),
             configs: configs.iter().map(|(name, value)| (name.clone(), value.clone())).collect(),
-            keeps_positions: true,
+            keeps_positions: image
+                .brokers
+                .values()
+                .all(|broker| broker.fenced || image.has_millrace_broker(broker.id)),
         }
     }
 

@@ -166,6 +166,7 @@ fn production_neither_copies_nor_serves_the_records_of_a_clone() {
     write_lines(&clone, "orders", "clone\n");
     offload(&clone, 1);
     drop(clone);
+    let of_clone = format!("backup restore orders --as old --dry-run -o json --at @{}", now_ms());
 
     production.restart();
     let commands =
@@ -181,6 +182,7 @@ fn production_neither_copies_nor_serves_the_records_of_a_clone() {
     run(&production, "backup take-over --yes").unwrap();
     offload(&production, 1);
     assert_eq!(read(&production), "common\nproduction\n");
+    assert!(run(&production, &of_clone).unwrap().contains("another copy of this cluster"));
     for command in commands {
         run(&production, command).unwrap();
     }

@@ -223,17 +223,10 @@ impl Restorer {
             || ownership.owns(&backup.cluster)
             || Ownership::of(&self.service.metadata.load())
                 .is_some_and(|renewed| renewed.owns(&backup.cluster));
-        let is_foreign = !is_owner
-            || backup.cluster.newest.is_some_and(|newest| backup.cluster.has_inherited(newest.number));
-        if is_foreign && !wanted.has_time() {
-            return Err(invalid(
-                "The newest records in the backup are those of another copy of this cluster. Choose a time with --at, or run \
-                 millrace backup take-over and millrace backup now first."
-                    .to_owned(),
-            ));
-        }
+        let (name, mut selection) = (wanted.name, self.select(&backup, image, wanted).await?);
+        let doubt = check_writer(&backup, is_owner, wanted, &selection)?;
+        selection.warnings.extend(doubt);
 
-        let (name, selection) = (wanted.name, self.select(&backup, image, wanted).await?);
         let is_uploaded = selection.old.configs.of(ResourceType::Topic, name).get(BACKUP_ENABLE);
         if is_uploaded.is_some_and(|value| value.trim().eq_ignore_ascii_case("false")) {
             return Err(invalid(format!(
@@ -242,6 +235,31 @@ impl Restorer {
         }
         Ok((backup, selection))
     }
+}
+
+/// Refuses records that another copy of the cluster may have written. A request for a time or a loss only gets a warning.
+fn check_writer(
+    backup: &Backup,
+    is_owner: bool,
+    wanted: &Wanted<'_>,
+    selection: &Selection,
+) -> Result<Option<String>, ApiError> {
+    let point = match &selection.point {
+        Some(point) if selection.ends_at_point => Some(point.number),
+        // After a take-over, the records of the other copy count as lost, and they outlast their points.
+        _ if selection.loss.is_some() => Some(1),
+        _ => backup.cluster.newest.map(|newest| newest.number),
+    };
+    if is_owner && point.is_none_or(|number| !backup.cluster.has_inherited(number)) {
+        return Ok(None);
+    }
+
+    let doubt = "another copy of this cluster has owned the backup, and may have written these records";
+    if wanted.has_time() || selection.loss.is_some() {
+        return Ok(Some(doubt.to_owned()));
+    }
+    let remedy = if is_owner { "run millrace backup now" } else { "see millrace backup take-over" };
+    Err(invalid(format!("Not restored, because {doubt}. Choose a time before that with --at, or {remedy}.")))
 }
 
 /// For each partition, an offset up to which the restore has the records that groups have read.

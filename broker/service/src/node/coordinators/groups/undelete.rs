@@ -15,6 +15,7 @@ use millrace_protocol::messages::write_share_group_state_details::{
 };
 use millrace_protocol::{ErrorCode, Uuid, message};
 use tokio::time::timeout;
+use tracing::{info, warn};
 
 use super::{GroupShard, Groups, PartitionId, Record};
 use crate::coordinators::shard::CoordinatorResult;
@@ -110,7 +111,10 @@ impl Groups {
             let mut state = match code {
                 ErrorCode::NONE => state_before(old, image.undeleted_end(deleted, index)),
                 // Without a state, as in an added partition, the group starts at offset 0 and skips nothing.
-                ErrorCode::INVALID_REQUEST => write::PartitionData::default(),
+                ErrorCode::INVALID_REQUEST => {
+                    info!(?group, topic_id = %topic.topic_id, partition = index, "a queue has no kept state in an undeleted partition, and gets all its jobs");
+                    write::PartitionData::default()
+                }
                 _ => continue,
             };
             (state.partition, state.state_epoch, state.leader_epoch) =
@@ -125,7 +129,10 @@ impl Groups {
         for (id, code, _) in WriteShareGroupStateRequest::split_response(response) {
             match code {
                 // A coordinator of an earlier version can take only the start offset.
-                ErrorCode::INVALID_REQUEST => topic.partitions.extend(wanted.remove(&id.1)),
+                ErrorCode::INVALID_REQUEST => {
+                    warn!(?group, topic_id = %id.0, partition = id.1, "a queue gets back only its start offset, so finished jobs after it run again");
+                    topic.partitions.extend(wanted.remove(&id.1));
+                }
                 _ => results.push((id, code)),
             }
         }
