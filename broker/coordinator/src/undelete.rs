@@ -11,7 +11,7 @@ use millrace_protocol::messages::kept_positions::{KeptPositionKey as Key, KeptPo
 use millrace_protocol::wire::{EncodeError, Reader};
 use millrace_protocol::{LogRecord, Message, Uuid, message};
 
-use crate::group_topics::{GroupTopicRecord, initial_value};
+use crate::group_topics::GroupTopicRecord;
 use crate::record::{GroupRecord, KEY_VERSION, RecordDecodeError, decode_value, encode_key, encode_value};
 use crate::shard::{Now, RECORD_OVERHEAD_BYTES, Shard};
 use crate::share::members::ShareGroupRecord;
@@ -208,12 +208,8 @@ impl Shard {
         }
 
         for (group, topic, stored) in self.stored_topics.all() {
-            if is_deleted(stored.topic_id) && !stored.is_group_deleted {
-                let kept = message!(Value {
-                    initial_partitions: stored.initial_partitions,
-                    settled: stored.settled.clone(),
-                    ..value(topic)
-                });
+            if is_deleted(stored.topic_id) && !stored.is_group_deleted && !stored.is_dormant {
+                let kept = message!(Value { group_topic: stored.clone(), ..value(topic) });
                 copies.push(KeptRecord::new(group, (stored.topic_id, Key::TOPIC), Some(kept)));
             }
         }
@@ -295,12 +291,19 @@ impl Shard {
         kept: &Value,
         topic: &TopicImage,
     ) -> GroupTopicRecord {
-        let mut value = initial_value(topic);
-        value.initial_partitions = value.initial_partitions.min(kept.initial_partitions);
-        value.settled.clone_from(&kept.settled);
-        value.settled.retain(|settled| {
-            settled.end_offset <= self.metadata.image.undeleted_end(deleted, settled.partition)
-        });
+        let end = |partition: i32| self.metadata.image.undeleted_end(deleted, partition);
+        let mut value = kept.group_topic.clone();
+        value.topic_id = topic.id;
+        value.unsubscribed_timestamp_ms = -1;
+        value.verdict = Default::default();
+
+        value.initial_partitions = value.initial_partitions.min(topic.partition_count());
+        value.settled.retain(|settled| settled.end_offset <= end(settled.partition));
+        value.marks.retain(|mark| mark.partition < topic.partition_count());
+        for mark in &mut value.marks {
+            mark.offset = mark.offset.min(end(mark.partition));
+            mark.counted_from = mark.counted_from.min(end(mark.partition));
+        }
         GroupTopicRecord::new(group, &topic.name, Some(value))
     }
 }

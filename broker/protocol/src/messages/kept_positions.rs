@@ -1,6 +1,6 @@
 //! The record of `__consumer_offsets` that keeps a group's position in a deleted topic. Apache Kafka and earlier versions skip it.
 
-use super::group_topics::SettledOffsets;
+use super::group_topics::GroupTopicValue;
 use super::*;
 
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -33,7 +33,7 @@ pub struct KeptPositionValue {
     /// This field and the next are those of a commit.
     pub offset: i64,
     pub metadata: String,
-    /// This field and the next are those of a `GroupTopicValue`.
-    pub initial_partitions: i32,
-    pub settled: Vec<SettledOffsets>,
+    /// Only for [`KeptPositionKey::TOPIC`].
+    #[field(tag = 0)]
+    pub group_topic: GroupTopicValue,
 }

@@ -369,7 +369,7 @@ messages! {
     g::OffsetCommitKey { group, topic, partition }
     g::OffsetCommitValue { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp, topic_id }
     KeptPositionKey { group_id, topic_id, partition }
-    KeptPositionValue { topic, deleted_timestamp_ms, restored_topic_id, offset, metadata, initial_partitions, settled }
+    KeptPositionValue { topic, deleted_timestamp_ms, restored_topic_id, offset, metadata, group_topic }
     g::GroupMetadataKey { group }
     GroupTopicKey { group_id, topic }
     GroupTopicValue {
