@@ -1,8 +1,10 @@
-"""Three brokers with the topic `orders`, and another cluster with ACLs."""
+"""Three brokers with the topic `orders`, another cluster with ACLs, and a single broker."""
+
+from collections.abc import Callable
 
 import pytest
 
-from harness.broker import MillraceCluster
+from harness.broker import Broker, MillraceCluster
 
 from .support import Commands, secure
 
@@ -28,3 +30,11 @@ def orders(cluster):
 @pytest.fixture(scope="session")
 def secured(cluster, new_broker):
     return secure(new_broker("records-secured", **{"log.cleaner.backoff.ms": 100}))
+
+
+@pytest.fixture(scope="session")
+def single(broker_kind: str, new_broker: Callable[..., Broker]) -> Commands:
+    """One broker with default settings."""
+    if broker_kind != "millrace":
+        pytest.skip("the tests need a broker of Millrace")
+    return Commands(new_broker("records-single").start())

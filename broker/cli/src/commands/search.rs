@@ -136,9 +136,8 @@ impl<'a> Selector<'a> {
         is_match
     }
 
-    /// Warns of what a copy or a file lacks. `settings` are those of the source topic.
-    pub(crate) fn finish(&self, settings: &BTreeMap<String, String>, screen: &mut Screen<'_>) {
-        let is_compacted = settings.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+    /// Warns of what a copy or a file lacks.
+    pub(crate) fn finish(&self, is_compacted: bool, screen: &mut Screen<'_>) {
         if self.has_matched == Some(false) {
             screen.warn("no record in the range matches the filter");
         } else if is_compacted && self.has_skipped_tombstone {

@@ -36,15 +36,22 @@ pub(crate) async fn settings(
     }
 }
 
+/// The topic, if it exists.
+pub(crate) async fn find(session: &Session, name: &str) -> Result<Option<TopicView>, Failure> {
+    match session.admin().describe_topics(vec![name.to_owned()]).await?.pop() {
+        Some((_, Ok(topic))) => Ok(Some(topic)),
+        Some((_, Err(error))) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+            Err(error.into())
+        }
+        _ => Ok(None),
+    }
+}
+
 /// The topic, and whether it had to be created.
 pub(crate) async fn find_or_create(session: &Session, new: NewTopic) -> Result<(TopicView, bool), Failure> {
     let name = new.name.clone();
-    match session.admin().describe_topics(vec![name.clone()]).await?.pop() {
-        Some((_, Ok(topic))) => return Ok((topic, false)),
-        Some((_, Err(error))) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
-            return Err(error.into());
-        }
-        _ => {}
+    if let Some(topic) = find(session, &name).await? {
+        return Ok((topic, false));
     }
     if let Some((_, Err(error))) = session.admin().create_topics(vec![new], false).await?.pop()
         && error.code() != Some(ErrorCode::TOPIC_ALREADY_EXISTS)

@@ -5,11 +5,13 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use jiff::Timestamp;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::failure::Failure;
 use crate::commands::payload::hex;
+use crate::commands::search::Ranges;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
@@ -18,6 +20,23 @@ pub(super) struct Checkpoint {
     /// The range of time of the first run. `--from 2h` would mean another one in each run.
     pub(super) times_ms: (Option<i64>, Option<i64>),
     pub(super) partitions: BTreeMap<i32, Progress>,
+    /// The start of the last run that read to the end of the source, or else of the first run.
+    pub(super) caught_up_ms: Option<i64>,
+}
+
+impl Checkpoint {
+    /// Whether the run that stored it has finished. Before that, each stored checkpoint names a batch to send.
+    pub(super) fn is_finished(&self) -> bool {
+        self.partitions.values().all(|progress| progress.attempts.is_empty())
+    }
+
+    /// Whether records were written, and all are before the starts of the target's `logs`.
+    pub(super) fn is_deleted(&self, logs: &Ranges) -> bool {
+        let are_deleted = Vec::from_iter(logs.iter().filter_map(|(partition, log)| {
+            Some(self.partitions.get(&partition.partition)?.written_end? <= log.start)
+        }));
+        !are_deleted.is_empty() && !are_deleted.contains(&false)
+    }
 }
 
 /// Positions are offsets of the source topic, or numbers of the records in the file.
@@ -31,6 +50,11 @@ pub(super) struct Progress {
     pub(super) target_offset: i64,
     /// The next batch may have been written. For each size that a run has tried: the number of records, and the position after them.
     pub(super) attempts: BTreeMap<i32, i64>,
+    /// The offset of the target after the last batch that was written.
+    pub(super) written_end: Option<i64>,
+    /// Another producer has written to the target's partition since the first run began.
+    #[serde(default)]
+    pub(super) has_other_producer: bool,
 }
 
 /// The place of a checkpoint, which only one process has at a time.
@@ -63,11 +87,25 @@ impl CheckpointFile {
         match fs::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(Failure::file(&self.path, &error)),
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-                Failure::new(format!("{} is damaged: {error}", self.path.display()))
-                    .hint("to start again, delete the target topic")
-            }),
+            Ok(bytes) => {
+                serde_json::from_slice(&bytes).map(|stored| Some(self.complete(stored))).map_err(|error| {
+                    Failure::new(format!("{} is damaged: {error}", self.path.display()))
+                        .hint("to start again, delete the target topic")
+                })
+            }
         }
+    }
+
+    /// Estimates the fields that earlier versions did not store.
+    fn complete(&self, mut checkpoint: Checkpoint) -> Checkpoint {
+        checkpoint.caught_up_ms = checkpoint.caught_up_ms.or_else(|| {
+            let modified = fs::metadata(&self.path).ok()?.modified().ok()?;
+            Some(Timestamp::try_from(modified).ok()?.as_millisecond())
+        });
+        for progress in checkpoint.partitions.values_mut().filter(|progress| progress.sequence > 0) {
+            progress.written_end.get_or_insert(progress.target_offset);
+        }
+        checkpoint
     }
 
     pub(super) fn write(&self, checkpoint: &Checkpoint) -> Result<(), Failure> {

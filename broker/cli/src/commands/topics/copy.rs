@@ -7,11 +7,12 @@ use clap::Args;
 use millrace_client::search::Filter;
 use millrace_client::{IsolationLevel, OffsetSpec, TopicView};
 
+use super::checkpoint::Checkpoint;
 use super::schemas::{SourceSchemas, Translator};
-use super::writer::{Shape, WriteArgs, Writer, identity};
-use crate::commands::completion;
+use super::writer::{Origin, Shape, WriteArgs, Writer, identity};
 use crate::commands::connection::ConnectionArgs;
 use crate::commands::failure::Failure;
+use crate::commands::groups::readers::Readers;
 use crate::commands::position::{Position, Selection};
 use crate::commands::produce::record::InputRecord;
 use crate::commands::profiles::store::ProfileName;
@@ -21,10 +22,12 @@ use crate::commands::search::{
     FilterArgs, Ranges, Selector, lookup, ranges, warn_of_missing_offsets, warn_of_open_transactions,
 };
 use crate::commands::session::{RetryLimit, Session};
+use crate::commands::{completion, units};
 use crate::properties::key_value;
 
 /// Aborted records are left out.
 pub(super) const ISOLATION: IsolationLevel = IsolationLevel::ReadCommitted;
+const GROUPS_NAMED_MAX: usize = 20;
 
 /// A position, and its text, which stays the same when the command is repeated.
 #[derive(Debug, Clone)]
@@ -132,20 +135,24 @@ pub(super) async fn run(
         other = Some(Session::open(&connection, RetryLimit::Call, screen).await?);
     }
     let target = other.as_ref().unwrap_or(session);
+    let is_same_cluster = target.client().cluster().cluster_id == session.client().cluster().cluster_id;
+
+    let started_ms = units::now_ms();
     let Source { topic, shape, mut ranges, mut filter } = args.source.resolve(session, screen).await?;
-    if *topic.name == *args.target
-        && target.client().cluster().cluster_id == session.client().cluster().cluster_id
-    {
+    if *topic.name == *args.target && is_same_cluster {
         return Err(Failure::usage(format!("'{}' cannot be copied to itself", topic.name))
             .hint("choose another name, or another cluster with --target-bootstrap-server"));
     }
     let source = format!("{} {}", identity(session, &topic), args.source.identity());
-    let mut writer = Writer::open(target, &args.target, (&source, &shape), &args.write, screen).await?;
+    let mut writer =
+        Writer::open(target, &args.target, (Origin::Topic(&source), &shape), &args.write, screen).await?;
     let is_continued = writer.is_continued();
     if is_continued {
         (filter.from_ms, filter.to_ms) = writer.checkpoint.times_ms;
     }
     writer.checkpoint.times_ms = (filter.from_ms, filter.to_ms);
+    writer.checkpoint.caught_up_ms.get_or_insert(started_ms);
+
     let partitions = Vec::from_iter(ranges.keys().cloned());
     let starts = lookup(session, &partitions, OffsetSpec::Earliest, ISOLATION).await?;
     let log_ends = lookup(session, &partitions, OffsetSpec::Latest, IsolationLevel::ReadUncommitted).await?;
@@ -158,6 +165,14 @@ pub(super) async fn run(
                 .hint("to start again, delete the target topic"));
         }
     }
+
+    if let Some(warning) = tombstone_warning(&shape, &writer.checkpoint, &ranges) {
+        screen.warn(warning);
+    }
+    if !is_same_cluster {
+        warn_of_groups(session, &topic.name, &args.target, &args.write.target_option, screen).await;
+    }
+
     let mut scan = Scan::start(session, ranges.clone(), ISOLATION, screen).await?;
     let mut selector = Selector::new(session, filter);
     let mut schemas = SourceSchemas::new(session.admin(), &topic.name, &args.write.schemas_in, screen);
@@ -184,9 +199,66 @@ pub(super) async fn run(
         }
     }
     let is_complete = scan.finish();
-    selector.finish(&shape.settings, screen);
-    writer
-        .finish(ranges.iter().map(|(partition, range)| (partition.partition, range.end)), "copied", screen)
-        .await?;
+    selector.finish(shape.settings.is_compacted(), screen);
+    let ends = ranges.iter().map(|(partition, range)| (partition.partition, range.end));
+    let caught_up_ms = (args.source.to.0 == Position::Latest).then_some(started_ms);
+    writer.finish(ends, caught_up_ms, "copied", screen).await?;
     is_complete
+}
+
+/// Compaction removes a tombstone `delete.retention.ms` after it was written at the earliest. The copy then keeps the key's value.
+fn tombstone_warning(shape: &Shape, checkpoint: &Checkpoint, ranges: &Ranges) -> Option<String> {
+    let retention_ms: i64 = shape.settings.get("delete.retention.ms")?.parse().ok()?;
+    let pause_ms = units::now_ms() - checkpoint.caught_up_ms?;
+    let continues_partition = ranges.iter().any(|(partition, range)| {
+        let progress = checkpoint.partitions.get(&partition.partition);
+        !range.is_empty() && progress.is_some_and(|progress| progress.written_end.is_some())
+    });
+
+    (shape.settings.is_compacted() && continues_partition && pause_ms > retention_ms).then(|| {
+        format!(
+            "the copy continues after {}, but the source keeps tombstones for only {} (delete.retention.ms), so keys that \
+             were deleted meanwhile may keep their values; for an exact copy, copy to a new topic",
+            units::duration(pause_ms),
+            units::duration(retention_ms)
+        )
+    })
+}
+
+/// Names the groups whose positions stay in the source's cluster.
+async fn warn_of_groups(
+    session: &Session,
+    source: &str,
+    target: &str,
+    target_option: &str,
+    screen: &mut Screen<'_>,
+) {
+    // The copy itself needs no coordinator, and no permission on groups.
+    let readers = Box::pin(Readers::of(session, &[source])).await;
+    let readers =
+        readers.unwrap_or_else(|failure| Readers { unknown: Some(failure.message), ..Readers::default() });
+
+    if let Some(groups) = readers.topics.get(source) {
+        let mut names =
+            Vec::from_iter(groups.keys().take(GROUPS_NAMED_MAX).map(|group| format!("'{group}'")));
+        if groups.len() > names.len() {
+            names.push(format!("and {} more", groups.len() - names.len()));
+        }
+        screen.warn(format!(
+            "the positions of these groups are not copied, so by default they skip all copied records, also unread ones: {}",
+            names.join(", ")
+        ));
+        screen.note(format!(
+            "to move a group, stop the producers, let the group finish the source, and repeat this copy; before the producers \
+             start again, run `millrace groups reset GROUP --topic {target} --to latest{target_option}`"
+        ));
+        screen.note(
+            "with --to earliest, the group reads all records again instead; a queue also needs --queue",
+        );
+    }
+    if let Some(reason) = readers.unknown {
+        screen.warn(format!(
+            "no positions of groups are copied, and not all groups of '{source}' are known: {reason}"
+        ));
+    }
 }

@@ -14,7 +14,7 @@ use serde_json::json;
 
 use super::copy::{ISOLATION, Source, SourceArgs};
 use super::schemas::{SavedSchema, SourceSchemas, Translator};
-use super::writer::{Shape, WriteArgs, Writer};
+use super::writer::{Origin, Shape, WriteArgs, Writer};
 use crate::commands::consume::format::json_record;
 use crate::commands::failure::Failure;
 use crate::commands::produce::input::{Framing, read_lines};
@@ -95,7 +95,8 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
     let partial = path.with_added_extension(format!("{:08x}.partial", fastrand::u32(..)));
     let mut out = BufWriter::new(File::create_new(&partial).map_err(failed)?);
     let partial = Partial(partial);
-    let (name, settings) = (topic.name.to_string(), shape.settings.clone());
+    let name = topic.name.to_string();
+    let is_compacted = shape.settings.is_compacted();
     writeln!(out, "{}", json!(Frame::SavedTopic { format: FORMAT, name, shape })).map_err(failed)?;
     let (mut scan, mut count) = (Scan::start(session, ranges, ISOLATION, screen).await?, 0);
     let mut selector = Selector::new(session, filter);
@@ -121,7 +122,7 @@ pub(super) async fn save(session: &Session, args: SaveArgs, screen: &mut Screen<
         }
     }
     let is_complete = scan.finish();
-    selector.finish(&settings, screen);
+    selector.finish(is_compacted, screen);
     writeln!(out, "{}", json!(Frame::SavedRecords(count))).map_err(failed)?;
     out.flush().and_then(|()| out.get_ref().sync_all()).map_err(failed)?;
     fs::rename(&partial.0, path).map_err(failed)?;
@@ -162,7 +163,8 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
                 "if you have added or removed lines, set saved_records in the last line to {count}"
             )));
     }
-    let mut writer = Writer::open(session, &args.topic, (&digest, &shape), &args.write, screen).await?;
+    let mut writer =
+        Writer::open(session, &args.topic, (Origin::File(&digest), &shape), &args.write, screen).await?;
     let bar = screen.progress(Some(metadata.len()), Unit::Bytes);
     let write = async |partition: i32, number: i64, record: InputRecord| {
         writer.write(partition, number, &record).await
@@ -172,7 +174,7 @@ pub(super) async fn load(session: &Session, args: LoadArgs, screen: &mut Screen<
     if written?.digest != digest {
         return Err(Failure::new(format!("{} has changed while it was loaded", path.display())));
     }
-    writer.finish(std::iter::empty(), "loaded", screen).await
+    writer.finish(std::iter::empty(), None, "loaded", screen).await
 }
 
 struct Contents {

@@ -7,6 +7,7 @@ mod describe;
 mod file;
 mod list;
 mod schemas;
+mod settings;
 mod trim;
 mod writer;
 

@@ -8,8 +8,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use millrace_client::{
-    Admin, ConfigEntry, ConfigSource, IsolationLevel, NewTopic, ProducerConfig, Record, TopicPartition,
-    TopicView,
+    Admin, ConfigEntry, IsolationLevel, NewTopic, ProducerConfig, Record, TopicPartition, TopicView,
 };
 use millrace_protocol::records::{BatchBuilder, Compression, ProducerState, add_sequence};
 use serde::{Deserialize, Serialize};
@@ -18,6 +17,7 @@ use tokio::task::JoinSet;
 
 use super::checkpoint::{Checkpoint, CheckpointFile, Progress};
 use super::schemas::Part;
+use super::settings::SourceSettings;
 use crate::commands::failure::Failure;
 use crate::commands::position::Position;
 use crate::commands::produce::Codec;
@@ -26,7 +26,7 @@ use crate::commands::screen::Screen;
 use crate::commands::search::{Ranges, ranges};
 use crate::commands::session::{Session, partitions_of};
 use crate::commands::target::{
-    AGAIN, batch_bytes_max, find_or_create, new_batch, record_bytes, settings, value,
+    AGAIN, batch_bytes_max, find, find_or_create, new_batch, record_bytes, settings, value,
 };
 use crate::commands::{units, value_name};
 
@@ -34,19 +34,6 @@ use crate::commands::{units, value_name};
 const BUFFER_BYTES_MAX: usize = 16 << 20;
 const IN_FLIGHT_MAX: usize = 64;
 const SAMPLED_PARTITIONS: usize = 3;
-
-/// The settings that decide which records a topic accepts and keeps. Others, such as `min.insync.replicas`, depend on the cluster.
-const COPIED_SETTINGS: [&str; 9] = [
-    "cleanup.policy",
-    "compression.type",
-    "delete.retention.ms",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct WriteArgs {
@@ -75,7 +62,8 @@ pub(super) struct WriteArgs {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Shape {
     pub(super) partitions: i32,
-    pub(super) settings: BTreeMap<String, String>,
+    #[serde(flatten)]
+    pub(super) settings: SourceSettings,
     /// The codec of the source's producers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) compression: Option<String>,
@@ -88,10 +76,7 @@ impl Shape {
         ranges: &Ranges,
         screen: &mut Screen<'_>,
     ) -> Result<Self, Failure> {
-        let entries = settings(session, &topic.name, screen).await?.into_iter();
-        let entries =
-            entries.filter(|it| it.source != ConfigSource::Default && COPIED_SETTINGS.contains(&&*it.name));
-        let settings = entries.filter_map(|entry| Some((entry.name, entry.value?))).collect();
+        let settings = SourceSettings::new(settings(session, &topic.name, screen).await?);
         let compression = first_codec(session, ranges).await.map(|codec| codec.name().to_owned());
         Ok(Self { partitions: topic.partitions.len() as i32, settings, compression })
     }
@@ -120,6 +105,13 @@ pub(super) fn identity(session: &Session, topic: &TopicView) -> String {
     )
 }
 
+/// Where the records come from, with a text that is the same in each run.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Origin<'a> {
+    Topic(&'a str),
+    File(&'a str),
+}
+
 pub(super) struct Writer {
     admin: Admin,
     topic: TopicView,
@@ -134,16 +126,17 @@ pub(super) struct Writer {
     written: i64,
     /// The target deletes records that are older. `None` after the warning.
     expired_before_ms: Option<i64>,
+    has_warned_of_order: bool,
     target_option: String,
     warn: Box<dyn Fn(&str)>,
 }
 
 impl Writer {
-    /// Creates or checks the target, and finds out how far an earlier run with the same `source` has come.
+    /// Creates or checks the target, and finds out how far an earlier run with the same `origin` has come.
     pub(super) async fn open(
         session: &Session,
         name: &str,
-        (source, shape): (&str, &Shape),
+        (origin, shape): (Origin<'_>, &Shape),
         args: &WriteArgs,
         screen: &mut Screen<'_>,
     ) -> Result<Self, Failure> {
@@ -154,13 +147,24 @@ impl Writer {
         }
         let config = ProducerConfig::from_properties(properties)?;
         let (topic, settings) = prepare_target(session, name, shape, &args.target_option, screen).await?;
+
+        let (Origin::Topic(source) | Origin::File(source)) = origin;
         let file = CheckpointFile::lock(
             args.state_dir.as_deref(),
             &format!("{source}\n{}", identity(session, &topic)),
         )?;
         let all = (Position::Earliest, Position::Latest);
         let logs = ranges(session, &partitions_of(&topic), all, IsolationLevel::ReadUncommitted).await?;
-        let earlier = file.read()?;
+        let mut earlier = file.read()?;
+        if matches!(origin, Origin::File(_)) && earlier.as_ref().is_some_and(Checkpoint::is_finished) {
+            earlier = earlier.filter(|checkpoint| !checkpoint.is_deleted(&logs));
+            screen.note(if earlier.is_some() {
+                "this file has already been loaded; to load it again, first delete all its records with `millrace topics trim`"
+            } else {
+                "the records of an earlier load of this file have been deleted, so the load starts again"
+            });
+        }
+
         let is_continued = earlier.is_some();
         if !is_continued && !args.append && logs.values().any(|log| !log.is_empty()) {
             return Err(Failure::new(format!("'{name}' already has records")).hint(
@@ -187,6 +191,7 @@ impl Writer {
                     progress.confirm(batch.last_offset_delta + 1, batch.base_offset, &file)?;
                 }
             }
+            progress.has_other_producer |= is_continued && log.end > progress.target_offset;
             if progress.attempts.is_empty() {
                 progress.target_offset = progress.target_offset.max(log.end);
             }
@@ -204,6 +209,7 @@ impl Writer {
             batches: BTreeMap::new(),
             buffered_bytes: 0,
             written: 0,
+            has_warned_of_order: false,
             target_option: args.target_option.clone(),
             expired_before_ms: retention_ms.filter(|ms| deletes && *ms >= 0).map(|ms| units::now_ms() - ms),
             warn: Box::new(screen.background_warnings()),
@@ -249,6 +255,15 @@ impl Writer {
                  to keep them, run `millrace config set topic {topic} retention.ms=-1{target_option}`"
             ));
         }
+        if !self.has_warned_of_order && record.key.is_some() && self.progress(partition).has_other_producer {
+            self.has_warned_of_order = true;
+            (self.warn)(&format!(
+                "another producer has written to {}-{partition} since the first run began; the next records follow that \
+                 producer's, so an old value of a key can replace a newer one",
+                self.topic.name
+            ));
+        }
+
         let batch = self.batches.get(&partition);
         let is_full = batch.is_some_and(|(batch, _)| batch.size_bytes() + bytes > self.batch_bytes_max);
         if is_full || self.buffered_bytes > BUFFER_BYTES_MAX {
@@ -302,10 +317,12 @@ impl Writer {
         }
     }
 
-    /// Sends the last batches, and prints the result. `ends` has the position up to which each partition was read.
+    /// Sends the last batches, and prints the result. `ends` has the position up to which each partition was read, and
+    /// `caught_up_ms` the time at which the source ended there.
     pub(super) async fn finish(
         mut self,
         ends: impl Iterator<Item = (i32, i64)>,
+        caught_up_ms: Option<i64>,
         verb: &str,
         screen: &mut Screen<'_>,
     ) -> Result<(), Failure> {
@@ -314,6 +331,7 @@ impl Writer {
             let progress = self.progress(partition);
             progress.next = progress.next.max(Some(end));
         }
+        self.checkpoint.caught_up_ms = caught_up_ms.or(self.checkpoint.caught_up_ms);
         self.file.write(&self.checkpoint)?;
         let (topic, records) = (&*self.topic.name, self.written);
         if screen.is_json() {
@@ -338,6 +356,8 @@ impl Progress {
             sequence: add_sequence(self.sequence, count),
             target_offset: offset + i64::from(count),
             attempts: BTreeMap::new(),
+            written_end: Some(offset + i64::from(count)),
+            has_other_producer: self.has_other_producer || offset > self.target_offset,
         };
         Ok(())
     }
@@ -351,12 +371,23 @@ async fn prepare_target(
     target_option: &str,
     screen: &mut Screen<'_>,
 ) -> Result<(TopicView, Vec<ConfigEntry>), Failure> {
-    let mut configs = shape.settings.clone();
-    configs.insert("message.timestamp.type".to_owned(), "CreateTime".to_owned());
-    let (wanted, configs) = (shape.partitions, Vec::from_iter(configs));
-    let new =
-        NewTopic { name: name.to_owned(), num_partitions: Some(wanted), configs, ..NewTopic::default() };
-    let (topic, is_new) = find_or_create(session, new).await?;
+    let wanted = shape.partitions;
+    let (topic, is_new) = match find(session, name).await? {
+        Some(topic) => (topic, false),
+        None => {
+            let mut configs = shape.settings.for_new_topic(session, name).await?;
+            configs.insert("message.timestamp.type".to_owned(), "CreateTime".to_owned());
+            let configs = Vec::from_iter(configs);
+            let new = NewTopic {
+                name: name.to_owned(),
+                num_partitions: Some(wanted),
+                configs,
+                ..NewTopic::default()
+            };
+            find_or_create(session, new).await?
+        }
+    };
+
     let count = topic.partitions.len() as i32;
     let partitions = units::plural(count.into(), "partition");
     if is_new {
@@ -377,6 +408,12 @@ async fn prepare_target(
             format!(
                 "run `millrace config set topic {name} message.timestamp.type=CreateTime{target_option}`"
             ),
+        ));
+    }
+    let missing = shape.settings.missing_in(&settings).join(" ");
+    if !missing.is_empty() {
+        screen.warn(format!(
+            "'{name}' deletes records that the source would keep; to keep them, run `millrace config set topic {name} {missing}{target_option}`"
         ));
     }
     Ok((topic, settings))

@@ -1,0 +1,148 @@
+"""What a copy keeps of its source, and what it says about the rest."""
+
+import json
+import re
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from harness.broker import Broker, KafkaBroker
+from harness.paths import require
+from harness.waiting import until
+
+from .support import Commands
+
+pytestmark = pytest.mark.xdist_group("records")
+
+DAY_MS = 86_400_000
+
+
+@pytest.fixture(scope="module")
+def other(single: Commands, new_broker: Callable[..., Broker]) -> Commands:
+    """Another cluster, whose topics keep fewer days by default, and accept larger records."""
+    return Commands(new_broker("copies", **{"log.retention.hours": 24, "message.max.bytes": 5_000_000, "log.cleaner.backoff.ms": 100}).start())
+
+
+def retention_days(commands: Commands, topic: str) -> float:
+    return int(commands.out(f"config get topic {topic} retention.ms")) / DAY_MS
+
+
+def suggested(text: str) -> str:
+    [command] = re.findall(r"`millrace ([^`]+)`", text)
+    return str(command)
+
+
+@pytest.mark.long
+def test_a_copy_from_kafka_keeps_the_retention_of_its_brokers(single: Commands, tmp_path: Path) -> None:
+    require("kafka-libs")
+    with closing(KafkaBroker(tmp_path, {"log.retention.hours": 720})) as broker:
+        kafka = Commands(broker.start())
+        kafka.run("topics create month")
+        kafka.run("produce month", "a\nb\n")
+        kafka.run("groups reset billing --topic month --to 1 --yes")
+
+        done = kafka.run(f"topics copy month month --target-bootstrap-server {single.broker.bootstrap}")
+        assert retention_days(single, "month") == 30
+        assert "unread ones: 'billing'\n" in done.stderr
+        assert done.stderr.count("warning") == 1
+
+        kafka.run("topics save month month.jsonl")
+        single.run(f"topics load month-loaded {tmp_path}/month.jsonl")
+        assert retention_days(single, "month-loaded") == 30
+
+        single.run("topics create week")
+        single.run(f"topics copy week week --target-bootstrap-server {broker.bootstrap}")
+        assert retention_days(kafka, "week") == 30, "a default does not shorten the target's retention"
+
+
+@pytest.mark.ci
+def test_a_copy_keeps_the_retention_and_names_the_groups_that_stay(single: Commands, other: Commands) -> None:
+    copy = f"topics copy moved moved --target-bootstrap-server {other.broker.bootstrap}"
+    single.run("topics create moved unmoved")
+    single.run("produce moved", "a\nb\n")
+    single.run("groups reset unmoved --topic unmoved --to earliest --yes")
+    assert "warning" not in single.run(copy).stderr
+    assert retention_days(other, "moved") == 7
+    assert other.out("config get topic moved max.message.bytes") == "5000000\n"
+
+    single.run("groups reset Zähler --topic moved --to latest --yes")
+    single.run("groups reset movers --queue --topic moved --to latest --yes")
+    assert "warning" not in single.run("topics copy moved moved-nearby").stderr
+    advice = single.run(copy).stderr
+    assert "unread ones: 'Zähler', 'movers'\n" in advice
+    Commands(other.broker, ["--yes"]).run(suggested(advice).replace("GROUP", "Zähler"))
+    other.run("produce moved", "c\n")
+    assert other.out("consume moved --group Zähler --count 1") == "c\n"
+
+
+def test_an_existing_target_that_keeps_less_is_named(single: Commands) -> None:
+    single.run("topics create forever -c retention.ms=-1")
+    single.run("topics create shorter")
+    single.run(suggested(single.run("topics copy forever shorter").stderr))
+    assert single.out("config get topic shorter retention.ms") == "-1\n"
+    assert single.run("topics copy forever shorter").stderr == ""
+
+
+def test_a_continued_copy_warns_of_another_producer(single: Commands) -> None:
+    copy = "topics copy stock stock-copy"
+    single.run("topics create stock -c cleanup.policy=compact")
+    for _ in range(2):
+        single.run("produce stock -K =", f"a={0:1000}\n" * 2500)
+        assert "warning" not in single.run(copy).stderr
+
+    single.run("produce stock-copy -K =", "a=new\n")
+    assert single.run(copy).stderr == "", "nothing is written"
+    single.run("produce stock -K =", "a=straggler\nb=straggler\n")
+    assert single.run(copy).stderr.count("another producer has written to stock-copy-0") == 1
+
+
+def test_a_continued_copy_warns_of_expired_tombstones(other: Commands) -> None:
+    def is_compacted() -> bool:
+        other.run("produce users -K =", "kept=1\n")
+        return other.lines("consume users --key gone") == []
+
+    copy = "topics copy users users-copy"
+    other.run("topics create users -c cleanup.policy=compact -c delete.retention.ms=1 -c segment.ms=1 -c min.cleanable.dirty.ratio=0")
+    other.run("produce users -K =", "gone=1\n")
+    assert "warning" not in other.run(copy).stderr
+    assert other.run(copy).stderr == "", "the source has not changed"
+
+    other.run("produce users -K = --tombstones", "gone=\n")
+    until("the tombstone is gone", is_compacted, 60)
+    assert "deleted meanwhile may keep their values" in other.run(copy).stderr
+    assert other.out("consume users-copy --key gone") == "1\n"
+
+
+@pytest.mark.parametrize("checkpoint", ["current", "released"])
+def test_a_file_is_loaded_again_when_all_its_records_are_deleted(single: Commands, tmp_path: Path, checkpoint: str) -> None:
+    topic = f"reloaded-{checkpoint}"
+    load = f"topics load {topic} {tmp_path}/file --state-dir {tmp_path}"
+    (tmp_path / "file").write_text('{"partition": 0, "value": "a"}\n{"partition": 2, "value": "b"}\n')
+    single.run(load)
+    if checkpoint == "released":
+        [state] = tmp_path.glob("copy-*.json")
+        state.write_text(re.sub(r',"(caught_up_ms|written_end|has_other_producer)":\w+', "", state.read_text()))
+
+    single.run(f"produce {topic} --partition 2", "other\n")
+    single.run(f"topics trim {topic}:0 --before latest --yes")
+    done = single.run(f"{load} --append")
+    assert done.stdout == f"loaded 0 more records to {topic}\n"
+
+    single.run(f"topics trim {topic}:2 --before 1 --yes")
+    assert "already has records" in single.error(load)
+    assert single.out(f"{load} --append") == f"loaded 2 records to {topic}\n"
+    assert "has already been loaded" in single.run(f"{load} --append").stderr
+    assert sorted(single.out(f"consume {topic} --to latest").split()) == ["a", "b", "other"]
+
+
+def test_an_unfinished_load_continues_although_its_records_are_deleted(single: Commands, tmp_path: Path) -> None:
+    load = f"topics load halfway {tmp_path}/file"
+    (tmp_path / "file").write_text("\n".join(json.dumps({"partition": 0, "value": value}) for value in ["first", "x" * 5000]))
+    single.run("topics create halfway -c max.message.bytes=1000 -c compression.type=uncompressed")
+    assert "cannot write" in single.error(load)
+    assert single.out("topics trim halfway --before latest --yes").startswith("deleted 1 record ")
+
+    single.run("config unset topic halfway max.message.bytes")
+    assert single.out(load) == "loaded 1 more record to halfway\n"
