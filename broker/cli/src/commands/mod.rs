@@ -40,6 +40,7 @@ mod permissions;
 pub(crate) mod position;
 pub(crate) mod produce;
 mod profiles;
+mod queues;
 mod rebalance;
 mod replication;
 mod scan;
@@ -67,6 +68,7 @@ use serde_json::Value;
 use crate::io::Io;
 pub use failure::usage_error_text;
 pub use profiles::ProfilesCommand;
+pub use queues::QueuesCommand;
 pub use scheduled::ScheduledCommand;
 
 use connection::ConnectionArgs;

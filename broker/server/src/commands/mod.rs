@@ -11,7 +11,8 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser, Subcommand};
 use millrace_cli::{
-    CliCommand, CompleteEnv, Io, ProfilesCommand, ScheduledCommand, Tool, usage_error_text, without_secrets,
+    CliCommand, CompleteEnv, Io, ProfilesCommand, QueuesCommand, ScheduledCommand, Tool, usage_error_text,
+    without_secrets,
 };
 
 const VERSION: &str = if cfg!(quick_build) {
@@ -49,6 +50,9 @@ enum Command {
     /// Check certificates
     #[command(subcommand, after_help = "Examples:\n  millrace certs check server.properties")]
     Certs(certs::Certs),
+    /// Create job queues; `groups` lists, describes and deletes them
+    #[command(alias = "queue", after_help = "Examples:\n  millrace queues create workers --topic jobs")]
+    Queues(Box<QueuesCommand>),
     /// Add, list and cancel delayed and periodic jobs
     #[command(
         after_help = "Examples:\n  millrace scheduled add jobs 'remind 7' --in 2h\n  millrace scheduled list jobs"
@@ -95,6 +99,7 @@ pub fn run(arguments: Vec<OsString>) -> ExitCode {
         Ok(Arguments { command: Command::Dev(dev) }) => dev.run(),
         Ok(Arguments { command: Command::RecoverQuorum(recover) }) => recover.run(),
         Ok(Arguments { command: Command::Certs(certs) }) => certs.run(),
+        Ok(Arguments { command: Command::Queues(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Scheduled(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Profiles(command) }) => command.run(&mut Io::standard()).into(),
         Ok(Arguments { command: Command::Cli(command) }) => command.run(&mut Io::standard()).into(),

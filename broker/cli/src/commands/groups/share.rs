@@ -86,11 +86,8 @@ pub(crate) async fn dead_letter_problems(session: &Session, groups: Vec<String>)
     }
     let topics: BTreeSet<String> = targets.iter().map(|(_, topic)| topic.clone()).collect();
     let enabled = setting(session, ResourceKind::Topic, Vec::from_iter(topics), DEAD_LETTER_ENABLE).await;
-    let broker = session.client().cluster().brokers.keys().next().map(i32::to_string);
-    let brokers = Vec::from_iter(broker.filter(|_| !targets.is_empty()));
-    let prefix =
-        setting(session, ResourceKind::Broker, brokers, "errors.deadletterqueue.topic.name.prefix").await;
-    let prefix = String::from_iter(prefix.into_values().flatten());
+    let prefix = if targets.is_empty() { None } else { dead_letter_prefix(session).await };
+    let prefix = prefix.unwrap_or_default();
     let problems = targets.into_iter().filter_map(|(group, topic)| {
         let reason = match enabled.get(&topic)? {
             _ if !topic.starts_with(&prefix) => format!("must have a name that starts with '{prefix}'"),
@@ -103,6 +100,13 @@ pub(crate) async fn dead_letter_problems(session: &Session, groups: Vec<String>)
         Some(format!("the dead-letter topic '{topic}' of group '{group}' {reason}"))
     });
     problems.collect()
+}
+
+/// The text with which the names of dead-letter topics must start, if a broker tells it.
+pub(crate) async fn dead_letter_prefix(session: &Session) -> Option<String> {
+    let broker = session.client().cluster().brokers.keys().next()?.to_string();
+    let key = "errors.deadletterqueue.topic.name.prefix";
+    setting(session, ResourceKind::Broker, vec![broker], key).await.into_values().flatten().next()
 }
 
 /// The value of one setting of each resource; empty if it has none.

@@ -1,0 +1,373 @@
+//! `millrace queues create`: a share group that starts at the first job, keeps unfinished jobs, and has dead letters. It checks
+//! all changes before it makes the first, and a second run changes nothing.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand, value_parser};
+use millrace_client::{
+    AlterConfigOp, AlterOp, ConfigEntry, ConfigResource, ConfigSource, DescribeConfigsOptions,
+    ListGroupsOptions, NewTopic, ResourceKind,
+};
+use millrace_metadata::config::{
+    BACKLOG_MAX_BYTES, DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, RETENTION_QUEUE,
+};
+use millrace_metadata::image::SHARE_VERSION;
+use millrace_protocol::groups::GroupKind;
+use serde_json::json;
+
+use super::failure::Failure;
+use super::groups::reset::{check_members, commit};
+use super::groups::share::{dead_letter_prefix, start_offsets};
+use super::position::Position;
+use super::screen::Screen;
+use super::session::{RetryLimit, Session, has_leaders, partitions_of, wait_until};
+use super::target::{AGAIN, find, value};
+use super::{Connected, completion, units};
+use crate::io::Io;
+
+const START: &str = "share.auto.offset.reset";
+/// The topics have no time limit, so an abandoned queue must not fill the disks. `PUT /queues/NAME` sets the same limit.
+const BACKLOG_BYTES: u64 = 1 << 30;
+
+/// The arguments of `millrace queues`.
+#[derive(Debug, Clone, Args)]
+pub struct QueuesCommand {
+    #[command(flatten)]
+    command: Connected<QueuesArgs>,
+}
+
+impl QueuesCommand {
+    /// Runs the command and returns the exit status.
+    #[must_use]
+    pub fn run(self, io: &mut Io) -> u8 {
+        self.command.run(io, |_| RetryLimit::Call, run)
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+struct QueuesArgs {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum Action {
+    /// Create a queue that starts at the first job, keeps unfinished jobs, and has dead letters
+    #[command(after_help = examples!["millrace queues create emails", "millrace queues create workers --topic jobs --backlog 10GiB"])]
+    Create(CreateArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+struct CreateArgs {
+    /// Name of the queue, which is the group id of its workers
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    queue: String,
+    /// The topic with the jobs (default: the name of the queue)
+    #[arg(add = completion::topics(), short, long)]
+    topic: Option<String>,
+    /// The topic for failed jobs (default: the queue's current one, or dlq.QUEUE)
+    #[arg(long, value_name = "TOPIC")]
+    dead_letters: Option<String>,
+    /// Number of partitions of new topics (default: the broker's num.partitions)
+    #[arg(short, long, value_name = "N", value_parser = value_parser!(i32).range(1..))]
+    partitions: Option<i32>,
+    /// Replication factor of new topics (default: the broker's default.replication.factor)
+    #[arg(short, long, value_name = "N", value_parser = value_parser!(i16).range(1..))]
+    replicas: Option<i16>,
+    /// Size of a partition's unfinished jobs or dead letters at which it refuses more (default: 1GiB for new topics)
+    #[arg(long, value_name = "SIZE", value_parser = backlog_bytes)]
+    backlog: Option<u64>,
+    /// Show the changes without applying them
+    #[arg(long)]
+    dry_run: bool,
+    /// Change existing topics without a prompt
+    #[arg(short, long)]
+    yes: bool,
+}
+
+fn backlog_bytes(text: &str) -> Result<u64, String> {
+    match units::parse_size(text)? {
+        0 => Err("the queue would refuse all jobs; use a size such as 10GiB".to_owned()),
+        bytes => Ok(bytes),
+    }
+}
+
+type Settings = Vec<(String, String)>;
+
+enum Change {
+    Create(NewTopic),
+    Alter(ConfigResource, Settings),
+}
+
+struct Plan {
+    topic: String,
+    dead_letters: String,
+    starts_at_first_job: bool,
+    changes: Vec<Change>,
+}
+
+async fn run(session: &Session, args: QueuesArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let Action::Create(args) = args.action;
+    let queue = args.queue.as_str();
+    check_group(session, queue).await?;
+    let Plan { topic, dead_letters, starts_at_first_job, changes } = plan(session, &args, screen).await?;
+    for change in &changes {
+        change.send(session, true).await?;
+    }
+
+    if !args.dry_run {
+        let existing =
+            Vec::from_iter(changes.iter().filter(|change| change.alters_topic()).map(Change::text));
+        if !existing.is_empty() {
+            screen.confirm(&format!("{}?", existing.join(", and ")), args.yes)?;
+        }
+        let unfinished =
+            |failure: Failure| if failure.hint.is_some() { failure } else { failure.hint(AGAIN) };
+        for change in &changes {
+            change.send(session, false).await.map_err(unfinished)?;
+            change.wait_until_visible(session).await;
+        }
+        if starts_at_first_job {
+            set_start(session, queue, &topic).await.map_err(unfinished)?;
+        }
+    }
+
+    let changes = Vec::from_iter(changes.iter().map(Change::text));
+    if screen.is_json() {
+        screen.json(
+            &json!({ "queue": queue, "topic": topic, "dead_letter_topic": dead_letters, "changes": changes }),
+        );
+    } else if args.dry_run {
+        changes.iter().for_each(|change| screen.line(format!("would {change}")));
+        screen.note("Dry run: nothing was changed.");
+    } else {
+        screen.line(format!(
+            "queue '{queue}' is ready, with its jobs in {topic} and its dead letters in {dead_letters}"
+        ));
+    }
+    Ok(())
+}
+
+async fn check_group(session: &Session, queue: &str) -> Result<(), Failure> {
+    let (features, _) = session.admin().describe_features().await?;
+    if !features.iter().any(|feature| feature.name == SHARE_VERSION && feature.level >= 2) {
+        return Err(Failure::new("this cluster has no queues with dead letters").hint(format!(
+            "upgrade all brokers, and run `millrace kafka-features upgrade --feature {SHARE_VERSION}=2`"
+        )));
+    }
+
+    let groups = session.admin().list_groups(ListGroupsOptions::default()).await?.groups;
+    if groups.iter().any(|listing| listing.group == queue && !listing.is_share()) {
+        return Err(Failure::new(format!("'{queue}' is a consumer group"))
+            .hint("choose another name for the queue, and name its topic with --topic"));
+    }
+    Ok(())
+}
+
+async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> Result<Plan, Failure> {
+    let queue = args.queue.as_str();
+    let group = ConfigResource { kind: ResourceKind::Group, name: queue.to_owned() };
+    let mut own = describe(session, &group).await?;
+    own.retain(|entry| entry.source == ConfigSource::DynamicGroup);
+
+    let topic = args.topic.as_deref().unwrap_or(queue);
+    let prefix = if session.may_describe_cluster() { dead_letter_prefix(session).await } else { None };
+    let default_prefix = prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or("dlq.");
+    let current = value(&own, DEAD_LETTER_TOPIC).map(str::trim).filter(|name| !name.is_empty());
+    let dead_letters = args.dead_letters.as_deref().or(current);
+    let dead_letters = dead_letters.map_or_else(|| format!("{default_prefix}{queue}"), str::to_owned);
+    if dead_letters == topic || prefix.as_deref().is_some_and(|prefix| !dead_letters.starts_with(prefix)) {
+        return Err(Failure::usage(format!("'{dead_letters}' cannot be the dead-letter topic")).hint(format!(
+            "pass --dead-letters with a name that starts with '{default_prefix}' and differs from the topic of the jobs"
+        )));
+    }
+    if prefix.is_none() && !dead_letters.starts_with(default_prefix) {
+        screen.warn(format!(
+            "by default, brokers write dead letters only to topics whose names start with '{default_prefix}'"
+        ));
+    }
+
+    let of_jobs = existing_settings(session, topic).await?;
+    let entries = of_jobs.as_deref().unwrap_or_default();
+    let for_jobs = match value(entries, RETENTION_QUEUE).filter(|other| !["", queue].contains(other)) {
+        None => vec![(RETENTION_QUEUE, queue)],
+        Some(_) if value(entries, "retention.ms") == Some("-1") => Vec::new(),
+        Some(other) => {
+            return Err(Failure::new(format!("'{topic}' keeps the unfinished jobs of '{other}', and can wait for only one queue"))
+                .hint(format!("choose another topic, or keep all records with `millrace config set topic {topic} retention.ms=-1`")));
+        }
+    };
+
+    let of_dead_letters = existing_settings(session, &dead_letters).await?;
+    let mut for_dead_letters = vec![(DEAD_LETTER_ENABLE, "true"), ("retention.ms", "-1")];
+    if of_dead_letters.is_none() {
+        // A dead letter that is too large for its topic has no copy of the job.
+        for_dead_letters
+            .extend(value(entries, "max.message.bytes").map(|bytes| ("max.message.bytes", bytes)));
+    }
+
+    let mut for_group = vec![(DEAD_LETTER_TOPIC, dead_letters.as_str())];
+    for (key, safe, risk) in [
+        (START, "earliest", "can miss existing jobs"),
+        (DEAD_LETTER_COPY, "true", "copies no jobs into its dead letters"),
+    ] {
+        match value(&own, key) {
+            Some(chosen) if chosen != safe => {
+                screen.warn(format!("'{queue}' keeps its {key}={chosen}, so it {risk}"))
+            }
+            _ => for_group.push((key, safe)),
+        }
+    }
+
+    // The group comes last, so that running workers never lack their dead-letter topic.
+    let changes = [
+        topic_change(args, topic, of_jobs.as_deref(), &for_jobs, screen),
+        topic_change(args, &dead_letters, of_dead_letters.as_deref(), &for_dead_letters, screen),
+        Change::alter(group, &own, &for_group),
+    ];
+    let starts_at_first_job = for_group.iter().any(|(key, _)| *key == START);
+    Ok(Plan {
+        topic: topic.to_owned(),
+        dead_letters,
+        starts_at_first_job,
+        changes: changes.into_iter().flatten().collect(),
+    })
+}
+
+/// The settings of a topic, if it exists. Refuses a compacted topic, whose other readers may rely on compaction.
+async fn existing_settings(session: &Session, name: &str) -> Result<Option<Vec<ConfigEntry>>, Failure> {
+    let found = find(session, name).await.map_err(|failure| Failure {
+        hint: failure
+            .hint
+            .or_else(|| Some("--topic and --dead-letters choose the names of the topics".to_owned())),
+        ..failure
+    })?;
+    if found.is_none() {
+        return Ok(None);
+    }
+
+    let entries = describe(session, &topic_resource(name)).await?;
+    if value(&entries, "cleanup.policy").is_some_and(|policy| policy.contains("compact")) {
+        return Err(Failure::new(format!(
+            "'{name}' is compacted, so a job would replace earlier ones with its key"
+        ))
+        .hint("choose another topic"));
+    }
+    Ok(Some(entries))
+}
+
+fn topic_change(
+    args: &CreateArgs,
+    name: &str,
+    existing: Option<&[ConfigEntry]>,
+    wanted: &[(&str, &str)],
+    screen: &mut Screen<'_>,
+) -> Option<Change> {
+    // An existing topic may be larger than the default limit, and would refuse its producers at once.
+    let limit = args.backlog.or(existing.is_none().then_some(BACKLOG_BYTES)).map(|bytes| bytes.to_string());
+    let mut wanted = wanted.to_vec();
+    wanted.push(("retention.bytes", "-1"));
+    wanted.extend(limit.as_deref().map(|limit| (BACKLOG_MAX_BYTES, limit)));
+
+    let Some(existing) = existing else {
+        wanted.push(("cleanup.policy", "delete"));
+        return Some(Change::Create(NewTopic {
+            name: name.to_owned(),
+            num_partitions: args.partitions,
+            replication_factor: args.replicas,
+            configs: missing(&[], &wanted),
+            ..NewTopic::default()
+        }));
+    };
+    if limit.is_none() && value(existing, BACKLOG_MAX_BYTES).is_none_or(|limit| limit == "-1") {
+        screen.warn(format!("nothing limits the size of '{name}'; to set a limit, pass --backlog"));
+    }
+    if args.partitions.is_some() || args.replicas.is_some() {
+        screen.note(format!("'{name}' exists, so it keeps its partitions and replicas"));
+    }
+    Change::alter(topic_resource(name), existing, &wanted)
+}
+
+/// Gives a queue its start offsets, so that it has a lag before its first worker. A queue that knows the topic keeps its own.
+async fn set_start(session: &Session, queue: &str, topic: &str) -> Result<(), Failure> {
+    let partitions = partitions_of(&session.topic(topic).await?);
+    let starts = Position::Earliest.offsets(session, &partitions).await?;
+    let has_members = check_members(session, GroupKind::Share, queue).await.is_err();
+    if has_members || start_offsets(session, queue).await?.keys().any(|partition| *partition.topic == *topic)
+    {
+        return Ok(());
+    }
+    commit(session, GroupKind::Share, queue, starts).await
+}
+
+impl Change {
+    fn alter(resource: ConfigResource, existing: &[ConfigEntry], wanted: &[(&str, &str)]) -> Option<Self> {
+        let settings = missing(existing, wanted);
+        (!settings.is_empty()).then_some(Self::Alter(resource, settings))
+    }
+
+    fn alters_topic(&self) -> bool {
+        matches!(self, Self::Alter(resource, _) if resource.kind == ResourceKind::Topic)
+    }
+
+    fn text(&self) -> String {
+        let list = |settings: &Settings| {
+            Vec::from_iter(settings.iter().map(|(key, value)| format!("{key}={value}"))).join(" ")
+        };
+        match self {
+            Self::Create(topic) => format!("create topic '{}' with {}", topic.name, list(&topic.configs)),
+            Self::Alter(resource, settings) => {
+                let kind = if self.alters_topic() { "topic" } else { "group" };
+                format!("set {} on {kind} '{}'", list(settings), resource.name)
+            }
+        }
+    }
+
+    async fn send(&self, session: &Session, validate_only: bool) -> Result<(), Failure> {
+        let error = match self {
+            Self::Create(topic) => {
+                let results = session.admin().create_topics(vec![topic.clone()], validate_only).await?;
+                results.into_iter().find_map(|(_, result)| result.err())
+            }
+            Self::Alter(resource, settings) => {
+                let set = |(name, value)| AlterConfigOp { name, op: AlterOp::Set, value: Some(value) };
+                let request = vec![(resource.clone(), settings.iter().cloned().map(set).collect())];
+                let results = session.admin().incremental_alter_configs(request, validate_only).await?;
+                results.into_iter().find_map(|(_, result)| result.err())
+            }
+        };
+        error.map_or(Ok(()), |error| Err(Failure::with_context(format!("cannot {}", self.text()), error)))
+    }
+
+    async fn wait_until_visible(&self, session: &Session) {
+        match self {
+            Self::Create(topic) => {
+                session.wait_until_visible(std::slice::from_ref(&topic.name), has_leaders).await
+            }
+            Self::Alter(resource, settings) => {
+                wait_until(async || {
+                    let entries = describe(session, resource).await.unwrap_or_default();
+                    settings.iter().all(|(key, wanted)| value(&entries, key) == Some(wanted.as_str()))
+                })
+                .await;
+            }
+        }
+    }
+}
+
+fn missing(existing: &[ConfigEntry], wanted: &[(&str, &str)]) -> Settings {
+    let missing = wanted.iter().filter(|(key, wanted)| value(existing, key) != Some(*wanted));
+    missing.map(|&(key, wanted)| (key.to_owned(), wanted.to_owned())).collect()
+}
+
+fn topic_resource(name: &str) -> ConfigResource {
+    ConfigResource { kind: ResourceKind::Topic, name: name.to_owned() }
+}
+
+async fn describe(session: &Session, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Failure> {
+    let mut described =
+        session.admin().describe_configs(vec![resource.clone()], DescribeConfigsOptions::default()).await?;
+    let entries = described.pop().map_or(Ok(Vec::new()), |(_, entries)| entries);
+    entries.map_err(|error| {
+        Failure::with_context(format!("cannot read the settings of '{}'", resource.name), error)
+    })
+}
