@@ -62,7 +62,7 @@ def test_fields_are_compared(cluster: Commands) -> None:
         "at>2026-01-31T12:00:00Z": [0],
     }.items():
         assert selected(cluster, "compared", "field", text) == offsets, text
-    for text in ["id<>5", "id!==5", "id >= 5", ">5"]:
+    for text in ["id><5", "id => 5", ">5"]:
         assert "invalid value" in cluster.error(f"consume compared --field '{text}'", 2)
 
 
@@ -82,7 +82,7 @@ def test_a_selection_that_is_probably_not_meant_gives_a_warning(cluster: Command
     cluster.run("topics create doubtful --partitions 1 --config cleanup.policy=compact")
     cluster.run("produce doubtful -K = --tombstones", 'a={"id": 5}\na=\nb={"id": 6, "v": NaN}\nc=\0\0\0\0\1x\n')
     for line, warning in {
-        "consume doubtful --field id==5": "takes =5 as text",
+        "consume doubtful --field id==5": "did you mean id=5?",
         "consume doubtful --field id=6": "leaves out doubtful-0@2",
         "consume doubtful --to 1769860800": "end before the offset 1769860800",
         "topics copy doubtful doubtful-late --from 99": "end before the offset 99",

@@ -6,7 +6,7 @@
 //! | `failure` | errors |
 //! | `connection` | the brokers and client settings from options, variables and profiles |
 //! | `session`, `replication`, `holds` | requests to the cluster, and the state of partitions |
-//! | `position`, `payload` | arguments and data formats |
+//! | `position`, `doubts`, `payload` | arguments and data formats |
 //! | `search`, `scan`, `tail`, `target` | selecting records, reading them, and writing them to another topic |
 //!
 //! Exit status: 0 success, 1 failure, 2 usage error; `health` has two more.
@@ -25,6 +25,7 @@ mod config;
 mod connection;
 pub(crate) mod consume;
 mod dead_letters;
+mod doubts;
 mod drain;
 pub(crate) mod failure;
 pub(crate) mod groups;
@@ -72,6 +73,7 @@ pub use queues::QueuesCommand;
 pub use scheduled::ScheduledCommand;
 
 use connection::ConnectionArgs;
+use doubts::Doubts;
 use failure::Failure;
 use screen::{OutputArgs, Screen};
 use session::{RetryLimit, Session};
@@ -170,6 +172,8 @@ pub enum CliCommand {
 #[derive(Debug, Clone, Args)]
 pub struct Connected<T: Args> {
     #[command(flatten)]
+    doubts: Doubts,
+    #[command(flatten)]
     args: T,
     #[command(flatten)]
     connection: ConnectionArgs,
@@ -185,8 +189,10 @@ impl<T: Args> Connected<T> {
         limit: fn(&T) -> RetryLimit,
         command: impl AsyncFnOnce(&Session, T, &mut Screen<'_>) -> Result<(), Failure>,
     ) -> u8 {
-        let Self { args, connection, output } = self;
+        let Self { doubts, args, connection, output } = self;
         report(io, &output, |screen| {
+            doubts.0.iter().for_each(|doubt| screen.warn(doubt));
+
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime =
                 runtime.map_err(|error| Failure::new(format!("cannot start the async runtime: {error}")))?;

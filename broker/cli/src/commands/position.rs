@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::str::FromStr;
 
-use millrace_client::{OffsetSpec, TopicPartition, TopicView};
+use millrace_client::{OffsetSpec, TopicPartition, TopicView, search};
 
 use super::failure::Failure;
 use super::session::{Session, partitions_of};
@@ -91,23 +91,26 @@ impl FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.trim();
-        match text.to_ascii_lowercase().as_str() {
-            "earliest" | "beginning" | "start" | "first" => return Ok(Self::Earliest),
-            "latest" | "end" | "now" => return Ok(Self::Latest),
-            _ => {}
+        match units::local().parse_position(text)?.value {
+            search::Position::Earliest => Ok(Self::Earliest),
+            search::Position::Latest => Ok(Self::Latest),
+            search::Position::Offset(offset) => Ok(Self::Offset(offset)),
+            search::Position::Last(count) => Ok(Self::Last(count)),
+            search::Position::Time(ms) => Ok(Self::Time(ms)),
+            _ => Err("the commands do not support this kind of position".to_owned()),
         }
-        if let Ok(number) = text.parse::<i64>() {
-            let last = number.checked_neg().filter(|last| *last > 0);
-            return Ok(last.map_or(Self::Offset(number), Self::Last));
-        }
-        units::check_zone(text)?;
-        units::parse_time(text).map(Self::Time).map_err(|_| {
-            format!(
-                "cannot read '{text}' as a position: use earliest, latest, an offset, -10 (the last ten), a \
-                 time such as 2026-01-31T12:00:00Z or @1769860800000, or 90m (ago)"
-            )
-        })
+    }
+}
+
+/// A position, and its text, which stays the same when the command is repeated.
+#[derive(Debug, Clone)]
+pub(crate) struct Bound(pub(crate) Position, pub(crate) String);
+
+impl FromStr for Bound {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self(text.parse()?, text.to_owned()))
     }
 }
 

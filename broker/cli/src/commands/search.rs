@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use clap::Args;
-use millrace_client::search::{Condition, Filter, is_pattern, topic_matches};
+use millrace_client::search::{Condition, Filter, is_pattern, offset_doubt, topic_matches};
 use millrace_client::{ConsumerRecord, IsolationLevel, OffsetSpec, Target, TopicPartition};
 use millrace_metadata::acls::Operation;
 use millrace_protocol::messages::metadata::MetadataRequest;
@@ -50,23 +50,10 @@ impl FilterArgs {
         to: Position,
         screen: &mut Screen<'_>,
     ) -> Result<Filter, Failure> {
-        for condition in self.field.iter().map(ToString::to_string) {
-            if let Some((_, text)) = condition.split_once('=')
-                && (text.starts_with(['=', '<', '>', '\'']) || ["True", "False", "None"].contains(&text))
-            {
-                screen.warn(format!(
-                    "--field takes {text} as text; conditions look like id=5, id>=5, ok=true, note=null or name=Ada"
-));
-            }
-            if let Some((_, time)) = condition.rsplit_once(['=', '<', '>'])
-                && time.contains(':')
-                && units::depends_on_zone(time)
-            {
-                screen.warn(format!(
-                    "--field compares {time} as the records write their times, often in UTC; for a local time, add its offset"
-));
-            }
+        for doubt in self.conditions().filter_map(|condition| condition.doubt(&units::local())) {
+            screen.warn(doubt);
         }
+
         let is_reversed = match (from, to) {
             (Position::Time(from), Position::Time(to)) | (Position::Offset(from), Position::Offset(to)) => {
                 from >= to
@@ -155,22 +142,21 @@ fn has_nan(value: &[u8]) -> bool {
     })
 }
 
-/// Warns of a start beyond all partitions, and of such an end if it looks like a Unix time.
+/// Warns of a start beyond all partitions, and of such an end if it looks like a time.
 pub(crate) fn warn_of_missing_offsets(
     ranges: &Ranges,
     positions: (Position, Position),
     screen: &mut Screen<'_>,
 ) {
-    let is_missing = |offset: i64| ranges.values().all(|range| range.end < offset);
-    match positions {
-        (Position::Offset(offset), _) | (_, Position::Offset(offset @ 1_000_000_000..))
-            if is_missing(offset) =>
-        {
-            screen.warn(format!(
-                "all partitions end before the offset {offset}; write a Unix time in milliseconds after @, as in @1769860800000"
-));
-        }
-        _ => {}
+    let Some(end) = ranges.values().map(|range| range.end).max() else { return };
+    let warning = match positions {
+        (Position::Offset(offset), _) if end < offset => offset_doubt(offset, end)
+            .or_else(|| Some(format!("all partitions end before the offset {offset}"))),
+        (_, Position::Offset(offset)) => offset_doubt(offset, end),
+        _ => None,
+    };
+    if let Some(warning) = warning {
+        screen.warn(warning);
     }
 }
 

@@ -3,7 +3,8 @@
 use std::sync::LazyLock;
 
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, ZonedDateTime, civil};
+use jiff::{Span, Timestamp};
+use millrace_client::search::LocalTime;
 
 /// The local time zone, or the value of `TZ` if it names none. The image has no files with time zones.
 static LOCAL_ZONE: LazyLock<Result<TimeZone, String>> = LazyLock::new(|| {
@@ -89,50 +90,17 @@ pub(crate) fn rfc3339(ms: i64) -> String {
     Timestamp::from_millisecond(ms).map_or_else(|_| ms.to_string(), |time| format!("{time:.3}"))
 }
 
-/// Parses a time into milliseconds since 1970: `2026-01-31`, `2026-01-31 12:00` (local),
-/// `2026-01-31T12:00:00Z`, `@1769860800000`, or `90m`, `2h 30m`, `1d` for that long ago.
+/// The current time and zone, for reading positions and times.
+pub(crate) fn local() -> LocalTime {
+    let zone = LOCAL_ZONE
+        .clone()
+        .map_err(|name| format!("TZ={name} is not a known time zone such as Asia/Shanghai"));
+    LocalTime::new(Timestamp::now(), zone)
+}
+
+/// Parses a time into milliseconds since 1970. If the option is `--at`, `Doubts` warns of doubtful text.
 pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
-    check_zone(text.trim())?;
-    parse_time_at(text, &Timestamp::now().to_zoned_datetime(local_zone()))
-}
-
-/// Refuses a time without an offset that would be read in another zone than the user means.
-pub(crate) fn check_zone(text: &str) -> Result<(), String> {
-    if text.parse::<Timestamp>().is_ok() || text.parse::<civil::DateTime>().is_err() {
-        return Ok(());
-    }
-    let advice = "set TZ to a name such as Asia/Shanghai, or add an offset as in 2026-01-31T12:00+08:00";
-    match &*LOCAL_ZONE {
-        _ if text.contains('[') => Err(format!("a time zone in brackets is not supported: {advice}")),
-        Err(name) => Err(format!("TZ={name} is not a known time zone: {advice}")),
-        Ok(_) => Ok(()),
-    }
-}
-
-/// Whether this is a time without an offset, which would mean another time in the local zone than in UTC.
-pub(crate) fn depends_on_zone(text: &str) -> bool {
-    let local = text.parse::<civil::DateTime>().and_then(|time| time.to_zoned_datetime(local_zone()));
-    text.parse::<Timestamp>().is_err() && local.is_ok_and(|time| !time.offset().is_zero())
-}
-
-fn parse_time_at(text: &str, now: &ZonedDateTime) -> Result<i64, String> {
-    let text = text.trim();
-    let time = if let Some(ms) = text.strip_prefix('@') {
-        ms.parse().ok().and_then(|ms| Timestamp::from_millisecond(ms).ok())
-    } else if let Ok(span) = text.parse::<Span>() {
-        now.checked_sub(span.abs()).ok().map(|time| time.timestamp())
-    } else if let Ok(time) = text.parse() {
-        Some(time)
-    } else {
-        let local = text.parse::<civil::DateTime>().ok();
-        local.and_then(|local| Some(local.to_zoned_datetime(now.time_zone().clone()).ok()?.timestamp()))
-    };
-    time.map(Timestamp::as_millisecond).ok_or_else(|| {
-        format!(
-            "cannot read '{text}' as a time: use 2026-01-31T12:00:00Z, '2026-01-31 12:00', @1769860800000 or \
-             90m (ago)"
-        )
-    })
+    Ok(local().parse_time(text)?.value)
 }
 
 /// Parses a duration: `500ms`, `10s`, `2m 30s`, `1h`.
@@ -244,8 +212,8 @@ mod tests {
 
     #[test]
     fn parses_times() {
-        let now: ZonedDateTime = "2026-03-01T12:00:00[UTC]".parse().unwrap();
-        let at = |text| parse_time_at(text, &now).map(|ms| local_time_in(ms, TimeZone::UTC));
+        let local = LocalTime::new("2026-03-01T12:00:00Z".parse().unwrap(), Ok(TimeZone::UTC));
+        let at = |text| local.parse_time(text).map(|time| local_time_in(time.value, TimeZone::UTC));
         let cases = [
             ("90m", "2026-03-01 10:30:00.000"),
             ("1d 2h ago", "2026-02-28 10:00:00.000"),
@@ -257,7 +225,7 @@ mod tests {
         for (text, expected) in cases {
             assert_eq!(at(text).as_deref(), Ok(expected), "{text}");
         }
-        for bad in ["", "yesterday", "@x", "12", "2026-13-01"] {
+        for bad in ["", "soon", "@x", "12", "2026-13-01"] {
             assert!(at(bad).is_err(), "{bad}");
         }
     }

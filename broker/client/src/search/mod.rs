@@ -1,6 +1,18 @@
-//! Selects topics by a pattern and records by their content. The command line and the status page share these rules.
+//! Selects topics by a pattern and records by their content and position. The command line and the status page share these rules.
 
+/// The groups of a regular expression, which is compiled once, if it matches the text.
+macro_rules! captures {
+    ($pattern:literal, $text:expr) => {{
+        static REGEX: std::sync::LazyLock<Option<regex::Regex>> =
+            std::sync::LazyLock::new(|| regex::Regex::new($pattern).ok());
+        REGEX.as_ref().and_then(|regex| regex.captures($text))
+    }};
+}
+
+mod dates;
 mod field;
+mod habits;
+mod position;
 
 use std::fmt;
 
@@ -8,6 +20,7 @@ use regex::bytes::Regex;
 use serde_json::value::RawValue;
 
 use self::field::FieldTest;
+pub use self::position::{LocalTime, Parsed, Position, offset_doubt, unix_time_ms};
 use crate::escape;
 
 /// The longest text of a condition.
@@ -167,12 +180,26 @@ impl Condition {
     }
 
     /// The value is JSON with this field, given as `PATH=VALUE`. Dots separate the names of the path. An array matches if one of
-    /// its elements does. The other operators are `!=`, `<`, `<=`, `>` and `>=`.
+    /// its elements does. The other operators are `!=`, `<`, `<=`, `>` and `>=`. Text that is not valid in this form can be one
+    /// comparison of jq or SQL.
     ///
     /// # Errors
     /// The path or the operator is missing, or the text is too long.
     pub fn field(text: &str) -> Result<Self, String> {
-        Self::new("field", text, || FieldTest::parse(text).map(Test::Field))
+        Self::new("field", text, || {
+            let test = FieldTest::parse(text).or_else(|error| {
+                let translated = habits::translate(text).and_then(|text| FieldTest::parse(&text).ok());
+                translated
+                    .ok_or_else(|| habits::advice(&format!("field {text}")).map_or(error, str::to_owned))
+            });
+            test.map(Test::Field)
+        })
+    }
+
+    /// A warning if the condition looks like one of another tool or language, in which it would select other records.
+    #[must_use]
+    pub fn doubt(&self, local: &LocalTime) -> Option<String> {
+        habits::doubt(&self.description, local)
     }
 
     fn new(kind: &str, text: &str, test: impl FnOnce() -> Result<Test, String>) -> Result<Self, String> {
@@ -303,7 +330,7 @@ mod tests {
         for value in [None, Some(&b"\xff"[..]), Some(b"{\"a\": 1"), Some(b"a=1"), Some(deep.as_bytes())] {
             assert!(!selects(Condition::field("a=1"), None, value));
         }
-        for field in ["id", "=1", ".id=1", "$.id=1", "items[0].sku=1", "id = 1"] {
+        for field in ["id", "=1", "items[0].sku=1"] {
             assert!(Condition::field(field).is_err(), "{field}");
         }
     }

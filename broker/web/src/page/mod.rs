@@ -13,6 +13,7 @@ mod sample;
 mod schemas;
 mod search;
 mod status;
+mod terms;
 mod transactions;
 mod verdicts;
 mod view;
@@ -133,6 +134,7 @@ pub(super) fn script_router() -> Router<HttpState> {
 /// The routes that show topics, groups and records.
 pub(super) fn data_router() -> Router<HttpState> {
     Router::new()
+        .route("/api/search/terms", get(terms::get_terms))
         .route("/api/topic", get(get_topic))
         .route("/api/group", get(get_group))
         .route("/api/records", get(get_records))

@@ -19,7 +19,7 @@ use super::failure::Failure;
 use super::holds::describe_holds;
 use super::position::{Position, Selection, partition_numbers, selected_partitions};
 use super::screen::Screen;
-use super::search::{FilterArgs, expand_patterns, ranges};
+use super::search::{FilterArgs, expand_patterns, ranges, warn_of_missing_offsets};
 use super::session::Session;
 use super::value_name;
 use crate::io::{STOP_TIMEOUT, Signals};
@@ -202,6 +202,10 @@ async fn set_positions(
     consumer.assign(partitions.iter().cloned())?;
     // Looked up now, so that records written before the first poll are included.
     let mut offsets = args.from.unwrap_or(Position::Latest).offsets(session, &partitions).await?;
+    if let Some(from @ Position::Offset(_)) = args.from {
+        let starts = offsets.iter().map(|(partition, start)| (partition.clone(), *start..*start)).collect();
+        warn_of_missing_offsets(&starts, (from, Position::Latest), screen);
+    }
     if let Some(last @ Position::Last(_)) = args.from {
         let isolation =
             ConsumerConfig::from_properties(session.properties(&settings(args)?))?.fetch.isolation;

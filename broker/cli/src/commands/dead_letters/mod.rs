@@ -20,7 +20,7 @@ use super::groups::share::setting;
 use super::position::Position;
 use super::scan::Scan;
 use super::screen::Screen;
-use super::search::{FilterArgs, Selector, ranges};
+use super::search::{FilterArgs, Selector, ranges, warn_of_missing_offsets};
 use super::session::{Session, partitions_of};
 use super::table::{Cell, Table, left, right, shown_if};
 use super::{completion, payload, units};
@@ -150,6 +150,7 @@ impl SelectArgs {
         let (filter, isolation) =
             (self.filter.filter(positions.0, positions.1, screen)?, IsolationLevel::ReadUncommitted);
         let ranges = ranges(session, &partitions_of(topic), positions, isolation).await?;
+        warn_of_missing_offsets(&ranges, positions, screen);
         let mut scan = Scan::start(session, ranges, isolation, screen).await?;
         let (mut missing, mut foreign, mut is_wanted) = (self.ids.clone(), 0, true);
         let mut selector = Selector::new(session, filter);

@@ -1,7 +1,6 @@
 //! `millrace topics copy`, and the selection of records that it shares with `topics save`.
 
 use std::path::PathBuf;
-use std::str::FromStr;
 
 use clap::Args;
 use millrace_client::search::Filter;
@@ -13,7 +12,7 @@ use super::writer::{Origin, Shape, WriteArgs, Writer, identity};
 use crate::commands::connection::ConnectionArgs;
 use crate::commands::failure::Failure;
 use crate::commands::groups::readers::Readers;
-use crate::commands::position::{Position, Selection};
+use crate::commands::position::{Bound, Position, Selection};
 use crate::commands::produce::record::InputRecord;
 use crate::commands::profiles::store::ProfileName;
 use crate::commands::scan::{Scan, refuse_held};
@@ -28,18 +27,6 @@ use crate::properties::key_value;
 /// Aborted records are left out.
 pub(super) const ISOLATION: IsolationLevel = IsolationLevel::ReadCommitted;
 const GROUPS_NAMED_MAX: usize = 20;
-
-/// A position, and its text, which stays the same when the command is repeated.
-#[derive(Debug, Clone)]
-struct Bound(Position, String);
-
-impl FromStr for Bound {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Ok(Self(text.parse()?, text.to_owned()))
-    }
-}
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct SourceArgs {

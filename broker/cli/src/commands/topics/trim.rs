@@ -1,6 +1,7 @@
 //! `millrace topics trim`.
 
 use clap::Args;
+use millrace_client::search::unix_time_ms;
 use millrace_client::{IsolationLevel, OffsetSpec, ResourceKind, TopicPartition};
 use millrace_protocol::ErrorCode;
 use serde_json::json;
@@ -48,10 +49,15 @@ pub(super) async fn run(session: &Session, args: TrimArgs, screen: &mut Screen<'
         if let Position::Offset(offset) = args.before
             && offset > kept.end
         {
-            return Err(Failure::new(format!("{partition} ends at offset {}, before {offset}", kept.end))
-                .hint(format!(
-                    "choose partitions as in {topic}:0, or delete all records with --before latest"
-                )));
+            let hint = match unix_time_ms(offset) {
+                Some(ms) => format!("for a Unix time, write @{ms}"),
+                None => {
+                    format!("choose partitions as in {topic}:0, or delete all records with --before latest")
+                }
+            };
+            return Err(
+                Failure::new(format!("{partition} ends at offset {}, before {offset}", kept.end)).hint(hint)
+            );
         }
         if starts.get(&partition) < Some(&kept.start) {
             cuts.push((partition, kept.start));

@@ -22,6 +22,7 @@ use millrace_protocol::{ErrorCode, message};
 use tokio::time::{Instant, timeout};
 
 use self::delivery::{ID_HEADER, batch_of, headers_of};
+pub use self::timing::time_zone;
 use crate::controller::Origin;
 use crate::coordinators::scheduler::{JOBS_MAX, ScheduleStatistics, Slot, limit, size_bytes};
 use crate::handled::{Handled, HandlerResult};
