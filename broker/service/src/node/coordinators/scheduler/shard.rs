@@ -194,6 +194,12 @@ impl ScheduleShard {
             {
                 let new = target.jobs.define(&job);
                 is_unchanged = (old.timing, old.content) == (new.timing, new.content);
+                // The round would not advance a replaced job, so its run would be sent again. The broker repeats the request.
+                let is_sending = target.round.is_some() && slot.due_ms <= target.stored.sending_ms;
+                if is_sending && !is_unchanged && old.timing == new.timing {
+                    let message = format!("records[{position}]: a run of this job is being sent");
+                    return Err(Failure::new(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, message));
+                }
                 if old.timing == new.timing {
                     (job.due_ms, job.planned_ms) = (slot.due_ms, old.planned_ms);
                 } else if slot.due_ms <= now_ms {
