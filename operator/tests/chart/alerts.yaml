@@ -684,6 +684,26 @@ tests:
               summary: 3 dead letters of share group blocked of a/main cannot be stored
               runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracedeadletterswaiting
 
+  - name: The first failed job of a queue is reported, also if its broker restarts
+    interval: 1m
+    input_series:
+      - series: millrace_share_group_last_failure_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", group="mail"}
+        values: _x20 1200 1200 stale
+      - series: millrace_share_group_last_failure_timestamp_seconds{namespace="a", app_kubernetes_io_instance="main", group="repaired"}
+        values: 0x40
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: MillraceJobsFailed
+      - eval_time: 30m
+        alertname: MillraceJobsFailed
+        exp_alerts:
+          - exp_labels: { namespace: a, app_kubernetes_io_instance: main, group: mail, severity: warning }
+            exp_annotations:
+              summary: jobs of queue mail of a/main have failed for good
+              runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracejobsfailed
+      - eval_time: 36m
+        alertname: MillraceJobsFailed
+
   - name: Scheduled jobs that stay overdue are reported
     interval: 1m
     input_series:

@@ -109,10 +109,13 @@ def test_each_route_needs_the_permissions_of_a_kafka_client(secured):
     acl(secured, "--add", "app", "Read", "--group", "work")
     everywhere(app, 200, "/queues/work/acknowledge", {})
     assert app.call(*receive)[0] == 403
+    assert app.call("/queues/work?topic=work", method="GET")[0] == 403
     acl(secured, "--add", "app", "Read", "--topic", "work")
     everywhere(app, 200, "/topics/work/partitions/0/records?offset=0", method="GET")
     assert app.call("/queues/foreign/receive", {"topic": "work"})[0] == 403
+    assert app.call("/queues/foreign?topic=work", method="GET")[0] == 403
     [job] = app.ok(*receive)["records"]
+    everywhere(app, 200, "/queues/work?topic=work", method="GET")
 
     app.ok("/queues/work", {"topic": "work"}, method="PUT")
     assert "ALTER_CONFIGS" in app.call("/queues/work", setup, method="PUT")[1]["message"]

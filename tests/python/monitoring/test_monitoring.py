@@ -45,7 +45,7 @@ def broker(broker_kind, new_broker, small_disk):
 def prometheus(broker, tmp_path_factory):
     require("helm", "debian-packages")
     rules = re.sub(r"for: \S+", "for: 1s", alert_rules(lagSeconds=2))
-    rules = rules.replace("[5m]", "[10s]").replace("[1m:15s]", "[2s:1s]")
+    rules = rules.replace("[5m]", "[10s]").replace("[1m:15s]", "[2s:1s]").replace("[15m])) < 900", "[15m])) < 20")
     prometheus = Prometheus(tmp_path_factory.mktemp("prometheus"), {f"127.0.0.1:{broker.http_port}": LABELS}, rules)
     yield prometheus
     prometheus.close()
@@ -83,12 +83,14 @@ def test_a_queue_without_members_and_without_its_dead_letter_topic(broker, prome
     prometheus.wait_firing(unserved)
     wait_shown({"Unfinished records": [3], "Members of queues": [0]})
     assert shown()["Oldest unfinished record"][0] > 2
+    assert "MillraceJobsFailed" not in prometheus.firing()
 
     millrace(broker, "consume", "jobs", "--queue", "workers", "--reject", "--count", "3")
     prometheus.wait_firing(waiting)
     wait_shown({"Waiting dead letters": [3], "Records in progress": [0]})
     millrace(broker, "kafka-topics", "--create", "--topic", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")
     prometheus.wait_quiet(unserved | waiting)
+    prometheus.wait_firing({"MillraceJobsFailed"})
     wait_shown({"Unfinished records": [0], "Oldest unfinished record": [0]})
 
 

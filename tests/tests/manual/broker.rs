@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use millrace_client::{
-    Admin, Client, ClientConfig, CommittedOffset, ShareConsumer, ShareConsumerConfig, TopicPartition,
+    AcknowledgeType, Admin, Client, ClientConfig, CommittedOffset, ShareConsumer, ShareConsumerConfig,
+    TopicPartition,
 };
 use millrace_protocol::messages::api_versions::ApiVersionsRequest;
 use millrace_protocol::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
@@ -160,6 +161,23 @@ fn the_page_of_metrics_is_current() {
         admin.alter_share_group_offsets("slow-queue", starts).await.unwrap().remove(0).1.unwrap();
         admin.delete_records(vec![(partition, 1)]).await.unwrap().remove(0).1.unwrap();
     });
+
+    // Another queue gives up a job.
+    secured.create_topic("failing", &[]);
+    assert!(records::produce(&mut secured.connect(), "failing", records::batch(&[b"a"])).error_code.is_ok());
+    let mut failing = runtime.block_on(async {
+        let admin = Admin::new(Client::new(ClientConfig::new(&plain.to_string())).unwrap());
+        let starts = vec![(TopicPartition::new("failing", 0), 0)];
+        admin.alter_share_group_offsets("failing", starts).await.unwrap().remove(0).1.unwrap();
+        ShareConsumer::new(ShareConsumerConfig::new(&plain.to_string(), "failing"), ["failing"]).unwrap()
+    });
+    let job = until("the job arrives", || {
+        runtime.block_on(failing.poll(Duration::from_millis(100))).unwrap().pop()
+    });
+    runtime
+        .block_on(async { failing.acknowledge([(&job, AcknowledgeType::Reject)]).await })
+        .remove(0)
+        .unwrap();
 
     let metrics = until("each metric has a series", || {
         let pages = [http[0], http[1], http[2], http_of_tls].map(|address| http_get(address, "/metrics").1);

@@ -53,6 +53,17 @@ pub struct DescribeShareGroupOffsetsResponse {
     pub active_jobs: Vec<ActiveJobs>,
     #[field(tag = 10004)]
     pub dropped_jobs: Vec<DroppedJobs>,
+    /// All HTTP workers of `workers_of`, also the idle ones.
+    #[field(tag = 10005)]
+    pub workers: Vec<QueueWorker>,
+}
+
+#[derive(Debug, Clone, PartialEq, Message)]
+#[non_exhaustive]
+pub struct QueueWorker {
+    /// The worker has chosen it.
+    pub name: String,
+    pub address: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Message)]

@@ -49,6 +49,7 @@ pub(super) async fn describe(
     let mut response = DescribeShareGroupOffsetsResponse::default();
     response.groups = described.buffered(CONCURRENT_GROUPS_MAX).collect().await;
     response.busy_workers = service.busy_workers(principal, &request.workers_of);
+    response.workers = service.own_workers(principal, &request.workers_of);
     if request.include_jobs {
         let report = service.own_jobs_report(principal);
         (response.has_jobs, response.active_jobs, response.dropped_jobs) =

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
+use axum::http::HeaderMap;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{post, put};
 use axum::{Extension, Json, Router};
@@ -37,7 +38,7 @@ type Queue = Result<Path<String>, PathRejection>;
 
 pub(super) fn routes() -> Router<Api> {
     Router::new()
-        .route("/queues/{queue}", put(set_up))
+        .route("/queues/{queue}", put(set_up).get(progress))
         .route("/queues/{queue}/receive", post(receive))
         .route("/queues/{queue}/acknowledge", post(acknowledge))
 }
@@ -74,6 +75,34 @@ async fn set_up(
         response["warnings"] = api.jobs.retention_warnings(&group, &topic).into();
     }
     Ok(Json(response).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ProgressQuery {
+    topic: String,
+}
+
+async fn progress(
+    State(api): State<Api>,
+    Extension(sender): Extension<Sender>,
+    queue: Queue,
+    query: Result<Query<ProgressQuery>, QueryRejection>,
+) -> Result<Response, ApiError> {
+    let Path(group) = queue?;
+    let Query(ProgressQuery { topic }) = query?;
+    let (topic_id, unfinished) = Box::pin(api.jobs.progress(&sender, &group, &topic)).await?;
+
+    let partitions = unfinished.iter().enumerate().map(|(index, offsets)| {
+        json!({"partition": index, "startOffset": offsets.start, "endOffset": offsets.end})
+    });
+    Ok(Json(json!({"topicId": topic_id.to_string(), "partitions": partitions.collect::<Vec<_>>()}))
+        .into_response())
+}
+
+/// The name is in a header, because earlier versions refuse unknown fields.
+fn worker_name(headers: &HeaderMap) -> Option<&str> {
+    std::str::from_utf8(headers.get("millrace-worker")?.as_bytes()).ok().filter(|name| !name.is_empty())
 }
 
 type Items = List<Item, JOBS_MAX>;
@@ -249,11 +278,15 @@ async fn acknowledge(
     State(api): State<Api>,
     Extension(sender): Extension<Sender>,
     queue: Queue,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let Path(group) = queue?;
     let acknowledgements = api.compute(body.len(), move || Acknowledgements::validate(parse(&body)?)).await?;
     let results = acknowledgements.apply(&api, &sender, &group).await?;
+    if results.iter().any(|outcome| outcome.message.is_none()) {
+        api.jobs.note_worker(&sender, &group, worker_name(&headers), Duration::ZERO);
+    }
     let worst = results.iter().max_by_key(|outcome| outcome.status);
     let error = worst.and_then(|it| Some(ApiError { error_code: it.status, message: it.message.clone()? }));
     let status = error.as_ref().map(ApiError::status).unwrap_or_default();
@@ -273,6 +306,7 @@ async fn receive(
     State(api): State<Api>,
     Extension(sender): Extension<Sender>,
     queue: Queue,
+    headers: HeaderMap,
     body: Bytes,
 ) -> Result<Response, ApiError> {
     let Path(group) = queue?;
@@ -282,6 +316,7 @@ async fn receive(
     let wait = Duration::from_millis(within("waitMs", wait_ms, 0..=WAIT_MS_MAX)?);
     let acknowledgements = Acknowledgements::validate(AcknowledgeRequest { accept, release, reject, renew })?;
     let queue = api.until_stopped(api.jobs.open(&sender, &group, &topic)).await??;
+    api.jobs.note_worker(&sender, &group, worker_name(&headers), wait);
     let only_accepts =
         acknowledgements.jobs.iter().all(|job| job.acknowledge_type == AcknowledgeType::Accept as i8);
     let applied = Box::pin(acknowledgements.apply(&api, &sender, &group));

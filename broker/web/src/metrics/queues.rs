@@ -68,6 +68,7 @@ impl QueueMetrics {
         );
         write_refusals(&mut out, service);
         write_problems(&mut out, service);
+        write_failures(&mut out, service);
         Self { counters: out.into_text(), members, rows, led: statistics.partitions }
     }
 
@@ -129,6 +130,25 @@ pub(super) fn write_refusals(out: &mut Exposition, service: &Service) {
     );
     for group in service.queues_with_refused_consumers() {
         out.write_sample(&Labels::new(&[("group", &group)]), 1);
+    }
+}
+
+fn write_failures(out: &mut Exposition, service: &Service) {
+    let failures = service.failed_jobs();
+    out.start_counter(
+        "millrace_share_group_failed_records_total",
+        "Records that a share group has given up, as dead letters or by dropping them.",
+    );
+    for (group, failed) in &failures {
+        out.write_sample(&Labels::new(&[("group", group)]), failed.count);
+    }
+
+    out.start_gauge(
+        "millrace_share_group_last_failure_timestamp_seconds",
+        "When a share group has last given up a record, in seconds since 1970.",
+    );
+    for (group, failed) in &failures {
+        out.write_sample(&Labels::new(&[("group", group)]), failed.timestamp_ms / 1000);
     }
 }
 

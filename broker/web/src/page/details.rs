@@ -67,19 +67,22 @@ struct Position {
     committed: Option<Commit>,
 }
 
-/// A group and its offsets. Another broker's group comes from the view if it is there, so that browsers cause no requests.
+/// A group and its offsets. Another broker's group comes from the view if it is there, so that browsers cause requests only for
+/// the HTTP workers of a queue.
 pub(super) async fn find_group(
     service: &Service,
     principal: &Principal,
     view: &View,
     name: &str,
 ) -> Result<Group, ErrorCode> {
-    if let Some(group) = view.groups.get(name)
+    let group = if let Some(group) = view.groups.get(name)
         && let Some(described) = &group.described
     {
-        return Ok(Group { description: described.clone(), commits: group.commits.clone() });
-    }
-    service.describe_group(principal, name).await
+        Group { description: described.clone(), commits: group.commits.clone() }
+    } else {
+        service.describe_group(principal, name).await?
+    };
+    Ok(service.with_workers(principal, group).await)
 }
 
 /// The members and partitions of a group.

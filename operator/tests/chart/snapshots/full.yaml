@@ -884,6 +884,14 @@ spec:
           annotations:
             summary: '{{ $value }} dead letters of share group {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} cannot be stored'
             runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracedeadletterswaiting
+        # A counter would miss the first failure of a queue, with which its series begins.
+        - alert: MillraceJobsFailed
+          expr: time() - max by (namespace, app_kubernetes_io_instance, group) (max_over_time(millrace_share_group_last_failure_timestamp_seconds[15m])) < 900
+          labels:
+            severity: warning
+          annotations:
+            summary: 'jobs of queue {{ $labels.group }} of {{ $labels.namespace }}/{{ $labels.app_kubernetes_io_instance }} have failed for good'
+            runbook_url: https://github.com/millrace/millrace/blob/main/charts/millrace/RUNBOOK.md#millracejobsfailed
         - alert: MillraceScheduledJobsLate
           expr: max by (namespace, app_kubernetes_io_instance, topic) (millrace_scheduled_overdue_seconds > 60 or millrace_scheduled_unloaded_partitions > 0)
           for: 5m

@@ -3,11 +3,13 @@
 
 mod dead_letters;
 mod dropped;
+mod failures;
 mod fetch;
 mod jobs;
 mod problems;
 mod queue;
 mod resume;
+mod roster;
 mod sessions;
 mod workers;
 
@@ -25,6 +27,8 @@ use parking_lot::Mutex;
 
 pub use self::dead_letters::DeadLetters;
 use self::dropped::Dropped;
+pub use self::failures::FailedJobs;
+use self::failures::Failures;
 pub(crate) use self::fetch::{Fetch, Fetched};
 use self::jobs::Leases;
 pub use self::jobs::{JOBS_MAX, REASON_BYTES_MAX};
@@ -33,6 +37,7 @@ use self::problems::Losses;
 pub use self::problems::{LostJobs, QueueLimit, ReachedLimit};
 pub(crate) use self::queue::{Commit, settings as delivery_settings};
 use self::queue::{Queue, Subscription};
+use self::roster::Roster;
 use self::sessions::Sessions;
 pub(crate) use self::sessions::ShareSession;
 pub(crate) use self::sessions::{CLOSING_EPOCH, OPENING_EPOCH};
@@ -67,7 +72,9 @@ pub struct Queues {
     expired_locks: AtomicU64,
     losses: Mutex<Losses>,
     pub(crate) dropped: Dropped,
+    pub(crate) failures: Failures,
     pub(crate) http_workers: HttpWorkers,
+    pub(crate) roster: Roster,
     tasks: Tasks,
 }
 
@@ -125,7 +132,9 @@ impl Queues {
             expired_locks: AtomicU64::new(0),
             losses: Mutex::default(),
             dropped: Dropped::default(),
+            failures: Failures::default(),
             http_workers: HttpWorkers::default(),
+            roster: Roster::default(),
             tasks: Tasks::default(),
         })
     }

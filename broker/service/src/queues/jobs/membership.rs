@@ -20,6 +20,8 @@ use crate::handled::Handled;
 use crate::sender::CLIENT_ID;
 use crate::service::Service;
 
+/// Tells a broker from other members. The id is still a UUID in base64.
+pub(super) const MEMBER_ID_PREFIX: &str = "http-api";
 /// The broker leaves a group when it has had no request for this long.
 const IDLE_MAX: Duration = Duration::from_secs(10);
 const INITIALIZATION_MAX: Duration = Duration::from_secs(60);
@@ -92,7 +94,8 @@ pub(super) async fn initialize(service: &Service, line: &Line) -> bool {
 
 /// Builds a member's heartbeat for each epoch.
 fn requests_of_new_member(line: &Line) -> impl Fn(i32) -> ShareGroupHeartbeatRequest {
-    let member_id = Uuid::from_random(fastrand::u128(..)).to_string();
+    let mut member_id = Uuid::from_random(fastrand::u128(..)).to_string();
+    member_id.replace_range(..MEMBER_ID_PREFIX.len(), MEMBER_ID_PREFIX);
     move |member_epoch| ShareGroupHeartbeatRequest {
         group_id: line.group.clone(),
         member_id: member_id.clone(),

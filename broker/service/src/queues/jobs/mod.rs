@@ -9,9 +9,11 @@ mod confirmation;
 mod line;
 mod membership;
 mod problems;
+mod progress;
 mod revocation;
 mod scheduled;
 mod setup;
+mod workers;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::{Arc, Weak};

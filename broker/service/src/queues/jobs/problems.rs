@@ -1,7 +1,7 @@
 //! The limits and losses of queues, for `millrace health`, the page and the metrics. Each broker knows those of the partitions that
 //! it leads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::backlog::{compaction_warning, retention_warning};
 use crate::append::FullPartitions;
 use crate::principal::Principal;
 use crate::service::Service;
-use crate::share::{LostJobs, QueueLimit, ReachedLimit};
+use crate::share::{FailedJobs, LostJobs, QueueLimit, ReachedLimit};
 
 /// How long a loss is reported as a problem.
 const RECENT_LOSS_MS: i64 = 24 * 3_600_000;
@@ -41,6 +41,7 @@ pub async fn watch_deleted_jobs(service: Arc<Service>) {
         let interval = service.config.load().log.retention_check_interval;
         sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
         service.queues.http_workers.forget_expired();
+        service.queues.roster.forget_expired();
         let logged = std::mem::take(&mut warnings);
         for (group, _) in service.groups.share_groups() {
             let (image, membership_id) = (service.metadata.load(), fastrand::i64(..));
@@ -82,6 +83,11 @@ impl Service {
     /// The jobs that this broker has found deleted before their queue had finished them.
     pub fn lost_jobs(&self) -> Vec<LostJobs> {
         self.queues.losses()
+    }
+
+    /// The jobs that have failed for good in this broker's partitions, by group.
+    pub fn failed_jobs(&self) -> BTreeMap<Arc<str>, FailedJobs> {
+        self.queues.failures.by_group()
     }
 
     /// How many failed jobs this broker has dropped since its start, because their queue has no dead-letter topic.

@@ -299,6 +299,7 @@ impl Queue {
 
     fn report_dropped(&self, queues: &Queues, delivery: &mut Delivery) {
         let Some((offset, count)) = delivery.take_dropped() else { return };
+        queues.failures.add(&self.group, count);
         queues.dropped.add(&self.group, self.partition.topic_id(), count);
         if let Some(suppressed) = DROPPED.admit() {
             let (group, topic, partition) = (&*self.group, self.partition.topic(), self.partition.index());
@@ -385,6 +386,7 @@ impl Queue {
             };
             let sent = queues.dead_letters.send(&self.group, &self.partition, &letters).await;
             let stored = sent.map_or_else(|incomplete| incomplete.stored, |()| records.len());
+            queues.failures.add(&self.group, stored);
             {
                 let mut state = self.state.lock();
                 state.dead_letters_fail = sent.is_err();
