@@ -7,8 +7,9 @@ import os
 import subprocess
 import sys
 import urllib.request
+from pathlib import Path
 
-from .paths import MILLRACE, PACKAGE
+from .paths import MILLRACE, PACKAGE, REPOSITORY, TESTS, require
 
 sys.path.insert(0, str(PACKAGE))
 # The package looks for the program there.
@@ -17,6 +18,25 @@ millrace = importlib.import_module("millrace")
 queues = importlib.import_module("millrace.queues")
 
 SHORT_LOCKS = {"group.share.min.record.lock.duration.ms": 1000, "group.share.record.lock.duration.ms": 3000}
+
+
+def install_django_tools() -> None:
+    """Only long tests need these, so the usual setup leaves them out."""
+    require("django-6")
+    subprocess.run([TESTS / "setup", "--django"], check=True, timeout=1800)
+
+
+def released_package(directory: Path) -> Path:
+    """Unpacks the Python package of the last release, and returns its entry for PYTHONPATH."""
+    # Programs without pytest use this module too.
+    import pytest
+
+    commit = subprocess.check_output([TESTS / "bin/released-programs", "--commit"], text=True).strip()
+    archive = subprocess.run(["git", "archive", commit, "broker/python/millrace"], cwd=REPOSITORY, capture_output=True, check=False)
+    if archive.returncode != 0:
+        pytest.skip("this clone lacks the last release")
+    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
+    return directory / "broker/python"
 
 
 def _describe(brokers, kind, name):

@@ -51,10 +51,13 @@ assert cancel(later("unwanted", 86400)) and cancel(later("due, but not started",
 """)
     assert tomorrow in waiting(shop)
     shop.options["SCHEDULES"] = {"tick": {**ECHO, "every": 1}}
-    shop.worker("--queue", "default")
+    worker = shop.worker("--queue", "default")
     shop.wait_for(2)
+    # It would restore its schedule.
+    worker.finish()
     shop.options["SCHEDULES"] = {}
     assert shop.run("millrace_schedule") == ["removed the schedule tick from tasks.default"]
+    shop.worker("--queue", "default")
     # A broker that fails can send a run twice.
     client, headers = queues.Client(shop.brokers.api_url), {"millrace-job-id": "django:default:twice@2030-01-01T00:00:00Z"}
     for _ in range(2):

@@ -9,8 +9,8 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field, fields, replace
-from datetime import datetime
-from functools import lru_cache
+from datetime import datetime, timedelta
+from functools import lru_cache, partial
 from importlib import import_module
 from typing import Any, ParamSpec, TypeVar
 
@@ -18,6 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
+from millrace.django import tracing
 from millrace.django.decorators import limits_of
 from millrace.django.framework import (
     BaseTaskBackend,
@@ -28,12 +29,16 @@ from millrace.django.framework import (
     TaskResultStatus,
     signals,
 )
+from millrace.django.records import new_record, planned_time
 from millrace.queues import Client, Limits, Queue, Schedule
 from millrace.queues.attempts import ATTEMPTS_MAX, check_delay, check_timeout
 
 P = ParamSpec("P")
 R = TypeVar("R")
 RESULT_DAYS_MAX = 36_500
+DEFAULT_ATTEMPTS = 5
+# How long a task or a schedule that a worker does not know waits for a worker that does.
+DEPLOYMENT_TIME = timedelta(minutes=10)
 
 # The functions of all tasks, by backend and path. Django has no list of them.
 _functions: dict[str, dict[str, object]] = {}
@@ -170,11 +175,7 @@ class MillraceBackend(BaseTaskBackend):
 
     def cancel(self, result_id: str, queue_name: str | None = None) -> bool:
         """Cancels a task with `run_after`, by default in any of QUEUES. False means that it is unknown, or may have started."""
-
-        def remove(name: str) -> bool:
-            queue = self._queue_for_enqueue(name)
-            return Schedule(queue.client, queue.topic).cancel(str(result_id))
-
+        remove = partial(self.unschedule, result_id)
         if self.settings.RESULTS:
             from millrace.django.results import store
 
@@ -182,36 +183,26 @@ class MillraceBackend(BaseTaskBackend):
                 return store.cancel(result_id, remove)
         return any(map(remove, [queue_name] if queue_name else sorted(self.queues) or ["default"]))
 
+    def unschedule(self, result_id: str, queue_name: str) -> bool:
+        """Removes the job of a delayed task from the brokers, and leaves its row alone."""
+        queue = self._queue_for_enqueue(queue_name)
+        return Schedule(queue.client, queue.topic).cancel(str(result_id))
+
     def enqueue(self, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
         """Returns when the brokers have stored the task. With RESULTS, the task is part of the current transaction instead."""
-        self.validate_task(task)
-        if find_task(task.module_path) is None:
-            raise InvalidTask(f"A worker cannot find this task, because {task.module_path} is not a Task.")
-        result: TaskResult[P, R] = TaskResult(
-            task=task,
-            id=str(uuid.uuid4()),
-            status=TaskResultStatus.READY,
-            enqueued_at=timezone.now(),
-            started_at=None,
-            last_attempted_at=None,
-            finished_at=None,
-            args=list(args),
-            kwargs=kwargs,
-            backend=self.alias,
-            errors=[],
-            worker_ids=[],
-        )
-        record = {"task": task.module_path, "args": result.args, "kwargs": result.kwargs, "id": result.id}
-        if when := task.run_after:
-            record["run_after"] = (when if timezone.is_aware(when) else timezone.make_aware(when, timezone.get_default_timezone())).isoformat()
-        text = json.dumps(record, allow_nan=False)
-        if self.settings.RESULTS:
-            # Models can be imported only if their application is installed.
-            from millrace.django.results import outbox
+        result = new_result(self, task, args, kwargs)
+        record = new_record(result)
 
-            outbox.add(self, result, text)
-        else:
-            self.send(task.queue_name, text)
+        with tracing.sending(result, record):
+            text = json.dumps(record, allow_nan=False)
+            if self.settings.RESULTS:
+                # Models can be imported only if their application is installed.
+                from millrace.django.results import outbox
+
+                outbox.add(self, result, text, planned_time(record))
+            else:
+                self.send(task.queue_name, text)
+
         # The task is stored, so an error of a receiver must not look like a failure to enqueue.
         signals.task_enqueued.send_robust(type(self), task_result=result)
         return result
@@ -232,12 +223,44 @@ class MillraceBackend(BaseTaskBackend):
         return store.to_result(row, task.using(backend=row.backend, queue_name=row.queue, priority=0))
 
 
+def new_result(backend: BaseTaskBackend, task: Task[P, R], args: Sequence[Any], kwargs: dict[str, Any]) -> TaskResult[P, R]:
+    """Checks a task that is being enqueued."""
+    backend.validate_task(task)
+    found = _task_at(task.module_path)
+    if found is None or found.module_path != task.module_path:
+        raise InvalidTask(f"A worker cannot find this task, because {task.module_path} is not a Task.")
+
+    return TaskResult(
+        task=task,
+        id=str(uuid.uuid4()),
+        status=TaskResultStatus.READY,
+        enqueued_at=timezone.now(),
+        started_at=None,
+        last_attempted_at=None,
+        finished_at=None,
+        args=list(args),
+        kwargs=kwargs,
+        backend=backend.alias,
+        errors=[],
+        worker_ids=[],
+    )
+
+
 def find_task(path: str) -> Task[..., Any] | None:
-    """The task with this `module_path`. A record chooses the path, so this imports nothing and runs no `__getattr__`."""
+    """The task at this path. It can be a former path of a task that a record could also name by its `module_path`."""
+    found = _task_at(path)
+    if found is None or found.module_path == path:
+        return found
+    moved = _task_at(found.module_path)
+    return moved if moved and moved.func is found.func else None
+
+
+def _task_at(path: str) -> Task[..., Any] | None:
+    """A record chooses the path, so this imports nothing and runs no `__getattr__`."""
     module, _, name = path.rpartition(".")
     found: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name)
     # `isinstance` would evaluate Django's lazy objects.
-    return found if issubclass(type(found), Task) and found.module_path == path else None
+    return found if issubclass(type(found), Task) else None
 
 
 # Django creates a backend for each thread, and some servers a thread for each request. They share the connections.

@@ -5,14 +5,14 @@ from collections.abc import Iterator
 from typing import Any
 
 from django.apps import apps
+from django.conf import settings
 from django.core import checks
 
 from millrace.django import schedules
-from millrace.django.backend import MillraceBackend
+from millrace.django.backend import DEFAULT_ATTEMPTS, MillraceBackend
 from millrace.django.decorators import LimitsError
 from millrace.django.framework import task_backends
 
-DEFAULT_ATTEMPTS = 5
 # A topic's name has up to 249 characters, and that of the dead letters begins with `dlq.`.
 _QUEUE_NAME = re.compile(r"[A-Za-z0-9._-]{1,245}")
 
@@ -29,6 +29,10 @@ def _check(backend: MillraceBackend) -> Iterator[checks.CheckMessage]:
             yield checks.Error(f"PREFIX and QUEUES give the invalid topic name {name!r}.", hint, place, "millrace.E001")
     if options.RESULTS and not apps.is_installed("millrace.django.results"):
         yield checks.Error("RESULTS needs 'millrace.django.results' in INSTALLED_APPS.", None, place, "millrace.E002")
+    if not options.RESULTS and any(database.get("ATOMIC_REQUESTS") for database in settings.DATABASES.values()):
+        message = "With ATOMIC_REQUESTS, a task can run before the changes of its request are committed."
+        yield checks.Warning(message, "Set the option RESULTS, which sends tasks after the commit.", place, "millrace.W003")
+
     has_tasks = False
     try:
         backend.load_tasks()
@@ -52,6 +56,9 @@ def _check(backend: MillraceBackend) -> Iterator[checks.CheckMessage]:
             yield checks.Error(f"SCHEDULES[{name!r}]: {error}.", None, place, "millrace.E005")
     allowed = int(options.ATTEMPTS or DEFAULT_ATTEMPTS)
     for path, limits in backend.task_limits().items():
+        if limits.attempts == 1 and not options.RESULTS:
+            message = f"{path} has attempts=1, so it can fail without starting beside an older worker, or start twice."
+            yield checks.Warning(message, "Set the option RESULTS, which records each start.", place, "millrace.W004")
         if limits.attempts and limits.attempts > allowed:
             message = f"{path} has attempts={limits.attempts}, but its queue allows {allowed}"
             if options.CREATE_QUEUES:

@@ -2,24 +2,26 @@
 
 from __future__ import annotations
 
-import json
 import logging
 import os
 import socket
+import threading
 import time
-import traceback
 from collections.abc import Callable, Iterable
+from contextlib import suppress
+from contextvars import copy_context
 from typing import Any, TypeVar
 
-from django.conf import settings
+from django.core.cache import caches
 from django.db import InterfaceError, OperationalError, close_old_connections, reset_queries
 from django.utils import timezone, translation
 
+from millrace.django import tracing
 from millrace.django.backend import MillraceBackend, find_task
-from millrace.django.framework import TaskContext, TaskError, TaskResult, TaskResultStatus, normalize_json, signals
-from millrace.django.schedules import ID_PREFIX, run_id
-from millrace.queues import Job, Limits, Reject
-from millrace.queues.schedule import ID_HEADER
+from millrace.django.errors import task_error
+from millrace.django.framework import TaskContext, TaskResult, TaskResultStatus, normalize_json, signals, task_backends
+from millrace.django.records import is_run, parse_record, planned_time, project_time
+from millrace.queues import Job, Limits, Reject, sentry
 from millrace.queues.worker import check_has_run
 
 T = TypeVar("T")
@@ -39,17 +41,24 @@ class Runner:
         self._backend = backend
         self._names = {backend.queue(name).topic: name for name in names}
         self.worker_id = f"{socket.gethostname()}-{os.getpid()}"
+        self._thread = threading.local()
 
     def limits(self, job: Job) -> Limits:
-        """The limits of the task that a job names. Running a malformed job reports what is wrong with it."""
-        try:
-            task = find_task(json.loads(job.value or b"")["task"])
-        except (ValueError, TypeError, KeyError, AttributeError, RecursionError):
-            task = None
+        """The limits of the task that a job names, for a worker without a `TaskSupervisor`."""
+        task = find_task(parse_record(job)["task"])
         return self._backend.limits(task.func if task else None)
 
     def __call__(self, job: Job) -> None:
-        result = self._parse(job)
+        if not hasattr(self._thread, "is_prepared"):
+            _create_shared_backends()
+            self._thread.is_prepared = True
+        # What a task leaves in context variables must not reach the next one.
+        copy_context().run(self._attempt, job)
+
+    def _attempt(self, job: Job) -> None:
+        record = parse_record(job)
+        result = self._result(job, record)
+
         # As around a request. The server may have closed a connection while the worker was idle.
         _tidy_databases()
         pid = os.getpid()
@@ -58,12 +67,13 @@ class Runner:
                 # Models can be imported only if their application is installed.
                 from millrace.django.results import store
 
-                if result.id == _run_id(job):
+                if is_run(job, result.id):
                     _reconnecting(lambda: store.add_run(result))
                 if not _reconnecting(lambda: store.start(result, job)):
-                    logger.info("task %s with id %r has succeeded before or is cancelled, and does not run", result.task.module_path, result.id)
+                    logger.info("task %s with id %r has succeeded, is cancelled or has a newer job, and does not run", result.task.module_path, result.id)
                     return
-            self._run(result, is_last_attempt=job.attempt >= job.attempts_max)
+            with tracing.processing(result, record):
+                self._run(result, is_last_attempt=job.attempt >= job.attempts_max)
         finally:
             # A child that the task has forked must not close the connections of its parent.
             if os.getpid() == pid:
@@ -71,17 +81,7 @@ class Runner:
             translation.deactivate()
             timezone.deactivate()
 
-    def _parse(self, job: Job) -> TaskResult[..., Any]:
-        try:
-            record = json.loads(job.value or b"")
-        except (ValueError, RecursionError) as error:
-            raise Reject(f"the record is not JSON: {error}") from None
-        if not isinstance(record, dict):
-            raise Reject("the record is not a JSON object")
-        record = {"task": None, "args": [], "kwargs": {}, "id": _run_id(job) or f"{job.topic}-{job.partition}-{job.offset}", **record}
-        for field, kind, name in [("task", str, "a string"), ("args", list, "a list"), ("kwargs", dict, "an object"), ("id", str, "a string")]:
-            if not isinstance(record[field], kind):
-                raise Reject(f"the record's field {field} is not {name}")
+    def _result(self, job: Job, record: dict[str, Any]) -> TaskResult[..., Any]:
         task = find_task(record["task"])
         if task is None:
             raise UnknownTaskError(
@@ -89,12 +89,15 @@ class Runner:
             )
         if (task.backend, task.queue_name) != (self._backend.alias, self._names[job.topic]):
             task = task.using(backend=self._backend.alias, queue_name=self._names[job.topic], priority=0)
+        if planned := planned_time(record):
+            task = task.using(run_after=planned)
+
         now = timezone.now()
         return TaskResult(
             task=task,
             id=record["id"],
             status=TaskResultStatus.RUNNING,
-            enqueued_at=job.timestamp if settings.USE_TZ else timezone.make_naive(job.timestamp),
+            enqueued_at=project_time(job.timestamp),
             started_at=now,
             last_attempted_at=now,
             finished_at=None,
@@ -118,12 +121,13 @@ class Runner:
             if os.getpid() != pid:
                 raise
             is_final = is_last_attempt or isinstance(error, Reject)
-            result.errors.append(_task_error(error))
+            result.errors.append(task_error(error))
             try:
                 self._store(result, TaskResultStatus.FAILED if is_final else TaskResultStatus.READY)
             except Exception:
                 logger.exception("cannot store the failure of task %s with id %r", task.module_path, result.id)
             if is_final:
+                sentry.capture(error)
                 # Django's receiver logs the exception that is being handled.
                 self._finish(result, TaskResultStatus.FAILED)
             raise
@@ -147,7 +151,7 @@ class Runner:
             errors, value_json = result.errors, store.encode_return_value(normalize_json(value))
         except (TypeError, ValueError, RecursionError) as error:
             logger.warning("the return value of task %s is not stored: %s", result.task.module_path, error)
-            errors, value_json = [_task_error(error)], "null"
+            errors, value_json = [task_error(error)], "null"
         # The task may have left a transaction open, or have run for longer than the server keeps a connection.
         _tidy_databases()
         _reconnecting(lambda: store.end(store.with_id(result.id), status, errors, value_json))
@@ -158,15 +162,13 @@ class Runner:
         signals.task_finished.send_robust(type(self._backend), task_result=result)
 
 
-def _run_id(job: Job) -> str | None:
-    header = dict(job.headers).get(ID_HEADER)
-    # Other programs can use a job's id again, or in several queues. Such a job must not count as one that has succeeded before.
-    return run_id(header) if header and header.startswith(ID_PREFIX.encode()) else None
-
-
-def _task_error(error: BaseException) -> TaskError:
-    path = f"{type(error).__module__}.{type(error).__qualname__}"
-    return TaskError(exception_class_path=path, traceback="".join(traceback.format_exception(error)))
+def _create_shared_backends() -> None:
+    """Django keeps them in context variables, so each task would otherwise connect to its cache again."""
+    for handler in (caches, task_backends):
+        for alias in handler:
+            # A task that uses it gets the error.
+            with suppress(Exception):
+                handler[alias]
 
 
 def _reconnecting(write: Callable[[], T]) -> T:

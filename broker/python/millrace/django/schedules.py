@@ -5,26 +5,31 @@ from __future__ import annotations
 import inspect
 import json
 import re
-import uuid
+import threading
 import zoneinfo
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from functools import cache
 from typing import Any
 
 from django.conf import settings
 
-from millrace.django.backend import MillraceBackend, find_task
+from millrace.django.backend import DEPLOYMENT_TIME, MillraceBackend, find_task
 from millrace.django.cron import check_cron
 from millrace.django.framework import normalize_json
-from millrace.queues import Schedule
+from millrace.django.records import ID_PREFIX, parse_time, run_id  # noqa: F401 (a released name)
+from millrace.queues import RefusedError, Schedule, ScheduledJob, UnavailableError
+from millrace.queues.attempts import logger
 
-ID_PREFIX = "django:"
+# Since when a worker's settings disagree with a periodic job. Each worker whose settings agree removes the header.
+DISPUTED_HEADER = "millrace-disputed"
+# After this time without such a worker, another definition replaces the job.
+TAKEOVER_TIME = timedelta(minutes=1)
 _KEYS = ("task", "cron", "every", "time_zone", "args", "kwargs", "queue", "skip_missed")
 _NAME_BYTES_MAX = 150
 _EVERY_SECONDS_MAX = 3650 * 86_400
-_RUNS = uuid.UUID("6f1d0c4e-52b7-4f0a-9c53-8a1e7b2d94c6")
 
 
 @dataclass(frozen=True)
@@ -37,11 +42,6 @@ class PeriodicTask:
     cron: str | None
     time_zone: str | None
     skip_missed: bool
-
-
-def run_id(header: bytes) -> str:
-    """The id of the result of a planned run. The header has the schedule's name and the planned time."""
-    return str(uuid.uuid5(_RUNS, header.decode(errors="replace")))
 
 
 @cache
@@ -97,26 +97,97 @@ def parse(backend: MillraceBackend, name: str, entry: Mapping[str, Any]) -> Peri
     return PeriodicTask(queue, text.encode(), *timing, entry.get("skip_missed", False))
 
 
-def synchronize(backend: MillraceBackend, queues: Iterable[str]) -> list[str]:
-    """Stores the schedules of these queues, removes those that the settings no longer have, and describes each change."""
-    prefix, changes = f"{ID_PREFIX}{backend.alias}:", []
+def id_prefix(backend: MillraceBackend) -> str:
+    return f"{ID_PREFIX}{backend.alias}:"
+
+
+def synchronize(
+    backend: MillraceBackend, queues: Iterable[str], *, replace_after: timedelta = timedelta(0), remove_after: timedelta = timedelta(0)
+) -> list[str]:
+    """Stores the missing schedules of these queues, and describes each change.
+
+    It replaces or removes a schedule that differs from the settings once no worker has declared it for the given time.
+    """
+    prefix = id_prefix(backend)
     wanted = {name: parse(backend, name, entry) for name, entry in (backend.settings.SCHEDULES or {}).items()}
+    changes = []
     for queue_name in queues:
         queue = backend.queue(queue_name)
         queue.prepare()
         schedule = Schedule(queue.client, queue.topic)
-        stored = {
-            job.id.removeprefix(prefix): PeriodicTask(queue_name, job.value or b"", job.every, job.cron, job.time_zone, job.skip_missed)
-            for job in schedule.jobs(periodic=True)
-            if job.id.startswith(prefix)
-        }
+        stored = {job.id.removeprefix(prefix): job for job in schedule.jobs(periodic=True) if job.id.startswith(prefix)}
+
         for name, task in wanted.items():
-            if task.queue == queue_name and stored.pop(name, None) != task:
-                schedule.add(
-                    task.record, job_id=prefix + name, every=task.every, cron=task.cron, time_zone=task.time_zone, skip_missed=task.skip_missed
-                )
+            if task.queue != queue_name:
+                continue
+            job = stored.pop(name, None)
+            if job and task == PeriodicTask(queue_name, job.value or b"", job.every, job.cron, job.time_zone, job.skip_missed):
+                if DISPUTED_HEADER in job.headers:
+                    annotate(schedule, job, DISPUTED_HEADER, None)
+            elif job is None and replace_after and _is_in_any_queue(backend, prefix + name):
+                continue
+            elif job is None or _dispute(schedule, job, replace_after):
+                _store(schedule, prefix + name, task.record, task, {})
                 changes.append(f"stored the schedule {name} in {queue.topic}")
-        for name in stored:
-            schedule.cancel(prefix + name)
-            changes.append(f"removed the schedule {name} from {queue.topic}")
+
+        for name, job in stored.items():
+            if _dispute(schedule, job, replace_after if name in wanted else remove_after):
+                schedule.cancel(job.id)
+                changes.append(f"removed the schedule {name} from {queue.topic}")
     return changes
+
+
+def keep_synchronized(backend: MillraceBackend, queue: str, pause: float, stopping: threading.Event) -> None:
+    """Declares the schedules of a worker's queue. Other tasks keep running while the brokers refuse them."""
+    replace_after = timedelta(0)
+    while not stopping.is_set():
+        try:
+            for change in synchronize(backend, [queue], replace_after=replace_after, remove_after=DEPLOYMENT_TIME):
+                logger.info("%s", change)
+            replace_after = TAKEOVER_TIME
+        except Exception as error:  # noqa: BLE001 (the function for the token can raise anything)
+            if not replace_after:
+                logger.error("cannot store SCHEDULES yet, so their changes have no effect: %s", error)
+            # The worker reports an outage itself.
+            elif not isinstance(error, UnavailableError):
+                logger.warning("cannot compare SCHEDULES with the brokers: %s", error)
+        stopping.wait(pause)
+
+
+def annotate(schedule: Schedule, job: ScheduledJob, header: str, text: str | None) -> None:
+    """Sets or removes a header. The job keeps its next run, and earlier versions ignore its headers."""
+    headers = {**job.headers, header: text.encode() if text else None}
+    _store(schedule, job.id, job.value or b"", job, {name: value for name, value in headers.items() if value})
+
+
+def _is_in_any_queue(backend: MillraceBackend, job_id: str) -> bool:
+    """Restoring a schedule that other workers have moved would double its runs."""
+    for queue in map(backend.queue, backend.queues):
+        with suppress(RefusedError):
+            if any(job.id == job_id for job in Schedule(queue.client, queue.topic).jobs(periodic=True)):
+                return True
+    return False
+
+
+def _dispute(schedule: Schedule, job: ScheduledJob, patience: timedelta) -> bool:
+    """Asks the other workers whether they declare a job. Returns whether none has answered in time."""
+    if not patience:
+        return True
+
+    now = datetime.now(timezone.utc)
+    since = parse_time((job.headers.get(DISPUTED_HEADER) or b"").decode(errors="replace"))
+    if since is None:
+        annotate(schedule, job, DISPUTED_HEADER, now.isoformat())
+    return since is not None and now - since >= patience
+
+
+def _store(schedule: Schedule, job_id: str, value: bytes, timing: PeriodicTask | ScheduledJob, headers: Mapping[str, bytes]) -> None:
+    schedule.add(
+        value,
+        job_id=job_id,
+        every=timing.every,
+        cron=timing.cron,
+        time_zone=timing.time_zone,
+        skip_missed=timing.skip_missed,
+        headers=headers,
+    )

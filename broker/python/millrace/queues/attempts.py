@@ -5,10 +5,12 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from typing import NamedTuple, Protocol
 
+from millrace.queues import sentry
 from millrace.queues.queue import DELAY_SECONDS_MAX, Job, Queue, backoff
 
 # No setting of a broker allows more.
@@ -59,32 +61,66 @@ def check_timeout(name: str, value: object) -> None:
         raise ValueError(f"{name} must be a positive number of seconds, not {value!r}")
 
 
+NO_LIMITS = Limits()
+
+
 class Failure(NamedTuple):
     reason: str
     is_rejected: bool
+    # Otherwise the job's code has not seen the failure, as after a crash.
+    has_exception: bool = True
 
 
 class Attempt(NamedTuple):
     job: Job
     retry_delay: float
     timeout: float | None
+    # What error trackers show of the job.
+    name: str = ""
+    id: str | None = None
+    # The earlier deliveries have used all attempts of the job's limits.
+    is_spent: bool = False
 
     @classmethod
-    def plan(cls, job: Job, queue: Queue, limits: Limits) -> Attempt:
+    def plan(cls, job: Job, queue: Queue, limits: Limits, name: str = "", job_id: str | None = None) -> Attempt:
         if limits.attempts is not None:
             job = replace(job, attempts_max=min(limits.attempts, job.attempts_max))
         delay = queue.delay_after(job.attempt) if limits.retry_delay is None else backoff(limits.retry_delay, job.attempt)
-        return cls(job, delay, limits.timeout)
+        return cls(job, delay, limits.timeout, name or queue.name, job_id, job.attempt > (limits.attempts or math.inf))
+
+    @property
+    def is_last(self) -> bool:
+        return self.job.attempt >= self.job.attempts_max
+
+    def scope(self) -> AbstractContextManager[None]:
+        job = self.job
+        return sentry.scope(self.name, id=self.id, topic=job.topic, partition=job.partition, offset=job.offset, attempt=job.attempt)
 
     def fail(self, reason: str, error: BaseException | None = None, *, is_rejected: bool = False) -> Failure:
         """Logs the failure. The process that has the exception calls it, so that error trackers get the traceback."""
         job, detail = self.job, f": {reason}" if error is None else ""
         summary = f"{job} has failed in attempt {job.attempt} of {job.attempts_max}"
-        if is_rejected or job.attempt >= job.attempts_max:
-            logger.error("%s, and is given up%s", summary, detail, exc_info=error)
+        if is_rejected or self.is_last:
+            with self.scope():
+                sentry.capture(reason if error is None else error)
+                logger.error("%s, and is given up%s", summary, detail, exc_info=error)
         else:
             logger.warning("%s, and runs again in %g s%s", summary, self.retry_delay, detail, exc_info=error)
-        return Failure(reason, is_rejected)
+        return Failure(reason, is_rejected, error is not None)
+
+
+class Supervisor:
+    """Acts before and after each attempt, in the thread that holds the job's lock."""
+
+    def __init__(self, limits: Callable[[Job], Limits] | None = None) -> None:
+        self._limits = limits
+
+    def plan(self, job: Job, queue: Queue) -> Attempt | None:
+        """None accepts the job without running it. An exception fails the attempt."""
+        return Attempt.plan(job, queue, self._limits(job) if self._limits else NO_LIMITS)
+
+    def finish(self, attempt: Attempt, failure: Failure | None) -> None:
+        """Called before the job is acknowledged."""
 
 
 class Slot(Protocol):

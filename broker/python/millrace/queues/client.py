@@ -117,6 +117,11 @@ class Client:
         self._login = "" if user is None else f"Authorization: Basic {_base64(f'{user}:{password}')}\r\n"
         self._current = random.choice(self._addresses)
         self._pid = os.getpid()
+        self._worker = ""
+
+    def name_worker(self, name: str) -> None:
+        """Sets the name under which the status page lists the worker that uses this client."""
+        self._worker = f"Millrace-Worker: {quote(name, errors='replace')}\r\n"
 
     def send(
         self,
@@ -158,7 +163,7 @@ class Client:
             raise RefusedError(f"{method} {path} has {len(data):,} bytes, and the limit is {REQUEST_BYTES_MAX:,}", 413)
         start = _printable("the path", f"{method} {address.path}{path}")
         head = (
-            f"{start} HTTP/1.1\r\nHost: {address.host_header}\r\nAccept-Encoding: identity\r\n{login}"
+            f"{start} HTTP/1.1\r\nHost: {address.host_header}\r\nAccept-Encoding: identity\r\n{login}{self._worker}"
             f"Content-Type: {_printable('the content type', content_type)}\r\nContent-Length: {len(data)}\r\n\r\n"
         )
         connection = self._connection(address, timeout)

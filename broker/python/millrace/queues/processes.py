@@ -14,9 +14,10 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from multiprocessing import Pipe
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
 
-from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, is_lock_lost, logger
+from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, Supervisor, is_lock_lost, logger
 from millrace.queues.child import IS_LOCK_LOST, VARIABLE, is_starting
 from millrace.queues.lifeline import lifeline
 from millrace.queues.queue import Job, Queue
@@ -38,6 +39,8 @@ class ProcessWorker(BaseWorker):
 
     `handler` names a function as `module:function`, which each child imports. It can also be the command line of a program that
     calls `millrace.queues.child.serve`. `run` raises `ChildProcessError` if a child cannot start.
+
+    A child is replaced after `max_jobs_per_child` attempts, or if it has more than `max_memory_per_child` MiB after one.
     """
 
     def __init__(
@@ -47,16 +50,22 @@ class ProcessWorker(BaseWorker):
         *,
         processes: int = 1,
         threads: int = 1,
-        limits: Callable[[Job], Limits] | None = None,
+        limits: Callable[[Job], Limits] | Supervisor | None = None,
+        max_jobs_per_child: int | None = None,
+        max_memory_per_child: int | None = None,
     ) -> None:
         if not queues or processes < 1 or threads < 1:
             raise ValueError("a worker needs at least one queue, one process and one thread")
+        if any(limit is not None and limit < 1 for limit in (max_jobs_per_child, max_memory_per_child)):
+            raise ValueError("the limits of a child must be at least 1")
+        if max_memory_per_child and sys.platform != "linux":
+            raise ValueError("a limit for the memory of a child needs Linux")
         if not isinstance(handler, (str, list)):
             raise TypeError(f"the handler must be a name such as 'pictures:resize', not {handler!r}")
         if isinstance(handler, str):
             program = "import sys; sys.path[:] = sys.argv[2:]; from millrace.queues.child import serve; serve(sys.argv[1])"
             handler = [sys.executable, "-c", program, handler, *sys.path]
-        self._pool = _Pool(handler)
+        self._pool = _Pool(handler, _Lifetime(max_jobs_per_child, max_memory_per_child))
         homes = [(queue, _Home(self._pool, threads)) for queue in queues for _ in range(processes)]
         super().__init__([(queue, _ProcessSlot(home, thread)) for queue, home in homes for thread in range(threads)], limits)
 
@@ -85,10 +94,20 @@ class _Died(Exception):
     """A child process has ended. The message says how."""
 
 
+class _Lifetime(NamedTuple):
+    jobs_max: int | None
+    memory_mib_max: int | None
+
+
 class _Child:
     """One process, with a connection for each of its threads."""
 
-    def __init__(self, command: list[str], threads: int) -> None:
+    def __init__(self, command: list[str], threads: int, lifetime: _Lifetime) -> None:
+        self._lifetime = lifetime
+        self._counting = threading.Lock()
+        self._started = self._running = 0
+        self._is_retired = False
+
         pipes = [Pipe() for _ in range(threads)]
         # gevent creates sockets that do not block.
         for pipe in pipes:
@@ -120,7 +139,44 @@ class _Child:
     def is_alive(self) -> bool:
         return self.process.poll() is None
 
+    def takes_jobs(self) -> bool:
+        return not self._is_retired and self.is_alive()
+
+    def admit(self) -> bool:
+        """Counts a job unless the child takes no more. `run` must follow."""
+        with self._counting:
+            if self._is_retired:
+                return False
+            self._started += 1
+            self._running += 1
+            self._is_retired = self._started == self._lifetime.jobs_max
+            return True
+
     def run(self, thread: int, attempt: Attempt) -> Failure | None:
+        try:
+            return self._run(thread, attempt)
+        finally:
+            with self._counting:
+                self._running -= 1
+                self._is_retired = self._is_retired or self._is_too_large()
+                is_done = self._is_retired and not self._running
+            if is_done:
+                _end([self])
+
+    def _is_too_large(self) -> bool:
+        if self._lifetime.memory_mib_max is None:
+            return False
+        try:
+            resident_pages = int(Path(f"/proc/{self.process.pid}/statm").read_bytes().split()[1])
+        except OSError:
+            return False
+
+        mib = resident_pages * os.sysconf("SC_PAGE_SIZE") / 2**20
+        if is_too_large := mib > self._lifetime.memory_mib_max:
+            logger.info("replacing child process %d, which has %.0f MiB", self.process.pid, mib)
+        return is_too_large
+
+    def _run(self, thread: int, attempt: Attempt) -> Failure | None:
         try:
             self.connections[thread].send(attempt)
         except OSError:
@@ -173,11 +229,26 @@ class _Child:
         return f"has exited with status {status}" if status >= 0 else f"has died of signal {-status} ({signal.strsignal(-status)})"
 
 
+def _end(children: Sequence[_Child]) -> None:
+    """Lets idle children exit, so that they run their `atexit` functions."""
+    for child in children:
+        for connection in child.connections:
+            connection.close()
+
+    deadline = time.monotonic() + GRACE_SECONDS
+    for child in children:
+        child.wait(deadline - time.monotonic())
+        if child.is_alive():
+            logger.warning("killing child process %d, which has not exited within %d s", child.process.pid, GRACE_SECONDS)
+            child.kill()
+
+
 class _Pool:
     """Starts and ends all children of a worker, and lends spare ones to jobs that must not share a process."""
 
-    def __init__(self, command: list[str]) -> None:
+    def __init__(self, command: list[str], lifetime: _Lifetime) -> None:
         self._command = command
+        self._lifetime = lifetime
         # Linux kills a child when the thread that has started it ends, so one thread starts all of them.
         self._starter = ThreadPoolExecutor(1, "millrace-starter")
         self._children: list[_Child] = []
@@ -193,7 +264,7 @@ class _Pool:
             for dead in [child for child in self._children if not child.is_alive()]:
                 dead.lifeline.close()
                 self._children.remove(dead)
-            self._children.append(_Child(self._command, threads))
+            self._children.append(_Child(self._command, threads, self._lifetime))
             return self._children[-1]
 
         if is_cancelled():
@@ -205,30 +276,24 @@ class _Pool:
 
     def run_alone(self, attempt: Attempt) -> Failure | None:
         try:
-            while not (child := self._spares.pop()).is_alive():
+            while not (child := self._spares.pop()).takes_jobs():
                 pass
         except IndexError:
             child = self.start(1)
+        child.admit()
         failure = child.run(0, attempt)
         self._spares.append(child)
         return failure
 
     def close(self) -> None:
+        _end(self._children)
         for child in self._children:
-            for connection in child.connections:
-                connection.close()
-        deadline = time.monotonic() + GRACE_SECONDS
-        for child in self._children:
-            child.wait(deadline - time.monotonic())
-            if child.is_alive():
-                logger.warning("killing child process %d, which has not exited within %d s", child.process.pid, GRACE_SECONDS)
-                child.kill()
             child.lifeline.close()
         self._starter.shutdown()
 
 
 class _Home:
-    """The child that `threads` slots share. It is replaced when it has died."""
+    """The child that `threads` slots share. It is replaced when it has died or takes no more jobs."""
 
     def __init__(self, pool: _Pool, threads: int) -> None:
         self.pool, self.threads = pool, threads
@@ -236,13 +301,18 @@ class _Home:
         self._starting = threading.Lock()
 
     def is_ready(self) -> bool:
-        return self._child is not None and self._child.is_alive()
+        return self._child is not None and self._child.takes_jobs()
 
     def child(self, *, has_job: bool = True) -> _Child:
         with self._starting:
-            if self._child is None or not self._child.is_alive():
+            if self._child is None or not self._child.takes_jobs():
                 self._child = self.pool.start(self.threads, has_job=has_job)
             return self._child
+
+    def run(self, thread: int, attempt: Attempt) -> Failure | None:
+        while not (child := self.child()).admit():
+            pass
+        return child.run(thread, attempt)
 
 
 class _ProcessSlot:
@@ -257,7 +327,7 @@ class _ProcessSlot:
 
     def run(self, attempt: Attempt) -> Failure | None:
         try:
-            return self._home.child().run(0, attempt) if self._home.threads == 1 else self._run_among_threads(attempt)
+            return self._home.run(0, attempt) if self._home.threads == 1 else self._run_among_threads(attempt)
         except _Died as death:
             return attempt.fail(f"the job's process {death}")
 
@@ -267,7 +337,7 @@ class _ProcessSlot:
         if attempt.timeout is not None or attempt.job.attempts_max == 1:
             return pool.run_alone(attempt)
         try:
-            return self._home.child().run(self._thread, attempt)
+            return self._home.run(self._thread, attempt)
         except _Died as death:
             # Any of its jobs can be the cause. The parent still has their locks, so finding out costs no attempt.
             logger.warning("%s starts again in a process of its own, because its shared process %s", attempt.job, death)

@@ -6,7 +6,7 @@ import base64
 import math
 import uuid
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta
 from http import HTTPStatus
 from typing import Any
@@ -30,6 +30,7 @@ class ScheduledJob:
     cron: str | None
     time_zone: str | None
     skip_missed: bool
+    headers: Mapping[str, bytes | None] = field(default_factory=dict, compare=False)
 
 
 class Schedule:
@@ -105,4 +106,5 @@ def _decode(job: Mapping[str, Any]) -> ScheduledJob:
     value, key = (None if job[part] is None else base64.b64decode(job[part]) for part in ("value", "key"))
     at = datetime.strptime(job["deliverAt"], "%Y-%m-%dT%H:%M:%S.%f%z")
     every = timedelta(milliseconds=job["everyMs"]) if "everyMs" in job else None
-    return ScheduledJob(job["id"], at, value, key, every, job.get("cron"), job.get("timeZone"), job.get("skipMissed", False))
+    headers = {header["key"]: None if header["value"] is None else base64.b64decode(header["value"]) for header in job["headers"]}
+    return ScheduledJob(job["id"], at, value, key, every, job.get("cron"), job.get("timeZone"), job.get("skipMissed", False), headers)

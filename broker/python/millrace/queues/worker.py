@@ -6,6 +6,7 @@ from __future__ import annotations
 import base64
 import inspect
 import os
+import socket
 import sys
 import threading
 import time
@@ -19,7 +20,7 @@ from http import HTTPStatus
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
-from millrace.queues.attempts import TICK_SECONDS, Attempt, Failure, Limits, Slot, lock_check, logger
+from millrace.queues.attempts import NO_LIMITS, TICK_SECONDS, Attempt, Failure, Limits, Slot, Supervisor, lock_check, logger
 from millrace.queues.client import RETRIABLE, RefusedError, UnavailableError
 from millrace.queues.queue import Job, Queue
 from millrace.queues.signals import stopping_on_signals
@@ -35,7 +36,6 @@ CAUSES_MAX = 5
 # The most results of one thread that wait for the end of an outage.
 LATE_RESULTS_MAX = 16
 EPOCH = datetime.fromtimestamp(0, timezone.utc)
-NO_LIMITS = Limits()
 
 
 class Reject(Exception):
@@ -45,8 +45,9 @@ class Reject(Exception):
 class BaseWorker:
     """Receives, renews and acknowledges the jobs that its slots run."""
 
-    def __init__(self, slots: Sequence[tuple[Queue, Slot]], limits: Callable[[Job], Limits] | None) -> None:
-        self._consumers = [_Consumer(queue, slot, limits) for queue, slot in slots]
+    def __init__(self, slots: Sequence[tuple[Queue, Slot]], limits: Callable[[Job], Limits] | Supervisor | None) -> None:
+        supervisor = limits if isinstance(limits, Supervisor) else Supervisor(limits)
+        self._consumers = [_Consumer(queue, slot, supervisor) for queue, slot in slots]
         self._is_signalled = False
 
     def run(self) -> None:
@@ -57,6 +58,7 @@ class BaseWorker:
         with stopping_on_signals(self._stop_for_signal), ExitStack() as stack:
             stack.callback(self.stop)
             for consumer in self._consumers:
+                consumer.queue.client.name_worker(_process_name())
                 consumer.start()
             is_announced = False
             while running := [it for it in self._consumers if it.is_alive()]:
@@ -120,7 +122,7 @@ class Worker(BaseWorker):
         handler: Callable[[Job], object],
         *,
         threads: int = 1,
-        limits: Callable[[Job], Limits] | None = None,
+        limits: Callable[[Job], Limits] | Supervisor | None = None,
     ) -> None:
         if not queues or threads < 1:
             raise ValueError("a worker needs at least one queue and one thread")
@@ -133,6 +135,8 @@ class Worker(BaseWorker):
         standby = Standby([consumer.queue for consumer in self._consumers])
         for index, consumer in enumerate(self._consumers):
             consumer.tell_standby = partial(standby.publish, index)
+            # The standby is a fork, and renews under the worker's name.
+            consumer.queue.client.name_worker(_process_name())
         with standby.running():
             super().run()
 
@@ -164,9 +168,9 @@ class _Outcome:
 
 
 class _Consumer(threading.Thread):
-    def __init__(self, queue: Queue, slot: Slot, limits: Callable[[Job], Limits] | None) -> None:
+    def __init__(self, queue: Queue, slot: Slot, supervisor: Supervisor) -> None:
         super().__init__(name=f"millrace-{queue.name}", daemon=True)
-        self.queue, self._slot, self._limits = queue, slot, limits
+        self.queue, self._slot, self._supervisor = queue, slot, supervisor
         self.tell_standby: Callable[[float, float, str], None] = lambda *_: None
         self._publishing = threading.Lock()
         self._late_results: list[threading.Thread] = []
@@ -239,6 +243,11 @@ class _Consumer(threading.Thread):
                     outcome = _Outcome(lock, self._execute(lock))
                     # The standby keeps the lock until the acknowledgement is confirmed.
                     self.running = None
+        except RefusedError as error:
+            # The topic was deleted, and the next round sets the queue up again.
+            if error.status == HTTPStatus.NOT_FOUND and queue.create:
+                raise UnavailableError(str(error)) from error
+            raise
         finally:
             self.running = None
             self._rest(outcome)
@@ -267,20 +276,23 @@ class _Consumer(threading.Thread):
         lock_check.set(lambda: lock.is_lost or time.monotonic() > lock.since + lock.seconds)
         failure: Failure | None
         try:
-            limits = self._limits(job) if self._limits else NO_LIMITS
-            attempt = Attempt.plan(job, self.queue, limits)
+            attempt = self._supervisor.plan(job, self.queue)
         except Exception as error:  # noqa: BLE001 (a malformed job must not end the worker)
             attempt = Attempt.plan(job, self.queue, NO_LIMITS)
             failure = attempt.fail(_describe(error), error, is_rejected=isinstance(error, Reject))
         else:
-            if limits.attempts is not None and job.attempt > limits.attempts:
+            if attempt is None:
+                return {"accept": [lock.receipt]}
+            if attempt.is_spent:
                 failure = attempt.fail("the job has no attempt left, and its last one has ended without an answer")
             else:
                 failure = self._slot.run(attempt)
+        self._supervisor.finish(attempt, failure)
+
         if failure is None:
             return {"accept": [lock.receipt]}
         details = {"receipt": lock.receipt, "reason": failure.reason}
-        if failure.is_rejected or attempt.job.attempts_max <= job.attempt < job.attempts_max:
+        if failure.is_rejected or (attempt.is_last and job.attempt < job.attempts_max):
             return {"reject": [details]}
         if job.attempt >= job.attempts_max:
             return {"release": [details]}
@@ -317,14 +329,19 @@ class _Consumer(threading.Thread):
         self._late_results.append(thread)
 
 
+def _process_name() -> str:
+    return f"{socket.gethostname()}-{os.getpid()}"
+
+
 def call_handler(handler: Callable[[Job], object], attempt: Attempt) -> Failure | None:
     """Runs an attempt in this thread."""
     pid = os.getpid()
-    try:
-        check_has_run(handler(attempt.job))
-    except BaseException as error:  # noqa: BLE001 (`fail` logs it)
-        _exit_if_child_of(pid, error)
-        return attempt.fail(_describe(error), error, is_rejected=isinstance(error, Reject))
+    with attempt.scope():
+        try:
+            check_has_run(handler(attempt.job))
+        except BaseException as error:  # noqa: BLE001 (`fail` logs it)
+            _exit_if_child_of(pid, error)
+            return attempt.fail(_describe(error), error, is_rejected=isinstance(error, Reject))
     _exit_if_child_of(pid, SystemExit())
     return None
 

@@ -30,6 +30,13 @@ class StoredTask(models.Model):
     started_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True)
     last_attempted_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True)
     finished_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True, db_index=True)
+    # Rows of earlier versions lack the following columns. This is `run_after`, or the time of `enqueue` or of a retry on request.
+    due_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True)
+    # When the record was last sent, or a worker has last confirmed that it runs the task.
+    seen_at: models.DateTimeField[datetime | None, datetime | None] = models.DateTimeField(null=True)
+    topic: models.CharField[str | None, str | None] = models.CharField(max_length=255, null=True)
+    # How often a user has retried the task. Its record has the same number, which tells the current job from earlier ones.
+    retries: models.IntegerField[int | None, int | None] = models.IntegerField(null=True)
 
     class Meta:
         verbose_name = "task"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any
 
 from django.db import transaction
@@ -26,7 +26,7 @@ PERMANENT_REFUSALS = frozenset({400, 413, 422})
 _paused_until: dict[str, float] = {}
 
 
-def add(backend: MillraceBackend, result: TaskResult[..., Any], record: str) -> None:
+def add(backend: MillraceBackend, result: TaskResult[..., Any], record: str, run_after: datetime | None = None) -> None:
     row = rows().create(
         id=result.id,
         task=result.task.module_path,
@@ -35,8 +35,12 @@ def add(backend: MillraceBackend, result: TaskResult[..., Any], record: str) -> 
         record_json=record,
         enqueued_at=result.enqueued_at,
         send_at=result.enqueued_at,
+        due_at=run_after or result.enqueued_at,
     )
+    send_after_commit(backend, row)
 
+
+def send_after_commit(backend: MillraceBackend, row: StoredTask) -> None:
     def send_now() -> None:
         if time.monotonic() < _paused_until.get(backend.alias, 0):
             return
@@ -56,17 +60,19 @@ def add(backend: MillraceBackend, result: TaskResult[..., Any], record: str) -> 
 
 def send(backend: MillraceBackend, row: StoredTask) -> None:
     """Sends the record unless another process is doing that. After an `ApiError`, the row is due again soon."""
-    unsent = rows().filter(pk=row.pk, send_at__isnull=False)
+    now = timezone.now()
     # Sending takes three requests if it creates the queue.
-    lease = timedelta(seconds=3 * backend.enqueue_client.timeout + PAUSE_SECONDS)
-    if not unsent.filter(send_at=row.send_at).update(send_at=timezone.now() + lease):
+    lease_end = now + timedelta(seconds=3 * backend.enqueue_client.timeout + PAUSE_SECONDS)
+    if not rows().filter(pk=row.pk, send_at=row.send_at).update(send_at=lease_end, seen_at=now, topic=backend.queue(row.queue).topic):
         return
+
+    # A worker can make the row due again before the brokers' response arrives here.
+    unsent = rows().filter(pk=row.pk, send_at=lease_end)
     try:
         backend.send(row.queue, row.record_json)
     except ApiError as error:
         if isinstance(error, RefusedError) and error.status in PERMANENT_REFUSALS:
-            logger.error("task %s has failed, because the brokers refuse its record: %s", row, error)
-            store.give_up(store.with_id(row.pk), RefusedError, str(error))
+            store.give_up_and_report(store.with_id(row.pk), RefusedError, f"the brokers refuse its record: {error}")
             return
         unsent.update(send_at=timezone.now() + timedelta(seconds=PAUSE_SECONDS))
         raise

@@ -5,28 +5,34 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Any
 from uuid import UUID
 
 from django.db import transaction
-from django.db.models import QuerySet
+from django.db.models import F, Q, QuerySet
 from django.utils import timezone
 
+from millrace.django.backend import DEPLOYMENT_TIME
+from millrace.django.errors import STORED_PATHS, CancelledError, DeadLetterError
 from millrace.django.framework import Task, TaskError, TaskResult, TaskResultStatus
+from millrace.django.records import is_run, new_record, parse_record, planned_time
 from millrace.django.results.models import StoredTask, rows
-from millrace.queues import Job, Reject
-from millrace.queues.attempts import ATTEMPTS_MAX
+from millrace.queues import Job, Reject, sentry
+from millrace.queues.attempts import ATTEMPTS_MAX, Attempt, logger
 
 TRACEBACK_CHARACTERS_MAX = 20_000
 # MariaDB refuses a statement above 16 MiB by default, and the task would then run again.
 RETURN_VALUE_BYTES_MAX = 4 * 2**20
 # In the place of a position, because Django has no status for it. The day on which the task was due follows it.
 CANCELLED = "cancelled"
-
-
-class CancelledError(Exception):
-    """The error of a task that was cancelled before it started."""
+# Also in the place of a position, so that earlier versions do not fail the task for the dead letter of its former job.
+RETRIED = "retried"
+HEARTBEAT_SECONDS = 10
+SILENCE_MAX = timedelta(minutes=1)
+# Workers of earlier versions do not confirm their running tasks.
+UNCONFIRMED_MAX = timedelta(hours=1)
+POSTPONEMENT = timedelta(seconds=5)
 
 
 def with_id(result_id: object) -> QuerySet[StoredTask]:
@@ -37,10 +43,29 @@ def with_id(result_id: object) -> QuerySet[StoredTask]:
         return rows().none()
 
 
+def of_record(record: dict[str, Any]) -> QuerySet[StoredTask]:
+    """The row of a job, unless a retry has replaced that job."""
+    return with_id(record["id"]).filter(Q(retries=None) | Q(retries__lte=_retries(record)))
+
+
+def is_silent() -> Q:
+    """The running tasks that no worker has confirmed in time."""
+    now = timezone.now()
+    is_overdue = Q(seen_at__lt=now - SILENCE_MAX)
+    was_confirmed = is_overdue & Q(seen_at__gte=F("last_attempted_at"))
+    was_never_confirmed = (is_overdue | Q(seen_at=None)) & Q(last_attempted_at__lt=now - UNCONFIRMED_MAX)
+    return Q(status=TaskResultStatus.RUNNING) & (was_confirmed | was_never_confirmed)
+
+
+def is_idle() -> Q:
+    """The unfinished tasks that no worker is known to run."""
+    return Q(status=TaskResultStatus.READY) | is_silent()
+
+
 def to_result(row: StoredTask, task: Task[..., Any]) -> TaskResult[..., Any]:
     record = json.loads(row.record_json)
     result: TaskResult[..., Any] = TaskResult(
-        task=task,
+        task=task.using(run_after=planned_time(record)),
         id=str(row.id),
         status=TaskResultStatus(row.status),
         enqueued_at=row.enqueued_at,
@@ -58,10 +83,13 @@ def to_result(row: StoredTask, task: Task[..., Any]) -> TaskResult[..., Any]:
 
 
 def add_run(result: TaskResult[..., Any]) -> None:
+    add_record_of_run(new_record(result), result.backend, result.task.queue_name, result.enqueued_at)
+
+
+def add_record_of_run(record: dict[str, Any], backend: str, queue: str, enqueued_at: datetime | None) -> None:
     """Inserts the row of a periodic task's run, unless an earlier delivery has done so."""
-    record = json.dumps({"task": result.task.module_path, "args": result.args, "kwargs": result.kwargs, "id": result.id})
-    columns = {"task": result.task.module_path, "backend": result.backend, "queue": result.task.queue_name, "record_json": record}
-    rows().get_or_create(id=result.id, defaults={**columns, "enqueued_at": result.enqueued_at})
+    columns = {"task": record["task"], "backend": backend, "queue": queue, "record_json": json.dumps(record)}
+    rows().get_or_create(id=record["id"], defaults={**columns, "enqueued_at": enqueued_at, "due_at": planned_time(record)})
 
 
 def cancelled_position(due: datetime) -> str:
@@ -69,28 +97,65 @@ def cancelled_position(due: datetime) -> str:
     return f"{CANCELLED} {due.date()}"
 
 
-def cancel(result_id: str, remove_job: Callable[[str], object]) -> bool:
-    """Marks a task as failed unless it has started, and removes its job from its queue's schedule after the commit."""
+def cancel(result_id: str, remove_job: Callable[[str], object], allowed: Q | None = None) -> bool:
+    """Marks a task as failed, and removes its job from the schedule after the commit. By default, it must not have started."""
     selected = with_id(result_id)
     with transaction.atomic(using=selected.db):
-        if not selected.filter(started_at=None).update(position=CANCELLED):
+        if not selected.filter(allowed or Q(started_at=None)).update(position=CANCELLED):
             return False
         give_up(selected, CancelledError, "the task was cancelled")
         queue, record = selected.values_list("queue", "record_json").get()
-        if run_after := json.loads(record).get("run_after"):
-            selected.update(position=cancelled_position(datetime.fromisoformat(run_after)))
+        if run_after := planned_time(json.loads(record)):
+            selected.update(position=cancelled_position(run_after))
             # The row keeps the task from running, so an outage of the brokers is no failure to cancel.
             transaction.on_commit(lambda: remove_job(queue), using=selected.db, robust=True)
     return True
 
 
+def retry(result_id: object) -> StoredTask | None:
+    """Gives a failed task all its attempts again, and returns its row, which must be sent. It keeps its errors."""
+    selected = with_id(result_id)
+    now = timezone.now()
+    with transaction.atomic(using=selected.db):
+        failed = selected.filter(status=TaskResultStatus.FAILED)
+        if not failed.update(status=TaskResultStatus.READY, position=RETRIED, started_at=None, finished_at=None, send_at=now, seen_at=now):
+            return None
+        selected.filter(due_at__lt=now).update(due_at=now)
+
+        row = selected.get()
+        row.retries = (row.retries or 0) + 1
+        row.record_json = json.dumps({**json.loads(row.record_json), "retries": row.retries})
+        row.save(update_fields=["retries", "record_json"])
+        return row
+
+
+def postpone(selected: QuerySet[StoredTask]) -> bool:
+    """Lets the sweeper send tasks again whose deliveries have all reached workers that lack them, unless they have waited too long."""
+    now = timezone.now()
+    is_recent = Q(due_at__gt=now - DEPLOYMENT_TIME) | Q(enqueued_at__gt=now - DEPLOYMENT_TIME)
+    unstarted = selected.filter(is_recent, started_at=None, position__in=["", RETRIED])
+    return bool(unstarted.update(status=TaskResultStatus.READY, finished_at=None, send_at=now + POSTPONEMENT, seen_at=now))
+
+
+def unused_deliveries(result_id: str, job: Job) -> int | None:
+    """How many earlier deliveries of a job have certainly not started its task. None if the task must not run any more."""
+    row = with_id(result_id).only("status", "position", "started_at", "worker_ids_json", "retries").first()
+    if row is None:
+        # A run of a periodic task gets its row before its first start.
+        return job.attempt - 1 if is_run(job, result_id) else 0
+    if _is_obsolete(job, row):
+        return None
+    starts = len(json.loads(row.worker_ids_json)) if row.started_at else 0
+    return max(0, job.attempt - 1 - starts)
+
+
 def start(result: TaskResult[..., Any], job: Job) -> bool:
-    """Commits the start of an attempt. Returns False if the task has succeeded before, or is cancelled."""
+    """Commits the start of an attempt. Returns False if the task has succeeded before, is cancelled, or has a newer job."""
     selected = with_id(result.id)
     with _locked(selected) as row:
         if row is None:
             return True
-        if row.status == TaskResultStatus.SUCCESSFUL or row.position.startswith(CANCELLED):
+        if _is_obsolete(job, row):
             return False
         if job.attempts_max == 1 and row.started_at:
             raise Reject("the task has one attempt, which has started before; its outcome may be unknown")
@@ -99,10 +164,27 @@ def start(result: TaskResult[..., Any], job: Job) -> bool:
             position=f"{job.partition}:{job.offset}",
             started_at=row.started_at or result.started_at,
             last_attempted_at=result.last_attempted_at,
+            seen_at=timezone.now(),
+            topic=job.topic,
             finished_at=None,
             worker_ids_json=_extended(row.worker_ids_json, result.worker_ids[-1:]),
         )
     return True
+
+
+def confirm_running(result_ids: Sequence[str]) -> None:
+    for result_id in result_ids:
+        with_id(result_id).filter(status=TaskResultStatus.RUNNING).update(seen_at=timezone.now())
+
+
+def interrupt(result_id: str, attempt: Attempt, reason: str) -> None:
+    """Ends an attempt whose process has died."""
+    job = attempt.job
+    selected = with_id(result_id).filter(status=TaskResultStatus.RUNNING, position=f"{job.partition}:{job.offset}")
+    if attempt.is_last:
+        give_up(selected, DeadLetterError, reason)
+    else:
+        end(selected, TaskResultStatus.READY, [])
 
 
 def encode_return_value(value: object) -> str:
@@ -112,11 +194,11 @@ def encode_return_value(value: object) -> str:
     return text
 
 
-def end(selected: QuerySet[StoredTask], status: TaskResultStatus, errors: Sequence[TaskError], value_json: str = "null") -> None:
-    """Commits the end of an attempt. With READY, another attempt follows."""
+def end(selected: QuerySet[StoredTask], status: TaskResultStatus, errors: Sequence[TaskError], value_json: str = "null") -> StoredTask | None:
+    """Commits the end of an attempt, and returns the former row if it has changed. With READY, another attempt follows."""
     with _locked(selected) as row:
         if row is None or row.status == TaskResultStatus.SUCCESSFUL:
-            return
+            return None
         # An attempt that has lost its lock can end after the last one.
         if row.status == TaskResultStatus.FAILED and status == TaskResultStatus.READY:
             status = TaskResultStatus.FAILED
@@ -127,12 +209,31 @@ def end(selected: QuerySet[StoredTask], status: TaskResultStatus, errors: Sequen
             return_value_json=value_json,
             errors_json=_extended(row.errors_json, added),
         )
+    return row
 
 
-def give_up(selected: QuerySet[StoredTask], kind: type[Exception], reason: str) -> None:
+def give_up(selected: QuerySet[StoredTask], kind: type[Exception], reason: str) -> StoredTask | None:
     """Marks a task as failed that could not store a failure itself."""
-    error = TaskError(exception_class_path=f"{kind.__module__}.{kind.__qualname__}", traceback=reason)
-    end(selected.filter(finished_at=None), TaskResultStatus.FAILED, [error])
+    error = TaskError(exception_class_path=STORED_PATHS.get(kind, f"{kind.__module__}.{kind.__qualname__}"), traceback=reason)
+    return end(selected.filter(finished_at=None), TaskResultStatus.FAILED, [error])
+
+
+def give_up_and_report(selected: QuerySet[StoredTask], kind: type[Exception], reason: str) -> None:
+    """For a failure that no worker has seen. Of several processes, only the one that changes the row reports it."""
+    if row := give_up(selected, kind, reason):
+        with sentry.scope(row.task, id=str(row.pk), topic=row.topic):
+            sentry.capture(reason)
+            logger.error("task %s has failed, because %s", row, reason)
+
+
+def _is_obsolete(job: Job, row: StoredTask) -> bool:
+    is_replaced = row.retries is not None and _retries(parse_record(job)) < row.retries
+    return is_replaced or row.status == TaskResultStatus.SUCCESSFUL or row.position.startswith(CANCELLED)
+
+
+def _retries(record: dict[str, Any]) -> int:
+    number = record.get("retries")
+    return number if isinstance(number, int) else 0
 
 
 @contextmanager

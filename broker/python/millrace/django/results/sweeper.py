@@ -1,4 +1,4 @@
-"""Keeps the table true: sends the tasks that are left unsent, marks dead letters as failed, and deletes old results."""
+"""Keeps the table true: sends the tasks that are left unsent, fails dead letters and lost jobs, and deletes old results."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import timedelta
 from functools import partial
 from http import HTTPStatus
@@ -16,10 +16,12 @@ from typing import Any
 from django.db import connections
 from django.utils import timezone
 
-from millrace.django.backend import MillraceBackend
+from millrace.django.backend import DEPLOYMENT_TIME, MillraceBackend, find_task
+from millrace.django.errors import DeadLetterError
+from millrace.django.records import run_id
 from millrace.django.results import outbox, store
+from millrace.django.results.losses import LossFinder
 from millrace.django.results.models import rows
-from millrace.django.schedules import run_id
 from millrace.queues import Queue, RefusedError
 from millrace.queues.attempts import logger
 from millrace.queues.schedule import ID_HEADER
@@ -27,10 +29,11 @@ from millrace.queues.worker import WARNING_INTERVAL_SECONDS
 
 INTERVAL_SECONDS = 5
 BATCH_SIZE = 100
-
-
-class DeadLetterError(Exception):
-    """The error of a task that was given up without an exception of its own, as after a crash."""
+# The search for lost jobs reads many rows. Its pause is this many times its duration, within these limits.
+SEARCH_PAUSE_FACTOR = 100
+SEARCH_PAUSE_SECONDS_MIN, SEARCH_PAUSE_SECONDS_MAX = 10, 600
+ADOPTED_MAX = 1000
+UNKNOWN_TASK = "millrace.django.runner.UnknownTaskError:"
 
 
 class Sweeper:
@@ -39,9 +42,13 @@ class Sweeper:
     def __init__(self, backend: MillraceBackend, names: Sequence[str]) -> None:
         self._backend, self._names = backend, names
         self._stopping = threading.Event()
+        self._finders = {name: LossFinder(backend.alias, name, backend.queue(name)) for name in names}
+        self._next_search = dict.fromkeys(names, 0.0)
 
     @contextmanager
-    def running(self) -> Iterator[None]:
+    def running(self, running_ids: Callable[[], list[str]] = list) -> Iterator[None]:
+        # A sweep can wait for the brokers, so the running tasks are confirmed by another thread.
+        threading.Thread(target=self._confirm, args=(running_ids,), name="millrace-heartbeat", daemon=True).start()
         thread = threading.Thread(target=self._repeat, name="millrace-sweeper", daemon=True)
         thread.start()
         try:
@@ -59,6 +66,8 @@ class Sweeper:
             steps[f"send the tasks of queue {name}"] = partial(self._send, name)
         for name in self._names:
             steps[f"read the dead letters of queue {name}"] = partial(self._read_dead_letters, name)
+            if time.monotonic() >= self._next_search[name]:
+                steps[f"look for the lost jobs of queue {name}"] = partial(self._search, name)
         problems = []
         while steps and not self._stopping.is_set():
             for purpose, step in list(steps.items()):
@@ -83,6 +92,39 @@ class Sweeper:
             if problems and time.monotonic() >= next_warning:
                 logger.warning("%s", "; ".join(problems))
                 next_warning = time.monotonic() + WARNING_INTERVAL_SECONDS
+
+    def _confirm(self, running_ids: Callable[[], list[str]]) -> None:
+        while not self._stopping.wait(store.HEARTBEAT_SECONDS):
+            # The sweep warns of a database that is away.
+            with suppress(Exception):
+                try:
+                    store.confirm_running(running_ids())
+                finally:
+                    connections.close_all()
+
+    def _search(self, name: str) -> bool:
+        started = time.monotonic()
+        try:
+            self._adopt(name)
+            lost = self._finders[name].find()
+        finally:
+            pause = SEARCH_PAUSE_FACTOR * (time.monotonic() - started)
+            self._next_search[name] = started + min(max(pause, SEARCH_PAUSE_SECONDS_MIN), SEARCH_PAUSE_SECONDS_MAX)
+
+        # A queue can lack a dead-letter topic.
+        with suppress(RefusedError):
+            while lost and self._read_dead_letters(name):
+                pass
+        self._finders[name].fail(lost)
+        return False
+
+    def _adopt(self, name: str) -> None:
+        """Sends the tasks again that this worker has, and that a worker of an earlier version has given up as unknown."""
+        recent = rows().filter(backend=self._backend.alias, queue=name, finished_at__gt=timezone.now() - DEPLOYMENT_TIME)
+        unknown = recent.filter(started_at=None, position="", errors_json__contains=UNKNOWN_TASK).order_by("-finished_at")
+        for pk, path, errors_json in unknown.values_list("pk", "task", "errors_json")[:ADOPTED_MAX]:
+            if find_task(path) and json.loads(errors_json)[-1][1].startswith(UNKNOWN_TASK):
+                store.postpone(recent.filter(pk=pk))
 
     def _send(self, name: str) -> bool:
         due = rows().filter(backend=self._backend.alias, queue=name, send_at__lte=timezone.now())
@@ -129,10 +171,13 @@ def _mark_failed(letter: Any) -> None:
     }
     try:
         record = json.loads(base64.b64decode(letter["value"]))
-        result_id = record["id"] if "id" in record else run_id(headers[ID_HEADER].encode())
+        record["id"] = record["id"] if "id" in record else run_id(headers[ID_HEADER].encode())
     except (ValueError, TypeError, KeyError, RecursionError):
         logger.warning("dead letter %s of %s has no task id, so it changes no result", letter["offset"], letter["topic"])
         return
     # A task that was sent back and has started again has another position.
-    selected = store.with_id(result_id).filter(position__in=["", f"{headers.get('partition')}:{headers.get('offset')}"])
-    store.give_up(selected, DeadLetterError, headers.get("reason", "the last attempt has ended without an answer from its worker"))
+    selected = store.of_record(record).filter(position__in=["", store.RETRIED, f"{headers.get('partition')}:{headers.get('offset')}"])
+    if "reason" in headers:
+        store.give_up(selected, DeadLetterError, headers["reason"])
+    else:
+        store.give_up_and_report(selected, DeadLetterError, "the last attempt has ended without an answer from its worker")

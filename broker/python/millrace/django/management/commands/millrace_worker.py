@@ -6,7 +6,6 @@ import logging
 import os
 import sys
 import threading
-import time
 from contextlib import ExitStack
 from typing import Any
 
@@ -16,8 +15,9 @@ from django.db import connections
 from millrace.django.backend import MillraceBackend
 from millrace.django.framework import task_backends
 from millrace.django.runner import Runner, logger
-from millrace.django.schedules import synchronize
-from millrace.queues import ApiError, ProcessWorker, RefusedError, Worker, child
+from millrace.django.schedules import keep_synchronized
+from millrace.django.supervisor import TaskSupervisor
+from millrace.queues import ProcessWorker, RefusedError, Worker, child
 from millrace.queues.processes import FirstStartError
 
 SCHEDULES_PAUSE_SECONDS = 10
@@ -31,6 +31,8 @@ class Command(BaseCommand):
         parser.add_argument("--queue", action="append", help="a queue to work on; can be repeated (default: all in QUEUES)")
         parser.add_argument("--processes", type=int, help="child processes for each queue; 0 runs tasks in this one (default: 1)")
         parser.add_argument("--threads", type=int, default=1, help="tasks at the same time in each of them (default: 1)")
+        parser.add_argument("--max-tasks-per-child", type=int, metavar="N", help="replace a child after this many attempts")
+        parser.add_argument("--max-memory-per-child", type=int, metavar="MIB", help="replace a child that has more MiB after a task")
 
     def handle(self, *_: Any, **options: Any) -> None:
         alias, threads = options["backend"], options["threads"]
@@ -47,6 +49,10 @@ class Command(BaseCommand):
 
         backend.load_tasks()
         processes = self._processes(options.get("processes"), backend)
+        lifetime = {"max_jobs_per_child": options.get("max_tasks_per_child"), "max_memory_per_child": options.get("max_memory_per_child")}
+        recycles = any(limit is not None for limit in lifetime.values())
+        if recycles and not processes:
+            raise CommandError("--max-tasks-per-child and --max-memory-per-child need a worker with child processes")
         # The checks and imports may have opened some, and this thread does not use them again.
         connections.close_all()
         if not logger.hasHandlers():
@@ -62,26 +68,34 @@ class Command(BaseCommand):
             return
         queues = [backend.queue(name) for name in names]
         logger.info("working on %s", ", ".join(queue.name for queue in queues))
-        if backend.settings.SCHEDULES is not None:
-            threading.Thread(target=_store_schedules, args=(backend, names), name="millrace-schedules", daemon=True).start()
+        supervisor = TaskSupervisor(backend, names)
         try:
             with ExitStack() as stack:
+                stopping = threading.Event()
+                stack.callback(stopping.set)
+                for name in names if backend.settings.SCHEDULES is not None else []:
+                    arguments = (backend, name, SCHEDULES_PAUSE_SECONDS, stopping)
+                    threading.Thread(target=keep_synchronized, args=arguments, name="millrace-schedules", daemon=True).start()
                 if backend.settings.RESULTS:
                     from millrace.django.results.sweeper import Sweeper
 
-                    stack.enter_context(Sweeper(backend, names).running())
+                    stack.enter_context(Sweeper(backend, names).running(supervisor.running_ids))
                 if processes:
                     # As with `runserver`, the same command line gives a child the same settings, however the project sets them.
                     command = [sys.executable, *sys.orig_argv[1:]]
                     try:
-                        ProcessWorker(queues, command, processes=processes, threads=threads, limits=runner.limits).run()
+                        worker = ProcessWorker(queues, command, processes=processes, threads=threads, limits=supervisor, **lifetime)
+                    except ValueError as error:
+                        raise CommandError(str(error)) from error
+                    try:
+                        worker.run()
                         return
                     except FirstStartError as error:
                         # Some projects cannot be loaded twice, for example because they open a port for metrics.
-                        if options.get("processes") or _tasks_with_time_limits(backend):
+                        if options.get("processes") or recycles or _tasks_with_time_limits(backend):
                             raise
                         logger.warning("%s, so tasks run as with --processes 0, where a crash ends the worker", error)
-                Worker(queues, runner, threads=threads, limits=runner.limits).run()
+                Worker(queues, runner, threads=threads, limits=supervisor).run()
         except ChildProcessError as error:
             raise CommandError(f"{error}; if the project cannot be loaded twice, use --processes 0") from error
         except RefusedError as error:
@@ -101,19 +115,6 @@ class Command(BaseCommand):
         if not processes and (limited := _tasks_with_time_limits(backend)):
             raise CommandError(f"{limited[0]} has a time limit, which needs a worker with child processes")
         return processes
-
-
-def _store_schedules(backend: MillraceBackend, names: list[str]) -> None:
-    """Other tasks keep running while the brokers refuse the schedules."""
-    while True:
-        try:
-            for change in synchronize(backend, names):
-                logger.info("%s", change)
-        except (ApiError, OSError) as error:
-            logger.error("cannot store SCHEDULES yet, so their changes have no effect: %s", error)
-            time.sleep(SCHEDULES_PAUSE_SECONDS)
-        else:
-            return
 
 
 def _tasks_with_time_limits(backend: MillraceBackend) -> list[str]:

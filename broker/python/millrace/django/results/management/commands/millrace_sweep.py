@@ -10,7 +10,7 @@ from millrace.django.results.sweeper import Sweeper
 
 
 class Command(BaseCommand):
-    help = "Sends unsent tasks, marks dead letters as failed, and deletes old results. Running workers do this themselves."
+    help = "Sends unsent tasks, marks dead letters and lost jobs as failed, and deletes old results. Running workers do this themselves."
 
     def handle(self, *_: Any, **options: Any) -> None:
         backends = [backend for backend in task_backends.all() if isinstance(backend, MillraceBackend) and backend.settings.RESULTS]

@@ -1,0 +1,81 @@
+"""Continues OpenTelemetry's trace from `enqueue` in each attempt. It acts only if the application has imported OpenTelemetry."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from importlib import import_module
+from typing import Any
+
+from millrace.django.framework import TaskResult
+from millrace.queues import TimeLimitExceeded
+
+FLUSH_SECONDS = 1
+_TRACE = "opentelemetry.trace"
+_NO_SPAN = nullcontext()
+
+
+def sending(result: TaskResult[..., Any], record: dict[str, Any]) -> AbstractContextManager[None]:
+    """Adds the field `trace` to the record. Unlike a header, it also passes through the table of results."""
+    return _sending(result, record) if _TRACE in sys.modules else _NO_SPAN
+
+
+def processing(result: TaskResult[..., Any], record: dict[str, Any]) -> AbstractContextManager[None]:
+    return _processing(result, record.get("trace")) if _TRACE in sys.modules else _NO_SPAN
+
+
+@contextmanager
+def _sending(result: TaskResult[..., Any], record: dict[str, Any]) -> Iterator[None]:
+    with _span("send", "PRODUCER", result):
+        carrier: dict[str, str] = {}
+        import_module("opentelemetry.propagate").inject(carrier)
+        if carrier:
+            record["trace"] = carrier
+        yield
+
+
+@contextmanager
+def _processing(result: TaskResult[..., Any], carrier: object) -> Iterator[None]:
+    is_valid = isinstance(carrier, dict) and all(isinstance(value, str) for value in carrier.values())
+    context = import_module("opentelemetry.context")
+    token = context.attach(import_module("opentelemetry.propagate").extract(carrier if is_valid else {}))
+    try:
+        with _span("process", "CONSUMER", result):
+            yield
+    except TimeLimitExceeded:
+        _flush_before_kill()
+        raise
+    finally:
+        context.detach(token)
+
+
+@contextmanager
+def _span(operation: str, kind: str, result: TaskResult[..., Any]) -> Iterator[None]:
+    trace = import_module(_TRACE)
+    name = f"{operation} {result.task.module_path}"
+    attributes = {
+        "messaging.system": "millrace",
+        "messaging.operation.type": operation,
+        "messaging.destination.name": result.task.queue_name,
+        "messaging.message.id": result.id,
+    }
+
+    with trace.get_tracer("millrace").start_as_current_span(name, kind=trace.SpanKind[kind], attributes=attributes) as span:
+        try:
+            yield
+        except BaseException as error:
+            # The SDK records only an `Exception`.
+            if not isinstance(error, Exception):
+                span.record_exception(error)
+                span.set_status(trace.StatusCode.ERROR, type(error).__name__)
+            raise
+
+
+def _flush_before_kill() -> None:
+    """It uses a thread, because an exporter can wait for its collector beyond the timeout of `force_flush`."""
+    if flush := getattr(import_module(_TRACE).get_tracer_provider(), "force_flush", None):
+        thread = threading.Thread(target=flush, daemon=True)
+        thread.start()
+        thread.join(FLUSH_SECONDS)
