@@ -2,10 +2,10 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::str::FromStr;
 
 use clap::{ArgGroup, Args};
+use millrace_client::search::unix_time_ms;
 use millrace_client::{CommittedOffset, IsolationLevel, LagCache, TopicPartition};
 use millrace_protocol::groups::GroupKind;
 use serde::Serialize;
@@ -23,9 +23,6 @@ use crate::commands::units;
 
 /// An offset for each partition.
 pub(crate) type Offsets = BTreeMap<TopicPartition, i64>;
-
-/// The Unix times from 2001 to 2100.
-const PLAUSIBLE_SECONDS: Range<i64> = 1_000_000_000..4_102_444_800;
 
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("target").required(true).args(["to", "shift"]))]
@@ -240,7 +237,7 @@ async fn check_clamped(
         });
         let Some((partition, offset, target)) = clamped.next() else { continue };
         let problem = format!("offset {offset} is {place} of {partition}");
-        if let Some(ms) = as_time_ms(offset).filter(|_| side.is_gt() && args.shift.is_none()) {
+        if let Some(ms) = unix_time_ms(offset).filter(|_| side.is_gt() && args.shift.is_none()) {
             return Err(Failure::new(format!("{problem}, and looks like a Unix time")).hint(format!(
                 "no offsets were changed; use --to @{ms} for {}, or --to latest to skip all records",
                 units::local_time(ms)
@@ -256,13 +253,6 @@ async fn check_clamped(
         screen.warn(format!("{problem}, so the reset uses {target}{others}"));
     }
     Ok(())
-}
-
-/// The time that a number would mean in seconds, milliseconds, microseconds or nanoseconds.
-fn as_time_ms(number: i64) -> Option<i64> {
-    let mut units = [1_i64, 1000, 1_000_000, 1_000_000_000].into_iter();
-    let per_second = units.find(|per_second| PLAUSIBLE_SECONDS.contains(&(number / per_second)))?;
-    (i128::from(number) * 1000 / i128::from(per_second)).try_into().ok()
 }
 
 /// The partitions without a commit that a group would read from their first record, such as added ones.
