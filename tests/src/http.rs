@@ -25,7 +25,7 @@ pub fn page_json(body: &str) -> Value {
     if let Some(problems) = page.get_mut("problems").and_then(Value::as_array_mut)
         && disk.f_bavail < disk.f_blocks / 10
     {
-        problems.retain(|it| !it["what"].as_str().unwrap().starts_with("disk almost full"));
+        problems.retain(|it| !it["what"].as_str().unwrap().contains("disk almost full"));
     }
     page
 }

@@ -111,6 +111,7 @@ apis! {
     DescribeCluster:              All,        Never,    Debt,    PerResource,               |s, c, r: cluster::DescribeClusterRequest| match r.endpoint_type {
         cluster::CONTROLLER_PROBLEMS => H::pending(async move { cluster::describe_controller_problems(&s.service, &c).await }),
         cluster::REPLICA_PROBLEMS => H::done(cluster::describe_replica_problems(&s.service, &c)),
+        cluster::PROBLEMS_FOR_BROKERS => H::done(cluster::describe_problems_for_broker(&s.service, &c)),
         _ => H::done(cluster::describe_cluster(&s.service, &s.metadata.load(), &c, &r)),
     };
     DescribeQuorum:               All,        Allowed,  Debt,    Cluster(DESCRIBE),         |s, c, r| H::pending(async move { cluster::describe_quorum(&s.quorum, &s.controller, &c, r).await });

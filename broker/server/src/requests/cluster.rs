@@ -17,6 +17,7 @@ use millrace_runtime::blocking;
 use millrace_runtime::clock::now_ms;
 use millrace_service::Service;
 use millrace_service::controller::{CONTROLLER_ENDPOINTS, ControllerChannel};
+pub(super) use millrace_service::report::PROBLEMS_FOR_BROKERS;
 
 use super::context::RequestContext;
 use super::listener_view::ListenerView;
@@ -161,14 +162,27 @@ pub(super) fn describe_replica_problems(
     }
 
     let broker = format!("broker {}: ", service.node_id());
-    let own =
-        blocking::in_place(|| service.storage_problems().into_iter().chain(service.transaction_problem()));
+    let own = blocking::in_place(|| service.replica_problems()).into_iter();
     let holds = service.hold_problems().into_iter().map(|problem| ("", problem));
     let problems = own.map(|problem| (broker.as_str(), problem)).chain(holds).take(PROBLEMS_MAX);
     let lines = problems.map(|(place, problem)| {
         format!("warning: {place}{}. {}", problem.what(&context.access), problem.help)
     });
     response.error_message = Some(Vec::from_iter(lines).join("\n"));
+    response
+}
+
+/// DescribeCluster for [`PROBLEMS_FOR_BROKERS`]. The message can name any topic, so only nodes get it.
+pub(super) fn describe_problems_for_broker(
+    service: &Service,
+    context: &RequestContext,
+) -> DescribeClusterResponse {
+    let mut response =
+        DescribeClusterResponse { endpoint_type: PROBLEMS_FOR_BROKERS, ..DescribeClusterResponse::default() };
+    match context.access.check_node(-1) {
+        Ok(()) => response.error_message = Some(blocking::in_place(|| service.encoded_problems())),
+        Err(code) => response.error_code = code,
+    }
     response
 }
 

@@ -114,14 +114,18 @@ fn every_broker_shows_transactions_and_groups_of_the_consumer_protocol() {
     });
     assert_eq!((total(&pages, stable_lag), total(&pages, &age)), (Some(0.0), None));
 
-    // Without `begin`, no coordinator ends it. Brokers other than the leader know only the timestamp of its record.
+    // Without `begin`, no coordinator knows it. The other brokers see only the timestamp of its record, so the leader decides.
     producer.write("hanging", now_ms() - HOUR_MS);
-    let what = format!("the transaction \"checkout\" of producer {id} blocks orders-0 since 20");
-    let status = status_when(pages[1], "the page names the hanging transaction", |status| {
-        status["problems"][0]["what"].as_str().is_some_and(|text| text.starts_with(&what))
+    let topic = wait_for(pages[1], "/api/topic?name=orders", "the page has the transaction", |topic| {
+        topic["transactions"][0]["first_offset"] == 155
     });
-    run(&status["problems"][0]["command"]);
-    status_when(pages[1], "the printed command has ended it", |status| status["problems"] == json!([]));
+    assert_eq!(topic["transactions"][0]["problem"], Value::Null);
+    assert_eq!(get_json(pages[1], "/api/status")["problems"], json!([]));
+    run(&json!(format!(
+        "'{}' transactions abort -b {} orders:0",
+        env!("CARGO_BIN_EXE_millrace"),
+        brokers[0]
+    )));
     assert_lag(&pages, 0, 0.0..=0.0);
 
     let join = ConsumerGroupHeartbeatRequest {

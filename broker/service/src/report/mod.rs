@@ -27,7 +27,9 @@ use tokio::time::{Instant, timeout_at};
 pub use self::active_jobs::JobsReport;
 pub use self::dead_letters::PendingDeadLetters;
 pub use self::node::{QuorumReport, Usage};
-pub use self::problems::{ALMOST_FULL_HELP, Problem, TRANSACTION_AGE_NORMAL_MS, is_almost_full};
+pub use self::problems::{
+    ALMOST_FULL_HELP, PROBLEMS_FOR_BROKERS, Problem, is_almost_full, is_old_transaction,
+};
 pub use self::transactions::OpenTransaction;
 use crate::controller::Fetching;
 use crate::groups::{Group, remote};

@@ -238,10 +238,14 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
             service.scheduled_topics(&broker)
         );
         let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
-        let verdicts = service.all_verdicts(&image, &reports).await;
+        let (verdicts, problems) = tokio::join!(
+            service.all_verdicts(&image, &reports),
+            service.all_replica_problems(&image, &reports)
+        );
         let group_topics = service.group_topics(&image, &mut reports).await;
         let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
         view.add_group_topics(group_topics);
+        view.problems = problems;
         view.troubled_queues = queue_problems.iter().map(|problem| problem.topic.clone()).collect();
         let schedules = schedules.ok();
         view.troubled_schedules = schedules

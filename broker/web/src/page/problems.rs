@@ -37,6 +37,7 @@ pub(super) fn list(service: &Service, view: &View, topics: &[TopicRow]) -> Vec<P
     let mut problems = Problems::default();
     problems.of_this_broker(service);
     problems.of_other_brokers(view);
+    problems.0.extend(view.problems.values().flatten().cloned());
     problems.of_controller(service, view);
     problems.of_votes(service, view);
     problems.of_partitions(view, topics);
@@ -99,7 +100,6 @@ impl Problems {
                 None => {}
             }
         }
-        self.0.extend(service.storage_problems());
     }
 
     fn of_other_brokers(&mut self, view: &View) {
@@ -129,7 +129,7 @@ impl Problems {
                     &format!("a disk of broker {id} is full or has failed"),
                     "Clients of its partitions fail with KAFKA_STORAGE_ERROR. That broker's page names the disk.",
                 ),
-                Some(disks) if disks.is_almost_full => {
+                Some(disks) if disks.is_almost_full && !view.problems.contains_key(&id) => {
                     self.add(WARNING, &format!("disk almost full on broker {id}"), ALMOST_FULL_HELP);
                 }
                 _ => {}

@@ -183,9 +183,7 @@ impl Status {
     fn cluster(&self, service: &Service, access: &Access) -> Value {
         if access.allows(Operation::DESCRIBE, Resource::CLUSTER) {
             let mut status = self.broker.clone();
-            let problems = self.problems.iter().map(|problem| problems::to_json(problem, access));
-            let blocking = transactions::problems(&self.view.transactions, service, access, now_ms());
-            status["problems"] = problems.chain(blocking).collect();
+            status["problems"] = transactions::explain(&self.problems, &self.view, service, access);
             return status;
         }
         let mut status = health(service);

@@ -1,12 +1,13 @@
 //! The open transactions at which `read_committed` consumers wait: whose they are, since when, and how to end them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_protocol::messages::describe_transactions::TransactionState;
 use millrace_service::Service;
 use millrace_service::authorization::Access;
-use millrace_service::report::{OpenTransaction, TRANSACTION_AGE_NORMAL_MS};
+use millrace_service::report::{OpenTransaction, Problem, is_old_transaction};
 use serde_json::{Value, json};
 
 use super::commands::{bootstrap_server, program};
@@ -29,6 +30,7 @@ pub(super) struct Transaction {
     transactional_id: Option<String>,
     /// `None` if no coordinator has reported that it will end the transaction.
     timeout_ms: Option<i32>,
+    is_problem: bool,
 }
 
 /// The transactions that have held a last stable offset since the `previous` view, the oldest first. Most transactions are
@@ -44,34 +46,50 @@ pub(super) async fn find(service: &Service, view: &View, previous: Option<&View>
         let states = service.transaction_states(&view.image, &view.reports, producers).await;
         found.iter_mut().for_each(|transaction| transaction.add_state(states.get(&transaction.producer_id)));
     }
+
+    // Only the leader knows when a transaction began to block. Apache Kafka and earlier versions do not tell.
+    for transaction in &mut found {
+        let leader = view.log(&transaction.topic, transaction.index).map(|log| log.leader);
+        transaction.is_problem = match leader.and_then(|leader| view.problems.get(&leader)) {
+            Some(problems) => {
+                problems.iter().any(|problem| problem.blocked.contains(&transaction.partition()))
+            }
+            None => is_old_transaction(transaction.since_ms),
+        };
+    }
     found.sort_by(|a, b| (a.since_ms, &a.topic, a.index).cmp(&(b.since_ms, &b.topic, b.index)));
     found
 }
 
-/// The lines of the overview. Transactions that the user may not see are only counted.
-pub(super) fn problems(
-    transactions: &[Transaction],
-    service: &Service,
-    access: &Access,
-    now_ms: i64,
-) -> Vec<Value> {
-    let all = || transactions.iter().filter(|transaction| transaction.is_problem(now_ms));
-    let visible = all().filter(|transaction| transaction.is_visible(access)).take(PROBLEMS_MAX);
-    let mut lines: Vec<_> = visible.map(|transaction| transaction.problem(service, access)).collect();
-    let count = all().count();
-    if count > lines.len() {
-        lines.push(json!({
-            "level": "warning",
-            "what": format!("partitions that are blocked by open transactions: {count}"),
-            "help": "Consumers with read_committed wait there. The page of a topic names its transactions.",
-        }));
-    }
-    lines
+/// The lines of the overview. The oldest blocking transactions get a line with their command, which replaces the problem that only
+/// counts them.
+pub(super) fn explain(problems: &[Problem], view: &View, service: &Service, access: &Access) -> Value {
+    let named = view
+        .transactions
+        .iter()
+        .filter(|transaction| transaction.is_problem && transaction.is_visible(access))
+        .take(PROBLEMS_MAX);
+    let partitions: BTreeSet<_> = named.clone().map(Transaction::partition).collect();
+
+    let others = problems
+        .iter()
+        .filter(|problem| problem.blocked.is_empty() || !problem.blocked.is_subset(&partitions));
+    let others = others.map(|problem| super::problems::to_json(problem, access));
+    others.chain(named.map(|transaction| transaction.problem(service, access))).collect()
 }
 
 impl Transaction {
     fn new(OpenTransaction { topic, index, first_offset, producer_id, since_ms }: OpenTransaction) -> Self {
-        Self { topic, index, first_offset, producer_id, since_ms, transactional_id: None, timeout_ms: None }
+        Self {
+            topic,
+            index,
+            first_offset,
+            producer_id,
+            since_ms,
+            transactional_id: None,
+            timeout_ms: None,
+            is_problem: false,
+        }
     }
 
     /// A state without this partition is that of a later transaction of the same producer.
@@ -88,9 +106,8 @@ impl Transaction {
         now_ms.saturating_sub(self.since_ms).max(0)
     }
 
-    pub(super) fn is_problem(&self, now_ms: i64) -> bool {
-        self.age_ms(now_ms)
-            > self.timeout_ms.map_or(TRANSACTION_AGE_NORMAL_MS, |it| TRANSACTION_AGE_NORMAL_MS.min(it.into()))
+    fn partition(&self) -> (String, i32) {
+        (self.topic.to_string(), self.index)
     }
 
     /// The permission of DescribeProducers.
@@ -113,7 +130,7 @@ impl Transaction {
                 "producer_id": self.producer_id,
                 "transactional_id": self.visible_id(access),
                 "seconds": self.age_ms(now_ms) / 1000,
-                "problem": self.is_problem(now_ms).then(|| self.problem(service, access)),
+                "problem": self.is_problem.then(|| self.problem(service, access)),
             })
         })
     }

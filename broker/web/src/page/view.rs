@@ -16,7 +16,7 @@ use millrace_service::groups::{self, Commit, Description, commits};
 use millrace_service::lag::queues::Queue;
 use millrace_service::lag::{Lag, Lookup, RemoteSearches, Search, has_transactions};
 pub(super) use millrace_service::report::Log;
-use millrace_service::report::{Logs, Report};
+use millrace_service::report::{Logs, Problem, Report};
 
 use super::dead_letters::Waiting;
 use super::queues::Jobs;
@@ -96,6 +96,8 @@ pub(super) struct View {
     pub(super) stable_ends: HashMap<(Uuid, i32), i64>,
     /// The transactions at these offsets, the oldest first.
     pub(super) transactions: Vec<Transaction>,
+    /// The problems that each broker has reported, as to `millrace cluster health`.
+    pub(super) problems: BTreeMap<i32, Vec<Problem>>,
     /// The nodes that copy the metadata log.
     pub(super) fetching: Fetching,
     /// The topic of each limit that a queue has reached, and of each recent loss.
@@ -166,6 +168,7 @@ impl View {
             missing_coordinators,
             stable_ends,
             transactions,
+            problems: BTreeMap::new(),
             fetching,
             troubled_queues: Vec::new(),
             troubled_schedules: Vec::new(),
