@@ -1,14 +1,17 @@
 """Runs the README's first program and the tutorial as they are written, like a reader who copies each block. Only the
 port numbers differ."""
 
+import json
 import re
+from collections.abc import Callable
 
 import pytest
 
-from harness.broker import KafkaBroker, MillraceCluster
+from harness.broker import Broker, KafkaBroker, MillraceCluster
 from harness.paths import REPOSITORY
 from harness.ports import free_port
 from harness.waiting import until
+from records.support import Commands
 
 from .conftest import Example
 
@@ -115,3 +118,50 @@ def test_the_tutorial_works_as_written(reader):
     messages = [*(f"order {number} placed" for number in range(1, reader.orders + 1)), "only in partition 3"]
     until(lambda: f"{len(messages)} rows, have {len(reader.stored('1'))}", lambda: len(reader.stored("1")) >= len(messages), 60)
     assert sorted(reader.stored("message")) == sorted(messages)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("reader", ["example"], indirect=True)
+def test_the_consumers_survive_records_that_are_no_log_lines(reader: Reader) -> None:
+    reader.follow(TUTORIAL.read_text().partition("## Add partitions")[0])
+    values = ["no JSON", "", None, "[1]", "{}", '{"level": 1, "message": {}}', r'{"level": "INFO", "message": "\ud800"}', "[" * 100_000]
+    records = [*({"value": value} for value in values), {"value_hex": "ff00fe"}]
+    Commands(reader.example.broker).run("produce logss --format json", "".join(json.dumps(record) + "\n" for record in records))
+
+    reader.orders = 1
+    reader.place_orders(2)
+    printer = reader.programs["$ python parse.py"]
+    until(printer.log_tail, lambda: any("order 2 placed" in line for line in printer.lines()), 60)
+    until("the next order is stored", lambda: "order 2 placed" in reader.stored("message"), 60)
+    assert reader.stored("level") == ["INFO", *["INVALID"] * len(records), "INFO"]
+
+
+FAILING_SCRIPT = """
+import logging, shop
+try:
+    1 / 0
+except ZeroDivisionError:
+    logging.getLogger("shop").exception("支付 failed")
+"""
+
+
+@pytest.mark.long
+def test_the_shop_answers_without_a_broker_and_logs_tracebacks(example: Example, new_broker: Callable[[str], Broker]) -> None:
+    reader = Reader(example)
+    broker = new_broker("late-broker")
+    reader.ports["9092"] = broker.port
+    reader.follow(TUTORIAL.read_text().partition("## Send a Django")[2].partition("## Read it")[0])
+    shop = reader.programs[f"$ python shop.py runserver {reader.ports['8000']}"]
+    until(shop.log_tail, lambda: "order 1 placed" in shop.log_tail(), 90)
+
+    commands = Commands(broker.start())
+    commands.run("topics create logss")
+    reader.orders = 1
+    reader.place_orders(2)
+    until(shop.log_tail, lambda: "order 2 placed" in commands.out("consume logss --to latest"), 60, 0.5)
+
+    # A program that ends at once still sends its last line.
+    (example.directory / "failing.py").write_text(FAILING_SCRIPT)
+    assert example.shell("python failing.py check").wait(60) == 0
+    message = json.loads(commands.out("consume logss --field level=ERROR"))["message"]
+    assert re.fullmatch(r"支付 failed\nTraceback.*ZeroDivisionError: division by zero", message, re.S)
