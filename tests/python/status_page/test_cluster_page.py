@@ -1,9 +1,11 @@
 """The status page of three brokers in a browser, healthy and with two of them killed."""
 
+import json
 import os
 import re
 import signal
 import subprocess
+from urllib.request import urlopen
 
 import pytest
 
@@ -11,8 +13,10 @@ from harness.broker import MillraceCluster
 from harness.browser import chromium
 from harness.paths import MILLRACE
 from harness.waiting import until
+from records.support import Commands
 
 from .health import wait_until_healthy
+from .layout import check_layout
 
 pytestmark = pytest.mark.xdist_group("status-page")
 
@@ -65,9 +69,9 @@ def test_it_shows_the_whole_cluster_and_nothing_green_that_is_unknown(cluster):
 
         cluster.kill_broker(3)
         cluster.kill_broker(2)
-        page.get_by_text("The records of 1 partition are not known").wait_for()
+        page.get_by_text("orders-0 was not searched to its end").wait_for()
         assert "There are no records" not in page.inner_text("main")
-        page.get_by_role("link", name="Search").click()
+        page.get_by_role("button", name="Live").click()
         page.get_by_role("button", name="Search").click()
         page.get_by_text("orders-0 was not searched to its end").wait_for()
         assert "Searched all" not in page.inner_text("main")
@@ -75,9 +79,13 @@ def test_it_shows_the_whole_cluster_and_nothing_green_that_is_unknown(cluster):
         page.get_by_text("The cluster is not healthy. Brokers known to run: 1 of 3.").wait_for()
         page.get_by_text("It is not known whether groups are behind.").wait_for()
         page.get_by_text("broker 2 does not answer").wait_for()
+        assert page.locator(".good").count() == 0
+        check_layout(page)
+        page.get_by_role("link", name="Brokers").click()
+        page.get_by_role("table", name="Brokers").wait_for()
         assert page.locator(".good").all_inner_texts() == ["running"], "only this broker is green"
         assert not re.search(r"not affected|undefined|null|NaN", page.inner_text("main"))
-        assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
+        check_layout(page)
         assert errors == []
 
 
@@ -95,3 +103,21 @@ def test_a_group_has_its_charts_as_soon_as_its_page_is_opened(cluster):
         page.goto(f"{address}#group=billing")
         page.get_by_role("img", name="Lag in the last").wait_for()
         page.get_by_text("records 7").wait_for()
+
+
+@pytest.mark.long
+def test_every_page_and_cluster_health_agree_on_a_blocking_transaction(cluster: Cluster) -> None:
+    commands = Commands(cluster)
+    commands.run("topics create ledger --assign 2")
+    commands.client("transactions", "ledger", "open")
+
+    def remedies(number: int) -> list[str]:
+        with urlopen(f"http://localhost:{cluster.http_port + number}/api/status", timeout=60) as response:
+            return [problem.get("command", "") for problem in json.load(response)["problems"] if "transaction" in problem["what"]]
+
+    warns = lambda: "blocked by open transactions" in commands.out("cluster health")
+    assert not warns() and not any(map(remedies, range(3)))
+    until("each page has one line, with a command", lambda: all(len(found) == 1 and found[0] for found in map(remedies, range(3))), 120, 2)
+    assert warns()
+    subprocess.run(["sh", "-c", f"{remedies(0)[0]} --yes"], check=True, timeout=60)
+    until("the warnings have ended", lambda: not warns() and not any(map(remedies, range(3))), 60, 1)

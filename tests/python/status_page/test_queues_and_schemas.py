@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -13,10 +12,10 @@ from urllib.request import Request, urlopen
 import pytest
 
 from harness.broker import Broker
-from harness.browser import chromium
 from harness.waiting import until
 from records.support import Commands, allow, avro_record, secure
 
+from .layout import check_layout, wait_for_texts
 from .test_cluster_page import Cluster
 
 if TYPE_CHECKING:
@@ -76,14 +75,6 @@ class Queue:
         until(lambda: f"{shown()} are {expected}", lambda: shown() == [expected] * len(brokers), DEADLINE_S, 0.2)
 
 
-@pytest.fixture(scope="module")
-def browser(broker_kind: str) -> Iterator[Browser]:
-    if broker_kind != "millrace":
-        pytest.skip("Apache Kafka has no status page")
-    with chromium() as browser:
-        yield browser
-
-
 @pytest.fixture
 def cluster(browser: Browser, tmp_path: Path) -> Iterator[Commands]:
     brokers = Cluster(tmp_path, dict(SETTINGS))
@@ -102,17 +93,6 @@ def page(browser: Browser) -> Iterator[Page]:
     yield page
     assert errors == []
     page.close()
-
-
-def check_layout(page: Page) -> None:
-    assert not re.search(r"undefined|NaN|\[object", page.inner_text("body"))
-    assert page.locator("img").count() == 0, "causes and schemas are shown as text"
-    assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
-
-
-def wait_for_texts(page: Page, selector: str, expected: list[str]) -> None:
-    texts = page.locator(selector).all_inner_texts
-    until(lambda: f"{texts()} are {expected}", lambda: texts() == expected, DEADLINE_S, 0.2)
 
 
 def traceback(message: str, statement: str) -> str:

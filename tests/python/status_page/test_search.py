@@ -9,8 +9,9 @@ from urllib.request import urlopen
 import pytest
 
 from harness.broker import MillraceCluster
-from harness.browser import chromium
 from records.support import ORDERS, UNUSUAL, Commands, allow, secure
+
+from .layout import wait_for_texts
 
 pytestmark = pytest.mark.xdist_group("status-page")
 
@@ -27,12 +28,6 @@ def cluster(broker_kind, tmp_path_factory):
         yield commands
     finally:
         brokers.close()
-
-
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
 
 
 @pytest.fixture
@@ -56,7 +51,7 @@ def search(page, **fields):
 
 
 def found_keys(page):
-    return re.findall(r" key (\S+)", page.inner_text("#records"))
+    return page.locator("#records td.key").all_inner_texts()
 
 
 def test_it_searches_the_partitions_of_all_brokers(page):
@@ -64,7 +59,7 @@ def test_it_searches_the_partitions_of_all_brokers(page):
     page.get_by_role("link", name="Search records").click()
     search(page, search="ord*", field="customer.id=7")
     page.get_by_text(f"Searched all {ORDERS + UNUSUAL:,} offsets.").wait_for()
-    assert sorted(found_keys(page)) == sorted(f"k{number}" for number in range(7, ORDERS, 1000))
+    assert found_keys(page) == [f"k{number}" for number in reversed(range(7, ORDERS, 1000))]
     search(page, field="id")
     page.get_by_text("field: expected PATH=VALUE").wait_for()
     search(page, field="", **{"from": "yesterday"})
@@ -73,8 +68,10 @@ def test_it_searches_the_partitions_of_all_brokers(page):
     page.get_by_text("Searched all 0 offsets.").wait_for()
     search(page, partition="0", **{"from": "3000"})
     page.get_by_text(f"Found {UNUSUAL} records").wait_for()
+    for button in page.locator(".unfold").all():
+        button.click()
     text = page.inner_text("#records")
-    assert all(part in text for part in ["key 0xff00", "raw: 0xfffe", "0x0001fe", "<img src=x>", "first 1 KiB of"]), text
+    assert all(part in text for part in ["Key\n0xff00", "raw\n0xfffe", "0x0001fe", "<img src=x>", "first 1 KiB of"]), text
     assert page.locator("img").count() == 0, "records are shown as text"
 
 
@@ -82,19 +79,20 @@ def test_a_search_stops_and_continues_without_losing_a_record(page):
     page.set_viewport_size({"width": 390, "height": 800})
     held = []
     page.route("**/api/search?*next=*", lambda route: held.append(route), times=1)
-    page.goto("/#search=orders&header=trace&to=60")
+    page.goto("/#search=orders&header=trace&to=60&order=oldest")
     page.get_by_text(re.compile(r"Searching: [1-9]")).wait_for()
     page.get_by_role("button", name="Stop").click()
     page.get_by_text("Stopped after").wait_for()
-    # The response to a stopped search arrives late, and must not add its records.
+    # The response to a stopped search arrives late, and its records must appear once.
     with page.expect_response("**/api/search?*"):
         held[0].continue_()
     assert 0 < len(found_keys(page)) <= 50
     assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
-    while page.get_by_role("button", name="Continue").count():
-        page.get_by_role("button", name="Continue").click()
-        page.get_by_text(re.compile("Stopped after|Searched all")).wait_for()
-    assert sorted(found_keys(page)) == sorted(f"k{number}" for number in range(180))
+    expected = [f"k{number}" for partition in range(3) for number in range(partition, 180, 3)]
+    for first in range(50, 180, 50):
+        page.get_by_role("button", name="Next").click()
+        wait_for_texts(page, "#records td.key", expected[first : first + 50])
+    page.get_by_text("Searched all 180 offsets.").wait_for()
 
 
 def test_a_queue_shows_its_dead_letters_with_a_link_to_the_job(page, cluster):
@@ -102,11 +100,10 @@ def test_a_queue_shows_its_dead_letters_with_a_link_to_the_job(page, cluster):
     page.goto("/#group=mails")
     page.get_by_text("2 jobs, 1 cause").wait_for()
     page.get_by_text("Offset rejected by client.").click()
-    page.get_by_role("link", name="mails-1@0").wait_for()
+    page.get_by_role("link", name="mails-1@0", exact=True).wait_for()
     assert page.locator(".cause").count() == 2
     page.get_by_role("link", name="mails-1@0").click()
-    page.get_by_text("Searched all 1 offset.").wait_for()
-    assert found_keys(page) == ["k1"]
+    page.locator(".whole").get_by_text("k1").wait_for()
     page.go_back()
     page.get_by_text("millrace dead-letters retry mails --all").wait_for()
 
@@ -126,7 +123,7 @@ def test_a_search_needs_a_login_and_obeys_acls(page, new_broker):
     page.get_by_label("Password").fill("secret")
     page.get_by_role("button", name="Log in").click()
     page.get_by_text("they need the permission Read: listed.").wait_for()
-    assert page.locator(".record pre").all_inner_texts() == ["needle in open"]
+    assert page.locator(".record .value").all_inner_texts() == ["needle in open"]
     assert "hidden" not in page.inner_text("main")
     login = {"authorization": "Basic c2hvcDpzZWNyZXQ="}
     assert page.request.get(f"{address}api/search?topics=listed", headers=login).status == 403

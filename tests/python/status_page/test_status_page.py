@@ -6,11 +6,11 @@ import subprocess
 
 import pytest
 
-from harness.browser import chromium
 from harness.paths import MILLRACE, python_of, require
 from harness.process import Process, run_python
 
 from .health import wait_until_healthy
+from .layout import check_layout
 
 pytestmark = pytest.mark.xdist_group("status-page")
 
@@ -54,12 +54,6 @@ def fixture(broker_kind, new_broker, tmp_path_factory):
     fixture.member.kill()
 
 
-@pytest.fixture(scope="module")
-def browser():
-    with chromium() as browser:
-        yield browser
-
-
 @pytest.fixture
 def page(fixture, browser):
     """The page, on a phone. The browser must not report errors, such as violations of the Content-Security-Policy."""
@@ -82,8 +76,12 @@ def test_it_says_whether_the_broker_works_and_who_is_behind(page):
     page.get_by_text("1 group is behind.").wait_for()
     row = page.get_by_role("row").filter(has=page.get_by_role("link", name=HOSTILE))
     assert "No consumer is running" in row.inner_text()
-    assert page.locator("img").count() == 0, "names are shown as text"
-    assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"
+    check_layout(page)
+
+    page.get_by_role("link", name="Topics").click()
+    page.get_by_role("heading", name="Topics", level=1).wait_for()
+    page.get_by_role("link", name="orders").click()
+    page.get_by_text('{"order": 19, "paid": true}').wait_for()
 
 
 def test_a_group_shows_which_member_reads_what(page):
@@ -100,7 +98,7 @@ def test_new_records_appear_on_the_page_of_their_topic(page, fixture):
     page.get_by_text('{"order": 19, "paid": true}').wait_for()
     note = "<b>long records are indented</b>" * 3
     fixture.produce({"id": 12345678901234567890, "note": note})
-    page.locator("summary").get_by_text("12345678901234567890").click()
+    page.locator(".value").get_by_text("12345678901234567890").click()
     page.get_by_text(f'{{\n  "id": 12345678901234567890,\n  "note": "{note}"\n}}').wait_for()
 
 
@@ -166,15 +164,17 @@ def test_it_shows_transactions_and_a_group_of_the_consumer_protocol(page, fixtur
     argv = [python_of("confluent-kafka"), "-c", CONSUMER, fixture.broker.bootstrap]
     request.addfinalizer(Process(argv, fixture.directory / "ledger.log").kill)
     page.get_by_role("table", name="Topics").get_by_role("link", name="payments").click()
-    page.get_by_role("table", name="Open transactions").get_by_text(HOSTILE).wait_for()
     records = page.locator(".record")
     records.filter(has_text="pending").filter(has_text="waits for an open transaction").wait_for()
     records.filter(has_text="cancelled").filter(has_text="aborted").wait_for()
-    assert "read_committed" not in records.filter(has_text="paid").inner_text()
+    assert records.filter(has_text="paid").locator(".pill").count() == 0
     assert [records.filter(has_text=f"{kind} marker").count() for kind in ["commit", "abort"]] == [1, 1]
+    page.get_by_role("link", name="Partitions").click()
+    page.get_by_role("table", name="Open transactions").get_by_text(HOSTILE).wait_for()
     assert page.locator("img").count() == 0, "names are shown as text"
 
     fixture.run("transactions", "abort", "payments:0", "--yes")
+    page.locator(".tabs").get_by_role("link", name="Groups").click()
     page.get_by_role("link", name="ledger").click()
     page.get_by_text("Caught up.").wait_for()
     page.get_by_text("consumer protocol, assignor uniform").wait_for()
@@ -195,7 +195,7 @@ def test_it_shows_a_queue_with_its_members_and_waiting_dead_letters(page, fixtur
     queues.get_by_role("link", name=queue).click()
     page.get_by_text("1 dead letter cannot be stored.").wait_for()
     page.get_by_text("dead letters go to dlq.jobs").wait_for()
-    page.get_by_role("table", name="Members").get_by_text("127.0.0.1").wait_for()
+    page.get_by_role("table", name="Workers").get_by_text("127.0.0.1").wait_for()
     assert page.locator("img").count() == 0, "names are shown as text"
     assert not re.search(r"undefined|null|NaN", page.inner_text("main"))
     assert page.evaluate("document.documentElement.scrollWidth") == 390, "nothing is wider than the phone"

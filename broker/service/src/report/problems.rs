@@ -63,6 +63,12 @@ impl Problem {
         }
     }
 
+    /// Whether this problem includes the transaction in a partition. Its start decides only beyond the named partitions.
+    pub fn blocks(&self, partition: &(String, i32), started_ms: i64) -> bool {
+        let is_unnamed = self.blocked.len() == BLOCKED_MAX && self.blocked.last() < Some(partition);
+        self.blocked.contains(partition) || (is_unnamed && is_old_transaction(started_ms))
+    }
+
     /// Names the broker that has the problem.
     fn on_broker(self, id: i32) -> Self {
         Self { what: format!("broker {id}: {}", self.what), ..self }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 
 use millrace_metadata::acls::{Operation, Resource};
+use millrace_metadata::config::{own_topic_defs, resolve, topic_defs};
 use millrace_metadata::image::ResourceType;
 use millrace_protocol::ErrorCode;
 use millrace_runtime::clock::now_ms;
@@ -53,6 +54,28 @@ pub(super) fn topic(service: &Service, view: &View, name: &str, access: &Access)
         "partitions": partitions.collect::<Vec<_>>(),
         "settings": settings.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>(),
     }))
+}
+
+/// All settings of a topic with their sources, as they apply on this broker. `None` without the permission.
+pub(super) fn settings(service: &Service, name: &str, access: &Access) -> Option<Value> {
+    if !access.allows(Operation::DESCRIBE_CONFIGS, Resource::topic(name)) {
+        return None;
+    }
+    let (image, config) = (service.image(), service.settings());
+    let layers = image.configs.topic_layers(name, &config.node_id.to_string(), &config.properties);
+    let rows = topic_defs().chain(own_topic_defs()).filter(|def| !def.is_sensitive()).map(|def| {
+        let resolved = resolve(def, &layers);
+        let origin = resolved.synonyms.iter().find(|synonym| synonym.source == resolved.source);
+        json!({
+            "name": def.name,
+            "value": resolved.value,
+            "source": resolved.source.name(),
+            "set_as": origin.map(|synonym| synonym.name),
+            "default": def.default,
+            "doc": def.doc,
+        })
+    });
+    Some(rows.collect())
 }
 
 /// A partition that a group reads.

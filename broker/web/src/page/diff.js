@@ -2,6 +2,7 @@
 
 import { h } from "./elements.js";
 import { plural } from "./format.js";
+import { coloured } from "./json.js";
 
 /** If the changed parts need a larger table than this, they are shown as replaced entirely. */
 const CELLS_MAX = 16_000_000;
@@ -50,7 +51,7 @@ export function differences(before, after) {
 
 /** @param {Line} line */
 const lineElement = ({ sign, text, number }) =>
-  h({ "+": "ins", "−": "del", "": "div" }[sign], { class: "line", "data-number": number, "data-sign": sign }, h("span", null, text));
+  h({ "+": "ins", "−": "del", "": "div" }[sign], { class: "line", "data-number": number, "data-sign": sign }, h("span", null, coloured(text)));
 
 /**
  * The lines with their numbers. If any has changed, those far from a change are folded.

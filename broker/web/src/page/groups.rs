@@ -19,6 +19,22 @@ use super::view::{Group, View};
 /// Topics in the row of a group, the ones with the largest lag first.
 const TOPICS_SHOWN: usize = 2;
 
+/// The order of the groups. Large numbers come first.
+#[derive(Debug, Clone, Copy, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum GroupOrder {
+    Attention,
+    Name,
+    Seconds,
+    Lag,
+    Members,
+    Waiting,
+    Scheduled,
+    Running,
+    Retrying,
+    Failed,
+}
+
 /// A group.
 #[derive(Debug, Clone)]
 pub(super) struct GroupRow {
@@ -143,12 +159,41 @@ impl GroupRow {
     }
 
     pub(super) fn has_unknown_failures(&self) -> bool {
-        self.kind == GroupKind::Share && self.jobs.as_ref().is_none_or(|jobs| jobs.failed_unknown().is_some())
+        self.is_queue() && self.jobs.as_ref().is_none_or(|jobs| jobs.failed_unknown().is_some())
     }
 
     /// Whether the group needs attention.
     pub(super) fn is_problem(&self) -> bool {
         self.has_stuck_dead_letters || self.verdict.verdict().is_problem()
+    }
+
+    /// Also if it keeps up, but misses records or has trouble with its jobs.
+    pub(super) fn needs_attention(&self) -> bool {
+        self.is_problem()
+            || !self.losses.is_empty()
+            || self.jobs.as_ref().is_some_and(|jobs| jobs.needs_attention())
+    }
+
+    pub(super) fn is_queue(&self) -> bool {
+        self.kind == GroupKind::Share
+    }
+
+    /// The key to sort by. Equal keys keep the order of [`rows`].
+    pub(super) fn rank(&self, order: GroupOrder) -> (Reverse<Option<i64>>, Option<Arc<str>>) {
+        let jobs = |field: &str| self.jobs.as_ref()?.to_json(self.complete_lag()).pointer(field)?.as_i64();
+        let number = match order {
+            GroupOrder::Attention => return (Reverse(Some(self.needs_attention().into())), None),
+            GroupOrder::Name => None,
+            GroupOrder::Seconds => self.seconds.map(|seconds| seconds as i64),
+            GroupOrder::Lag => self.lag,
+            GroupOrder::Members => Some(self.members as i64),
+            GroupOrder::Waiting => jobs("/waiting"),
+            GroupOrder::Scheduled => jobs("/scheduled/jobs"),
+            GroupOrder::Running => jobs("/running"),
+            GroupOrder::Retrying => jobs("/retrying"),
+            GroupOrder::Failed => jobs("/failed"),
+        };
+        (Reverse(number), Some(Arc::clone(&self.name)))
     }
 
     pub(super) fn is_catching_up(&self) -> bool {

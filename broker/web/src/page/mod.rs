@@ -10,6 +10,7 @@ mod problems;
 mod queues;
 mod records;
 mod sample;
+mod schedules;
 mod schemas;
 mod search;
 mod status;
@@ -38,16 +39,17 @@ use millrace_runtime::blocking;
 use millrace_runtime::clock::now_ms;
 use millrace_service::authorization::Access;
 use millrace_service::lag::{self, RecordTimes};
-use millrace_service::{Principal, Service};
+use millrace_service::{Principal, ReadBudget, Service};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use self::commands::{creating_topic, program};
+use self::groups::GroupOrder;
 use self::queues::DeadLetterIndex;
 use self::sample::{History, Sample};
-use self::search::{Search, SearchQuery};
+use self::search::{Action, Search, SearchQuery};
 use self::status::{Status, TopicOrder};
 use self::view::View;
 use self::writes::ClusterRates;
@@ -77,6 +79,9 @@ pub(crate) struct Page {
     records: tokio::sync::Mutex<Option<CachedRecords>>,
     /// Locked during a step of a search, and during the pause after it.
     search: Arc<tokio::sync::Mutex<()>>,
+    /// The same for the unfiltered records of one topic, which must not wait for long searches.
+    browsing: Arc<tokio::sync::Mutex<()>>,
+    schedule_memory: ReadBudget,
     /// Locked while schemas are read.
     schemas: Arc<tokio::sync::Mutex<()>>,
 }
@@ -120,14 +125,31 @@ pub(super) fn script_router() -> Router<HttpState> {
         |text: &'static str| get(async move || ([(CONTENT_TYPE, "text/javascript; charset=utf-8")], text));
     Router::new()
         .route("/page.js", script(include_str!("page.js")))
+        .route("/api.js", script(include_str!("api.js")))
+        .route("/brokers.js", script(include_str!("brokers.js")))
         .route("/chart.js", script(include_str!("chart.js")))
+        .route("/commands.js", script(include_str!("commands.js")))
         .route("/diff.js", script(include_str!("diff.js")))
         .route("/elements.js", script(include_str!("elements.js")))
+        .route("/find.js", script(include_str!("find.js")))
         .route("/format.js", script(include_str!("format.js")))
+        .route("/group.js", script(include_str!("group.js")))
+        .route("/groups.js", script(include_str!("groups.js")))
         .route("/json.js", script(include_str!("json.js")))
+        .route("/members.js", script(include_str!("members.js")))
+        .route("/morph.js", script(include_str!("morph.js")))
+        .route("/overview.js", script(include_str!("overview.js")))
         .route("/queue.js", script(include_str!("queue.js")))
+        .route("/record.js", script(include_str!("record.js")))
+        .route("/results.js", script(include_str!("results.js")))
         .route("/records.js", script(include_str!("records.js")))
+        .route("/scan.js", script(include_str!("scan.js")))
         .route("/schemas.js", script(include_str!("schemas.js")))
+        .route("/search.js", script(include_str!("search.js")))
+        .route("/tables.js", script(include_str!("tables.js")))
+        .route("/topic.js", script(include_str!("topic.js")))
+        .route("/topics.js", script(include_str!("topics.js")))
+        .route("/verdicts.js", script(include_str!("verdicts.js")))
         .layer(map_response(secure))
 }
 
@@ -138,7 +160,10 @@ pub(super) fn data_router() -> Router<HttpState> {
         .route("/api/topic", get(get_topic))
         .route("/api/group", get(get_group))
         .route("/api/records", get(get_records))
-        .route("/api/search", get(get_search))
+        .route("/api/search", get(get_search).layer(Extension(Action::Oldest)))
+        .route("/api/search/ranges", get(get_search).layer(Extension(Action::Ranges)))
+        .route("/api/search/newest", get(get_search).layer(Extension(Action::Newest)))
+        .route("/api/schedules", get(schedules::get_schedules))
         .route("/api/schemas", get(schemas::get_schemas))
         .layer(map_response(secure))
 }
@@ -188,11 +213,28 @@ struct StatusQuery {
     topics: usize,
     /// Maximum number of groups.
     groups: usize,
+    /// By default, the groups that are furthest behind come first.
+    group_order: Option<GroupOrder>,
+    /// Only queues, or only consumer groups.
+    queues: Option<bool>,
+    /// Reverses both orders.
+    reverse: bool,
+    /// The number of rows to leave out at the start of both lists.
+    skip: usize,
 }
 
 impl Default for StatusQuery {
     fn default() -> Self {
-        Self { find: String::new(), order: TopicOrder::default(), topics: ROWS_MAX, groups: ROWS_MAX }
+        Self {
+            find: String::new(),
+            order: TopicOrder::default(),
+            topics: ROWS_MAX,
+            groups: ROWS_MAX,
+            group_order: None,
+            queues: None,
+            reverse: false,
+            skip: 0,
+        }
     }
 }
 
@@ -315,9 +357,13 @@ async fn get_topic(
     let Some(service) = state.service.get().cloned() else { return starting() };
     let status = read_status(&state, Arc::clone(&service)).await;
     let groups = status.groups_of(&query.name, &access);
+    let summary = status.topic(&query.name);
+    let all_settings = details::settings(&service, &query.name, &access);
     let missing_coordinators = json!(status.view.missing_coordinators);
     match blocking::run(move || details::topic(&service, &status.view, &query.name, &access)).await {
         Some(mut topic) => {
+            topic["summary"] = summary.into();
+            topic["all_settings"] = all_settings.into();
             topic["groups"] = groups.into();
             topic["missing_coordinators"] = missing_coordinators;
             Json(topic).into_response()
@@ -425,6 +471,7 @@ async fn get_search(
     ConnectInfo(client): ConnectInfo<Client>,
     State(state): State<HttpState>,
     Extension(access): Extension<Access>,
+    Extension(action): Extension<Action>,
     headers: HeaderMap,
     Query(query): Query<SearchQuery>,
 ) -> Response {
@@ -432,27 +479,30 @@ async fn get_search(
     if !shows_records(&service, client, &headers) {
         return only_local();
     }
-    let turn = Arc::clone(&state.page.search).lock_owned().await;
+    let search = match service.compute(move || Search::new(query)).await {
+        Ok(search) => search,
+        Err(reason) => return (StatusCode::BAD_REQUEST, reason).into_response(),
+    };
+    if !is_pattern(search.topics())
+        && let Err(refusal) = login::check(&access, Operation::READ, Resource::topic(search.topics()))
+    {
+        return refusal.into_response();
+    }
+
+    let status = read_status(&state, Arc::clone(&service)).await;
+    let (lock, pause_max) = match search.is_browsing(action) {
+        true => (&state.page.browsing, search::BROWSING_PAUSE_MAX),
+        false => (&state.page.search, Duration::MAX),
+    };
+    let turn = Arc::clone(lock).lock_owned().await;
     let (sender, response) = tokio::sync::oneshot::channel();
     // In a task of its own, so that a browser that leaves does not cancel the pause.
     tokio::spawn(async move {
-        let status = read_status(&state, Arc::clone(&service)).await;
         let started = Instant::now();
-        let response = match blocking::run(move || Search::new(query)).await {
-            Err(reason) => (StatusCode::BAD_REQUEST, reason).into_response(),
-            Ok(search) => {
-                let name = Some(search.topics()).filter(|name| !is_pattern(name));
-                match name.map(|name| login::check(&access, Operation::READ, Resource::topic(name))) {
-                    Some(Err(refusal)) => refusal.into_response(),
-                    _ => {
-                        let principal = Principal::without_quotas(access);
-                        Json(search.step(&service, &principal, &status.view).await).into_response()
-                    }
-                }
-            }
-        };
+        let reply = search.run(action, &service, &Principal::without_quotas(access), &status.view).await;
+        let response = reply.map(Json).map_err(|reason| (StatusCode::BAD_REQUEST, reason)).into_response();
         let _is_awaited = sender.send(response).is_ok();
-        tokio::time::sleep(started.elapsed() * search::PAUSE_FACTOR).await;
+        tokio::time::sleep(pause_max.min(started.elapsed() * search::PAUSE_FACTOR)).await;
         drop(turn);
     });
     response.await.unwrap_or_else(|_| StatusCode::INTERNAL_SERVER_ERROR.into_response())

@@ -1,95 +1,28 @@
-// The jobs of a queue by their state, and its failures by their cause.
+// One queue: its jobs by their state, its failures by their cause, its schedules and its workers.
 
+import { get, Refusal } from "./api.js";
 import { chart } from "./chart.js";
-import { answer, h, link, title, viewLink } from "./elements.js";
-import { atLeast, count, duration, plural } from "./format.js";
-import { recordElement } from "./records.js";
+import { command, commandLine, commandMenu } from "./commands.js";
+import { answer, h, heading, link, title, viewLink } from "./elements.js";
+import { count, duration, plural, time } from "./format.js";
+import { memberSection, PARTITION_COLUMNS, partitionSection } from "./members.js";
+import { preview, recordCard } from "./records.js";
+import { numberColumn, sortedTable } from "./tables.js";
+import { figures, JOB_STATES, levelOf, verdict } from "./verdicts.js";
 
+/** Schedules are read for this number of topics. */
+const TOPICS_MAX = 10;
 /** Further causes are folded. */
 const CAUSES_SHOWN = 8;
 
 /**
- * @typedef {import("./elements.js").Get} Get
  * @typedef {import("./records.js").TopicRecord} TopicRecord
- *
- * @typedef {object} Jobs
- * @property {number | null} waiting
- * @property {{jobs: number, periodic: number, next_due_ms: number | null} | null} scheduled
- * @property {number} running
- * @property {number} retrying
- * @property {number} failed
- * @property {string | null} failed_unknown
- * @property {number} dropped
- * @property {boolean} keeps_failed
- * @property {number} unknown_partitions
- * @property {number} unstarted_partitions
- * @property {string[]} problems
- *
- * @typedef {{jobs: Jobs | null, topic_count: number}} Summary
- * @typedef {{key: string, text: string, varies: boolean, jobs: number, first_ms: number, last_ms: number, examples: number[][]}} Cause
- * @typedef {{topic: string, causes: {jobs: number, found: number, rows: Cause[]}}} Failures
- * @typedef {{level: string, text?: string}} State
- *
- * @typedef {object} Queue
- * @property {string} name
- * @property {number} now_ms
- * @property {string | null} bootstrap_server
- * @property {Summary | null} summary
- * @property {Failures | {hidden: string} | null} failures
- * @property {import("./chart.js").Point[] | null} chart
+ * @typedef {import("./types.js").Jobs} Jobs
+ * @typedef {import("./types.js").GroupRow} Summary
+ * @typedef {import("./types.js").Group} Queue
+ * @typedef {import("./types.js").Cause} Cause
+ * @typedef {import("./types.js").Schedule} Schedule
  */
-
-/** @type {(jobs: number, isComplete: boolean) => string} */
-const haveFailed = (jobs, isComplete) => `${isComplete ? "" : "At least "}${plural(jobs, "job")} ${jobs === 1 ? "has" : "have"} failed.`;
-
-/**
- * What the lag of a queue does not tell. The level is "good" only if it is known that no job has failed.
- * @param {Summary} summary
- * @returns {State}
- */
-export function queueState({ jobs, topic_count: topics }) {
-  if (jobs?.failed) return { level: "error", text: haveFailed(jobs.failed, !jobs.failed_unknown) };
-  if (jobs?.problems.length) return { level: "warning", text: "Needs attention." };
-  if (jobs?.retrying) return { level: "warning", text: `${plural(jobs.retrying, "job")} will be retried.` };
-  if (!jobs || jobs.failed_unknown) return { level: "", text: "It is not known whether jobs have failed." };
-  if (jobs.unstarted_partitions) return { level: "", text: `Has not started in ${plural(jobs.unstarted_partitions, "partition")}.` };
-  if (!jobs.keeps_failed) return { level: "", text: "Keeps no failed jobs." };
-  return { level: topics > 0 ? "good" : "" };
-}
-
-/**
- * The answer about all queues in the overview.
- * @param {{jobs: number, queues: number, worst_queue: string, unknown_queues: number}} failed
- */
-export function failedAnswer({ jobs, queues, worst_queue: worst, unknown_queues: unknown }) {
-  if (jobs > 0) return answer("error", haveFailed(jobs, unknown === 0), ["In ", link("group", worst), queues > 1 && ` and ${plural(queues - 1, "other queue")}`]);
-  return unknown > 0 && answer("", `The failed jobs of ${plural(unknown, "queue")} are not known.`);
-}
-
-const STATES = ["Waiting", "Scheduled", "Running", "Retrying", "Failed"];
-export const JOB_COLUMNS = STATES.map((name) => [name, "number wide"]);
-
-/**
- * The number of jobs in each of the states, with its class.
- * @param {Jobs | null} jobs
- */
-function figures(jobs) {
-  /** @type {(value: number | null | undefined, isComplete: boolean, level?: string) => {text: string, style?: string}} */
-  const figure = (value, isComplete, level) => {
-    const isKnown = isComplete && typeof value === "number";
-    return { text: atLeast(isKnown, value ?? 0, count(value)), style: value ? level : isKnown ? undefined : "unknown" };
-  };
-  return [
-    figure(jobs?.waiting, !jobs?.unstarted_partitions),
-    figure(jobs?.scheduled?.jobs, true),
-    figure(jobs?.running, !jobs?.unknown_partitions),
-    figure(jobs?.retrying, !jobs?.unknown_partitions, "warning"),
-    figure(jobs?.failed, !jobs?.failed_unknown, "error"),
-  ];
-}
-
-/** @param {Summary} summary */
-export const jobCells = ({ jobs }) => figures(jobs).map(({ text, style }) => h("span", { class: style }, text));
 
 /** @type {(jobs: Jobs, summary: Summary, now: number) => Element} */
 function tiles(jobs, summary, now) {
@@ -106,7 +39,7 @@ function tiles(jobs, summary, now) {
     jobs.failed_unknown ?? (jobs.keeps_failed ? "given up, and not sent back" : "dropped in the last day, as far as the running brokers remember"),
   ];
   const all = figures(jobs).map(({ text, style }, at) =>
-    h("div", { class: style }, h("dt", null, STATES[at]), h("dd", { class: style }, text), h("dd", { class: "muted" }, notes[at])),
+    h("div", { class: style }, h("dt", null, JOB_STATES[at]), h("dd", { class: style }, text), h("dd", { class: "muted" }, notes[at])),
   );
   return h("dl", { class: "numbers jobs" }, all);
 }
@@ -117,8 +50,8 @@ function tiles(jobs, summary, now) {
  */
 const examples = new WeakMap();
 
-/** @type {(get: Get, topic: string, cause: Cause, key: string) => Promise<unknown>} */
-async function exampleList(get, topic, cause, key) {
+/** @type {(topic: string, cause: Cause, key: string) => Promise<unknown>} */
+async function exampleList(topic, cause, key) {
   const element = document.querySelector(`details[data-key="${CSS.escape(key)}"]`);
   if (!element?.hasAttribute("open")) {
     if (element) examples.delete(element);
@@ -133,11 +66,12 @@ async function exampleList(get, topic, cause, key) {
   }
   if (records.length === 0) return h("p", { class: "warning" }, "The dead letters cannot be read.");
   const rest = cause.jobs - records.length;
-  return [records.map((record, at) => recordElement(record, at === 0)), rest > 0 && h("p", { class: "muted" }, `Not shown: ${plural(rest, "more job")}.`)];
+  return [records.map((record, at) => recordCard(record, at === 0)), rest > 0 && h("p", { class: "muted" }, `Not shown: ${plural(rest, "more job")}.`)];
 }
 
-/** @type {(get: Get, queue: Queue) => Promise<unknown>} */
-async function failureList(get, { name, failures, now_ms: now, bootstrap_server: server }) {
+/** @param {Queue} queue */
+async function failureList(queue) {
+  const { name, failures, now_ms: now } = queue;
   if (!failures) return null;
   if ("hidden" in failures) return [title("Failures", null), h("p", { class: "muted" }, failures.hidden)];
   const { topic, causes } = failures;
@@ -148,13 +82,10 @@ async function failureList(get, { name, failures, now_ms: now, bootstrap_server:
     const text = h("span", null, h("code", null, cause.text || "No cause was given."), h("span", { class: "muted" }, notes));
     const summary = h("summary", null, text, h("span", { class: "badge", title: plural(cause.jobs, "job") }, count(cause.jobs)));
     const key = `${encodeURIComponent(name)}/${cause.key}`;
-    rows.push(h("details", { class: "failure", "data-key": key }, summary, h("div", null, await exampleList(get, topic, cause, key))));
+    rows.push(h("details", { class: "failure", "data-key": key }, summary, h("div", null, await exampleList(topic, cause, key))));
   }
   const rare = rows.splice(CAUSES_SHOWN);
   const unlisted = causes.found - causes.rows.length;
-  const word = /^\w[\w.-]*$/.test(name) ? name : "QUEUE";
-  // Without an address, the command could use the saved connection of another cluster.
-  const target = `-b ${server ?? "HOST:PORT"}`;
   return [
     title("Failures", `${plural(causes.jobs, "job")}, ${plural(causes.found, "cause")}`, viewLink("Search all", { search: topic, header: `__dlq.errors.group=${name}` })),
     h(
@@ -163,44 +94,99 @@ async function failureList(get, { name, failures, now_ms: now, bootstrap_server:
       rows,
       rare.length > 0 && h("details", { class: "failure", "data-key": "rare" }, h("summary", null, plural(rare.length, "more cause")), rare),
     ),
-    h(
-      "p",
-      { class: "muted" },
-      unlisted > 0 && `Not shown: ${plural(unlisted, "rarer cause")}. `,
-      [h("code", null, `millrace dead-letters list ${word} ${target}`), " lists the jobs, and "],
-      [h("code", null, `millrace dead-letters retry ${word} --all ${target}`), " sends them back."],
-    ),
+    unlisted > 0 && h("p", { class: "muted" }, `Not shown: ${plural(unlisted, "rarer cause")}.`),
+    commandLine("Send them back", command(queue, "dead-letters retry", [name], { all: true })),
   ];
 }
 
-/**
- * Everything about a queue except its members and partitions.
- * @param {Get} get
- * @param {Queue} queue
- * @param {State} progress The answer about its lag.
- * @param {unknown} details
- */
-export async function queueView(get, queue, progress, details) {
-  const { summary, chart: points } = queue;
-  if (!summary) return h("ul", { class: "answers" }, answer("", "The jobs of this queue are not known yet.", details));
-  const { jobs } = summary;
-  const state = queueState(summary);
-  const level = ["error", "warning", ""].find((level) => [state.level, progress.level].includes(level)) ?? "good";
-  const answers = h("ul", { class: "answers" }, answer(level, [state.text, progress.text].filter(Boolean).join(" "), details));
-  if (!jobs) return [answers, h("p", { class: "muted" }, "The numbers of jobs need the permission Describe on all topics of the queue.")];
+/** @param {Schedule} job */
+function timing({ cron, time_zone: zone, every_ms: everyMs, skips_missed: skips }) {
+  const rule = cron ? [h("code", null, cron), ` ${zone ?? "UTC"}`] : everyMs === null ? "once" : `every ${duration(everyMs / 1000).replace(/\s0\w$/, "")}`;
+  return [rule, skips && h("span", { class: "muted" }, ", skips missed runs")];
+}
+
+/** @type {(address: URLSearchParams, queue: Queue, topics: string[]) => Promise<unknown>} */
+async function scheduleList(address, { summary, now_ms: now }, topics) {
+  const total = summary?.jobs?.scheduled?.jobs;
+  if (!total) return null;
+
+  /** @type {Schedule[]} */
+  const rows = [];
+  const refusals = new Set();
+  for (const result of await Promise.allSettled(topics.slice(0, TOPICS_MAX).map((topic) => get("api/schedules", { topic })))) {
+    if (result.status === "fulfilled") rows.push(...result.value.rows);
+    else if (result.reason instanceof Refusal) refusals.add(result.reason.message);
+    else throw result.reason;
+  }
+
+  /** @param {Schedule} job */
+  const due = ({ due_ms: ms }) => h("span", { title: time(ms) }, ms > now ? `in ${duration((ms - now) / 1000)}` : `due for ${duration((now - ms) / 1000)}`);
+  /** @type {import("./tables.js").Column<Schedule>[]} */
+  const columns = [
+    { name: "Id", value: (job) => job.id, cell: (job) => [job.id, topics.length > 1 && [" in ", link("topic", job.topic)]] },
+    { name: "Runs", style: "word", cell: timing },
+    { name: "Next run", style: "word", value: (job) => job.due_ms, cell: due },
+    { name: "Job", style: "value", cell: (job) => preview(job.value, job.value_hex) },
+  ];
+  return [
+    title("Schedules", rows.length < total ? `${count(rows.length)} of ${count(total)}` : count(total)),
+    [...refusals].map((reason) => h("p", { class: "muted" }, reason)),
+    sortedTable("Schedules", columns, rows, address),
+  ];
+}
+
+/** @param {Queue} queue */
+function jobSection({ summary, chart: points, now_ms: now }) {
+  const jobs = summary?.jobs;
+  if (!jobs) return summary && h("p", { class: "muted" }, "The numbers of jobs need the permission Describe on all topics of the queue.");
+
   const dropped = `The queue has dropped ${plural(jobs.dropped, "failed job")}, because it had no dead-letter topic. To keep such jobs, set errors.deadletterqueue.topic.name on the group.`;
   const problems = [...jobs.problems, ...(jobs.dropped > 0 ? [dropped] : [])];
+  const charts = points && [chart("Jobs per second", points, [["added", "added"], ["finished", "left the queue"]]), chart("Backlog", points, [["backlog", "unfinished jobs"]])];
   return [
-    answers,
     problems.map((text) => h("div", { class: "problem warning" }, text[0].toUpperCase(), text.slice(1))),
-    tiles(jobs, summary, queue.now_ms),
-    points &&
-      h(
-        "div",
-        { class: "charts" },
-        chart("Jobs per second", points, [["added", "added"], ["finished", "left the queue"]]),
-        chart("Backlog", points, [["backlog", "unfinished jobs"]]),
-      ),
-    await failureList(get, queue),
+    tiles(jobs, summary, now),
+    charts && h("div", { class: "charts" }, charts),
+  ];
+}
+
+/** @type {import("./tables.js").Column<import("./types.js").Member>[]} */
+const WORKER_COLUMNS = [
+  { name: "Worker", value: (member) => member.client || member.id },
+  { name: "Address", value: (member) => member.host },
+];
+
+/** @type {(address: URLSearchParams, queue: Queue) => Promise<unknown>} */
+export async function queueView(address, queue) {
+  const { name, summary, dead_letter_topic: deadLetters } = queue;
+  const topics = [...new Set(queue.partitions.map((row) => row.topic))].sort();
+  const topic = topics.length === 1 ? topics[0] : "TOPIC";
+  const [failures, schedules] = await Promise.all([failureList(queue), scheduleList(address, queue, topics)]);
+
+  const commands = commandMenu({
+    "Add a job": command(queue, "produce", [topic]),
+    "List the failed jobs": command(queue, "dead-letters list", [name]),
+    "List the scheduled jobs": command(queue, "scheduled list", [topic]),
+    "Cancel a scheduled job": command(queue, "scheduled cancel", [topic, "ID"]),
+    "Show the settings": command(queue, "config list group", [name], { all: true }),
+    "Delete the queue": command(queue, "groups delete", [name]),
+  });
+  const details = [`Share group, state ${queue.state}`, deadLetters && [", dead letters go to ", link("topic", deadLetters)]];
+  /** @type {typeof PARTITION_COLUMNS} */
+  const columns = [
+    ...PARTITION_COLUMNS,
+    { name: "Members", style: "number", cell: (row) => (queue.members_hidden ? "–" : h("span", { class: row.readers === 0 && Boolean(row.lag) && "warning" }, count(row.readers))) },
+    numberColumn("Dead letters waiting", (row) => row.dead_letters, "wide"),
+    numberColumn("Start", (row) => row.committed, "wide"),
+    numberColumn("End", (row) => row.end, "wide"),
+  ];
+  return [
+    heading(viewLink("Queues", { queues: "" }), name, commands),
+    h("ul", { class: "answers" }, summary ? answer(levelOf(summary), `${verdict(summary, queue.now_ms)}.`, details) : answer("", "The jobs of this queue are not known yet.", details)),
+    jobSection(queue),
+    failures,
+    schedules,
+    memberSection("Workers", WORKER_COLUMNS, queue, address),
+    partitionSection(columns, queue, address),
   ];
 }

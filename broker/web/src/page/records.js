@@ -1,8 +1,8 @@
-// One record. Whatever does not fit in a line is folded.
+// Records as the rows of a table, and in full.
 
-import { h, link, viewLink } from "./elements.js";
+import { button, h, link, pill, viewLink } from "./elements.js";
 import { bytes, time } from "./format.js";
-import { indented, LINE_MAX, unescaped } from "./json.js";
+import { coloured, fieldsOf, indented, startsAsJson, unescaped } from "./json.js";
 
 /** The characters of a value that its folded line has. */
 const PREVIEW_MAX = 200;
@@ -18,8 +18,10 @@ const PREVIEW_MAX = 200;
  * @property {string | null} reason
  * @property {[string, string][]} details
  *
+ * @typedef {{key?: string | null, key_hex?: string | null, value?: string | null, value_hex?: string | null}} Pair
+ *
  * @typedef {object} TopicRecord
- * @property {string} [topic]
+ * @property {string} topic
  * @property {number} partition
  * @property {number} offset
  * @property {number} timestamp_ms
@@ -37,24 +39,38 @@ const PREVIEW_MAX = 200;
  * @property {boolean} aborted
  * @property {boolean} unstable
  * @property {DeadLetter | null} dead_letter
+ * @property {number} order_ms The time by which a search from the newest record orders it.
+ * @property {Pair & {headers: Pair[]} | null} [whole] `null` if it is too large.
  */
 
 /**
  * A key or value. Binary data is hexadecimal, and null differs from empty text.
- * @param {string | null} text
- * @param {string | null} hex
+ * @param {string | null | undefined} text
+ * @param {string | null | undefined} hex
  * @param {(text: string) => string} format
  */
 function content(text, hex, format = unescaped) {
-  if (hex) return `0x${hex}`;
-  return text ? format(text) : h("span", { class: "muted" }, text === null ? "null" : "empty");
+  if (hex) return format(`0x${hex}`);
+  if (!text) return h("span", { class: "muted" }, text === "" ? "empty" : "null");
+  return startsAsJson(text) ? coloured(format(text)) : format(text);
 }
 
+/** @type {(text: string | null, hex: string | null) => Element} */
+export const preview = (text, hex) => h("code", null, content(text, hex, (whole) => unescaped(whole).slice(0, PREVIEW_MAX)));
+
+/** @typedef {{topic: string, partition: number, offset: number}} Place */
+
+/** @param {Place} place */
+export const nameOf = ({ topic, partition, offset }) => `${topic}-${partition}@${offset}`;
+
+/** @type {(place: Place, text?: string) => Element} */
+export const recordLink = (place, text = nameOf(place)) => viewLink(text, { record: place.topic, partition: place.partition, offset: place.offset });
+
 /** @param {DeadLetter} letter */
-function origin({ group, topic, partition, offset, delivery_count: deliveries }) {
-  const job = viewLink(`${topic}-${partition}@${offset}`, { search: topic, partition, from: offset, to: offset + 1 });
+function origin(letter) {
+  const { group, delivery_count: deliveries } = letter;
   const times = deliveries === null ? "" : deliveries === 1 ? ", delivered once" : `, delivered ${deliveries} times`;
-  return h("div", { class: "muted" }, "Job ", job, " of the queue ", link("group", group), times);
+  return h("div", { class: "muted" }, "Job ", recordLink(letter), " of the queue ", link("group", group), times);
 }
 
 /** @param {DeadLetter} letter */
@@ -64,38 +80,94 @@ function cause({ message, reason, details }) {
 }
 
 /** @param {TopicRecord} record */
-export function recordElement(record, isOpen = false) {
-  const letter = record.dead_letter;
-  const [limit, limitText] = record.value_hex ? [1024, "1 KiB"] : [8192, "8 KiB"];
-  const details = [
-    `partition ${record.partition}`,
-    `offset ${record.offset}`,
-    time(record.timestamp_ms),
+const labels = ({ marker, aborted, unstable }) => [marker && pill("", `${marker} marker`), aborted && pill("error", "aborted"), unstable && pill("warning", "waits for an open transaction")];
+
+/**
+ * The key, the headers and the value of a record, and what else is known about it.
+ * @param {TopicRecord} record
+ */
+function recordBody(record) {
+  const { dead_letter: letter, whole } = record;
+  const isCut = !whole && (record.value_bytes ?? 0) > (record.value_hex ? 1024 : 8192);
+  const notes = [
+    record.value_bytes !== null && `${isCut ? `first ${record.value_hex ? 1 : 8} KiB of ` : ""}${bytes(record.value_bytes)}`,
     record.decoded && "decoded with its schema",
     record.not_decoded && `not decoded: ${record.not_decoded}`,
-    (record.value_bytes ?? 0) > limit && `first ${limitText} of ${bytes(record.value_bytes)}`,
     record.producer_id !== null && `${record.marker ? `${record.marker} marker` : "transaction"} of producer ${record.producer_id}`,
+    record.aborted && "aborted: read_committed skips it",
+    record.unstable && "read_committed waits for an open transaction",
   ];
-  const labels = record.headers.flatMap(([name, text], at) =>
-    letter && name.startsWith("__dlq.errors.") ? [] : [h("code", null, `${name}: `, content(text, record.headers_hex[at]))],
-  );
-  if (record.key !== null) labels.unshift(h("span", null, "key ", h("code", null, content(record.key, record.key_hex))));
-  let length = 0;
-  const shown = labels.filter((label) => (length += label.textContent?.length ?? 0) <= 2 * LINE_MAX);
-  const folded = labels.slice(shown.length).map((label) => h("div", null, label));
-  const value = content(record.value, record.value_hex);
-  const isLong = typeof value === "string" && (value.length > LINE_MAX || value.trimEnd().includes("\n"));
-  const whole = h("pre", null, content(record.value, record.value_hex, isLong ? indented : unescaped));
-  const preview = h("summary", null, h("code", null, isLong ? value.slice(0, PREVIEW_MAX) : value));
-  return h(
+  const note = h("div", { class: "muted" }, notes.filter(Boolean).join(" · "), isCut && whole === undefined && [" · ", recordLink(record, "Show all")]);
+  if (record.marker) return note;
+
+  /** @type {(name: unknown, value: unknown) => Element[]} */
+  const entry = (name, value) => [h("dt", null, name), h("dd", null, h("code", null, value))];
+  const headers = record.headers.map(([key, value], at) => ({ key, value, value_hex: record.headers_hex[at] }));
+  /** @type {Pair & {headers: Pair[]}} */
+  const parts = whole ?? { ...record, headers };
+  const shown = parts.headers.filter(({ key }) => !(letter && key?.startsWith("__dlq.errors.")));
+  // In a whole record, binary data that is valid UTF-8 arrives as text.
+  const keyHex = parts.key_hex ?? (record.key_hex && hexOf(parts.key ?? ""));
+  const value = content(parts.value, parts.value_hex ?? (record.value_hex && hexOf(parts.value ?? "")), indented);
+  /** @param {Pair} header */
+  const headerEntry = (header) => {
+    const hex = header.value_hex ?? (record.headers_hex[parts.headers.indexOf(header)] && hexOf(header.value ?? ""));
+    return entry(h("code", null, content(header.key, header.key_hex)), content(header.value, hex));
+  };
+  return [
+    h("dl", { class: "parts" }, entry("Key", content(parts.key, keyHex)), shown.map(headerEntry)),
+    letter && cause(letter),
+    h("pre", { class: "body", tabindex: 0 }, value),
+    note,
+  ];
+}
+
+/** @param {string} text */
+const hexOf = (text) => Array.from(new TextEncoder().encode(text), (byte) => byte.toString(16).padStart(2, "0")).join("");
+
+/** @param {TopicRecord} record */
+export const recordDetails = (record) => [record.dead_letter && origin(record.dead_letter), recordBody(record)];
+
+/** @type {(record: TopicRecord, isOpen: boolean) => Element} */
+export const recordCard = (record, isOpen) =>
+  h(
     "div",
-    { class: "record", "data-key": `${record.topic ?? ""}-${record.partition}-${record.offset}` },
-    record.topic && [link("topic", record.topic), " · "],
-    h("span", { class: "muted" }, details.filter(Boolean).join(" · ")),
-    record.aborted && [" · ", h("span", { class: "error" }, "aborted: read_committed skips it")],
-    record.unstable && [" · ", h("span", { class: "warning" }, "read_committed waits for an open transaction")],
-    shown.map((label) => [" · ", label]),
-    letter && origin(letter),
-    isLong || letter || folded.length > 0 ? h("details", { open: isOpen, "data-key": "fold" }, preview, folded, letter && cause(letter), whole) : !record.marker && whole,
+    { class: "record", "data-key": nameOf(record) },
+    [recordLink(record), h("span", { class: "muted" }, " · ", time(record.timestamp_ms))],
+    record.dead_letter && origin(record.dead_letter),
+    h("details", { open: isOpen, "data-key": "fold" }, h("summary", null, preview(record.value, record.value_hex)), recordBody(record)),
   );
+
+/** @type {WeakMap<TopicRecord, Map<string, string>>} */
+const knownFields = new WeakMap();
+
+/** @param {TopicRecord} record */
+export function fields(record) {
+  const found = knownFields.get(record) ?? fieldsOf(record.value_hex ? "" : (record.value ?? ""));
+  knownFields.set(record, found);
+  return found;
+}
+
+/**
+ * @param {TopicRecord[]} records
+ * @param {{paths: string[], hasTopics: boolean, open: Set<TopicRecord>, toggle: (record: TopicRecord) => void}} options
+ */
+export function recordTable(records, { paths, hasTopics, open, toggle }) {
+  const hasKeys = records.some((record) => record.key !== null);
+  const names = ["Time", ...(hasTopics ? ["Topic"] : []), "Partition", "Offset", ...(hasKeys ? ["Key"] : []), ...paths, "Value"];
+  const rows = records.map((record) => {
+    const cells = [
+      h("th", { scope: "row" }, button(time(record.timestamp_ms) ?? "no timestamp", () => toggle(record), { class: "unfold", "aria-expanded": `${open.has(record)}` })),
+      hasTopics && h("td", { class: "field" }, link("topic", record.topic)),
+      h("td", { "data-label": "Partition" }, record.partition),
+      h("td", { "data-label": "Offset" }, recordLink(record, `${record.offset}`)),
+      hasKeys && h("td", { class: "field key", "data-label": "Key" }, !record.marker && preview(record.key, record.key_hex)),
+      paths.map((path) => h("td", { class: "field chosen", "data-label": path }, fields(record).get(path)?.slice(0, PREVIEW_MAX) ?? "–")),
+      h("td", { class: "value", onclick: () => getSelection()?.toString() || toggle(record) }, labels(record), !record.marker && preview(record.value, record.value_hex)),
+    ];
+    const details = open.has(record) && h("tr", { class: "details" }, h("td", { colspan: names.length }, recordDetails(record)));
+    return h("tbody", { class: "record", "data-key": nameOf(record) }, h("tr", null, cells), details);
+  });
+  const head = h("thead", null, h("tr", null, names.map((name) => h("th", { scope: "col" }, name))));
+  return h("div", { class: "table", id: "records", "data-key": "records" }, h("table", { "aria-label": "Records" }, head, rows));
 }

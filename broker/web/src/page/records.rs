@@ -23,6 +23,9 @@ const TEXT_BYTES_MAX: usize = 8 << 10;
 const HEX_BYTES_MAX: usize = 1 << 10;
 /// Headers after this number are left out.
 const HEADERS_MAX: usize = 20;
+/// The limits of a record that is shown or downloaded in full.
+const WHOLE_BYTES_MAX: usize = 4 << 20;
+const WHOLE_HEADERS_MAX: usize = 1000;
 /// Maximum size of one read from the log, unless the first batch is larger.
 pub(super) const READ_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of all batches that are read for a response.
@@ -168,22 +171,8 @@ fn read_batch(
     records: &mut Vec<(Position, Value)>,
 ) -> Result<(), Failure> {
     let header = &batch.header;
-    let producer_id = header.attributes.is_transactional().then_some(header.producer_id);
     if header.attributes.is_control() {
-        if let Some(marker) =
-            TransactionMarker::parse(batch).filter(|_| offsets.contains(&header.base_offset))
-        {
-            let json = json!({
-                "partition": index,
-                "offset": header.base_offset,
-                "timestamp_ms": header.max_timestamp,
-                "key": null,
-                "value": null,
-                "value_bytes": null,
-                "headers": [],
-                "producer_id": producer_id,
-                "marker": if marker.is_commit { "commit" } else { "abort" },
-            });
+        if let Some(json) = marker_json(index, batch).filter(|_| offsets.contains(&header.base_offset)) {
             records.push(((header.max_timestamp, index, header.base_offset), json));
         }
         return Ok(());
@@ -200,6 +189,53 @@ fn read_batch(
     Ok(())
 }
 
+/// `None` if the control batch does not end a transaction.
+pub(super) fn marker_json(index: i32, batch: &Batch) -> Option<Value> {
+    let marker = TransactionMarker::parse(batch)?;
+    Some(json!({
+        "partition": index,
+        "offset": batch.header.base_offset,
+        "timestamp_ms": batch.header.max_timestamp,
+        "key": null,
+        "value": null,
+        "value_bytes": null,
+        "headers": [],
+        "producer_id": batch.header.producer_id,
+        "marker": if marker.is_commit { "commit" } else { "abort" },
+    }))
+}
+
+/// The key and the value, as JSON if they have a schema.
+fn readable<'a>(record: &RecordRef<'a>, decoded: &'a Decoded) -> [Option<&'a [u8]>; 2] {
+    let [key, value] =
+        [&decoded.key, &decoded.value].map(|part| part.as_ref()?.as_deref().ok().map(str::as_bytes));
+    [key.or(record.key), value.or(record.value)]
+}
+
+/// The key, the value and the headers in full, as `millrace consume --output json` prints them. `None` if they are too large.
+pub(super) fn whole_json(record: &RecordRef<'_>, decoded: &Decoded) -> Option<Value> {
+    let [key, value] = readable(record, decoded);
+    let bytes: usize = [key, value, Some(record.raw_headers)].into_iter().flatten().map(<[u8]>::len).sum();
+    if bytes > WHOLE_BYTES_MAX || record.headers().count() > WHOLE_HEADERS_MAX {
+        return None;
+    }
+
+    let mut json = whole_pair(key, value);
+    json["headers"] = record.headers().map(|(key, value)| whole_pair(Some(key), value)).collect();
+    Some(json)
+}
+
+fn whole_pair(key: Option<&[u8]>, value: Option<&[u8]>) -> Value {
+    let mut json = json!({});
+    for (name, bytes) in [("key", key), ("value", value)] {
+        match bytes.map(std::str::from_utf8).transpose() {
+            Ok(text) => json[name] = text.into(),
+            Err(_) => json[format!("{name}_hex")] = bytes.map(escape::hex).into(),
+        }
+    }
+    json
+}
+
 /// A record as the page shows it. Binary parts are also given in hexadecimal.
 pub(super) fn record_json(
     index: i32,
@@ -208,10 +244,7 @@ pub(super) fn record_json(
     record: &RecordRef<'_>,
     decoded: &Decoded,
 ) -> Value {
-    let [key, value] =
-        [&decoded.key, &decoded.value].map(|part| part.as_ref()?.as_deref().ok().map(str::as_bytes));
-    let is_decoded = value.is_some();
-    let (key, value) = (key.or(record.key), value.or(record.value));
+    let [key, value] = readable(record, decoded);
     let headers = record.headers().take(HEADERS_MAX);
     json!({
         "partition": index,
@@ -222,7 +255,7 @@ pub(super) fn record_json(
         "value": text(value),
         "value_hex": hex(value),
         "value_bytes": value.map(<[u8]>::len),
-        "decoded": is_decoded,
+        "decoded": matches!(decoded.value, Some(Ok(_))),
         "not_decoded": decoded.value.as_ref().and_then(|json| json.as_ref().err()),
         "headers": Vec::from_iter(headers.clone().map(|(key, value)| [text(Some(key)), text(value)])),
         "headers_hex": Vec::from_iter(headers.map(|(_, value)| hex(value))),
@@ -234,13 +267,13 @@ pub(super) fn record_json(
 }
 
 /// The first bytes in hexadecimal, if they are binary.
-fn hex(bytes: Option<&[u8]>) -> Option<String> {
+pub(super) fn hex(bytes: Option<&[u8]>) -> Option<String> {
     let bytes = bytes.filter(|bytes| escape::is_binary(bytes))?;
     Some(escape::hex(&bytes[..bytes.len().min(HEX_BYTES_MAX)]))
 }
 
 /// The first bytes as text. Bytes that are not UTF-8 are replaced.
-fn text(bytes: Option<&[u8]>) -> Option<String> {
+pub(super) fn text(bytes: Option<&[u8]>) -> Option<String> {
     let bytes = bytes?;
     let mut end = bytes.len().min(TEXT_BYTES_MAX);
     // Do not cut a character in two.

@@ -1,12 +1,15 @@
 // The subjects of the schema registry, their versions, and the differences between two versions.
 
+import { get } from "./api.js";
+import { command, commandMenu } from "./commands.js";
 import { differences, lineList } from "./diff.js";
-import { addressOf, h, heading, link, table, title, viewLink } from "./elements.js";
+import { addressOf, h, heading, link, title, viewLink } from "./elements.js";
 import { count, plural } from "./format.js";
 import { indented } from "./json.js";
+import { pagedTable, tableState } from "./tables.js";
 
 /**
- * @typedef {import("./elements.js").Get} Get
+ * @typedef {import("./types.js").AsyncView} View
  * @typedef {{name: string, format: string | null, version: number | null, id: number | null, compatibility: string | null}} Row
  *
  * @typedef {object} Version
@@ -26,26 +29,31 @@ const formatName = (format = "AVRO") => ({ AVRO: "Avro", PROTOBUF: "Protobuf", J
 const outage = (reason) =>
   reason && h("div", { class: "problem warning" }, h("strong", null, "Subjects and versions may be missing"), `The registry is not available: ${reason}`);
 
-/** @type {(get: Get, address: URLSearchParams) => Promise<unknown>} */
-export async function subjectList(get, address) {
-  const [find, skip] = [address.get("schemas") ?? "", Number(address.get("skip")) || 0];
-  /** @type {{found: number, rows_max: number, rows: Row[], outdated: string | null}} */
-  const { found, rows_max: step, rows, outdated } = await get("api/schemas", { find, skip });
-  const columns = [["Subject"], ["Format", "word"], ["Compatibility", "wide"], ["Version", "number"], ["Id", "number wide"]];
-  const pages = [
-    skip > 0 && [" · ", viewLink("Previous", { schemas: find, skip: Math.max(0, skip - step) })],
-    skip + step < found && [" · ", viewLink("Next", { schemas: find, skip: skip + step })],
-  ];
+/** @type {import("./tables.js").Column<Row>[]} */
+const COLUMNS = [
+  { name: "Subject", sort: "name", cell: (row) => link("subject", row.name) },
+  { name: "Format", style: "word", cell: (row) => formatName(row.format ?? "–") },
+  { name: "Compatibility", style: "wide", cell: (row) => row.compatibility ?? "–" },
+  { name: "Version", style: "number", cell: (row) => row.version ?? "–" },
+  { name: "Id", style: "number wide", cell: (row) => row.id ?? "–" },
+];
+
+/** @param {Event} event */
+const openChoice = ({ target }) => location.assign(/** @type {HTMLSelectElement} */ (target).value);
+
+/** @type {View} */
+export async function subjectList(address, status) {
+  const find = address.get("schemas") ?? "";
+  const state = tableState(address, COLUMNS);
+  /** @type {{found: number, rows: Row[], outdated: string | null}} */
+  const { found, rows, outdated } = await get("api/schemas", { find, skip: state.skip, reverse: state.reverse });
   const none = find
     ? `No subject that you may describe has "${find}" in its name.`
     : ["There are no subjects that you may describe. Serializers register them, and so does ", h("code", null, "millrace schemas register"), "."];
   return [
-    heading("Schemas", "Schemas"),
+    heading(null, "Schemas", commandMenu({ "Register a schema": command(status, "schemas register", ["SUBJECT", "FILE"]) })),
     outage(outdated),
-    title("Subjects", [rows.length < found && `${count(skip + 1)} to ${count(skip + rows.length)} of `, count(found), pages]),
-    found > 0
-      ? table("Subjects", columns, rows.map((row) => [row.name, [link("subject", row.name), formatName(row.format ?? "–"), row.compatibility ?? "–", row.version ?? "–", row.id ?? "–"]]))
-      : !outdated && h("div", { class: "empty" }, none),
+    found > 0 ? pagedTable("Subjects", COLUMNS, { rows, found }, state) : !outdated && h("div", { class: "empty" }, none),
   ];
 }
 
@@ -58,8 +66,8 @@ function linesOf({ schema, references, metadata, ruleSet }) {
   return [indented(schema).trimEnd(), ...others.map(([name, value]) => `${name}: ${indented(JSON.stringify(value))}`)].join("\n\n").split(/\r?\n/);
 }
 
-/** @type {(get: Get, address: URLSearchParams) => Promise<unknown>} */
-export async function subjectView(get, address) {
+/** @type {View} */
+export async function subjectView(address, status) {
   const [subject, version, chosenBase] = ["subject", "version", "base"].map((name) => address.get(name) ?? "");
   /** @type {{versions: number[], compatibility: string | null, topic: string | null, outdated: string | null, shown: Version, base: Version | null}} */
   const { versions, compatibility, topic, outdated, shown, base } = await get("api/schemas", { subject, version, base: chosenBase });
@@ -76,16 +84,22 @@ export async function subjectView(get, address) {
   );
   const key = `${subject}/${shown.version}/${other.version}`;
   const references = shown.references?.map(({ subject, version }, at) => [at > 0 && ", ", viewLink(`${subject}, version ${version}`, { subject, version })]);
+  const commands = commandMenu({
+    "Print the latest version": command(status, "schemas show", [subject]),
+    "Check a new version": command(status, "schemas check", [subject, "FILE"]),
+    "Register a new version": command(status, "schemas register", [subject, "FILE"]),
+    "Delete the subject": command(status, "schemas delete", [subject]),
+  });
   return [
-    heading(viewLink("Schemas", { schemas: "" }), subject),
+    heading(viewLink("Schemas", { schemas: "" }), subject, commands),
     h("div", { class: "muted" }, formatName(shown.schemaType), ` · ${plural(versions.length, "version")} · compatibility ${compatibility ?? "not known"}`, topic && [" · topic ", link("topic", topic)]),
     outage(outdated),
     versions.length > 1 &&
       h(
         "div",
         { class: "versions" },
-        h("label", null, "Version ", h("select", { class: "addresses", name: "version" }, shownOptions)),
-        h("label", null, "Compare with ", h("select", { class: "addresses", name: "base" }, baseOptions)),
+        h("label", null, "Version ", h("select", { onchange: openChoice, name: "version" }, shownOptions)),
+        h("label", null, "Compare with ", h("select", { onchange: openChoice, name: "base" }, baseOptions)),
       ),
     title(other.version === shown.version ? `Version ${shown.version}` : `From version ${other.version} to ${shown.version}`, other.version === shown.version ? `id ${shown.id}` : `ids ${other.id} and ${shown.id} · ${changes}`),
     h("div", { class: "lines", "data-key": key }, lineList(lines)),

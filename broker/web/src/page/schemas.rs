@@ -33,6 +33,8 @@ pub(super) struct SchemasQuery {
     find: String,
     /// The number of subjects to leave out at the start of the list.
     skip: usize,
+    /// Lists the last names first.
+    reverse: bool,
 }
 
 pub(super) async fn get_schemas(
@@ -75,7 +77,10 @@ pub(super) async fn get_schemas(
 fn list(schemas: &ReadableSchemas, query: &SchemasQuery) -> Result<Value, String> {
     let (subjects, find) = (schemas.get("/subjects")?, query.find.to_lowercase());
     let names = subjects.as_array().into_iter().flatten().filter_map(Value::as_str);
-    let names: Vec<&str> = names.filter(|name| name.to_lowercase().contains(&find)).collect();
+    let mut names: Vec<&str> = names.filter(|name| name.to_lowercase().contains(&find)).collect();
+    if query.reverse {
+        names.reverse();
+    }
     let rows = names.iter().skip(query.skip).take(ROWS_MAX).map(|name| {
         let latest = schemas.get(&format!("/subjects/{}/versions/latest", encode(name))).unwrap_or_default();
         json!({

@@ -57,13 +57,19 @@ pub(super) struct TopicRow {
 
 /// The order of the topics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 pub(super) enum TopicOrder {
     /// The largest write rate first.
     #[default]
     Rate,
     Name,
     Size,
+    RecordsIn,
+    Read,
+    Records,
+    Partitions,
+    /// The worst state first, and then the largest write rate.
+    Attention,
 }
 
 /// What everybody may see without a login: numbers from its metadata, and no names.
@@ -139,26 +145,44 @@ impl Status {
     pub(super) fn to_json(&self, service: &Service, query: &StatusQuery, access: &Access) -> Value {
         let filter = query.find.to_lowercase();
         let matches = |name: &str| name.to_lowercase().contains(&filter);
-        let topics = self.topics.iter().filter(|topic| matches(&topic.name));
-        let mut topics: Vec<_> = topics.filter(|topic| may_describe_topic(access, &topic.name)).collect();
-        topics.sort_by_key(|topic| {
-            let size = match query.order {
-                TopicOrder::Rate => topic.bytes_in as u64,
-                TopicOrder::Name => 0,
-                TopicOrder::Size => topic.bytes.unwrap_or(0),
-            };
-            (topic.is_internal(), Reverse(size))
+        let mut topics: Vec<_> =
+            self.topics.iter().filter(|topic| may_describe_topic(access, &topic.name)).collect();
+        let mut counts = json!({
+            "topics": { "total": topics.len(), "attention": topics.iter().filter(|topic| topic.trouble() > 0).count() },
         });
+        topics.retain(|topic| filter.is_empty() || matches(&topic.name));
+        if query.topics > 0 {
+            topics.sort_by_cached_key(|topic| Reverse(topic.rank(query.order)));
+            if query.reverse {
+                topics.reverse();
+            }
+            topics.sort_by_cached_key(|topic| topic.is_internal());
+        }
+
         let group_matches =
             |group: &&GroupRow| matches(&group.name) || group.topics.iter().any(|(topic, _)| matches(topic));
         let visible: Vec<_> = self.visible_groups(access).collect();
-        let groups: Vec<_> = visible.iter().map(AsRef::as_ref).filter(group_matches).collect();
+        for (name, is_queue) in [("groups", false), ("queues", true)] {
+            let all = visible.iter().filter(|group| group.is_queue() == is_queue);
+            counts[name] = json!({ "total": all.clone().count(), "attention": all.filter(|group| group.needs_attention()).count() });
+        }
+        let mut groups: Vec<&GroupRow> = visible.iter().map(AsRef::as_ref).filter(group_matches).collect();
+        groups.retain(|group| query.queues.is_none_or(|queues| queues == group.is_queue()));
+        if let Some(order) = query.group_order {
+            groups.sort_by_cached_key(|group| group.rank(order));
+        }
+        if query.reverse {
+            groups.reverse();
+        }
+
         let now_ms = now_ms();
         let count = |has: fn(&GroupRow) -> bool| visible.iter().filter(|group| has(group)).count();
         let mut status = self.cluster(service, access);
+        status["counts"] = counts;
+        status["bootstrap_server"] = commands::bootstrap_server(&self.view.image, &service.settings()).into();
         status["topics"] = json!({
             "found": topics.len(),
-            "rows": topics.iter().take(query.topics.min(ROWS_MAX)).map(|topic| topic.to_json()).collect::<Vec<_>>(),
+            "rows": topics.iter().skip(query.skip).take(query.topics.min(ROWS_MAX)).map(|topic| topic.to_json()).collect::<Vec<_>>(),
         });
         let failing = visible.iter().filter(|group| group.failed_jobs() > 0);
         status["failed_jobs"] = json!({
@@ -174,7 +198,7 @@ impl Status {
             "unknown": count(GroupRow::is_unknown),
             "catching_up": count(GroupRow::is_catching_up),
             "missing_coordinators": self.view.missing_coordinators,
-            "rows": groups.iter().take(query.groups.min(ROWS_MAX)).map(|group| group.to_json(now_ms)).collect::<Vec<_>>(),
+            "rows": groups.iter().skip(query.skip).take(query.groups.min(ROWS_MAX)).map(|group| group.to_json(now_ms)).collect::<Vec<_>>(),
         });
         status
     }
@@ -206,9 +230,18 @@ impl Status {
     /// The groups that have committed offsets of a topic.
     pub(super) fn groups_of(&self, topic: &str, access: &Access) -> Vec<Value> {
         let now_ms = now_ms();
-        let groups =
-            self.visible_groups(access).filter(|group| group.topics.iter().any(|(name, _)| &**name == topic));
-        groups.map(|group| group.to_json(now_ms)).collect()
+        let groups = self.visible_groups(access).filter_map(|group| {
+            let (_, lag) = group.topics.iter().find(|(name, _)| &**name == topic)?;
+            let mut row = group.to_json(now_ms);
+            row["topic_lag"] = (*lag).into();
+            Some(row)
+        });
+        groups.collect()
+    }
+
+    /// The row of a topic, unless the topic is newer than this status.
+    pub(super) fn topic(&self, name: &str) -> Option<Value> {
+        self.topics.iter().find(|topic| &*topic.name == name).map(TopicRow::to_json)
     }
 }
 
@@ -256,6 +289,27 @@ impl TopicRow {
 
     pub(super) fn is_internal(&self) -> bool {
         is_internal_topic(&self.name)
+    }
+
+    /// 0 if all partitions are healthy, and larger for a worse state.
+    fn trouble(&self) -> usize {
+        let states = [self.under_replicated, self.unreachable + self.unreported, self.offline];
+        states.iter().rposition(|partitions| *partitions > 0).map_or(0, |at| at + 1)
+    }
+
+    /// The key to sort by. Large keys come first.
+    fn rank(&self, order: TopicOrder) -> (usize, u64) {
+        let size = match order {
+            TopicOrder::Attention => return (self.trouble(), self.bytes_in as u64),
+            TopicOrder::Rate => self.bytes_in as u64,
+            TopicOrder::Name => 0,
+            TopicOrder::Size => self.bytes.unwrap_or(0),
+            TopicOrder::RecordsIn => self.records_in.round() as u64,
+            TopicOrder::Read => self.bytes_out as u64,
+            TopicOrder::Records => self.records.unwrap_or(0) as u64,
+            TopicOrder::Partitions => self.partitions as u64,
+        };
+        (0, size)
     }
 
     fn to_json(&self) -> Value {

@@ -52,7 +52,7 @@ pub(super) async fn find(service: &Service, view: &View, previous: Option<&View>
         let leader = view.log(&transaction.topic, transaction.index).map(|log| log.leader);
         transaction.is_problem = match leader.and_then(|leader| view.problems.get(&leader)) {
             Some(problems) => {
-                problems.iter().any(|problem| problem.blocked.contains(&transaction.partition()))
+                problems.iter().any(|problem| problem.blocks(&transaction.partition(), transaction.since_ms))
             }
             None => is_old_transaction(transaction.since_ms),
         };

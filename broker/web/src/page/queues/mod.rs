@@ -191,6 +191,10 @@ impl Jobs {
         self.failures.causes.jobs + self.unstored.unwrap_or(0) + self.active.dropped
     }
 
+    pub(super) fn needs_attention(&self) -> bool {
+        self.failed() > 0 || !self.problems.is_empty()
+    }
+
     /// Why more jobs than [`Jobs::failed`] may have failed.
     pub(super) fn failed_unknown(&self) -> Option<&'static str> {
         let may_have_dropped = self.failures.topic.is_none() && self.active.lacks_report;

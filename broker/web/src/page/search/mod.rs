@@ -1,18 +1,21 @@
 //! The search of the page. Each request does one small step and returns where the next begins, so the broker keeps no state, and a
-//! search stops when the browser stops asking. It reads topics by name, their partitions by number, and records from the oldest on.
+//! search stops when the browser stops asking. This module reads one partition after the other, from the oldest record on.
+
+mod newest;
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use millrace_client::search::{Condition, Filter, topic_matches};
+use millrace_client::search::{Condition, Filter, is_pattern, topic_matches};
 use millrace_metadata::acls::{Operation, Resource};
 use millrace_metadata::image::ClusterImage;
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::records::Batch;
+use millrace_protocol::records::{Batch, RecordRef};
 use millrace_runtime::blocking;
-use millrace_service::{Principal, ReadableSchemas, Reader, Service, Visibility};
+use millrace_schemas::Decoded;
+use millrace_service::{Principal, ReadableSchemas, Reader, RecordDecoder, Service, Visibility};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -25,6 +28,8 @@ use super::view::View;
 const STEP_TIME: Duration = Duration::from_millis(100);
 /// After a step, all searches pause this many times as long as it took, so that they use at most a quarter of a core.
 pub(super) const PAUSE_FACTOR: u32 = 3;
+/// Without a filter, a longer step has usually waited for a leader or for the object store.
+pub(super) const BROWSING_PAUSE_MAX: Duration = STEP_TIME.saturating_mul(PAUSE_FACTOR);
 /// A step reads at most this number of partitions, and names at most this number of topics that the user may not read.
 const NAMES_MAX: usize = 100;
 /// No topic has a longer name.
@@ -46,6 +51,26 @@ pub(super) struct SearchQuery {
     to_offset: Option<i64>,
     /// `next` of the previous response.
     next: Option<String>,
+    /// For [`Action::Newest`]: cursors with offsets, separated by commas.
+    #[serde(default)]
+    ranges: String,
+    /// For [`Action::Newest`]: leaves out the offsets from the first record at `to_ms` on, in which matches are rare.
+    #[serde(default)]
+    skip_later: bool,
+    /// For [`Action::Newest`]: adds each record in full.
+    #[serde(default)]
+    whole: bool,
+}
+
+/// What a request does.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Action {
+    /// A step from the oldest record on.
+    Oldest,
+    /// Lists the offsets to search.
+    Ranges,
+    /// A step from the ends of such offsets back.
+    Newest,
 }
 
 /// A query that has been checked.
@@ -113,8 +138,32 @@ impl Search {
         &self.query.topics
     }
 
+    /// Whether it only shows the newest records of one topic, or one record.
+    pub(super) fn is_browsing(&self, action: Action) -> bool {
+        !matches!(action, Action::Oldest) && !self.is_filtered() && !is_pattern(self.topics())
+    }
+
+    fn is_filtered(&self) -> bool {
+        !self.filter.conditions.is_empty() || self.filter.from_ms.or(self.filter.to_ms).is_some()
+    }
+
+    /// Fails if the query does not suit the action.
+    pub(super) async fn run(
+        &self,
+        action: Action,
+        service: &Service,
+        principal: &Principal,
+        view: &View,
+    ) -> Result<Value, String> {
+        match action {
+            Action::Oldest => Ok(self.step(service, principal, view).await),
+            Action::Ranges => blocking::in_place(|| self.ranges(service, principal, view)),
+            Action::Newest => self.step_back(service, principal, view).await,
+        }
+    }
+
     /// Does the next step.
-    pub(super) async fn step(&self, service: &Service, principal: &Principal, view: &View) -> Value {
+    async fn step(&self, service: &Service, principal: &Principal, view: &View) -> Value {
         let schemas = service.readable_schemas(principal).await;
         let (image, deadline) = (service.image(), Instant::now() + STEP_TIME);
         let (partitions, denied) = blocking::in_place(|| self.partitions(&image, principal));
@@ -138,9 +187,8 @@ impl Search {
                     next = Some(format!("{topic}:{index}:{start}:{end}"));
                     remaining = end - start;
                 }
-                Err(Failure { code, message, .. }) => {
-                    let reason = message.unwrap_or_else(|| code.message().to_owned());
-                    problems.push(json!({ "topic": topic, "partition": index, "reason": reason }));
+                Err(failure) => {
+                    problems.push(json!({ "topic": topic, "partition": index, "reason": reason(failure) }));
                 }
             }
         }
@@ -197,17 +245,7 @@ impl Search {
         deadline: Instant,
         step: &mut Step,
     ) -> Result<Range<i64>, Failure> {
-        let replica = reader.replica(topic, index);
-        let (log, decompressed_bytes_max) = match &replica {
-            Some(it) => (
-                it.log_start_offset()..it.high_watermark(),
-                it.log().config().message.decompressed_max_bytes as usize,
-            ),
-            None => {
-                let log = view.log(topic, index).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
-                (log.start..log.end, DECOMPRESSED_BYTES_MAX)
-            }
-        };
+        let (log, decompressed_bytes_max) = log_of(reader, view, topic, index)?;
         let cursor = self.cursor.as_ref().filter(|cursor| cursor.topic == topic && cursor.index == index);
         let mut offsets = match cursor.and_then(|cursor| cursor.offsets.clone()) {
             Some(offsets) => offsets.start.max(log.start)..offsets.end,
@@ -243,6 +281,44 @@ impl Search {
     }
 }
 
+/// The offsets of a partition, and the largest size of a decompressed batch.
+fn log_of(reader: &Reader<'_>, view: &View, topic: &str, index: i32) -> Result<(Range<i64>, usize), Failure> {
+    if let Some(replica) = reader.replica(topic, index) {
+        let bytes_max = replica.log().config().message.decompressed_max_bytes as usize;
+        return Ok((replica.log_start_offset()..replica.high_watermark(), bytes_max));
+    }
+    let log = view.log(topic, index).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
+    Ok((log.start..log.end, DECOMPRESSED_BYTES_MAX))
+}
+
+fn reason(Failure { code, message, .. }: Failure) -> String {
+    message.unwrap_or_else(|| code.message().to_owned())
+}
+
+/// The decoded parts of a record, if it matches. Fails if that depends on a schema that cannot be read now.
+fn matches(
+    filter: &Filter,
+    schemas: &ReadableSchemas,
+    decoder: &mut RecordDecoder<'_>,
+    record: &RecordRef<'_>,
+) -> Result<Option<Decoded>, Failure> {
+    let decoded = decoder.decode(record);
+    if let Some(reason) = schemas.outage()
+        && !filter.conditions.is_empty()
+        && matches!((&decoded.key, &decoded.value), (Some(Err(_)), _) | (_, Some(Err(_))))
+    {
+        let message = format!("the schema registry is not available: {reason}");
+        return Err(Failure::new(ErrorCode::LEADER_NOT_AVAILABLE, message));
+    }
+
+    let is_match = {
+        let alternatives = decoder.alternatives(record);
+        let [keys, values] = decoded.forms([record.key, record.value], &alternatives);
+        filter.matches_forms(record.timestamp_ms, &keys, &values, &record.headers())
+    };
+    Ok(is_match.then_some(decoded))
+}
+
 struct Limits {
     records: usize,
     decompressed_bytes_max: usize,
@@ -270,17 +346,7 @@ fn select(
                 if !offsets.contains(&record.offset) {
                     continue;
                 }
-                let decoded = decoder.decode(&record);
-                if let Some(reason) = schemas.outage()
-                    && !filter.conditions.is_empty()
-                    && matches!((&decoded.key, &decoded.value), (Some(Err(_)), _) | (_, Some(Err(_))))
-                {
-                    let message = format!("the schema registry is not available: {reason}");
-                    return Err(Failure::new(ErrorCode::LEADER_NOT_AVAILABLE, message));
-                }
-                let alternatives = decoder.alternatives(&record);
-                let [keys, values] = decoded.forms([record.key, record.value], &alternatives);
-                if filter.matches_forms(record.timestamp_ms, &keys, &values, &record.headers()) {
+                if let Some(decoded) = matches(filter, schemas, &mut decoder, &record)? {
                     records.push(record_json(index, &batch.header, *visibility, &record, &decoded));
                 }
                 if records.len() == limits.records || decoder.is_exhausted() {

@@ -1,0 +1,39 @@
+// Requests to the broker.
+
+/** The header with the user's password. It is stored nowhere else, so a reload logs the user out. */
+let authorization = "";
+
+/** The broker has answered, but not with the data. */
+export class Refusal extends Error {
+  /**
+   * @param {string} reason
+   * @param {number} status
+   */
+  constructor(reason, status) {
+    super(reason);
+    this.status = status;
+  }
+}
+
+export const hasLogin = () => authorization !== "";
+
+/** @param {string | null} login `USER:PASSWORD`, or `null` to log out. */
+export function setLogin(login) {
+  authorization = login === null ? "" : `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(login)))}`;
+}
+
+/**
+ * @param {string} path
+ * @param {import("./types.js").Query} query Empty values are left out.
+ * @returns {Promise<any>}
+ */
+export async function get(path, query, timeoutMs = 10_000) {
+  const given = Object.entries(query).flatMap(([name, value]) => (value === "" ? [] : [[name, `${value}`]]));
+  const sent = authorization;
+  const response = await fetch(`${path}?${new URLSearchParams(given)}`, { headers: sent ? { authorization: sent } : {}, signal: AbortSignal.timeout(timeoutMs) });
+  const body = await (response.ok ? response.json() : response.text());
+
+  if (sent !== authorization) throw new Error("The user has changed.");
+  if (!response.ok) throw new Refusal(body, response.status);
+  return body;
+}

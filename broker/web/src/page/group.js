@@ -1,0 +1,86 @@
+// One consumer group: its verdict, its last hour, and which member reads what.
+
+import { get } from "./api.js";
+import { chart } from "./chart.js";
+import { command, commandLine, commandMenu } from "./commands.js";
+import { answer, h, heading, tile, viewLink } from "./elements.js";
+import { atLeast, count, duration, perSecond } from "./format.js";
+import { memberSection, PARTITION_COLUMNS, partitionSection } from "./members.js";
+import { queueView } from "./queue.js";
+import { numberColumn } from "./tables.js";
+import { levelOf, verdict } from "./verdicts.js";
+
+/** @typedef {import("./types.js").Group} Group */
+
+/** The time between two points in the charts. */
+const MINUTE_MS = 60_000;
+
+/** @type {import("./tables.js").Column<import("./types.js").Member>[]} */
+const MEMBER_COLUMNS = [
+  { name: "Client", value: (member) => member.client || member.id },
+  { name: "Host", value: (member) => member.host },
+  numberColumn("Partitions", (member) => member.partitions),
+  numberColumn("Lag", (member) => member.lag),
+];
+
+/** @type {(group: Group) => typeof PARTITION_COLUMNS} */
+function partitionColumns(group) {
+  /** @param {number | null} at */
+  const who = (at) => {
+    const member = group.members[at ?? -1];
+    return member ? `${member.client} (${member.host})` : at === null && group.member_count > 0 && !group.members_hidden ? "no member" : "–";
+  };
+  return [
+    ...PARTITION_COLUMNS,
+    {
+      name: "Read by",
+      value: (row) => who(row.member),
+      cell: (row) => [h("span", { class: row.member === null && Boolean(row.lag) && "warning" }, who(row.member)), row.moves_to !== null && h("span", { class: "muted" }, `, moves to ${who(row.moves_to)}`)],
+    },
+    {
+      name: "Committed",
+      style: "number",
+      value: (row) => row.committed,
+      cell: ({ topic, partition, committed, lag }) => (lag && committed !== null ? viewLink(count(committed), { topic, partition, from: committed, order: "oldest" }) : count(committed)),
+    },
+    numberColumn("End", (row) => row.end, "wide"),
+    { name: "Last commit", style: "number wide", value: (row) => row.last_commit_ms, cell: ({ last_commit_ms: ms }) => (ms ? `${duration((group.now_ms - ms) / 1000)} ago` : "–") },
+  ];
+}
+
+/** @param {import("./types.js").GroupRow} summary */
+const numbers = ({ lag, seconds, read, written, unknown_partitions: unknown }) =>
+  h(
+    "dl",
+    { class: "numbers" },
+    tile("Lag in records", atLeast(unknown === 0, lag ?? 0, count(lag))),
+    tile("Oldest unread record", lag ? duration(seconds) : "–"),
+    tile("Records written", written === null ? "–" : perSecond(written)),
+    tile("Records committed", read === null ? "–" : perSecond(read)),
+  );
+
+/** @type {import("./types.js").AsyncView} */
+export async function groupView(address) {
+  /** @type {Group} */
+  const group = await get("api/group", { name: address.get("group") ?? "" });
+  if (group.type === "share") return queueView(address, group);
+
+  const { name, summary, chart: points } = group;
+  const commands = commandMenu({
+    "Show the lag": command(group, "groups describe", [name]),
+    "Read the last hour again": command(group, "groups reset", [name], { to: "1h" }),
+    "Skip all unread records": command(group, "groups reset", [name], { to: "latest" }),
+    "Delete the group": command(group, "groups delete", [name]),
+  });
+  const details = `State ${group.state}, ${group.type} protocol${group.protocol && `, assignor ${group.protocol}`}`;
+  const charts = points && points.length > 1 && [chart("Records per second", points, [["added", "written"], ["finished", "committed"]], MINUTE_MS), chart("Lag", points, [["backlog", "records"]], MINUTE_MS)];
+  return [
+    heading(viewLink("Groups", { groups: "" }), name, commands),
+    summary && h("ul", { class: "answers" }, answer(levelOf(summary), `${verdict(summary, group.now_ms)}.`, details)),
+    summary?.record_command && commandLine("Show the next record", `${summary.record_command} -b ${group.bootstrap_server ?? "HOST:PORT"}`),
+    summary && numbers(summary),
+    charts && h("div", { class: "charts" }, charts),
+    memberSection("Members", MEMBER_COLUMNS, group, address),
+    partitionSection(partitionColumns(group), group, address),
+  ];
+}

@@ -1,0 +1,184 @@
+// The state of the search on the page: its matches, its live tail and its download.
+
+import { count, plural } from "./format.js";
+import { nameOf } from "./records.js";
+import { NewestFirst, OldestFirst, reasonOf } from "./scan.js";
+import { PAGE_ROWS } from "./tables.js";
+
+/** The limits of what a search or a download keeps in the browser. */
+const RECORDS_MAX = 10_000;
+const CHARACTERS_MAX = 100_000_000;
+/** A live tail keeps this number of records. In each round, it leaves out what it cannot search in this time. */
+const LIVE_RECORDS_MAX = 1000;
+const LIVE_ROUND_MS = 2000;
+
+/** @typedef {import("./records.js").TopicRecord} TopicRecord */
+
+/** @param {NewestFirst | OldestFirst} scan */
+const isFull = (scan) => scan.records.length >= RECORDS_MAX || scan.characters >= CHARACTERS_MAX;
+
+/**
+ * Saves records as the lines of `millrace consume --output json`.
+ * @type {(name: string, records: TopicRecord[]) => void}
+ */
+export function save(name, records) {
+  const lines = records.map(({ topic, partition, offset, timestamp_ms, whole }) => `${JSON.stringify({ topic, partition, offset, timestamp_ms, ...whole })}\n`);
+  const href = URL.createObjectURL(new Blob(lines, { type: "application/x-ndjson" }));
+  Object.assign(document.createElement("a"), { href, download: `${name.replace(/[^\w.@-]/g, "_")}.jsonl` }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
+export class Results {
+  /** The position of the first record of the page. */
+  skip = 0;
+  /** @type {Set<TopicRecord>} */
+  open = new Set();
+  isRunning = false;
+  error = "";
+  /** Whether the live tail has left out records. */
+  hasGaps = false;
+  /** Whether a partition has returned that the search has missed. Its records are not new, so the search must start again. */
+  isOutdated = false;
+  /** @type {NewestFirst | undefined} */
+  download;
+  downloadNote = "";
+  /**
+   * The last round of the live tail.
+   * @type {NewestFirst | undefined}
+   */
+  round;
+  #isBusy = false;
+  #isFollowing = false;
+  #isClosed = false;
+  /** The scan does not continue where the kept records end. */
+  #isCut = false;
+
+  /**
+   * @param {import("./types.js").Query} query
+   * @param {boolean} isOldestFirst
+   * @param {() => void} draw
+   */
+  constructor(query, isOldestFirst, draw) {
+    this.scan = isOldestFirst ? new OldestFirst(query) : new NewestFirst(query);
+    this.draw = draw;
+  }
+
+  get canContinue() {
+    return !this.scan.isDone && !this.isAtLimit;
+  }
+
+  get isAtLimit() {
+    return this.#isCut || (isFull(this.scan) && !this.scan.isDone);
+  }
+
+  /** The rows stay in place while the user reads. */
+  get isPaused() {
+    return this.open.size > 0 || this.skip > 0;
+  }
+
+  /** Searches until the page is full. */
+  async run() {
+    this.isRunning = true;
+    if (this.#isBusy) return;
+
+    this.#isBusy = true;
+    this.error = "";
+    try {
+      while (this.isRunning && this.canContinue && this.scan.records.length <= this.skip + PAGE_ROWS) {
+        await this.scan.step();
+        if (this.scan instanceof NewestFirst && this.scan.characters >= CHARACTERS_MAX) this.scan.finish();
+        this.draw();
+      }
+    } catch (error) {
+      this.error = reasonOf(error);
+    }
+    this.isRunning = this.#isBusy = false;
+    this.draw();
+  }
+
+  /** @param {number} skip */
+  turnTo(skip) {
+    this.skip = skip;
+    this.open.clear();
+    this.run();
+    this.draw();
+  }
+
+  /** Adds the matches that were written since the last round. */
+  async follow() {
+    const { scan } = this;
+    if (!(scan instanceof NewestFirst) || scan.partitions === undefined || this.#isFollowing || this.isPaused) return;
+
+    this.#isFollowing = true;
+    const round = new NewestFirst(scan.query, (this.round ?? scan).ends);
+    const deadline = Date.now() + LIVE_ROUND_MS;
+    try {
+      while (!this.#isClosed && !round.isDone && round.records.length < LIVE_RECORDS_MAX && Date.now() < deadline) await round.step();
+      if (!this.isPaused && [...scan.unlisted].some((partition) => !round.unlisted.has(partition))) this.isOutdated = true;
+      else if (!this.isPaused) this.#prepend(round);
+    } catch (error) {
+      this.error = reasonOf(error);
+    }
+    this.#isFollowing = false;
+    this.draw();
+  }
+
+  /** @param {NewestFirst} round */
+  #prepend(round) {
+    const { scan } = this;
+    // A partition without a leader is read in a later round, but a failed read is not repeated.
+    this.hasGaps ||= !round.isDone || round.hasFailedRead;
+    this.round = round;
+    this.error = "";
+    round.finish();
+
+    const kept = Math.max(LIVE_RECORDS_MAX, scan.records.length);
+    // The end of a partition moves back after a truncation, and when a follower answers.
+    const names = new Set(round.records.map(nameOf));
+    scan.records = [...round.records, ...scan.records.filter((record) => !names.has(nameOf(record)))];
+    scan.searched += round.searched;
+    if (scan.records.splice(kept).length > 0) this.#isCut = true;
+  }
+
+  /** Searches again for whole records, because the rows have only their first bytes. */
+  async saveAll() {
+    const scan = (this.download = new NewestFirst({ ...this.scan.query, whole: true }));
+    try {
+      while (!scan.isDone && !isFull(scan)) {
+        this.downloadNote = `Preparing the download: ${plural(scan.records.length, "record")} in ${plural(scan.searched, "offset")}.`;
+        this.draw();
+        await scan.step();
+        if (this.download !== scan) return;
+      }
+
+      const isTooLarge = !scan.isDone && scan.records.length < RECORDS_MAX;
+      if (isTooLarge) scan.finish();
+      const matches = scan.records.slice(0, RECORDS_MAX).filter((record) => !record.marker);
+      const records = matches.filter((record) => record.whole && !record.aborted && !record.unstable).reverse();
+      const notes = [
+        `The file has ${plural(records.length, "record")}.`,
+        (!scan.isDone || scan.records.length > RECORDS_MAX) && `These are only ${isTooLarge ? "some of " : ""}the newest matches; the command prints all.`,
+        scan.denied.length > 0 && "It lacks the topics that you may not read.",
+        records.length < matches.length && `Left out as aborted, not committed or too large: ${count(matches.length - records.length)}.`,
+        scan.problems.length > 0 && `It lacks records of ${plural(scan.problems.length, "partition")} that could not be read.`,
+      ];
+      save(`${scan.query.topics}`, records);
+      this.endDownload(notes.filter(Boolean).join(" "));
+    } catch (error) {
+      if (this.download === scan) this.endDownload(`The download has failed. ${reasonOf(error)}`);
+    }
+  }
+
+  endDownload(note = "") {
+    this.download = undefined;
+    this.downloadNote = note;
+    this.draw();
+  }
+
+  close() {
+    this.#isClosed = true;
+    this.isRunning = false;
+    this.download = undefined;
+    this.draw = () => {};
+  }
+}

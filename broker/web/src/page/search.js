@@ -1,0 +1,223 @@
+// The records of a topic, or of all topics that match a pattern. The filters and the chosen columns are in the address.
+
+import { command, commandLine, menu } from "./commands.js";
+import { addressWith, button, empty, h, heading, viewLink } from "./elements.js";
+import { count, plural } from "./format.js";
+import { show } from "./morph.js";
+import { fields, recordTable } from "./records.js";
+import { Results } from "./results.js";
+import { PAGE_ROWS, pageButton } from "./tables.js";
+
+/** @typedef {import("./types.js").Status} Status */
+
+const GAPS_SHOWN = 5;
+const FIELDS_OFFERED = 100;
+/** The name, the label and an example of each filter. An input named "contains" would hide that method of the form. */
+const FILTERS = [
+  ["text", "Text anywhere", "timeout"],
+  ["field", "JSON field", "customer.id=7"],
+  ["key", "Key", "text or 0xff00"],
+  ["header", "Header", "name=value"],
+  ["partition", "Partition", "all"],
+  ["from", "From", "offset, 2h or time"],
+  ["to", "Before", "2026-01-31 12:00"],
+];
+/** @type {Record<string, number>} */
+const UNIT_MS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
+
+/** @type {{key: string, results: Results} | undefined} */
+let current;
+
+export function closeSearch() {
+  current?.results.close();
+  current = undefined;
+}
+
+/**
+ * The parameter for one end of a range: an offset, a duration such as `90m` (ago), or a time, by default in the local zone.
+ * @type {(name: string, text: string) => import("./types.js").Query}
+ */
+function bound(name, text) {
+  if (!text) return {};
+  if (/^\d+$/.test(text)) return { [`${name}_offset`]: text };
+  const [, number, unit] = /^(\d+) ?([smhd])$/.exec(text) ?? [];
+  // Date.parse guesses at other forms, and reads a date alone as UTC.
+  const [, date, clock = "00:00"] = /^(\d{4}-\d\d-\d\d)(?:[ T](.+))?$/.exec(text) ?? [];
+  const ms = unit ? Math.max(0, Date.now() - Number(number) * UNIT_MS[unit]) : date ? Date.parse(`${date}T${clock}`) : NaN;
+  if (Number.isNaN(ms)) throw new RangeError(`Cannot read "${text}". Use an offset, a duration such as 90m or 2d, or a time such as 2026-01-31 12:00.`);
+  return { [`${name}_ms`]: ms };
+}
+
+/** @param {URLSearchParams} address */
+const isFiltered = (address) => FILTERS.some(([name]) => name !== "partition" && address.get(name));
+
+/**
+ * By default, only the unfiltered records of a topic are live.
+ * @param {URLSearchParams} address
+ */
+const isLive = (address) => address.get("order") !== "oldest" && (address.has("live") ? address.get("live") === "on" : address.has("topic") && !isFiltered(address));
+
+/**
+ * The results for an address. The search starts again unless only its presentation has changed.
+ * @param {URLSearchParams} address
+ */
+function resultsFor(address) {
+  const values = ["search", "topic", "order", ...FILTERS.map(([name]) => name)].map((name) => address.get(name) ?? "");
+  if (current?.key === JSON.stringify(values) && !current.results.isOutdated) return current.results;
+
+  closeSearch();
+  const [pattern, topic, order, contains, field, key, header, partition, from, to] = values;
+  const query = { topics: pattern.trim() || topic, contains, field, key, header, partition, ...bound("from", from.trim()), ...bound("to", to.trim()) };
+  current = { key: JSON.stringify(values), results: new Results(query, order === "oldest", () => {}) };
+  current.results.run();
+  return current.results;
+}
+
+/** @param {SubmitEvent} event */
+function submit(event) {
+  event.preventDefault();
+  const values = [...new FormData(/** @type {HTMLFormElement} */ (event.target))].map(([name, value]) => [name, `${value}`]);
+  const address = addressWith(Object.fromEntries(values));
+  closeSearch();
+  document.getElementById("results")?.replaceChildren();
+  if (address === location.hash) dispatchEvent(new Event("hashchange"));
+  else location.assign(address);
+}
+
+/** @param {URLSearchParams} address */
+function form(address) {
+  const inputs = [...(address.has("search") ? [["search", "Topics", "name or prefix-*"]] : []), ...FILTERS].map(([name, label, placeholder]) => {
+    const input = h("input", { name, placeholder, value: address.get(name) ?? "", required: name === "search", pattern: name === "partition" && "[0-9]{1,9}" });
+    return h("label", { class: `input-${name}` }, label, input);
+  });
+  // An address with only a pattern does not start the search, so the form adds the order.
+  const order = h("input", { type: "hidden", name: "order", value: address.get("order") ?? "newest" });
+  const attributes = { id: "search", role: "search", "aria-label": "Search records", autocomplete: "off", autocapitalize: "none", spellcheck: "false" };
+  return h("form", { ...attributes, "data-key": "form", onsubmit: submit }, inputs, order, h("button", { class: "primary" }, "Search"));
+}
+
+/** @type {(results: Results, address: URLSearchParams) => string} */
+function progress({ scan, isRunning, isPaused }, address) {
+  const { searched, remaining, isDone, problems } = scan;
+  const part = `${count(searched)} of about ${plural(searched + remaining, "offset")}.`;
+  if (isRunning) return scan.partitions === undefined ? "Searching…" : `Searching: ${part}`;
+  if (isLive(address)) return isPaused ? "Paused while you read." : "New records appear at the top.";
+  return isDone ? `Searched ${problems.length === 0 ? "all " : ""}${plural(searched, "offset")}.` : `Stopped after ${part}`;
+}
+
+/** @type {(records: import("./records.js").TopicRecord[], chosen: string[]) => Element} */
+function columnMenu(records, chosen) {
+  const found = [...new Set(records.flatMap((record) => [...fields(record).keys()]))].slice(0, FIELDS_OFFERED);
+  const choices = [...new Set([...found, ...chosen])].sort().map((path) => {
+    const toggle = () => {
+      const paths = new Set(new URLSearchParams(location.hash.slice(1)).getAll("column"));
+      if (!paths.delete(path)) paths.add(path);
+      location.replace(addressWith({ column: [...paths] }));
+    };
+    return button(path, toggle, { "aria-pressed": `${chosen.includes(path)}`, "data-key": path });
+  });
+  return menu("Columns", choices.length > 0 ? h("div", { class: "choices" }, choices) : "These records have no JSON fields.");
+}
+
+/** @type {(query: import("./types.js").Query, status: Status) => string} */
+function searchCommand(query, status) {
+  const { topics, partition, contains, field, key, header } = query;
+  const [from, to] = ["from", "to"].map((end) => (`${end}_ms` in query ? new Date(Number(query[`${end}_ms`])).toISOString() : query[`${end}_offset`]));
+  return command(status, "consume", [`${topics}`], { partition, contains, field, key, header, from: from ?? "", to: to ?? "latest", output: "json" });
+}
+
+/** @type {(results: Results, address: URLSearchParams, columns: Element) => Element} */
+function toolbar(results, address, columns) {
+  const { scan, isRunning } = results;
+  const isOldestFirst = address.get("order") === "oldest";
+  const stop = () => {
+    results.isRunning = false;
+    results.draw();
+  };
+  const isShort = results.canContinue && scan.records.length <= results.skip + PAGE_ROWS;
+  const orders = [h("option", { value: "newest" }, "Newest first"), h("option", { value: "oldest", selected: isOldestFirst }, "Oldest, by partition")];
+  return h(
+    "div",
+    { class: "toolbar", "data-key": "toolbar" },
+    h(
+      "div",
+      null,
+      (isFiltered(address) || !isLive(address)) && h("strong", null, `Found ${plural(scan.records.length, "record")}`),
+      h("span", { class: "muted", role: "status" }, progress(results, address)),
+      isRunning ? button("Stop", stop) : isShort && button("Continue", () => results.turnTo(results.skip)),
+    ),
+    !isOldestFirst && button("Live", () => location.replace(addressWith({ live: isLive(address) ? "off" : "on" })), { class: "live", "aria-pressed": `${isLive(address)}`, "data-key": "live" }),
+    h("select", { "aria-label": "Order", "data-key": "order", onchange: () => location.assign(addressWith({ order: isOldestFirst ? "newest" : "oldest" })) }, orders),
+    columns,
+    results.download ? button("Cancel the download", () => results.endDownload()) : button("Download", () => results.saveAll()),
+  );
+}
+
+/**
+ * What the results lack.
+ * @param {Results} results
+ */
+function warnings({ scan, round, hasGaps, isAtLimit, skip }) {
+  const gaps = [...new Set([...scan.problems, ...(round?.problems ?? [])].map(({ topic, partition, reason }) => `${topic}-${partition} was not searched to its end: ${reason}`))];
+  return [
+    (round ?? scan).partitions === 0 && "No topic that you may read has this name and partition. In a pattern, * means any text.",
+    scan.denied.length > 0 && `Not searched, because they need the permission Read: ${scan.denied.join(", ")}.`,
+    ...gaps.slice(0, GAPS_SHOWN),
+    gaps.length > GAPS_SHOWN && `Neither were ${plural(gaps.length - GAPS_SHOWN, "more partition")}.`,
+    hasGaps && "The live view could not read all new records. Turn it off and search again for a list without gaps.",
+    isAtLimit && skip + PAGE_ROWS >= scan.records.length && "The page keeps no more records. Search for a range of time, or use the command.",
+  ].filter(Boolean);
+}
+
+/** @type {(results: Results, address: URLSearchParams, status: Status) => Element} */
+function resultSection(results, address, status) {
+  const { scan, skip, open } = results;
+  const records = scan.records.slice(skip, skip + PAGE_ROWS);
+  const paths = address.getAll("column");
+  const notes = warnings(results);
+  /** @param {import("./records.js").TopicRecord} record */
+  const toggle = (record) => {
+    if (!open.delete(record)) open.add(record);
+    results.draw();
+  };
+  const pages = [
+    h("span", { class: "muted" }, `${count(skip + 1)} to ${count(skip + records.length)}`),
+    pageButton("Previous", skip > 0, () => results.turnTo(skip - PAGE_ROWS)),
+    pageButton("Next", scan.records.length > skip + PAGE_ROWS, () => results.turnTo(skip + PAGE_ROWS)),
+  ];
+  return h(
+    "div",
+    { id: "results", "data-key": "results" },
+    !(results.error && scan.partitions === undefined) && toolbar(results, address, columnMenu(records, paths)),
+    results.error !== "" && h("p", { class: "problem", role: "alert" }, results.error),
+    results.downloadNote !== "" && h("p", { role: "status" }, results.downloadNote),
+    notes.map((text) => h("p", { class: "problem warning" }, text)),
+    records.length > 0 && recordTable(records, { paths, hasTopics: address.has("search"), open, toggle }),
+    records.length === 0 && scan.isDone && notes.length === 0 && empty(isFiltered(address) ? "No record matches." : "There are no records."),
+    scan.records.length > PAGE_ROWS && h("div", { class: "pages", "data-key": "pages" }, pages),
+    commandLine("The same in a terminal", searchCommand(scan.query, status)),
+  );
+}
+
+/**
+ * The form and the results. Each call starts a round of the live tail.
+ * @type {import("./types.js").View}
+ */
+export function searchSection(address, status) {
+  if (address.has("search") && [...address].length === 1) return form(address);
+  try {
+    const results = resultsFor(address);
+    results.draw = () => {
+      const shown = document.getElementById("results");
+      if (shown) show(shown, resultSection(results, address, status));
+    };
+    if (isLive(address)) results.follow();
+    return [form(address), resultSection(results, address, status)];
+  } catch (error) {
+    if (!(error instanceof RangeError)) throw error;
+    return [form(address), h("p", { class: "problem", role: "alert" }, error.message)];
+  }
+}
+
+/** @type {import("./types.js").View} */
+export const searchView = (address, status) => [heading(viewLink("Topics", { topics: "" }), "Search records"), searchSection(address, status)];
