@@ -62,8 +62,10 @@ def test_it_searches_the_partitions_of_all_brokers(page):
     assert found_keys(page) == [f"k{number}" for number in reversed(range(7, ORDERS, 1000))]
     search(page, field="id")
     page.get_by_text("field: expected PATH=VALUE").wait_for()
-    search(page, field="", **{"from": "yesterday"})
-    page.get_by_text('Cannot read "yesterday"').wait_for()
+    search(page, field="", **{"from": "01/02/2026"})
+    page.get_by_text("write 2026-01-02 or 2026-02-01").wait_for()
+    search(page, **{"from": "@1769860800"})
+    page.get_by_text("for seconds, write @1769860800000").wait_for()
     search(page, **{"from": "1h"})
     page.get_by_text("Searched all 0 offsets.").wait_for()
     search(page, partition="0", **{"from": "3000"})

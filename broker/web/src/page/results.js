@@ -2,7 +2,7 @@
 
 import { count, plural } from "./format.js";
 import { nameOf } from "./records.js";
-import { NewestFirst, OldestFirst, reasonOf } from "./scan.js";
+import { NewestFirst, OldestFirst, readTerms, reasonOf } from "./scan.js";
 import { PAGE_ROWS } from "./tables.js";
 
 /** The limits of what a search or a download keeps in the browser. */
@@ -47,6 +47,11 @@ export class Results {
    * @type {NewestFirst | undefined}
    */
   round;
+  /**
+   * The warnings about the form. Until they are known, the scan's query has the range as the user has typed it.
+   * @type {string[] | undefined}
+   */
+  doubts;
   #isBusy = false;
   #isFollowing = false;
   #isClosed = false;
@@ -76,6 +81,13 @@ export class Results {
     return this.open.size > 0 || this.skip > 0;
   }
 
+  async #readForm() {
+    if (this.doubts) return;
+    const { range, doubts } = await readTerms(this.scan.query);
+    Object.assign(this.scan.query, range, { from: "", to: "" });
+    this.doubts = doubts;
+  }
+
   /** Searches until the page is full. */
   async run() {
     this.isRunning = true;
@@ -84,6 +96,7 @@ export class Results {
     this.#isBusy = true;
     this.error = "";
     try {
+      await this.#readForm();
       while (this.isRunning && this.canContinue && this.scan.records.length <= this.skip + PAGE_ROWS) {
         await this.scan.step();
         if (this.scan instanceof NewestFirst && this.scan.characters >= CHARACTERS_MAX) this.scan.finish();

@@ -16,6 +16,16 @@ const TIMEOUT_MS = 60_000;
  * @typedef {Range & {found: TopicRecord[], orderMs: number}} Source `found` waits for newer matches in other partitions.
  */
 
+/**
+ * The broker reads the form by the rules of the commands, and names what the user probably means differently.
+ * @type {(form: Query) => Promise<{range: Query, doubts: string[]}>}
+ */
+export async function readTerms({ topics, contains, field, key, header, from, to }) {
+  const terms = { contains, field, key, header, from, to };
+  if (!Object.values(terms).some(Boolean)) return { range: {}, doubts: [] };
+  return get("api/search/terms", { topics, ...terms, zone: Intl.DateTimeFormat().resolvedOptions().timeZone }, TIMEOUT_MS);
+}
+
 class Scan {
   /** @type {TopicRecord[]} */
   records = [];

@@ -22,8 +22,6 @@ const FILTERS = [
   ["from", "From", "offset, 2h or time"],
   ["to", "Before", "2026-01-31 12:00"],
 ];
-/** @type {Record<string, number>} */
-const UNIT_MS = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
 
 /** @type {{key: string, results: Results} | undefined} */
 let current;
@@ -31,21 +29,6 @@ let current;
 export function closeSearch() {
   current?.results.close();
   current = undefined;
-}
-
-/**
- * The parameter for one end of a range: an offset, a duration such as `90m` (ago), or a time, by default in the local zone.
- * @type {(name: string, text: string) => import("./types.js").Query}
- */
-function bound(name, text) {
-  if (!text) return {};
-  if (/^\d+$/.test(text)) return { [`${name}_offset`]: text };
-  const [, number, unit] = /^(\d+) ?([smhd])$/.exec(text) ?? [];
-  // Date.parse guesses at other forms, and reads a date alone as UTC.
-  const [, date, clock = "00:00"] = /^(\d{4}-\d\d-\d\d)(?:[ T](.+))?$/.exec(text) ?? [];
-  const ms = unit ? Math.max(0, Date.now() - Number(number) * UNIT_MS[unit]) : date ? Date.parse(`${date}T${clock}`) : NaN;
-  if (Number.isNaN(ms)) throw new RangeError(`Cannot read "${text}". Use an offset, a duration such as 90m or 2d, or a time such as 2026-01-31 12:00.`);
-  return { [`${name}_ms`]: ms };
 }
 
 /** @param {URLSearchParams} address */
@@ -67,7 +50,7 @@ function resultsFor(address) {
 
   closeSearch();
   const [pattern, topic, order, contains, field, key, header, partition, from, to] = values;
-  const query = { topics: pattern.trim() || topic, contains, field, key, header, partition, ...bound("from", from.trim()), ...bound("to", to.trim()) };
+  const query = { topics: pattern.trim() || topic, contains, field, key, header, partition, from: from.trim(), to: to.trim() };
   current = { key: JSON.stringify(values), results: new Results(query, order === "oldest", () => {}) };
   current.results.run();
   return current.results;
@@ -149,7 +132,7 @@ function toolbar(results, address, columns) {
     !isOldestFirst && button("Live", () => location.replace(addressWith({ live: isLive(address) ? "off" : "on" })), { class: "live", "aria-pressed": `${isLive(address)}`, "data-key": "live" }),
     h("select", { "aria-label": "Order", "data-key": "order", onchange: () => location.assign(addressWith({ order: isOldestFirst ? "newest" : "oldest" })) }, orders),
     columns,
-    results.download ? button("Cancel the download", () => results.endDownload()) : button("Download", () => results.saveAll()),
+    results.download ? button("Cancel the download", () => results.endDownload()) : results.doubts !== undefined && button("Download", () => results.saveAll()),
   );
 }
 
@@ -157,9 +140,10 @@ function toolbar(results, address, columns) {
  * What the results lack.
  * @param {Results} results
  */
-function warnings({ scan, round, hasGaps, isAtLimit, skip }) {
+function warnings({ doubts, scan, round, hasGaps, isAtLimit, skip }) {
   const gaps = [...new Set([...scan.problems, ...(round?.problems ?? [])].map(({ topic, partition, reason }) => `${topic}-${partition} was not searched to its end: ${reason}`))];
   return [
+    ...(doubts ?? []),
     (round ?? scan).partitions === 0 && "No topic that you may read has this name and partition. In a pattern, * means any text.",
     scan.denied.length > 0 && `Not searched, because they need the permission Read: ${scan.denied.join(", ")}.`,
     ...gaps.slice(0, GAPS_SHOWN),
@@ -195,7 +179,7 @@ function resultSection(results, address, status) {
     records.length > 0 && recordTable(records, { paths, hasTopics: address.has("search"), open, toggle }),
     records.length === 0 && scan.isDone && notes.length === 0 && empty(isFiltered(address) ? "No record matches." : "There are no records."),
     scan.records.length > PAGE_ROWS && h("div", { class: "pages", "data-key": "pages" }, pages),
-    commandLine("The same in a terminal", searchCommand(scan.query, status)),
+    results.doubts !== undefined && commandLine("The same in a terminal", searchCommand(scan.query, status)),
   );
 }
 
@@ -205,18 +189,14 @@ function resultSection(results, address, status) {
  */
 export function searchSection(address, status) {
   if (address.has("search") && [...address].length === 1) return form(address);
-  try {
-    const results = resultsFor(address);
-    results.draw = () => {
-      const shown = document.getElementById("results");
-      if (shown) show(shown, resultSection(results, address, status));
-    };
-    if (isLive(address)) results.follow();
-    return [form(address), resultSection(results, address, status)];
-  } catch (error) {
-    if (!(error instanceof RangeError)) throw error;
-    return [form(address), h("p", { class: "problem", role: "alert" }, error.message)];
-  }
+
+  const results = resultsFor(address);
+  results.draw = () => {
+    const shown = document.getElementById("results");
+    if (shown) show(shown, resultSection(results, address, status));
+  };
+  if (isLive(address)) results.follow();
+  return [form(address), resultSection(results, address, status)];
 }
 
 /** @type {import("./types.js").View} */
