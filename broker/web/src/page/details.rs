@@ -147,7 +147,7 @@ pub(super) fn group(
     let mut partitions: Vec<(i64, Value)> = Vec::with_capacity(positions.len());
     for ((topic, index), Position { member, readers, target, committed }) in positions {
         let member = member.filter(|_| !is_queue);
-        let lag = committed.as_ref().and_then(|commit| Some(view.lag(service, lookup, commit, now_ms)?.0));
+        let lag = committed.as_ref().and_then(|commit| view.lag_of(service, lookup, name, commit, now_ms));
         let records = lag.map_or(0, |lag| lag.records);
         if let Some(member) = member {
             let sum = lag_by_member.entry(member).or_insert(Some(0));
@@ -164,6 +164,7 @@ pub(super) fn group(
             "last_commit_ms": committed.as_ref().and_then(|committed| committed.time_ms),
             "end": view.log(&topic, index).map(|log| log.end),
             "lag": lag.map(|lag| lag.records),
+            "is_upper_bound": committed.as_ref().is_some_and(|commit| view.mark(name, commit).is_some()),
             "seconds": lag.and_then(|lag| lag.seconds),
         });
         partitions.push((records, row));

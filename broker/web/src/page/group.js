@@ -4,11 +4,11 @@ import { get } from "./api.js";
 import { chart } from "./chart.js";
 import { command, commandLine, commandMenu } from "./commands.js";
 import { answer, h, heading, tile, viewLink } from "./elements.js";
-import { atLeast, count, duration, perSecond } from "./format.js";
+import { count, duration, perSecond } from "./format.js";
 import { memberSection, PARTITION_COLUMNS, partitionSection } from "./members.js";
 import { queueView } from "./queue.js";
 import { numberColumn } from "./tables.js";
-import { levelOf, verdict } from "./verdicts.js";
+import { lagText, levelOf, verdict } from "./verdicts.js";
 
 /** @typedef {import("./types.js").Group} Group */
 
@@ -49,11 +49,11 @@ function partitionColumns(group) {
 }
 
 /** @param {import("./types.js").GroupRow} summary */
-const numbers = ({ lag, seconds, read, written, unknown_partitions: unknown }) =>
+const numbers = ({ lag, seconds, read, written, ...rest }) =>
   h(
     "dl",
     { class: "numbers" },
-    tile("Lag in records", atLeast(unknown === 0, lag ?? 0, count(lag))),
+    tile("Lag in records", lagText({ lag, ...rest })),
     tile("Oldest unread record", lag ? duration(seconds) : "–"),
     tile("Records written", written === null ? "–" : perSecond(written)),
     tile("Records committed", read === null ? "–" : perSecond(read)),
@@ -78,6 +78,7 @@ export async function groupView(address) {
     heading(viewLink("Groups", { groups: "" }), name, commands),
     summary && h("ul", { class: "answers" }, answer(levelOf(summary), `${verdict(summary, group.now_ms)}.`, details)),
     summary?.record_command && commandLine("Show the next record", `${summary.record_command} -b ${group.bootstrap_server ?? "HOST:PORT"}`),
+    summary?.endangered && h("p", null, `${summary.endangered}. To prevent that, list the topic in the group's setting consumer.earliest.topics.`),
     summary && numbers(summary),
     charts && h("div", { class: "charts" }, charts),
     memberSection("Members", MEMBER_COLUMNS, group, address),

@@ -2,9 +2,9 @@
 
 import { command, commandLine, commandMenu } from "./commands.js";
 import { empty, h, heading, link } from "./elements.js";
-import { atLeast, count, duration } from "./format.js";
+import { count, duration } from "./format.js";
 import { PAGE_ROWS, pagedTable, tableState } from "./tables.js";
-import { figures, JOB_STATES, levelOf, missingGroups, verdict } from "./verdicts.js";
+import { figures, JOB_STATES, lagText, levelOf, missingGroups, verdict } from "./verdicts.js";
 
 /**
  * @typedef {import("./types.js").GroupRow} GroupRow
@@ -29,7 +29,7 @@ export const verdictColumns = (name) => [
 /** @type {Column[]} */
 const GROUP_COLUMNS = [
   ...verdictColumns("Group"),
-  { name: "Lag", sort: "lag", style: "number", cell: (group) => atLeast(group.unknown_partitions === 0, group.lag ?? 0, count(group.lag)) },
+  { name: "Lag", sort: "lag", style: "number", cell: lagText },
   { name: "Members", sort: "members", style: "number", cell: (group) => count(group.members) },
   { name: "Topics", style: "wide", cell: topicLinks },
 ];

@@ -96,7 +96,7 @@ impl GroupRow {
         for commits in group.commits.chunk_by(|commit, next| commit.topic == next.topic) {
             let mut topic_lag = 0;
             for commit in commits {
-                let Some((lag, _)) = view.lag(service, lookup, commit, now_ms) else {
+                let Some(lag) = view.lag_of(service, lookup, &group.name, commit, now_ms) else {
                     row.unknown_partitions +=
                         usize::from(view.partition(&commit.topic, commit.index).is_some());
                     continue;
@@ -182,7 +182,9 @@ impl GroupRow {
     pub(super) fn rank(&self, order: GroupOrder) -> (Reverse<Option<i64>>, Option<Arc<str>>) {
         let jobs = |field: &str| self.jobs.as_ref()?.to_json(self.complete_lag()).pointer(field)?.as_i64();
         let number = match order {
-            GroupOrder::Attention => return (Reverse(Some(self.needs_attention().into())), None),
+            GroupOrder::Attention if self.needs_attention() => return (Reverse(Some(2)), None),
+            // Healthy groups are in the order of their names, so that their rows stay in place.
+            GroupOrder::Attention => Some(i64::from(self.is_catching_up() || self.is_unknown())),
             GroupOrder::Name => None,
             GroupOrder::Seconds => self.seconds.map(|seconds| seconds as i64),
             GroupOrder::Lag => self.lag,
@@ -233,6 +235,8 @@ impl GroupRow {
             "written": self.verdict.rates().map(|(_, written)| written),
             "cause": if self.has_stuck_dead_letters { "dead-letters" } else { self.verdict.verdict().name() },
             "why": self.verdict.explain(),
+            "endangered": self.verdict.explain_endangered(),
+            "is_upper_bound": self.verdict.topics.iter().any(|topic| !topic.before_marks.is_empty()),
             "wait_seconds": self.verdict.wait_seconds(),
             "record_command": self.verdict.record_command(),
             "problem": self.is_problem(),

@@ -2,7 +2,8 @@
 
 import { h, link, title } from "./elements.js";
 import { count, duration } from "./format.js";
-import { numberColumn, sortedTable } from "./tables.js";
+import { sortedTable } from "./tables.js";
+import { lagText } from "./verdicts.js";
 
 /** @typedef {import("./types.js").Group} Group */
 
@@ -10,7 +11,7 @@ import { numberColumn, sortedTable } from "./tables.js";
 export const PARTITION_COLUMNS = [
   { name: "Partition", value: (row) => `${row.topic}-${row.partition}`, cell: (row) => [link("topic", row.topic), `-${row.partition}`] },
   { name: "Behind", style: "number", value: (row) => row.seconds, cell: (row) => (row.lag ? duration(row.seconds) : "–") },
-  numberColumn("Lag", (row) => row.lag),
+  { name: "Lag", style: "number", value: (row) => row.lag, cell: lagText },
 ];
 
 /** @type {(name: string, columns: import("./tables.js").Column<import("./types.js").Member>[], group: Group, address: URLSearchParams) => unknown} */

@@ -288,6 +288,8 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
         let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
         view.add_group_topics(group_topics);
         view.problems = problems;
+        view.verdicts =
+            verdicts.into_iter().map(|verdict| (Arc::from(verdict.group_id.as_str()), verdict)).collect();
         view.troubled_queues = queue_problems.iter().map(|problem| problem.topic.clone()).collect();
         let schedules = schedules.ok();
         view.troubled_schedules = schedules
@@ -314,6 +316,7 @@ async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
             let measured =
                 if view.is_cluster() { rates.update(&view, previous_view, &local.0) } else { None };
             let mut lookup = record_times.start_scrape(&view.image);
+            let verdicts = std::mem::take(&mut view.verdicts);
             view.verdicts = histories.complete(&service, &view, &mut lookup, verdicts);
             let status = Arc::new(Status::read(
                 &service,

@@ -3,12 +3,12 @@
 import { get } from "./api.js";
 import { command, commandLine, commandMenu, problemBox } from "./commands.js";
 import { addressOf, addressWith, empty, h, heading, pill, tile, title, viewLink } from "./elements.js";
-import { atLeast, bytes, count, duration, plural } from "./format.js";
+import { bytes, count, duration, plural } from "./format.js";
 import { verdictColumns } from "./groups.js";
 import { searchSection } from "./search.js";
 import { numberColumn, sortedTable } from "./tables.js";
 import { trouble, written } from "./topics.js";
-import { missingGroups } from "./verdicts.js";
+import { lagText, missingGroups } from "./verdicts.js";
 
 /**
  * @typedef {import("./types.js").Topic} Topic
@@ -60,7 +60,7 @@ function groupsTab({ groups, missing_coordinators: coordinators }, address) {
   /** @type {import("./groups.js").Column[]} */
   const columns = [
     ...verdictColumns("Group"),
-    { name: "Lag in this topic", style: "number", value: (group) => group.topic_lag ?? null, cell: ({ unknown_partitions: unknown, topic_lag: lag = 0 }) => atLeast(unknown === 0, lag, count(lag)) },
+    { name: "Lag in this topic", style: "number", value: (group) => group.topic_lag ?? null, cell: (group) => lagText({ ...group, lag: group.topic_lag ?? null }) },
     numberColumn("Members", (group) => group.members),
     { name: "Kind", style: "word wide", value: (group) => (group.type === "share" ? "queue" : "consumer group") },
   ];

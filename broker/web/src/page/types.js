@@ -73,7 +73,8 @@
  *   name: string, type: string, members: number, topics: string[], topic_count: number, lag: Figure, topic_lag?: number,
  *   unknown_partitions: number, seconds: Figure, dead_letters: number, jobs: Jobs | null, lost_records: number,
  *   partitions_at_risk: number, partitions_beyond_end: number, last_commit_ms: Figure, read: Figure, written: Figure, cause: string,
- *   why: string, record_command: string | null, problem: boolean, unknown: boolean,
+ *   why: string, record_command: string | null, problem: boolean, unknown: boolean, endangered: string | null,
+ *   is_upper_bound: boolean,
  * }} GroupRow
  *
  * @typedef {{
@@ -87,7 +88,7 @@
  *
  * @typedef {{
  *   topic: string, partition: number, member: Figure, moves_to: Figure, readers: number, dead_letters: number, committed: Figure,
- *   last_commit_ms: Figure, end: Figure, lag: Figure, seconds: Figure,
+ *   last_commit_ms: Figure, end: Figure, lag: Figure, seconds: Figure, is_upper_bound: boolean,
  * }} Position
  *
  * @typedef {{

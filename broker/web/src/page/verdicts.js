@@ -45,6 +45,13 @@ export function levelOf(group) {
 export const verdict = (group, now) => [group.type === "share" && queueState(group).text, cause(group, now)].filter(Boolean).join(" ");
 
 /**
+ * The lag in records. Without a commit, it can include records that the group will never read.
+ * @param {{lag: number | null, is_upper_bound: boolean, unknown_partitions?: number}} row
+ */
+export const lagText = ({ lag, is_upper_bound: isUpperBound, unknown_partitions: unknown }) =>
+  lag && isUpperBound && !unknown ? `up to ${count(lag)}` : atLeast(!unknown, lag ?? 0, count(lag));
+
+/**
  * Which groups are missing.
  * @param {number[]} coordinators -1 means that some groups have none.
  */

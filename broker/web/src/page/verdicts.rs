@@ -25,16 +25,14 @@ const POINT_INTERVAL_MS: i64 = 60_000;
 pub(super) struct Histories(HashMap<Arc<str>, History>);
 
 impl Histories {
-    /// The verdicts on all groups of the view, given those that the coordinators have `sent`. May read from the disk.
+    /// The verdicts on all groups of the view, given those that the coordinators have sent. May read from the disk.
     pub(super) fn complete(
         &mut self,
         service: &Service,
         view: &View,
         lookup: &mut Lookup<'_>,
-        sent: Vec<GroupVerdict>,
+        mut verdicts: HashMap<Arc<str>, GroupVerdict>,
     ) -> HashMap<Arc<str>, GroupVerdict> {
-        let mut verdicts: HashMap<Arc<str>, _> =
-            sent.into_iter().map(|verdict| (verdict.group_id.as_str().into(), verdict)).collect();
         self.0.retain(|name, _| view.groups.contains_key(name) && !verdicts.contains_key(name));
         for (name, group) in &view.groups {
             verdicts.entry(Arc::clone(name)).or_insert_with(|| {

@@ -253,16 +253,41 @@ impl View {
         Some((Lag { records: lag.records.min(unfinished.unwrap_or(i64::MAX)), ..lag }, search.offset))
     }
 
+    /// In a partition without a commit: the offset before which the group may never read.
+    pub(super) fn mark(&self, group: &str, commit: &Commit) -> Option<i64> {
+        if commit.offset != NOT_COMMITTED {
+            return None;
+        }
+        self.verdicts.get(group)?.topics.iter().find(|topic| *topic.name == *commit.topic)?.mark(commit.index)
+    }
+
+    /// As [`View::lag`], but the seconds count from the group's mark, as in the metrics.
+    pub(super) fn lag_of(
+        &self,
+        service: &Service,
+        lookup: &mut Lookup<'_>,
+        group: &str,
+        commit: &Commit,
+        now_ms: i64,
+    ) -> Option<Lag> {
+        let (mut lag, _) = self.lag(service, lookup, commit, now_ms)?;
+        if let Some(offset) = self.mark(group, commit) {
+            lag.seconds = self.lag(service, lookup, &Commit { offset, ..commit.clone() }, now_ms)?.0.seconds;
+        }
+        Some(lag)
+    }
+
     /// Finds the first unread records in the partitions that this broker does not have, starting with the largest lag. Only
     /// offsets that have changed since the `previous` view need a request.
     pub(super) async fn search_remote(&mut self, service: &Service, previous: Option<&Self>) {
         let mut unread = Vec::new();
         for group in self.groups.values() {
             let remote = group.commits.iter().filter(|commit| !self.is_in_sync(&commit.topic, commit.index));
-            let behind = remote.filter_map(|Commit { topic, index, offset, .. }| {
+            let behind = remote.filter_map(|commit| {
+                let Commit { topic, index, .. } = commit;
+                let offset = self.mark(&group.name, commit).unwrap_or(commit.offset);
                 let (id, log) = (self.image.topics.by_name(topic)?.id, self.log(topic, *index)?);
-                Some((id, *index, log.start.max(*offset)..log.end))
-                    .filter(|(.., offsets)| !offsets.is_empty())
+                Some((id, *index, log.start.max(offset)..log.end)).filter(|(.., offsets)| !offsets.is_empty())
             });
             // Without markers, the search only finds the age, for which each group's largest lag is enough.
             if has_transactions(&self.image) {
