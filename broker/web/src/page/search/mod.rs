@@ -266,12 +266,17 @@ impl Search {
                 (Arc::clone(&self.filter), offsets.clone(), RECORDS_MAX - step.records.len());
             let schemas = step.schemas.clone().of_topic(topic);
             let limits = Limits { records: room, decompressed_bytes_max, deadline };
-            let (records, position) =
-                service.compute(move || select(&filter, &schemas, index, &batches, range, &limits)).await?;
+            let work = move || {
+                let mut records = Vec::new();
+                let position = select(&filter, &schemas, index, &batches, range, &limits, &mut records);
+                (records, position)
+            };
+            let (records, position) = service.compute(work).await;
             step.records.extend(records.into_iter().map(|mut record| {
                 record["topic"] = topic.into();
                 record
             }));
+            let position = position?;
             step.searched += position - std::mem::replace(&mut offsets.start, position);
             if step.records.len() == RECORDS_MAX || Instant::now() >= deadline {
                 break;
@@ -325,7 +330,7 @@ struct Limits {
     deadline: Instant,
 }
 
-/// The records that match, and the offset after the last one that was compared. Decompresses.
+/// Adds the records that match, also those before a failure, and returns the offset after the last one that was compared. Decompresses.
 fn select(
     filter: &Filter,
     schemas: &ReadableSchemas,
@@ -333,9 +338,10 @@ fn select(
     batches: &[(Batch, Visibility)],
     offsets: Range<i64>,
     limits: &Limits,
-) -> Result<(Vec<Value>, i64), Failure> {
+    records: &mut Vec<Value>,
+) -> Result<i64, Failure> {
     // Without batches, compaction has removed the rest.
-    let (mut records, mut position) = (Vec::new(), offsets.end);
+    let mut position = offsets.end;
     let mut decoder = schemas.decoder_for_people();
     for (batch, visibility) in batches {
         if !batch.header.attributes.is_control() {
@@ -350,7 +356,7 @@ fn select(
                     records.push(record_json(index, &batch.header, *visibility, &record, &decoded));
                 }
                 if records.len() == limits.records || decoder.is_exhausted() {
-                    return Ok((records, record.offset + 1));
+                    return Ok(record.offset + 1);
                 }
             }
         }
@@ -359,5 +365,5 @@ fn select(
             break;
         }
     }
-    Ok((records, position))
+    Ok(position)
 }
