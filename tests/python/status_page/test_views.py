@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import json
+import os
 import random
 import re
 import shlex
+import socket
 import subprocess
+import threading
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from harness.broker import Broker
+from harness.jobs import queues
 from harness.paths import MILLRACE
+from harness.ports import free_port
 from harness.waiting import until
 from records.support import START_MS, Commands, allow, avro_record, secure
 
@@ -30,7 +35,7 @@ KEYS = "#records td.key"
 
 @pytest.fixture(scope="module")
 def shop(browser: Browser, new_broker: Callable[..., Broker]) -> Commands:
-    return Commands(new_broker("page-views", **SETTINGS).start())
+    return Commands(new_broker("page-views", **SETTINGS, **{"http.api.listen": f"127.0.0.1:{free_port()}"}).start())
 
 
 @pytest.fixture
@@ -189,11 +194,15 @@ def test_a_live_tail_filters_pauses_and_follows_added_partitions(page: Page, sho
     wait_for_texts(page, KEYS, ["3", "1"])
     assert page.locator(".problem").count() == 0
 
+    # A burst that needs several steps leaves no gap.
     page.locator(".unfold").first.click()
-    produce(shop, "live", ({"key": f"k{number}", "value": "error", "partition": 0} for number in range(3000)))
+    produce(shop, "live", ({"key": f"k{number}", "value": "error", "partition": 0} for number in range(330)))
     page.locator(".unfold").first.click()
-    page.get_by_text("could not read all new records").wait_for()
-    assert page.locator(KEYS).first.inner_text() == "k2999"
+    newest_first = [*(f"k{number}" for number in range(329, -1, -1)), "3", "1"]
+    for first in range(0, len(newest_first), 50):
+        if first:
+            page.get_by_role("button", name="Next").click()
+        wait_for_texts(page, KEYS, newest_first[first : first + 50])
 
 
 @pytest.mark.parametrize("name", ["-it's $(echo 支付)  <img src=x>", "tab\tand \\' end"])
@@ -250,6 +259,18 @@ def test_every_view_fits_a_phone_and_offers_commands_that_exist(page: Page, shop
     page.goto("/#topic=missing")
     page.get_by_text("This topic does not exist.").wait_for()
     assert page.inner_text("main") == ""
+
+
+def test_a_queue_lists_its_workers_by_host_and_process(page: Page, shop: Commands, request: pytest.FixtureRequest) -> None:
+    queue = queues.Queue(queues.Client(f"http://{shop.broker.overrides['http.api.listen']}"), "thumbnails")
+    queue.send("job")
+    worker = queues.Worker([queue], lambda job: None)
+    thread = threading.Thread(target=worker.run)
+    thread.start()
+    request.addfinalizer(thread.join)
+    request.addfinalizer(worker.stop)
+    page.goto("/#group=thumbnails")
+    wait_for_texts(page, "[aria-label=Workers] tbody th", [f"{socket.gethostname()}-{os.getpid()}"])
 
 
 def test_counts_settings_records_and_schedules_obey_acls(page: Page, new_broker: Callable[..., Broker]) -> None:

@@ -66,12 +66,13 @@ export function groupsView(address, status) {
   const { isQueues, columns, find, state } = listOf(address);
   const name = isQueues ? "Queues" : "Consumer groups";
   const missing = missingGroups(status.groups.missing_coordinators);
-  const start = command(status, "consume", ["TOPIC"], { [isQueues ? "queue" : "group"]: "NAME" });
+  const start = isQueues ? command(status, "queues create", ["NAME"], { topic: "TOPIC" }) : command(status, "consume", ["TOPIC"], { group: "NAME" });
+  const label = isQueues ? "Create a queue" : "Start a consumer";
   const none = find
     ? empty(`No ${isQueues ? "queue" : "group"} has "${find}" in its name or in those of its topics.`)
-    : empty(`There are no ${name.toLowerCase()} that you may describe.`, commandLine("The first consumer creates one:", start));
+    : empty(`There are no ${name.toLowerCase()} that you may describe.`, commandLine(label, start));
   return [
-    heading(null, name, commandMenu({ "List the groups and queues": command(status, "groups list"), "Start a consumer": start })),
+    heading(null, name, commandMenu({ "List the groups and queues": command(status, "groups list"), [label]: start })),
     missing !== "" && h("p", { class: "problem warning" }, missing),
     status.groups.found > 0 ? pagedTable(name, columns, status.groups, state) : !missing && none,
   ];

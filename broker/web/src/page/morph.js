@@ -1,6 +1,6 @@
 // Updates the page by changing only what differs, so that focus, selection, typed text and scroll positions survive.
 
-const HANDLERS = ["onclick", "onchange", "onsubmit"];
+const HANDLERS = ["onclick", "onchange", "onsubmit", "onpointermove", "onkeyup"];
 
 /** @param {Node | null} node */
 const keyOf = (node) => (node instanceof Element ? node.getAttribute("data-key") : null);

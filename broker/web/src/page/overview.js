@@ -25,7 +25,7 @@ function groupsAnswer({ behind, catching_up: catchingUp, unknown, total, missing
   const unsure = [unknown > 0 && `The progress of ${plural(unknown, "group")} is not known.`, missingGroups(missing)].filter(Boolean).join(" ");
   /** @param {number} groups */
   const are = (groups) => `${plural(groups, "group")} ${groups === 1 ? "is" : "are"}`;
-  if (behind) return answer("warning", `${are(behind)} behind.`, unsure || `${plural(total, "group")} in all`);
+  if (behind) return answer("warning", `${are(behind)} behind.`, unsure || (total > 1 && `Of ${count(total)} groups and queues`));
   if (catchingUp) return answer("", `${are(catchingUp)} catching up.`, unsure);
   if (unsure) return answer("", "It is not known whether groups are behind.", unsure);
   return total ? answer("good", "No group is behind.", plural(total, "group")) : answer("", "There are no consumer groups.");

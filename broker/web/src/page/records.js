@@ -150,9 +150,9 @@ export function fields(record) {
 
 /**
  * @param {TopicRecord[]} records
- * @param {{paths: string[], hasTopics: boolean, open: Set<TopicRecord>, toggle: (record: TopicRecord) => void}} options
+ * @param {{paths: string[], hasTopics: boolean, open: Set<TopicRecord>, toggle: (record: TopicRecord) => void, touch: () => void}} options
  */
-export function recordTable(records, { paths, hasTopics, open, toggle }) {
+export function recordTable(records, { paths, hasTopics, open, toggle, touch }) {
   const hasKeys = records.some((record) => record.key !== null);
   const names = ["Time", ...(hasTopics ? ["Topic"] : []), "Partition", "Offset", ...(hasKeys ? ["Key"] : []), ...paths, "Value"];
   const rows = records.map((record) => {
@@ -169,5 +169,5 @@ export function recordTable(records, { paths, hasTopics, open, toggle }) {
     return h("tbody", { class: "record", "data-key": nameOf(record) }, h("tr", null, cells), details);
   });
   const head = h("thead", null, h("tr", null, names.map((name) => h("th", { scope: "col" }, name))));
-  return h("div", { class: "table", id: "records", "data-key": "records" }, h("table", { "aria-label": "Records" }, head, rows));
+  return h("div", { class: "table", id: "records", "data-key": "records", onpointermove: touch, onkeyup: touch }, h("table", { "aria-label": "Records" }, head, rows));
 }

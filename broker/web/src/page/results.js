@@ -11,6 +11,7 @@ const CHARACTERS_MAX = 100_000_000;
 /** A live tail keeps this number of records. In each round, it leaves out what it cannot search in this time. */
 const LIVE_RECORDS_MAX = 1000;
 const LIVE_ROUND_MS = 2000;
+const TOUCH_PAUSE_MS = 2000;
 
 /** @typedef {import("./records.js").TopicRecord} TopicRecord */
 
@@ -33,6 +34,8 @@ export class Results {
   skip = 0;
   /** @type {Set<TopicRecord>} */
   open = new Set();
+  /** When the pointer or the focus has last moved in the rows. */
+  touchedMs = 0;
   isRunning = false;
   error = "";
   /** Whether the live tail has left out records. */
@@ -78,7 +81,7 @@ export class Results {
 
   /** The rows stay in place while the user reads. */
   get isPaused() {
-    return this.open.size > 0 || this.skip > 0;
+    return this.open.size > 0 || this.skip > 0 || Date.now() - this.touchedMs < TOUCH_PAUSE_MS;
   }
 
   async #readForm() {
@@ -126,7 +129,7 @@ export class Results {
     const round = new NewestFirst(scan.query, (this.round ?? scan).ends);
     const deadline = Date.now() + LIVE_ROUND_MS;
     try {
-      while (!this.#isClosed && !round.isDone && round.records.length < LIVE_RECORDS_MAX && Date.now() < deadline) await round.step();
+      while (!this.#isClosed && !round.isDone && round.records.length <= PAGE_ROWS && Date.now() < deadline) await round.step();
       if (!this.isPaused && [...scan.unlisted].some((partition) => !round.unlisted.has(partition))) this.isOutdated = true;
       else if (!this.isPaused) this.#prepend(round);
     } catch (error) {
@@ -143,6 +146,13 @@ export class Results {
     this.hasGaps ||= !round.isDone || round.hasFailedRead;
     this.round = round;
     this.error = "";
+    if (!round.isDone && round.records.length > PAGE_ROWS) {
+      // The new records fill the page, so the rest can wait until the user turns it.
+      round.includeEarlier();
+      this.scan = round;
+      this.hasGaps = this.#isCut = false;
+      return;
+    }
     round.finish();
 
     const kept = Math.max(LIVE_RECORDS_MAX, scan.records.length);

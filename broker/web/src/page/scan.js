@@ -81,6 +81,11 @@ export class NewestFirst extends Scan {
    */
   #later = [];
   #skipsLater = true;
+  /**
+   * The offsets that are left to an earlier scan.
+   * @type {Range[]}
+   */
+  #earlier = [];
   hasFailedRead = false;
   /**
    * The partitions whose offsets are not known.
@@ -110,6 +115,11 @@ export class NewestFirst extends Scan {
     this.isDone = this.#sources.length === 0;
   }
 
+  /** Lets an unfinished scan of new records continue with all older ones. */
+  includeEarlier() {
+    this.#later = [...this.#later, ...this.#earlier.splice(0)];
+  }
+
   /** Ends the scan, and releases the matches that it has. */
   finish() {
     for (const source of this.#sources) source.end = source.start;
@@ -129,6 +139,7 @@ export class NewestFirst extends Scan {
       const key = `${topicId}:${partition}`;
       const seen = this.ends.get(key) ?? 0;
       this.#add({ topic, partition, start: Math.max(start, seen), end });
+      if (start < seen) this.#earlier.push({ topic, partition, start, end: Math.min(seen, end) });
       this.ends.set(key, end);
     }
   }

@@ -176,7 +176,7 @@ function resultSection(results, address, status) {
     results.error !== "" && h("p", { class: "problem", role: "alert" }, results.error),
     results.downloadNote !== "" && h("p", { role: "status" }, results.downloadNote),
     notes.map((text) => h("p", { class: "problem warning" }, text)),
-    records.length > 0 && recordTable(records, { paths, hasTopics: address.has("search"), open, toggle }),
+    records.length > 0 && recordTable(records, { paths, hasTopics: address.has("search"), open, toggle, touch: () => (results.touchedMs = Date.now()) }),
     records.length === 0 && scan.isDone && notes.length === 0 && empty(isFiltered(address) ? "No record matches." : "There are no records."),
     scan.records.length > PAGE_ROWS && h("div", { class: "pages", "data-key": "pages" }, pages),
     results.doubts !== undefined && commandLine("The same in a terminal", searchCommand(scan.query, status)),
