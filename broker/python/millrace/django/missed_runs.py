@@ -16,6 +16,7 @@ from millrace.queues import ApiError, Job, Queue, Schedule, ScheduledJob
 from millrace.queues.attempts import logger
 
 # Of the run that has started last: its planned time, that of the first run that it does not cover, and when it has started.
+# The planned time of the previous winner follows, because that run may still be waiting to read its claim.
 CLAIM_HEADER = "millrace-last-run"
 # Longer than a worker needs from reading a claim to storing its own.
 RACE_SECONDS = 1
@@ -45,13 +46,14 @@ def _claim(schedule: Schedule, job_id: str, planned: datetime, sent: datetime) -
         if stored is None:
             break
         claim = (stored.headers.get(CLAIM_HEADER) or b"").decode(errors="replace").split()
-        winner, first_uncovered, started = map(parse_time, claim if len(claim) == 3 else [None] * 3)
+        winner, first_uncovered, started, previous = map(parse_time, claim if len(claim) == 4 else [None] * 4)
         if started and first_uncovered and planned < first_uncovered:
             # A run that was sent after that start is a dead letter that a user has sent back.
-            return planned == winner or sent > started
+            return planned in (winner, previous) or sent > started
 
         if number > 0 or first_uncovered in (None, planned):
-            annotate(schedule, stored, CLAIM_HEADER, f"{planned.isoformat()} {stored.at.isoformat()} {datetime.now(timezone.utc).isoformat()}")
+            times = [planned, stored.at, datetime.now(timezone.utc), winner or planned]
+            annotate(schedule, stored, CLAIM_HEADER, " ".join(map(datetime.isoformat, times)))
         if planned == first_uncovered:
             break
         time.sleep(RACE_SECONDS)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 import threading
+import traceback
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from importlib import import_module
@@ -13,6 +14,7 @@ from millrace.django.framework import TaskResult
 from millrace.queues import TimeLimitExceeded
 
 FLUSH_SECONDS = 1
+TEXT_BYTES_MAX = 20_000
 _TRACE = "opentelemetry.trace"
 _NO_SPAN = nullcontext()
 
@@ -62,15 +64,24 @@ def _span(operation: str, kind: str, result: TaskResult[..., Any]) -> Iterator[N
         "messaging.message.id": result.id,
     }
 
-    with trace.get_tracer("millrace").start_as_current_span(name, kind=trace.SpanKind[kind], attributes=attributes) as span:
+    # The SDK would not record a `TimeLimitExceeded`, and drops a whole batch of spans if a status is not valid UTF-8.
+    span = trace.get_tracer("millrace").start_span(name, kind=trace.SpanKind[kind], attributes=attributes)
+    with trace.use_span(span, end_on_exit=True, record_exception=False, set_status_on_exception=False):
         try:
             yield
         except BaseException as error:
-            # The SDK records only an `Exception`.
-            if not isinstance(error, Exception):
-                span.record_exception(error)
-                span.set_status(trace.StatusCode.ERROR, type(error).__name__)
+            details = {
+                "exception.type": type(error).__qualname__,
+                "exception.message": _text(traceback.format_exception_only(error)),
+                "exception.stacktrace": _text(traceback.format_exception(error)),
+            }
+            span.add_event("exception", details)
+            span.set_status(trace.StatusCode.ERROR, type(error).__qualname__)
             raise
+
+
+def _text(lines: list[str]) -> str:
+    return "".join(lines).strip().encode(errors="backslashreplace")[:TEXT_BYTES_MAX].decode(errors="ignore")
 
 
 def _flush_before_kill() -> None:

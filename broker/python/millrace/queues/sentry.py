@@ -23,6 +23,9 @@ class _Report:
     failure: BaseException | str | None = None
 
     def process(self, event: dict[str, Any], hint: Mapping[str, Any]) -> dict[str, Any] | None:
+        # Version 3 would replace a name in the scope with that of the task's last query.
+        if event.get("type") is None:
+            event["transaction"] = self.name
         if self.failure is None:
             return event
         if "log_record" in hint and hint["log_record"].name in _LOGGERS:
@@ -68,7 +71,6 @@ def _isolated(report: _Report) -> Iterator[None]:
         isolated.set_tag("task", report.name)
         isolated.set_context("job", report.details)
         isolated.add_event_processor(report.process)
-        report.sdk.Scope.get_current_scope().set_transaction_name(report.name, source="task")
 
         token = _report.set(report)
         try:
