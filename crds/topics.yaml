@@ -58,7 +58,7 @@ spec:
                     minimum: 1
                     type: integer
                   lagPerPartition:
-                    description: Records of lag for each partition before partitions are added. The lag is that of the group that is furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do not count, because they need no more partitions to grow. The group must have a member for each partition, lag in most partitions, and advance in them. One step at most doubles the partitions.
+                    description: Records of lag for each partition before partitions are added. The lag is that of the group that is furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do not count, because they need no more partitions to grow. The group must have a member for each partition, lag in most partitions, advance in them, and still fall behind. One step at most doubles the partitions.
                     format: int64
                     minimum: 1
                     type: integer

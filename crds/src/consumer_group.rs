@@ -334,6 +334,7 @@ pub struct ConsumerGroupStatus {
     /// spec.maxLag. Both are Unknown while a partition cannot be read, for example without a leader.
     /// KeepingUp: records are committed in time; its reason is the verdict.
     /// StartKnown: partitions without a commit are read from their first record.
+    /// AutoscalingBlocked: exists while the replicas stay as they are, because a rebalance could skip records.
     /// Stalled: exists while a partition does not advance; it is named PartitionStalled if Helm or Flux manages
     /// the resource. RecordsAtRisk: exists while retention is about to
     /// delete unread records, or a commit is beyond the end of its partition.

@@ -149,7 +149,7 @@ pub struct TopicAutoscaling {
     /// Records of lag for each partition before partitions are added. The lag is that of the group that is
     /// furthest behind in the topic, among groups with members and a ConsumerGroup resource. Share groups do
     /// not count, because they need no more partitions to grow. The group must have a member for each
-    /// partition, lag in most partitions, and advance in them. One step at most doubles the partitions.
+    /// partition, lag in most partitions, advance in them, and still fall behind. One step at most doubles the partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1))]
     pub lag_per_partition: Option<i64>,

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use millrace_crds::GroupAutoscaling;
+use millrace_protocol::groups::GroupVerdict;
 
 use super::scale::Size;
 use crate::kafka::groups::{GroupObservation, STABLE};
@@ -27,6 +28,8 @@ pub struct Recommendations {
     /// The last result.
     decided: Option<i32>,
     by_rate: RateRule,
+    /// Whether [`Self::hold`] has overruled the last result.
+    pub(super) is_held: bool,
     /// How the last reconcile left the Deployment; `None` if that is uncertain.
     pub(super) applied: Option<Size>,
 }
@@ -67,7 +70,16 @@ impl Recommendations {
         };
 
         let replicas = self.stabilize(spec, group, current, wanted, now);
+        self.is_held = false;
         *self.decided.insert(replicas)
+    }
+
+    /// Replaces the last result by the current size, because a rebalance could skip records. The limits and the first member
+    /// still apply.
+    pub(super) fn hold(&mut self, spec: &GroupAutoscaling, current: i32) -> i32 {
+        let replicas = current.clamp(spec.min_replicas.unwrap_or(1).max(1), spec.max_replicas);
+        self.is_held = self.decided.replace(replicas).is_some_and(|wanted| wanted.max(1) != replicas);
+        replicas
     }
 
     /// Applies the limits and the stabilization window to a recommendation.
@@ -122,6 +134,18 @@ fn members_for_lag(lag_per_replica: i64, group: &GroupObservation) -> i32 {
         members = partitions.div_ceil(partitions / members.min(partitions));
     }
     i32::try_from(members).unwrap_or(i32::MAX)
+}
+
+/// Leaves out the records that a partition without a commit already had when the group began to read it.
+pub(super) fn count_from_marks(group: &mut Cow<'_, GroupObservation>, verdict: &GroupVerdict) {
+    for topic in verdict.topics.iter().filter(|topic| !topic.before_marks.is_empty()) {
+        let positions =
+            group.to_mut().positions.iter_mut().filter(|(partition, _)| *partition.topic == *topic.name);
+        for (partition, position) in positions.filter(|(_, position)| position.committed.is_none()) {
+            position.start =
+                topic.mark(partition.partition).unwrap_or(0).max(position.start).min(position.end);
+        }
+    }
 }
 
 /// Keeps only the fullest of the partitions whose start is unknown, so that together they need one member. The members may have

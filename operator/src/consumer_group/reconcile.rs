@@ -15,7 +15,7 @@ use millrace_metadata::acls::ResourceKind;
 use millrace_metadata::config::PATIENCE;
 use tokio::sync::Semaphore;
 
-use super::autoscale::{Recommendations, limit_unknown_starts};
+use super::autoscale::{Recommendations, count_from_marks, limit_unknown_starts};
 use super::reset::{self, ResetState};
 use super::scale::{Size, set_replicas, size};
 use super::start::{self, START_UNKNOWN};
@@ -27,15 +27,15 @@ use super::{busy_workers, config, initialize, verdict, warnings};
 use crate::api::error::ReconcileError;
 use crate::api::finalizer;
 use crate::conditions::{
-    CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY, RECORDS_AT_RISK, RECORDS_LOST,
-    STALLED, START_KNOWN, find, find_warning, has, replace_condition,
+    AUTOSCALING_BLOCKED, CONSUMER_REFUSED, DEAD_LETTERS_READY, LAGGING, OFFSETS_RESET, READY,
+    RECORDS_AT_RISK, RECORDS_LOST, STALLED, START_KNOWN, find, find_warning, has, is_true, replace_condition,
 };
 use crate::controller::RESYNC_PERIOD;
 use crate::entity::{EntityReconciler, EntityResource};
 use crate::index::{Claim, Claims, KafkaEntity, ReconcileQueue, ResourceIndex};
 use crate::kafka::configs::ConfigChange;
 use crate::kafka::groups::{self, GroupObservation, GroupQuery};
-use crate::kafka::monitor::{ClusterMonitor, now_ms};
+use crate::kafka::monitor::{ClusterMonitor, Judgement, now_ms};
 use crate::problem::Problem;
 use crate::resource::{ObjectKey, is_deleted};
 
@@ -135,13 +135,16 @@ impl EntityResource for ConsumerGroup {
         let start = reconciler.protect_start(monitor, group, &mut observation).await?;
         let start_known = start.as_ref().map(|start| start.status);
         let mut readable = monitor.readable(&observation);
+        if let Some(judgement) = &judgement {
+            count_from_marks(&mut readable, &judgement.verdict);
+        }
         let scales_by_lag = group.autoscaling.as_ref().is_some_and(|spec| spec.target_seconds.is_none());
         if scales_by_lag && group.topics.is_none() {
             limit_unknown_starts(&mut readable);
         }
         // The status shows the lag even if the Deployment cannot be scaled.
         let (mut desired_replicas, mut failure) = (reconciler.status.desired_replicas, None);
-        match reconciler.scale(monitor.admin(), group, &readable, reset.as_ref(), start_known).await {
+        match reconciler.scale(monitor, group, &readable, reset.as_ref(), start_known).await {
             Ok((desired, rejection)) => (desired_replicas, problem) = (desired, problem.or(rejection)),
             Err(error) => failure = Some(error),
         }
@@ -162,6 +165,14 @@ impl EntityResource for ConsumerGroup {
             &reconciler.status.conditions,
             START_KNOWN,
             start,
+            input.generation,
+        );
+        let blocked = judgement.as_ref().and_then(|judgement| reconciler.autoscaling_blocked(judgement));
+        replace_condition(
+            &mut status.conditions,
+            &reconciler.status.conditions,
+            AUTOSCALING_BLOCKED,
+            blocked,
             input.generation,
         );
         verdict::add(&mut status, &reconciler.status, judgement.as_ref());
@@ -411,6 +422,17 @@ impl EntityReconciler<'_, ConsumerGroup> {
         self.with_scaling(|scaling| scaling.capacity(self.status.member_capacity))
     }
 
+    fn autoscaling_blocked(&self, judgement: &Judgement) -> Option<Condition> {
+        let is_held = self.controller.scaling.lock().get(&self.key)?.is_held;
+        let (topic, partition, offsets) = judgement.verdict.endangered().next().filter(|_| is_held)?;
+        let message = format!(
+            "the group has no commit in {topic}:{partition}, so a rebalance could skip its records from offset {}; wait for the \
+             commit, or choose the start with offsetReset",
+            offsets.start
+        );
+        Some(is_true(AUTOSCALING_BLOCKED, START_UNKNOWN, message))
+    }
+
     /// Warns if the size that the operator has just replaced came from another client.
     async fn warn_if_overridden(&self, deployment: &str, applied: Option<Size>, found: &Size) {
         let has_changed =
@@ -430,7 +452,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
     /// Scales the Deployment. Returns the desired number of replicas, and the problem if it cannot be scaled.
     async fn scale(
         &self,
-        admin: &Admin,
+        monitor: &ClusterMonitor,
         group: &ValidatedGroup,
         observation: &GroupObservation,
         reset: Option<&ResetState>,
@@ -459,8 +481,18 @@ impl EntityReconciler<'_, ConsumerGroup> {
         };
         let current = found.replicas;
 
-        let mut desired =
-            self.with_scaling(|scaling| scaling.update(spec, observation, current, Instant::now()));
+        // Before the first commit, it is unknown whether the group reads the records that are older than itself.
+        let judgement = monitor.judgement(&group.id);
+        let has_commit = observation.counted().any(|(_, position)| position.committed.is_some());
+        let is_lag_unknown =
+            start_known == Some(ConditionStatus::False) && (judgement.is_none() || !has_commit);
+        let may_skip = start_known != Some(ConditionStatus::True)
+            && judgement.is_some_and(|judgement| judgement.verdict.endangered().next().is_some());
+        let mut desired = self.with_scaling(|scaling| {
+            let wanted =
+                (!is_lag_unknown).then(|| scaling.update(spec, observation, current, Instant::now()));
+            wanted.filter(|_| !may_skip).unwrap_or_else(|| scaling.hold(spec, current))
+        });
         match start_known {
             // The first member waits for the decision, because it could skip records.
             Some(ConditionStatus::Unknown) if !observation.exists() => desired = desired.min(current),
@@ -483,7 +515,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
         if stop.is_some() {
             desired = 0;
         } else if group.is_share && desired < current {
-            let busy = busy_workers::protect(client, admin, &group.id, &deployment).await;
+            let busy = busy_workers::protect(client, monitor.admin(), &group.id, &deployment).await;
             desired = desired.max(busy.unwrap_or(current).min(current).min(spec.max_replicas));
         }
 
@@ -536,7 +568,7 @@ impl EntityReconciler<'_, ConsumerGroup> {
         if is_lagging(&self.status) && find(&status.conditions, LAGGING).is_some_and(is_within) {
             self.event("CaughtUp", format!("the group is {lag} records behind")).await;
         }
-        for type_ in [CONSUMER_REFUSED, STALLED, RECORDS_AT_RISK, RECORDS_LOST] {
+        for type_ in [AUTOSCALING_BLOCKED, CONSUMER_REFUSED, STALLED, RECORDS_AT_RISK, RECORDS_LOST] {
             if let Some(warning) = find_warning(&status.conditions, type_)
                 && find_warning(&self.status.conditions, type_).is_none()
             {

@@ -86,6 +86,8 @@ pub(crate) struct Subscriber {
     pub(crate) group: String,
     pub(crate) members: i32,
     pub(crate) verdict: Verdict,
+    /// Whether a rebalance could skip records in any of its topics.
+    pub(crate) may_skip: bool,
     /// Whether its coordinator starts it at the first record of an added partition.
     pub(crate) reads_added_partitions: bool,
     /// By number.
@@ -362,6 +364,11 @@ impl ClusterMonitor {
             let mut judged = group.verdict.latest.iter().flat_map(|latest| &latest.verdict.topics);
             let judged = judged.find(|judged| judged.name == topic);
             Some(Subscriber {
+                may_skip: group
+                    .verdict
+                    .latest
+                    .iter()
+                    .any(|latest| latest.verdict.endangered().next().is_some()),
                 verdict: judged.map(|judged| judged.verdict()).unwrap_or_default(),
                 group: id.clone(),
                 members: seen.members,

@@ -77,6 +77,16 @@ impl EntityReconciler<'_, Topic> {
             );
             return Err(Problem::new("StartUnknown", message).into());
         }
+        if let Some(subscriber) =
+            subscribers.iter().find(|subscriber| subscriber.may_skip && subscriber.members > 0)
+        {
+            let message = format!(
+                "a rebalance of group {} could skip records in partitions without a commit; see its condition StartKnown",
+                subscriber.group
+            );
+            return Err(Problem::new("StartUnknown", message).into());
+        }
+
         // Only the next measurement shows whether the step has helped: with one partition, a frequent key looks like any lag.
         expansion.partitions =
             expansion.partitions.min(by_bytes(spec, &load).max(partitions.saturating_mul(2)));

@@ -220,6 +220,26 @@ def test_each_backlog_keeps_its_own_member_when_the_topic_grows(kafka: KafkaName
     kafka.kubectl(f"delete consumergroup/{name} deployment/{name}")
 
 
+def test_autoscaling_waits_while_a_rebalance_would_skip_records(kafka: KafkaNamespace) -> None:
+    kafka.apply(topic("older", partitions=2))
+    kafka.wait_ready("topic/older", deadline_s=DEADLINE_S)
+    produce(kafka, "older", range(40))
+    deploy(kafka, "younger", "older", 1, SLOW.replace("consumer.poll(0.2)", "(record := consumer.poll(0.2))").replace("time.sleep(0.1)", "print(record.value(), flush=True); time.sleep(0.1)"))
+    until("the member has both partitions", lambda: kafka.shell.try_run(f"kubectl -n {kafka.name} exec main-broker-0 -- millrace groups describe younger").out.count("rdkafka") >= 2, DEADLINE_S, 1)
+    kafka.apply(group("younger", topics=["older"], autoscaling={**scaled("younger"), "maxReplicas": 2, "lagPerReplica": 100}))
+    wait_status(kafka, "consumergroup younger", verdict="no-offsets")
+
+    # The client reads one backlog after the other.
+    produce(kafka, "older", range(1000, 1800))
+    kafka.wait_condition("consumergroup younger", "AutoscalingBlocked", "True", "StartUnknown", DEADLINE_S)
+    assert kafka.get("deployment younger")["spec"]["replicas"] == 1
+
+    wait_status(kafka, "consumergroup younger", members=2, lagRecords=0)
+    assert {int(number) for number in re.findall(r'"message": (\d+)', kafka.kubectl("logs --selector app=younger --tail=-1"))} == set(range(1000, 1800))
+    assert kafka.condition("consumergroup younger", "AutoscalingBlocked") == {}
+    kafka.kubectl("delete consumergroup/younger deployment/younger")
+
+
 def test_keys_keep_their_order_or_the_late_group_is_named(kafka: KafkaNamespace, operator: Namespace) -> None:
     order = {"producerRefreshSeconds": 2}
     kafka.apply(topic("accounts", partitions=2, keepKeyOrder=order))
