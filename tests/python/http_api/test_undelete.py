@@ -60,6 +60,11 @@ class Node(Api):
     def consume(self, group: str = "Büro", options: str = "--from-beginning") -> list[str]:
         return sorted(self.command(f"consume jobs --group {group} --until-end {options}").split())
 
+    def run_member(self, protocol: str, directory: Path, reset: str = "earliest") -> Any:
+        """The values that a member of confluent-kafka reads, up to `end`."""
+        script = Path(__file__).with_name("undelete_member.py")
+        return run_python("confluent-kafka", script, protocol, directory, reset, bootstrap=self.broker.bootstrap).split()
+
     def delete(self) -> Any:
         """Returns the id of the topic."""
         [topic] = json.loads(self.command("topics describe jobs -o json"))
@@ -99,14 +104,14 @@ def test_a_running_worker_gets_only_the_unfinished_jobs(node: Node) -> None:
 @pytest.mark.long
 def test_running_members_read_each_record_once(node: Node, tmp_path: Path) -> None:
     require("confluent-kafka")
-    protocols, script = ["classic", "consumer"], Path(__file__).with_name("undelete_member.py")
+    protocols = ["classic", "consumer"]
 
     def await_members(state: str) -> None:
         until(f"the members have {state}", lambda: all((tmp_path / f"{name}-{state}").exists() for name in protocols))
 
     node.write(["first", "second"])
     with ThreadPoolExecutor() as pool:
-        members = [pool.submit(run_python, "confluent-kafka", script, name, tmp_path, bootstrap=node.broker.bootstrap) for name in protocols]
+        members = [pool.submit(node.run_member, name, tmp_path) for name in protocols]
         try:
             await_members("second")
             node.delete()
@@ -117,7 +122,20 @@ def test_running_members_read_each_record_once(node: Node, tmp_path: Path) -> No
         finally:
             for name in protocols:
                 (tmp_path / f"{name}-end").touch()
-    assert [member.result().split() for member in members] == [["first", "second", "end"]] * 2
+    assert [member.result() for member in members] == [["first", "second", "end"]] * 2
+
+
+@pytest.mark.long
+def test_a_group_skips_nothing_in_a_partition_without_a_commit(node: Node, tmp_path: Path) -> None:
+    require("confluent-kafka")
+    node.write(["end"])
+    assert node.run_member("classic", tmp_path) == ["end"]
+    (tmp_path / "classic-end").unlink()
+    node.write(["backlog", "end"], 1)
+
+    node.delete()
+    node.command("backup restore jobs")
+    assert node.run_member("classic", tmp_path, "latest") == ["backlog", "end"]
 
 
 @pytest.mark.long

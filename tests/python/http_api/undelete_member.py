@@ -11,7 +11,7 @@ consumer = Consumer({
     "bootstrap.servers": os.environ["KAFKA_BOOTSTRAP_SERVERS"],
     "group.id": protocol,
     "group.protocol": protocol,
-    "auto.offset.reset": "earliest",
+    "auto.offset.reset": sys.argv[3],
     "enable.auto.commit": False,
     "topic.metadata.refresh.interval.ms": 200,
 })
