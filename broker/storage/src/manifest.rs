@@ -56,7 +56,7 @@ pub struct Generation {
     pub last_batch: Option<LastBatch>,
     /// Whether the log has lost records that this generation has. It then expires only by the topic's retention.
     pub has_lost_records: bool,
-    /// How far the log was compacted at the first cleanup after that loss.
+    /// How far a replica can have compacted the log by the first cleanup after that loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleaned_at_loss: Option<i64>,
     /// The older entries. Each of these names a [`Page`], and has the sums and limits of its entries.

@@ -164,6 +164,8 @@ fn production_neither_copies_nor_serves_the_records_of_a_clone() {
     let clone = start_in(cloned.path(), &store, &[FAST]);
     run(&clone, "backup take-over --yes").unwrap();
     write_lines(&clone, "orders", "clone\n");
+    clone.create_topic("gone", &[]);
+    write_lines(&clone, "gone", "clone\n");
     offload(&clone, 1);
     drop(clone);
     let of_clone = format!("backup restore orders --as old --dry-run -o json --at @{}", now_ms());
@@ -182,6 +184,7 @@ fn production_neither_copies_nor_serves_the_records_of_a_clone() {
     run(&production, "backup take-over --yes").unwrap();
     offload(&production, 1);
     assert_eq!(read(&production), "common\nproduction\n");
+    assert!(run(&production, "backup restore gone").unwrap_err().contains("another copy of this cluster"));
     assert!(run(&production, &of_clone).unwrap().contains("another copy of this cluster"));
     for command in commands {
         run(&production, command).unwrap();

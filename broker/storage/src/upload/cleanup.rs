@@ -159,7 +159,7 @@ fn expire(manifest: &mut Manifest, oldest: &PointPartition, log: &Log, now_ms: O
     }
     let retention = &log.config().retention;
     for lost in manifest.generations.iter_mut().filter(|generation| generation.has_lost_records) {
-        lost.cleaned_at_loss.get_or_insert(log.first_dirty_offset());
+        lost.cleaned_at_loss.get_or_insert(log.active_segment_offset().max(log.cleaned_elsewhere()));
     }
     let is_past_retention = |generation: &Generation| {
         let entries = generation.pages.iter().chain(&generation.objects);

@@ -89,8 +89,8 @@ impl<'a> Wanted<'a> {
         Ok(Self { name, id, records: records.ok_or_else(malformed)? })
     }
 
-    pub(super) fn has_time(&self) -> bool {
-        matches!(self.records, Records::At(_))
+    pub(super) fn chooses_records(&self) -> bool {
+        self.records != Records::Whole
     }
 }
 

@@ -237,7 +237,7 @@ impl Restorer {
     }
 }
 
-/// Refuses records that another copy of the cluster may have written. A request for a time or a loss only gets a warning.
+/// Refuses records that another copy of the cluster may have written. A request that chooses its records only gets a warning.
 fn check_writer(
     backup: &Backup,
     is_owner: bool,
@@ -245,21 +245,22 @@ fn check_writer(
     selection: &Selection,
 ) -> Result<Option<String>, ApiError> {
     let point = match &selection.point {
-        Some(point) if selection.ends_at_point => Some(point.number),
         // After a take-over, the records of the other copy count as lost, and they outlast their points.
         _ if selection.loss.is_some() => Some(1),
-        _ => backup.cluster.newest.map(|newest| newest.number),
+        Some(point) => Some(point.number),
+        None => backup.cluster.newest.map(|newest| newest.number),
     };
     if is_owner && point.is_none_or(|number| !backup.cluster.has_inherited(number)) {
         return Ok(None);
     }
 
     let doubt = "another copy of this cluster has owned the backup, and may have written these records";
-    if wanted.has_time() || selection.loss.is_some() {
-        return Ok(Some(doubt.to_owned()));
+    if wanted.chooses_records() {
+        return Ok(Some(format!("{doubt}; check them and the offsets of groups before consumers start")));
     }
-    let remedy = if is_owner { "run millrace backup now" } else { "see millrace backup take-over" };
-    Err(invalid(format!("Not restored, because {doubt}. Choose a time before that with --at, or {remedy}.")))
+    Err(invalid(format!(
+        "Not restored, because {doubt}. Choose a time before that with --at, or accept them with --uploaded."
+    )))
 }
 
 /// For each partition, an offset up to which the restore has the records that groups have read.
