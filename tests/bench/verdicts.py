@@ -15,6 +15,7 @@ from collections import Counter
 from pathlib import Path
 
 import compare
+import processes
 import report
 import wire
 from scrape import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_COMMIT, PRODUCE, array, name, scrape
@@ -118,7 +119,9 @@ def main() -> None:
             for group in range(arguments.groups):
                 compare.wait_for(functools.partial(application.join, group), "loading the coordinator")
         cores = run_groups(applications, arguments.groups)
-        memory = [application.broker.resident_mib() for application in applications]
+        resident = [application.broker.resident_mib() for application in applications]
+        # The resident pages of the program's file depend on the page cache and on other features, and not on the groups.
+        memory = [processes.field(f"/proc/{application.broker.process.pid}/status", "RssAnon") / 1024 for application in applications]
 
         verdicts = Counter(re.findall(r'millrace_group_verdict{.*verdict="(.*)"}', scrape(applications[0].port).decode()))
         slow = len(range(0, arguments.groups, SLOW_EVERY))
@@ -129,7 +132,8 @@ def main() -> None:
     ratios = [ours / theirs for ours, theirs in pairs]
     rows = [
         [f"{arguments.groups:,} groups of {PARTITIONS} partitions", "Millrace", "baseline", "difference", "limit"],
-        ["resident memory, MiB", *(f"{mib:.1f}" for mib in [*memory, added_mib, ADDED_MIB_MAX])],
+        ["resident memory, MiB", *(f"{mib:.1f}" for mib in [*resident, resident[0] - resident[1]]), ""],
+        ["the same without the program's file", *(f"{mib:.1f}" for mib in [*memory, added_mib, ADDED_MIB_MAX])],
         ["share of a core, with the commits", *(f"{share:.2%}" for share in [*cores, added_cores, ADDED_CORES_MAX])],
         ["CPU time of a produced record, µs", *map(report.spread, zip(*pairs, strict=True)), f"{report.spread(ratios)} times", f"{PRODUCE_NOISE} times"],
     ]
