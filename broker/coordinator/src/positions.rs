@@ -67,7 +67,7 @@ impl TopicPositions<'_> {
         self.is_listed || index >= self.first_added || self.protecting_mark(index).is_some()
     }
 
-    /// `None` if the `auto.offset.reset` of a member decides, or has decided.
+    /// `None` if the `auto.offset.reset` of a member decides.
     #[must_use]
     pub fn position(&self, index: i32) -> Option<Position> {
         let (offset, commit_timestamp_ms) = match self.commit(index).filter(|commit| commit.offset >= 0) {
@@ -75,7 +75,7 @@ impl TopicPositions<'_> {
             None if self.is_group_deleted => return None,
             None if index >= self.first_added => (0, -1),
             None if self.is_listed => (-1, -1),
-            None => return None,
+            None => (self.protecting_mark(index)?.max(self.counted_from(index).unwrap_or(0)), -1),
         };
         let all = self.stored.map_or(&[][..], |stored| &stored.settled);
         let settled = all.binary_search_by_key(&index, |settled| settled.partition).ok().map(|at| &all[at]);
@@ -85,7 +85,7 @@ impl TopicPositions<'_> {
 
     /// The partitions that have a [`Position`].
     pub fn positions(&self) -> impl Iterator<Item = (i32, Position)> {
-        let first = if self.is_listed { 0 } else { self.first_added };
+        let first = if self.is_listed || self.follows_marks { 0 } else { self.first_added };
         let earlier = self.offsets.into_iter().flat_map(move |offsets| offsets.range(..first));
         let indexes = earlier.map(|(index, _)| *index).chain(first..self.topic.partition_count());
         indexes.filter_map(|index| Some((index, self.position(index)?)))

@@ -79,6 +79,12 @@ fn a_commit_protects_the_partitions_that_were_empty_unless_the_setting_is_off() 
 
     commit(&mut shard, "a", epoch, 55);
     assert_eq!(positions(&shard).describe().from_start, [3]);
+    let starts = BTreeMap::from([(1, 58), (3, 7)]);
+    assert_eq!(
+        positions(&shard).settle(&starts, &BTreeMap::new(), shard.now()).unwrap().1,
+        7,
+        "lost records"
+    );
     assert_eq!(endangered(&shard), [1]);
 
     shard.inner.set_reads_added_partitions(false);

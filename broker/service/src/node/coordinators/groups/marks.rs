@@ -75,11 +75,15 @@ impl Groups {
             self.leaders().offsets(&image, ids, LATEST, isolation, TIMEOUT)
         );
 
+        let is_in_sync = |(topic_id, index): PartitionId| {
+            let partition = image.topics.by_id(topic_id).and_then(|topic| topic.partition(index));
+            partition.is_some_and(|partition| partition.isr.contains(&self.config.load().node_id))
+        };
         let mut logs = Logs::new();
         for (id, start) in starts {
             let end = match ends.get(&id).copied() {
-                // As in `log_starts`.
-                Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
+                // As in `log_starts`. A new replica would make a full partition look empty.
+                Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) if is_in_sync(id) => {
                     self.partitions.replica(id.0, id.1).ok().map(|replica| replica.upper_bound(isolation))
                 }
                 listed => listed.and_then(Result::ok),
