@@ -122,11 +122,13 @@ def test_the_tutorial_works_as_written(reader):
 
 @pytest.mark.long
 @pytest.mark.parametrize("reader", ["example"], indirect=True)
-def test_the_consumers_survive_records_that_are_no_log_lines(reader: Reader) -> None:
+def test_the_consumers_survive_records_that_are_no_log_lines(reader: Reader, new_broker: Callable[[str], Broker]) -> None:
+    broker = new_broker("bad-records").start()
+    reader.ports["9092"] = broker.port
     reader.follow(TUTORIAL.read_text().partition("## Add partitions")[0])
     values = ["no JSON", "", None, "[1]", "{}", '{"level": 1, "message": {}}', r'{"level": "INFO", "message": "\ud800"}', "[" * 100_000]
     records = [*({"value": value} for value in values), {"value_hex": "ff00fe"}]
-    Commands(reader.example.broker).run("produce logss --format json", "".join(json.dumps(record) + "\n" for record in records))
+    Commands(broker).run("produce logss --format json", "".join(json.dumps(record) + "\n" for record in records))
 
     reader.orders = 1
     reader.place_orders(2)
