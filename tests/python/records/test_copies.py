@@ -85,6 +85,23 @@ def test_an_existing_target_that_keeps_less_is_named(single: Commands) -> None:
     assert single.run("topics copy forever shorter").stderr == ""
 
 
+def test_no_advice_changes_the_policy_of_a_target(single: Commands) -> None:
+    single.run("topics create events")
+    single.run("topics create states -c cleanup.policy=compact")
+    assert single.run("topics copy events states").stderr == "unlike the source, 'states' keeps only the last value of each key\n"
+    assert suggested(single.run("topics copy states events").stderr) == "config set topic events retention.ms=-1"
+
+
+def test_a_repeated_copy_still_names_its_gap(single: Commands) -> None:
+    copy = "topics copy holes holes-copy"
+    single.run("topics create holes")
+    single.run(copy)
+    single.run("produce holes", "a\nb\n")
+    single.run("topics trim holes --before 1 --yes")
+    single.error(copy)
+    assert "an earlier run could not read" in single.run(copy).stderr
+
+
 def test_a_continued_copy_warns_of_another_producer(single: Commands) -> None:
     copy = "topics copy stock stock-copy"
     single.run("topics create stock -c cleanup.policy=compact")
@@ -123,7 +140,7 @@ def test_a_file_is_loaded_again_when_all_its_records_are_deleted(single: Command
     single.run(load)
     if checkpoint == "released":
         [state] = tmp_path.glob("copy-*.json")
-        state.write_text(re.sub(r',"(caught_up_ms|written_end|has_other_producer)":\w+', "", state.read_text()))
+        state.write_text(re.sub(r',"(caught_up_ms|has_gaps|written_end|has_other_producer)":\w+', "", state.read_text()))
 
     single.run(f"produce {topic} --partition 2", "other\n")
     single.run(f"topics trim {topic}:0 --before latest --yes")

@@ -58,6 +58,13 @@ def test_a_queue_keeps_a_start_that_was_chosen(single: Commands) -> None:
     assert single.out("config get group late share.auto.offset.reset") == "latest\n"
 
 
+def test_a_second_queue_leaves_the_limit_of_the_first(single: Commands) -> None:
+    single.run("queues create both")
+    single.run("config set topic both retention.ms=-1")
+    assert "keeps its limit" in single.run("queues create second --topic both --backlog 1MiB").stderr
+    assert single.out("config get topic both backlog.max.bytes") == f"{1 << 30}\n"
+
+
 def test_a_queue_that_cannot_be_safe_is_refused_without_a_change(single: Commands) -> None:
     single.run("queues create taken")
     single.run("topics create table -c cleanup.policy=compact")

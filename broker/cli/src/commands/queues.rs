@@ -262,10 +262,16 @@ fn topic_change(
     wanted: &[(&str, &str)],
     screen: &mut Screen<'_>,
 ) -> Option<Change> {
-    // An existing topic may be larger than the default limit, and would refuse its producers at once.
-    let limit = args.backlog.or(existing.is_none().then_some(BACKLOG_BYTES)).map(|bytes| bytes.to_string());
     let mut wanted = wanted.to_vec();
     wanted.push(("retention.bytes", "-1"));
+    let owner = existing.and_then(|entries| value(entries, RETENTION_QUEUE));
+    if let Some(other) = owner.filter(|owner| !owner.is_empty() && *owner != args.queue.as_str()) {
+        screen.note(format!("'{name}' keeps its limit, which counts the unfinished jobs of '{other}'"));
+        return Change::alter(topic_resource(name), existing?, &wanted);
+    }
+
+    // An existing topic may be larger than the default limit, and would refuse its producers at once.
+    let limit = args.backlog.or(existing.is_none().then_some(BACKLOG_BYTES)).map(|bytes| bytes.to_string());
     wanted.extend(limit.as_deref().map(|limit| (BACKLOG_MAX_BYTES, limit)));
 
     let Some(existing) = existing else {

@@ -22,6 +22,9 @@ pub(super) struct Checkpoint {
     pub(super) partitions: BTreeMap<i32, Progress>,
     /// The start of the last run that read to the end of the source, or else of the first run.
     pub(super) caught_up_ms: Option<i64>,
+    /// A run has finished without some records of the source, which were deleted or unreadable.
+    #[serde(default)]
+    pub(super) has_gaps: bool,
 }
 
 impl Checkpoint {

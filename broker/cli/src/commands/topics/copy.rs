@@ -156,6 +156,9 @@ pub(super) async fn run(
     if let Some(warning) = tombstone_warning(&shape, &writer.checkpoint, &ranges) {
         screen.warn(warning);
     }
+    if writer.checkpoint.has_gaps {
+        screen.warn("the copy lacks records that an earlier run could not read");
+    }
     if !is_same_cluster {
         warn_of_groups(session, &topic.name, &args.target, &args.write.target_option, screen).await;
     }
@@ -186,6 +189,7 @@ pub(super) async fn run(
         }
     }
     let is_complete = scan.finish();
+    writer.checkpoint.has_gaps |= is_complete.is_err();
     selector.finish(shape.settings.is_compacted(), screen);
     let ends = ranges.iter().map(|(partition, range)| (partition.partition, range.end));
     let caught_up_ms = (args.source.to.0 == Position::Latest).then_some(started_ms);

@@ -69,20 +69,22 @@ impl SourceSettings {
         Ok(values)
     }
 
-    /// The source's `KEY=VALUE` for each setting by which an existing target deletes records earlier.
+    /// Whether an existing target is compacted, although the source is not.
+    pub(super) fn is_compacted_only_in(&self, target: &[ConfigEntry]) -> bool {
+        let compacts = value(target, "cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        compacts && self.get("cleanup.policy").is_some() && !self.is_compacted()
+    }
+
+    /// The higher limits, as `KEY=VALUE`, with which an existing target keeps records as long as the source. They never include
+    /// another `cleanup.policy`, which would delete the target's own records.
     pub(super) fn missing_in(&self, target: &[ConfigEntry]) -> Vec<String> {
-        let mut keys = vec!["cleanup.policy"];
-        if value(target, "cleanup.policy").is_some_and(|policy| policy.contains("delete")) {
-            keys.extend(["retention.bytes", "retention.ms"]);
-        }
-        // Without limits, the policy `delete` deletes nothing.
-        let unlimited = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
-        if unlimited.into_iter().all(|(key, expected)| value(target, key) == Some(expected)) {
+        if !value(target, "cleanup.policy").is_some_and(|policy| policy.contains("delete")) {
             return Vec::new();
         }
+        let source_deletes = self.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
 
-        let missing = keys.into_iter().filter_map(|key| {
-            let source = self.get(key)?;
+        let missing = ["retention.bytes", "retention.ms"].into_iter().filter_map(|key| {
+            let source = if source_deletes { self.get(key)? } else { "-1" };
             keeps_less(key, source, value(target, key)?).then(|| format!("{key}={source}"))
         });
         missing.collect()

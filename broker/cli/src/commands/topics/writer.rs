@@ -159,7 +159,7 @@ impl Writer {
         if matches!(origin, Origin::File(_)) && earlier.as_ref().is_some_and(Checkpoint::is_finished) {
             earlier = earlier.filter(|checkpoint| !checkpoint.is_deleted(&logs));
             screen.note(if earlier.is_some() {
-                "this file has already been loaded; to load it again, first delete all its records with `millrace topics trim`"
+                "this file has already been loaded; to load it again, pass --append and another --state-dir"
             } else {
                 "the records of an earlier load of this file have been deleted, so the load starts again"
             });
@@ -409,6 +409,9 @@ async fn prepare_target(
                 "run `millrace config set topic {name} message.timestamp.type=CreateTime{target_option}`"
             ),
         ));
+    }
+    if shape.settings.is_compacted_only_in(&settings) {
+        screen.note(format!("unlike the source, '{name}' keeps only the last value of each key"));
     }
     let missing = shape.settings.missing_in(&settings).join(" ");
     if !missing.is_empty() {
