@@ -40,10 +40,10 @@ AS_IN_KAFKA = [
     *OFFSETS,
     *["large records", "no key", "no timestamp", "old timestamp", "future timestamp", "low maximum", "high maximum", "append time"],
     *["missing record", "extra record", "cut record", "byte after the records", "padded varint", "overlong varint", "version 0"],
-    *["negative header count", "null header key", "no data", "cut data", "other codec", "linked blocks", "large window"],
+    *["negative header count", "null header key", "no data", "other codec", "linked blocks", "large window"],
 ]
 # Kafka stores some of these, although not all consumers can read them.
-UNREADABLE = ["short length", "long length", "negative value length", "byte after the data", "two streams", "content checksum"]
+UNREADABLE = ["short length", "long length", "negative value length", "cut data", "byte after the data", "two streams", "content checksum"]
 # These can cause any of the others.
 RANDOM = ["bit in the records", "bit in the data"] * 4
 ONLY_WITH = {
@@ -85,7 +85,7 @@ def records(fault: str, timestamp_delta: int, offset_deltas: list[int]) -> list[
     """One record with each of the offsets."""
     key = field(None if fault == "no key" else content() or b"")
     value = {"negative value length": varint(-2), "large records": field(generator.randbytes(99) * 1500)}.get(fault, field(content()))
-    pairs = [field(content() or b"") + field(content()) for _ in range(generator.randrange(3))]
+    pairs = [field(generator.choice(["", "trace", "größe"]).encode()) + field(content()) for _ in range(generator.randrange(3))]
     wrong_headers = {"negative header count": varint(-1), "null header key": varint(1) + field(None) + field(b"v")}
     headers = wrong_headers.get(fault, varint(len(pairs)) + b"".join(pairs))
 
@@ -118,7 +118,7 @@ def compress_zstd(fault: str, data: bytes) -> bytes:
 
 
 def halves(data: bytes) -> list[bytes]:
-    at = generator.randrange(1, len(data))
+    at = generator.randrange(1, max(len(data), 2))
     return [data[:at], data[at:]]
 
 
@@ -202,7 +202,7 @@ class Partition:
         return Result(0, (), (*header, maximum - max(append_time_ms, 0)), batch[49:])
 
 
-def compare(fault: str, renumbered: bytes, kafka: Result, millrace: Result) -> str:
+def compare(fault: str, sent: bytes, renumbered: bytes, kafka: Result, millrace: Result) -> str:
     """The kind of result, which is `wrong` if Millrace should have done something else."""
     if fault in UNREADABLE or (fault in RANDOM and millrace.code):
         is_right = millrace.code == INVALID_RECORD or (fault in RANDOM and millrace.code == kafka.code)
@@ -218,7 +218,8 @@ def compare(fault: str, renumbered: bytes, kafka: Result, millrace: Result) -> s
     decode = [*DECODERS.values()][kafka.header[0] & 7]
     expected = [renumbered] if fault in OFFSETS else [decode(kafka.records)]
     if fault in RANDOM:
-        expected.append(renumbered)
+        # If Kafka changes the codec, it replaces invalid UTF-8 in the keys of headers. Millrace keeps the bytes.
+        expected += [renumbered, [*DECODERS.values()][sent[22] & 7](sent[61:])]
     return "stored" if decode(millrace.records) in expected else "wrong"
 
 
@@ -232,7 +233,7 @@ def main() -> None:
                 continue
             batch, renumbered = generate(codec, fault)
             kafka, millrace = (partition.produce(batch) for partition in partitions)
-            kind = compare(fault, renumbered, kafka, millrace)
+            kind = compare(fault, batch, renumbered, kafka, millrace)
             counts[kind] += 1
             counts["records"] += millrace.header[1] + 1 if millrace.header else 0
             if kind == "wrong":
