@@ -234,14 +234,6 @@ impl ClientError {
                 "the broker may be starting or overloaded; if this persists, raise request.timeout.ms"
             }
             Self::RecordTooLarge { key, .. } => return Some(format!("raise {key}, or send smaller records")),
-            Self::Records { partition, error: RecordsError::Unreadable { last_offset, .. } } => {
-                let selection = format!("{}:{}", partition.topic, partition.partition);
-                let next = last_offset.saturating_add(1);
-                return Some(format!(
-                    "read the later records with `{selection} --from {next}`, or move a group there with `millrace groups \
-                     reset GROUP --topic {selection} --to {next}`"
-                ));
-            }
             Self::NoOffset { .. } | Self::OffsetOutOfRange { .. } => {
                 "set auto.offset.reset to earliest or latest, or commit an offset first"
             }

@@ -139,7 +139,7 @@ pub(crate) fn filter(
     let mut retained = Vec::with_capacity(body.refs().remaining().min(body.data.len()));
     let mut has_tombstone = false;
     for record in body.refs() {
-        let record = record?;
+        let record = record.map_err(|error| error.in_batch(header))?;
         // A marker expires like a tombstone. Its key is only its type.
         let is_marker = kind == BatchKind::UnusedMarker;
         let expires = is_marker || record.value.is_none();

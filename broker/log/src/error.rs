@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use millrace_protocol::records::RecordsError;
+use millrace_protocol::records::{RecordsError, UnreadableBatch};
 
 use crate::producers::DISTANCE_MAX;
 
@@ -229,7 +229,7 @@ impl LogError {
 
 impl From<RecordsError> for LogError {
     fn from(error: RecordsError) -> Self {
-        match *error.reason() {
+        match error {
             RecordsError::Magic(magic) => Self::UnsupportedFormat(magic),
             RecordsError::UnsupportedCodec(_) | RecordsError::UnknownCodec(_) => {
                 Self::UnsupportedCompression(error.to_string())
@@ -237,11 +237,14 @@ impl From<RecordsError> for LogError {
             RecordsError::InvalidBatch(_) | RecordsError::InvalidRecord(_) => {
                 Self::InvalidRecord(error.to_string())
             }
-            RecordsError::TooLarge { .. } if matches!(error, RecordsError::Unreadable { .. }) => {
-                Self::InvalidRecord(error.to_string())
-            }
             RecordsError::TooLarge { limit_bytes } => Self::DecompressedTooLarge(limit_bytes),
-            _ => Self::CorruptMessage(error),
+            error => Self::CorruptMessage(error),
         }
+    }
+}
+
+impl From<UnreadableBatch> for LogError {
+    fn from(batch: UnreadableBatch) -> Self {
+        Self::InvalidRecord(batch.to_string())
     }
 }

@@ -2,7 +2,7 @@
 
 use millrace_log::LogError;
 use millrace_protocol::ErrorCode;
-use millrace_protocol::records::RecordsError;
+use millrace_protocol::records::{RecordsError, UnreadableBatch};
 use millrace_storage::remote::RemoteError;
 
 /// An error code with details for the client.
@@ -29,12 +29,13 @@ impl Failure {
 
     /// The failure for invalid records.
     pub fn from_records(error: &RecordsError) -> Self {
-        let failure = Self::from(LogError::from(error.reason().clone()));
-        if matches!(error, RecordsError::Unreadable { .. }) {
-            Self::new(failure.code, error.to_string())
-        } else {
-            failure
-        }
+        Self::from(LogError::from(error.clone()))
+    }
+}
+
+impl From<UnreadableBatch> for Failure {
+    fn from(batch: UnreadableBatch) -> Self {
+        Self::new(Self::from_records(&batch.cause).code, batch.to_string())
     }
 }
 

@@ -166,12 +166,13 @@ def test_commands_name_a_stored_malformed_batch_and_the_way_past_it(millrace: Co
         assert done.stdout == "before\n"
         error = done.stderr
         assert named in error
-        assert "`old:0 --from 2`" in error
-        assert "groups reset GROUP --topic old:0 --to 2" in error
+        assert "consume old:0 --from 2" in error
+        assert "groups reset GROUP --topic old:0@1 --to 2" in error
     assert named in Commands(millrace.broker, ["--records"]).error(f"logs dump {segment}")
     assert values(millrace, "old:0 --from 2") == ["after"]
     assert millrace.out("consume old --to 1") == "before\n"
-    millrace.run("groups reset billing --topic old:0 --to 2 --yes")
+    millrace.run("groups reset billing --topic old:0 --to 1 --yes")
+    millrace.run("groups reset billing --topic old:0@1 --to 2 --yes")
     assert millrace.out("consume old --group billing --count 1") == "after\n"
 
     path = "/topics/old/partitions/0/records?offset="

@@ -5,8 +5,8 @@ use std::fmt;
 use std::path::Path;
 
 use clap::error::ErrorKind;
-use millrace_client::ClientError;
 use millrace_client::escape;
+use millrace_client::{ClientError, Consumer};
 use millrace_metadata::config::HELD_PARTITIONS;
 use millrace_protocol::ErrorCode;
 
@@ -73,6 +73,18 @@ impl Failure {
             }
             other => Self { message: format!("{context}: {other}"), ..other.into() },
         }
+    }
+
+    /// The error of a poll. For an unreadable batch, it has the offsets and the way past them.
+    pub(crate) fn of_poll(consumer: &Consumer, error: ClientError) -> Self {
+        let Some((partition, batch)) = consumer.unreadable_batch(&error) else { return error.into() };
+        let selection = format!("{}:{}", partition.topic, partition.partition);
+        let position = consumer.known_position(&partition).unwrap_or(batch.first_offset);
+        let next = batch.last_offset.saturating_add(1);
+        Self::new(format!("records of {partition}: {batch}")).hint(format!(
+            "read the later records with `millrace consume {selection} --from {next}`, or move a group that has stopped there \
+             with `millrace groups reset GROUP --topic {selection}@{position} --to {next}`"
+        ))
     }
 
     /// A file that cannot be read or written.

@@ -6,7 +6,6 @@ use indicatif::ProgressBar;
 use millrace_client::{
     ClientError, Consumer, ConsumerConfig, ConsumerRecord, IsolationLevel, OffsetSpec, TopicPartition,
 };
-use millrace_protocol::records::RecordsError;
 
 use super::failure::Failure;
 use super::holds::describe_holds;
@@ -92,18 +91,8 @@ impl<'a> Scan<'a> {
         screen: &mut Screen<'_>,
     ) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
         let bar = self.bar.clone();
-        self.read(|error| {
-            let ClientError::Records {
-                partition,
-                error: RecordsError::Unreadable { first_offset, last_offset, cause, .. },
-            } = &error
-            else {
-                return Err(error);
-            };
-            let batch = format!("the batch at offsets {first_offset} to {last_offset}");
-            bar.suspend(|| {
-                screen.warn(format!("{partition}: {batch} cannot be read ({cause}); continuing after it"))
-            });
+        self.read(|failure| {
+            bar.suspend(|| screen.warn(failure.message));
             Ok(())
         })
         .await
@@ -111,7 +100,7 @@ impl<'a> Scan<'a> {
 
     async fn read(
         &mut self,
-        mut on_unreadable: impl FnMut(ClientError) -> Result<(), ClientError>,
+        mut on_unreadable: impl FnMut(Failure) -> Result<(), Failure>,
     ) -> Result<Option<Vec<ConsumerRecord>>, Failure> {
         // `poll` does not yield while it has records, but signals and other tasks need this thread.
         tokio::task::yield_now().await;
@@ -126,23 +115,21 @@ impl<'a> Scan<'a> {
                     self.skip_deleted(partition, offset).await?;
                     Vec::new()
                 }
-                Err(
-                    ref error @ ClientError::Records {
-                        ref partition,
-                        error: RecordsError::Unreadable { first_offset, last_offset, .. },
-                    },
-                ) => {
+                Err(error) => {
+                    let Some((partition, batch)) = self.consumer.unreadable_batch(&error) else {
+                        return Err(error.into());
+                    };
                     // The consumer also reads beyond the end of a range.
-                    if let Some(range) = self.remaining.get(partition) {
-                        if first_offset < range.end {
-                            on_unreadable(error.clone())?;
+                    if let Some(range) = self.remaining.get(&partition) {
+                        if batch.first_offset < range.end {
+                            on_unreadable(Failure::of_poll(&self.consumer, error))?;
                             self.has_skipped_unreadable = true;
                         }
-                        self.consumer.seek(partition, last_offset.saturating_add(1))?;
+                        self.consumer.seek(&partition, batch.last_offset.saturating_add(1))?;
                     }
                     Vec::new()
                 }
-                records => records?,
+                Ok(records) => records,
             };
             records.retain(|it| self.remaining.get(&it.partition).is_some_and(|range| it.offset < range.end));
             if self.advance()? {

@@ -94,6 +94,8 @@ pub(crate) struct CompletedFetch {
     pub(super) partition: TopicPartition,
     /// The version of the position when it was requested.
     pub(super) version: u64,
+    /// The intact batch that could not be decompressed.
+    pub(super) unreadable: Option<BatchHeader>,
     batches: Batches,
     check_crcs: bool,
     /// Aborted transactions that start later; the next one is last. Brokers send them for `read_committed`.
@@ -126,6 +128,7 @@ impl CompletedFetch {
         Self {
             partition,
             version,
+            unreadable: None,
             batches: Batches::new(bytes),
             check_crcs,
             aborted_transactions: aborted,
@@ -153,7 +156,8 @@ impl CompletedFetch {
             let is_skipped = self.is_skipped(&batch)?;
             if !is_skipped && batch.header.next_offset() > *position {
                 let partition = self.partition.clone();
-                let body = batch.body(BATCH_BYTES_MAX).map_err(|error| error.in_batch(&batch.header))?;
+                let body =
+                    batch.body(BATCH_BYTES_MAX).inspect_err(|_| self.unreadable = Some(batch.header))?;
                 return Ok(Some(FetchedBatch { partition, body, first_offset: *position }));
             }
             *position = batch.header.next_offset().max(*position);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use millrace_protocol::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
 };
-use millrace_protocol::records::{BATCH_HEADER_BYTES, Records, RecordsError};
+use millrace_protocol::records::{BATCH_HEADER_BYTES, BatchHeader, Records, RecordsError, UnreadableBatch};
 use millrace_protocol::{ApiKey, ErrorCode};
 use tokio::time::Instant;
 use tracing::debug;
@@ -30,6 +30,8 @@ pub(super) struct Fetcher {
     /// The batch whose records are being returned.
     open: Option<OpenBatch>,
     brokers: HashMap<i32, Broker>,
+    /// The batch that has caused the latest [`ClientError::Records`].
+    unreadable: Option<(TopicPartition, UnreadableBatch)>,
 }
 
 #[derive(Debug, Default)]
@@ -276,7 +278,7 @@ impl Consumer {
             partition.leader_epoch = leader_epoch;
             if let Some(error) = failure {
                 partition.position = Position::At(next);
-                self.records_failed(batch.partition, error);
+                self.records_failed(batch.partition, error, Some(batch.body.header));
             } else if out.len() == max {
                 partition.position = Position::At(next);
                 self.fetcher.open = Some(OpenBatch { batch, records, version });
@@ -328,7 +330,8 @@ impl Consumer {
                     Ok(None) => {}
                     Err(error) => {
                         let partition = fetch.partition.clone();
-                        self.records_failed(partition, error);
+                        let header = fetch.unreadable;
+                        self.records_failed(partition, error, header);
                         return None;
                     }
                 }
@@ -337,8 +340,22 @@ impl Consumer {
         }
     }
 
+    /// The batch that has caused `error` in the latest poll, if it has a right checksum and unreadable records. To skip it, seek to
+    /// the offset after it.
+    #[must_use]
+    pub fn unreadable_batch(&self, error: &ClientError) -> Option<(TopicPartition, UnreadableBatch)> {
+        let ClientError::Records { partition, error } = error else { return None };
+        self.fetcher.unreadable.clone().filter(|(failed, batch)| failed == partition && batch.cause == *error)
+    }
+
     /// Reports corrupt records. They are not skipped: the next call fetches them again.
-    fn records_failed(&mut self, partition: TopicPartition, error: RecordsError) {
+    fn records_failed(
+        &mut self,
+        partition: TopicPartition,
+        error: RecordsError,
+        header: Option<BatchHeader>,
+    ) {
+        self.fetcher.unreadable = header.map(|header| (partition.clone(), error.clone().in_batch(&header)));
         if let Ok(Position::At(next)) = self.partitions.get(&partition).map(|known| known.position) {
             // A new version drops the fetched data.
             let _ = self.partitions.seek(&partition, Position::At(next));

@@ -256,7 +256,7 @@ impl Log {
                         .body(config.message.decompressed_max_bytes as usize)
                         .map_err(|error| error.in_batch(&batch.header))?;
                     for record in body.refs() {
-                        let record = record?;
+                        let record = record.map_err(|error| error.in_batch(&batch.header))?;
                         if let Some(key) = record.key.filter(|_| record.offset >= first_dirty_offset) {
                             map.put(key, record.offset);
                         }

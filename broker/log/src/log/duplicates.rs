@@ -20,8 +20,21 @@ const SEARCH_STEPS_MAX: usize = 256;
 /// Records are compared only up to this decompressed size.
 const COMPARED_BYTES_MAX: usize = 16 << 20;
 /// How the names of the headers begin that tracing libraries replace in a retry.
-const TRACING_HEADERS: [&str; 7] =
-    ["traceparent", "tracestate", "b3", "x-b3-", "uber-trace-id", "x-datadog-", "x_instana_"];
+const TRACING_HEADERS: [&str; 13] = [
+    "traceparent",
+    "tracestate",
+    "b3",
+    "x-b3-",
+    "uber-trace-id",
+    "x-datadog-",
+    "dd-pathway-",
+    "x_instana_",
+    "sentry-trace",
+    "baggage",
+    "sw8",
+    "elasticapm",
+    "newrelic",
+];
 const WARNING_PERIOD_MS: i64 = 10_000;
 
 impl Log {

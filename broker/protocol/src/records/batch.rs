@@ -54,15 +54,12 @@ impl Batch {
     /// Decompresses the records to at most `limit_bytes`.
     ///
     /// # Errors
-    /// [`RecordsError::TooLarge`] above the limit, and [`RecordsError::Unreadable`] for invalid data.
+    /// Those of [`decompress`].
     pub fn body(&self, limit_bytes: usize) -> Result<Body, RecordsError> {
         let payload = self.bytes.slice(BATCH_HEADER_BYTES..);
         let data = match self.header.attributes.compression()? {
             Compression::None => payload,
-            codec => decompress(codec, &payload, limit_bytes).map_err(|error| match error {
-                RecordsError::TooLarge { .. } => error,
-                _ => error.in_batch(&self.header),
-            })?,
+            codec => decompress(codec, &payload, limit_bytes)?,
         };
         Ok(Body { header: self.header, data })
     }

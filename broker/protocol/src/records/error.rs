@@ -62,40 +62,28 @@ pub enum RecordsError {
         /// Its error message.
         reason: String,
     },
-    /// The records of a batch cannot be decoded, but its header tells where a reader can continue.
-    #[error(
-        "the batch at offsets {first_offset} to {last_offset} cannot be read ({cause}); to skip it, continue at offset {}",
-        .last_offset.saturating_add(1)
-    )]
-    #[non_exhaustive]
-    Unreadable {
-        /// First offset of the batch.
-        first_offset: i64,
-        /// Last offset of the batch.
-        last_offset: i64,
-        /// What is wrong with the records.
-        cause: Box<RecordsError>,
-    },
 }
 
 impl RecordsError {
-    /// This error as [`RecordsError::Unreadable`], with the offsets of the batch that has caused it.
-    #[cold]
+    /// This error with the offsets of the batch that has caused it.
     #[must_use]
-    pub fn in_batch(self, header: &BatchHeader) -> Self {
-        if matches!(self, Self::Unreadable { .. }) {
-            return self;
-        }
-        Self::Unreadable {
-            first_offset: header.base_offset,
-            last_offset: header.last_offset(),
-            cause: Box::new(self),
-        }
+    pub fn in_batch(self, header: &BatchHeader) -> UnreadableBatch {
+        UnreadableBatch { first_offset: header.base_offset, last_offset: header.last_offset(), cause: self }
     }
+}
 
-    /// The error without the offsets of its batch.
-    #[must_use]
-    pub fn reason(&self) -> &Self {
-        if let Self::Unreadable { cause, .. } = self { cause } else { self }
-    }
+/// The records of a batch cannot be decoded, but its header tells where a reader can continue.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the batch at offsets {first_offset} to {last_offset} cannot be read ({cause}); the next batch begins at offset {}",
+    .last_offset.saturating_add(1)
+)]
+#[non_exhaustive]
+pub struct UnreadableBatch {
+    /// First offset of the batch.
+    pub first_offset: i64,
+    /// Last offset of the batch.
+    pub last_offset: i64,
+    /// What is wrong with the records.
+    pub cause: RecordsError,
 }

@@ -88,23 +88,32 @@ impl<'a> Iterator for Headers<'a> {
     }
 }
 
-/// Iterates over borrowed records, up to the first error. Bytes after the last record are an error. Each error
-/// is [`RecordsError::Unreadable`].
+/// Iterates over borrowed records, up to the first error. Bytes after the last record are an error.
 #[derive(Debug, Clone)]
 pub struct RecordRefs<'a> {
     rest: &'a [u8],
     remaining: i32,
-    header: &'a BatchHeader,
+    base_offset: i64,
+    last_offset_delta: i32,
     checks_offsets: bool,
+    base_timestamp: i64,
     append_time: Option<i64>,
 }
 
 impl<'a> RecordRefs<'a> {
     #[inline]
-    pub(super) fn new(header: &'a BatchHeader, data: &'a [u8]) -> Self {
+    pub(super) fn new(header: &BatchHeader, data: &'a [u8]) -> Self {
         let append_time = (header.attributes.timestamp_type() == TimestampType::LogAppendTime)
             .then_some(header.max_timestamp);
-        Self { rest: data, remaining: header.record_count.max(0), header, checks_offsets: true, append_time }
+        Self {
+            rest: data,
+            remaining: header.record_count.max(0),
+            base_offset: header.base_offset,
+            last_offset_delta: header.last_offset_delta,
+            checks_offsets: true,
+            base_timestamp: header.base_timestamp,
+            append_time,
+        }
     }
 
     pub(super) fn with_any_offsets(self) -> Self {
@@ -137,7 +146,7 @@ impl<'a> RecordRefs<'a> {
         let mut rest = record.get(1..).ok_or("empty record")?;
         let timestamp_delta = read_i64(&mut rest).ok_or("bad timestamp delta")?;
         let offset_delta = read_i32(&mut rest).ok_or("bad offset delta")?;
-        if (offset_delta < 0 || offset_delta > self.header.last_offset_delta) && self.checks_offsets {
+        if (offset_delta < 0 || offset_delta > self.last_offset_delta) && self.checks_offsets {
             return Err("offset delta outside the batch");
         }
         let key = take_nullable(&mut rest)?;
@@ -146,10 +155,8 @@ impl<'a> RecordRefs<'a> {
             check_headers(rest)?;
         }
         Ok(RecordRef {
-            offset: self.header.base_offset.wrapping_add(i64::from(offset_delta)),
-            timestamp_ms: self
-                .append_time
-                .unwrap_or(self.header.base_timestamp.wrapping_add(timestamp_delta)),
+            offset: self.base_offset.wrapping_add(i64::from(offset_delta)),
+            timestamp_ms: self.append_time.unwrap_or(self.base_timestamp.wrapping_add(timestamp_delta)),
             key,
             value,
             raw_headers: rest,
@@ -167,16 +174,15 @@ impl<'a> Iterator for RecordRefs<'a> {
                 return None;
             }
             self.rest = &[];
-            return Some(
-                Err(RecordsError::InvalidBatch("bytes after the last record").in_batch(self.header)),
-            );
+            return Some(Err(RecordsError::InvalidBatch("bytes after the last record")));
         }
         self.remaining -= 1;
-        Some(self.parse_next().map_err(|error| {
+        let record = self.parse_next();
+        if record.is_err() {
             self.remaining = 0;
             self.rest = &[];
-            error.in_batch(self.header)
-        }))
+        }
+        Some(record)
     }
 }
 

@@ -96,9 +96,7 @@ fn each_invalid_field_has_its_error() {
     assert!(matches!(change(23, &(-1i32).to_be_bytes()), Err(RecordsError::InvalidBatch(_))));
     assert!(matches!(change(57, &(-1i32).to_be_bytes()), Err(RecordsError::InvalidBatch(_))));
     assert!(matches!(change(57, &4i32.to_be_bytes()), Err(RecordsError::InvalidBatch(_))));
-    let error = change(57, &2i32.to_be_bytes()).unwrap_err();
-    assert!(matches!(error, RecordsError::Unreadable { first_offset: 0, last_offset: 2, .. }), "{error}");
-    assert!(matches!(error.reason(), RecordsError::InvalidBatch(_)));
+    assert!(matches!(change(57, &2i32.to_be_bytes()), Err(RecordsError::InvalidBatch(_))));
     let mut corrupt = good.to_vec();
     corrupt[70] ^= 1;
     let error = Batch::parse(&corrupt.into()).unwrap().validate().unwrap_err();

@@ -177,9 +177,10 @@ fn read_batch(
         }
         return Ok(());
     }
-    let body = batch.body(decompressed_bytes_max).map_err(|error| Failure::from_records(&error))?;
+    let body =
+        batch.body(decompressed_bytes_max).map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
     for record in body.refs() {
-        let record = record.map_err(|error| Failure::from_records(&error))?;
+        let record = record.map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
         if !offsets.contains(&record.offset) {
             continue;
         }

@@ -262,7 +262,7 @@ pub(crate) async fn poll(
     signals: &mut Signals,
 ) -> Result<Vec<ConsumerRecord>, Failure> {
     let mut records = tokio::select! {
-        records = consumer.poll(timeout) => records?,
+        records = consumer.poll(timeout) => records.map_err(|error| Failure::of_poll(consumer, error))?,
         status = signals.next() => return Err(Failure::silent(status)),
     };
     if records.len() > limit {

@@ -37,7 +37,7 @@ fn a_stored_malformed_batch_is_replicated_recovered_and_compacted_away_after_its
     let compact =
         || log.compact(&log.cleanable(NOW_MS).unwrap().unwrap(), &mut OffsetMap::new(1 << 20), NOW_MS);
     let error = compact().unwrap_err().to_string();
-    assert!(error.contains("offsets 0 to 1") && error.ends_with("continue at offset 2"), "{error}");
+    assert!(error.contains("offsets 0 to 1") && error.ends_with("begins at offset 2"), "{error}");
 
     log.delete_records(2).unwrap();
     compact().unwrap();

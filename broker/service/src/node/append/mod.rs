@@ -194,7 +194,7 @@ fn produce(appender: &Appender, principal: &Principal, append: Append) -> Handle
     });
 
     if needs_decoding || needs_check || verification.is_some() {
-        let pipelined = verification.is_none();
+        let pipelined = verification.is_none() && principal.connection.turn.is_obeyed();
         let schemas = needs_check.then(|| Arc::clone(schemas));
         let (cpu_pool, pools) = (cpu_pool.clone(), pools.clone());
         let connection = Arc::clone(&principal.connection);

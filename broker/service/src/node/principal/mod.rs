@@ -56,7 +56,7 @@ pub struct ConnectionState {
 }
 
 impl ConnectionState {
-    /// See [`millrace_network::Handler::take_mute`]. A transport that pipelines appends must obey it, to keep them in order.
+    /// See [`millrace_network::Handler::take_mute`]. A transport that calls this must obey it, to keep appends in order.
     pub fn take_mute(&self) -> Option<Mute> {
         let new_throttle = self.quotas.take_mute();
         if !self.turn.take_end() && new_throttle.is_none() {

@@ -12,6 +12,7 @@ pub(crate) const TURN_BYTES_MAX: usize = 1 << 20;
 /// The time in which a connection starts one request after the other.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
+    is_obeyed: AtomicBool,
     has_ended: AtomicBool,
     decompressed_bytes: AtomicUsize,
     /// Cancelled when the latest append outside the connection's task has ended.
@@ -27,6 +28,11 @@ impl Turn {
         }
     }
 
+    /// Whether the transport asks for the end of a turn. Otherwise [`Turn::hold`] has no effect.
+    pub(crate) fn is_obeyed(&self) -> bool {
+        self.is_obeyed.load(Ordering::Relaxed)
+    }
+
     /// Keeps the connection from starting requests until the result is dropped.
     pub(crate) fn hold(&self) -> DropGuard {
         self.end();
@@ -40,6 +46,7 @@ impl Turn {
 
     /// Whether a turn has ended since the last call.
     pub(super) fn take_end(&self) -> bool {
+        self.is_obeyed.store(true, Ordering::Relaxed);
         self.has_ended.load(Ordering::Relaxed) && self.has_ended.swap(false, Ordering::Relaxed)
     }
 

@@ -322,10 +322,10 @@ fn decode(
         };
         // The verification starts a repair.
         batch.check_crc().inspect_err(|_| queue.partition.verify(next, 1)).map_err(invalid)?;
-        let body = batch.body(*budget).map_err(invalid)?;
+        let body = batch.body(*budget).map_err(|error| error.in_batch(&batch.header))?;
         *budget = budget.saturating_sub(body.data.len());
         for record in body.refs() {
-            let record = record.map_err(invalid)?;
+            let record = record.map_err(|error| error.in_batch(&batch.header))?;
             while let Some((offset, _)) = wanted.next_if(|(offset, _)| *offset < record.offset) {
                 gaps.push(offset);
             }

@@ -10,7 +10,7 @@ use millrace_network::BudgetPart;
 use millrace_partitions::{Failure, FetchIsolation};
 use millrace_protocol::ErrorCode;
 use millrace_protocol::messages::jobs::PlainRecord;
-use millrace_protocol::records::{Batch, RecordsError};
+use millrace_protocol::records::{Batch, UnreadableBatch};
 use millrace_runtime::blocking;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -83,7 +83,7 @@ impl Service {
                 (found.into_batches().await?, self.config.load().limits.decompressed_bytes_max);
             let read =
                 self.cpu_pool.run(move || decode(&batches, next_offset, bytes_max, batch_bytes_max)).await;
-            let read = read.map_err(|error| Failure::new(ErrorCode::CORRUPT_MESSAGE, error.to_string()))?;
+            let read = read.map_err(|error| Failure::new(ErrorCode::CORRUPT_MESSAGE, error))?;
             if !read.records.is_empty()
                 || read.next_offset == next_offset
                 || started.elapsed() >= wait.max(SKIP_TIME)
@@ -199,10 +199,10 @@ fn decode(
     offset: i64,
     bytes_max: usize,
     budget: usize,
-) -> Result<RecordsAt, RecordsError> {
+) -> Result<RecordsAt, String> {
     let (mut read, mut bytes) = (RecordsAt { next_offset: offset, ..RecordsAt::default() }, 0);
     for (batch, visibility) in batches {
-        batch.check_crc()?;
+        batch.check_crc().map_err(|error| error.to_string())?;
         if *visibility == Visibility::Stable && !batch.header.attributes.is_control() {
             let body = match batch.body(budget) {
                 Ok(body) => body,
@@ -211,7 +211,7 @@ fn decode(
             for record in body.refs() {
                 let record = match record {
                     Ok(record) => record,
-                    Err(error) => return end_early(read, error),
+                    Err(error) => return end_early(read, error.in_batch(&batch.header)),
                 };
                 if record.offset < offset {
                     continue;
@@ -231,6 +231,6 @@ fn decode(
 }
 
 /// The error tells the client to skip the batch, so the records before it come first. The next read gets the error.
-fn end_early(read: RecordsAt, error: RecordsError) -> Result<RecordsAt, RecordsError> {
-    if read.records.is_empty() { Err(error) } else { Ok(read) }
+fn end_early(read: RecordsAt, error: UnreadableBatch) -> Result<RecordsAt, String> {
+    if read.records.is_empty() { Err(error.to_string()) } else { Ok(read) }
 }

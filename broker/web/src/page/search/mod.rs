@@ -346,9 +346,9 @@ fn select(
     for (batch, visibility) in batches {
         if !batch.header.attributes.is_control() {
             let body = batch.check_crc().and_then(|()| batch.body(limits.decompressed_bytes_max));
-            let body = body.map_err(|error| Failure::from_records(&error))?;
+            let body = body.map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
             for record in body.refs() {
-                let record = record.map_err(|error| Failure::from_records(&error))?;
+                let record = record.map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
                 if !offsets.contains(&record.offset) {
                     continue;
                 }

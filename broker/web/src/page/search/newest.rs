@@ -200,10 +200,10 @@ impl Search {
 
             if !batch.header.attributes.is_control() {
                 let body = batch.check_crc().and_then(|()| batch.body(limits.decompressed_bytes_max));
-                let body = body.map_err(|error| Failure::from_records(&error))?;
+                let body = body.map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
                 let (mut records, mut order_ms) = (Vec::new(), *before_ms);
                 for record in body.refs() {
-                    let record = record.map_err(|error| Failure::from_records(&error))?;
+                    let record = record.map_err(|error| Failure::from(error.in_batch(&batch.header)))?;
                     order_ms = order_ms.max(record.timestamp_ms);
                     if offsets.contains(&record.offset) && records.len() < REVERSED_MAX as usize {
                         records.push((record, order_ms));
