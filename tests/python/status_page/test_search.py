@@ -104,7 +104,7 @@ def test_a_queue_shows_its_dead_letters_with_a_link_to_the_job(page, cluster):
     page.get_by_text("Offset rejected by client.").click()
     page.get_by_role("link", name="mails-1@0", exact=True).wait_for()
     assert page.locator(".cause").count() == 2
-    page.get_by_role("link", name="mails-1@0").click()
+    page.get_by_role("link", name="mails-1@0", exact=True).click()
     page.locator(".whole").get_by_text("k1").wait_for()
     page.go_back()
     page.get_by_text("millrace dead-letters retry mails --all").wait_for()
