@@ -26,13 +26,14 @@ const UNSTABLE: [(&str, &str); 8] = [
 const WITHDRAWN: (&str, &str) = ("ShareFetchRequest", "partition_max_bytes");
 
 /// The files with messages that Kafka does not have.
-const OWN: [&str; 13] = [
+const OWN: [&str; 14] = [
     "backup.rs",
     "describe_backup_v1.rs",
     "describe_replicas.rs",
     "fetch_local_start.rs",
     "group_topics.rs",
     "jobs.rs",
+    "kept_positions.rs",
     "queue_reports.rs",
     "read_share_group_state_details.rs",
     "share_details.rs",
