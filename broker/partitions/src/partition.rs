@@ -2,8 +2,8 @@
 //! partition has one replica, the high watermark is the end of the log. Otherwise it comes from the crate
 //! `millrace-replication` on the leader, and from the leader on a follower.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use millrace_log::{
     AppendInfo, AppendOptions, AppendOrigin, DecompressionBudget, EpochEnd, FileRange, Latest, Log, LogError,
@@ -121,8 +121,8 @@ pub struct Partition {
     overtaking: Mutex<OvertakingBatches>,
     /// The progress of the followers, while this broker leads a replicated partition. Lock `leadership` first.
     replicas: Mutex<Option<Box<Replicas>>>,
-    /// The error for requests that outlast this replica, because it has moved or its topic is deleted.
-    removal_error: OnceLock<ErrorCode>,
+    /// Whether this replica was removed with its topic, and has not just moved.
+    is_deleted: AtomicBool,
     isr_manager: Arc<IsrManager>,
     min_insync_replicas: AtomicUsize,
     throttled: Mutex<Throttled>,
@@ -169,7 +169,7 @@ impl Partition {
             elected_at_ms: AtomicI64::new(i64::MIN),
             overtaking: Mutex::default(),
             replicas: Mutex::new(None),
-            removal_error: OnceLock::new(),
+            is_deleted: AtomicBool::new(false),
             isr_manager,
             min_insync_replicas: AtomicUsize::new(1),
             throttled: Mutex::default(),

@@ -148,7 +148,7 @@ impl Partition {
 
     /// Completes all waiting requests with an error, because the topic is deleted or the replica has moved to another broker.
     pub(crate) fn end_requests(&self, code: ErrorCode) {
-        self.removal_error.get_or_init(|| code);
+        self.is_deleted.store(code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, Ordering::Release);
         let replicas = self.replicas.lock().take();
         if let Some(replicas) = replicas {
             replicas.end(Err(code));
@@ -287,7 +287,11 @@ impl Partition {
         let end = OffsetAndEpoch { epoch: leadership.leader_epoch, ..end };
         let mut replicas = self.replicas.lock();
         let Some(replicas) = &mut *replicas else {
-            let code = self.removal_error.get().copied().unwrap_or(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            let code = if self.is_deleted.load(Ordering::Acquire) {
+                ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
+            } else {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            };
             return if leadership.is_replicated { Err(code) } else { Ok(None) };
         };
         match self.with_context(|context| replicas.leader.check_committed(end, context)) {
