@@ -412,7 +412,11 @@ fn the_examples_retain_their_topics() {
         .chain([chart().join("README.md")])
         .map(|path| std::fs::read_to_string(path).unwrap())
         .collect();
-    let Some(demo) = template(&["--values", "../demo/values.yaml"]) else { return };
+    let Some(demo) =
+        template(&["--values", "../demo/values.yaml", "--set", "operator.watchNamespaces={shop}"])
+    else {
+        return;
+    };
     texts.push(text(&demo));
 
     let documents = texts.iter().flat_map(|text| text.split("\n---\n"));
