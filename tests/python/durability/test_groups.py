@@ -209,9 +209,10 @@ def test_the_marks_of_a_first_backlog_outlast_their_coordinator(brokers: Brokers
     first.terminate()
 
     def check_risk() -> None:
-        group = until("the group is described", lambda: (group := brokers.group("mixed")).get("lag") and group, DEADLINE_S, 0.5)
-        assert group["endangered"] == [{"topic": "mixed", "partition": 3, "start_offset": 10, "end_offset": 260}]
-        assert [group["partitions"][4][field] for field in ["lag", "lag_seconds"]] == [10, 0]
+        # A coordinator that follows the partition learns its end with its next fetch.
+        expected = [{"topic": "mixed", "partition": 3, "start_offset": 10, "end_offset": 260}]
+        until(lambda: f"the risk is shown: {brokers.group('mixed')}", lambda: brokers.group("mixed").get("endangered") == expected, DEADLINE_S, 0.5)
+        assert [brokers.group("mixed")["partitions"][4][field] for field in ["lag", "lag_seconds"]] == [10, 0]
 
     check_risk()
     text = brokers.run("groups describe mixed").stdout
