@@ -8,6 +8,7 @@ import pytest
 
 from harness.paths import MILLRACE, python_of, require
 from harness.process import Process, run_python
+from harness.waiting import until
 
 from .health import wait_until_healthy
 from .layout import check_layout
@@ -130,6 +131,17 @@ def test_it_says_when_the_broker_does_not_answer(page, fixture):
     page.get_by_text("The broker has not answered since").wait_for()
     page.unroute("**/api/**")
     page.get_by_text("The broker has not answered since").wait_for(state="hidden")
+
+
+def test_it_says_that_it_waits_for_a_slow_view(page):
+    note = "getComputedStyle(document.querySelector('main'), '::before').content"
+    held = []
+    page.route("**/api/group?*", lambda route: held.append(route))
+    page.get_by_role("link", name="billing").click()
+    until("the page says that it waits", lambda: "Waiting" in page.evaluate(note) and held)
+    held[0].continue_()
+    page.get_by_role("heading", name="billing").wait_for()
+    assert page.evaluate(note) == "none"
 
 
 # Commits one transaction, aborts one, and leaves one open.

@@ -136,6 +136,7 @@ async function update() {
   }
 
   if (status) drawFrame(status);
+  main.ariaBusy = "false";
   failure.hidden = !failingSince;
   main.classList.toggle("old", Boolean(failingSince));
   timer = setTimeout(update, UPDATE_INTERVAL_MS);
@@ -147,6 +148,7 @@ function navigate() {
   const text = route.filter ? (address.get(route.name) ?? "") : "";
   if (filter.value !== text) filter.value = text;
   filter.placeholder = filter.ariaLabel = route.filter ?? FIND;
+  main.ariaBusy = "true";
   update();
 }
 
