@@ -36,7 +36,7 @@ def test_an_existing_topic_changes_after_a_confirmation_and_a_repetition_changes
     create = "queues create Drucker-Büro --topic prints"
     single.run("topics create prints -c retention.bytes=1GiB -c max.message.bytes=5000000")
     single.run("produce prints", "first\n")
-    assert "dlq.Drucker-Büro" in single.error(create)
+    assert "with --topic and --dead-letters" in single.error(create)
     assert "would create topic 'dlq.prints'" in single.out(f"{create} --dead-letters dlq.prints --dry-run")
     assert "retention.queue=Drucker-Büro retention.bytes=-1 on topic 'prints'?" in single.error(f"{create} --dead-letters dlq.prints", 2)
     assert "dlq.prints" not in single.out("topics list")
@@ -48,7 +48,7 @@ def test_an_existing_topic_changes_after_a_confirmation_and_a_repetition_changes
 
     single.run("produce prints", "second\n")
     assert single.run(f"{create} --backlog 2GiB --yes").stderr == ""
-    assert json.loads(single.out(f"{create} -o json"))["changes"] == []
+    assert json.loads(single.out("queues create Drucker-Büro -o json"))["changes"] == []
     assert single.out("consume prints --queue Drucker-Büro --count 1") == "second\n"
 
 

@@ -61,7 +61,7 @@ struct CreateArgs {
     /// Name of the queue, which is the group id of its workers
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     queue: String,
-    /// The topic with the jobs (default: the name of the queue)
+    /// The topic with the jobs (default: the queue's current one, or QUEUE)
     #[arg(add = completion::topics(), short, long)]
     topic: Option<String>,
     /// The topic for failed jobs (default: the queue's current one, or dlq.QUEUE)
@@ -169,7 +169,11 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
     let mut own = describe(session, &group).await?;
     own.retain(|entry| entry.source == ConfigSource::DynamicGroup);
 
-    let topic = args.topic.as_deref().unwrap_or(queue);
+    let topic = match &args.topic {
+        Some(topic) => topic.clone(),
+        None => default_topic(session, queue).await?,
+    };
+    let topic = topic.as_str();
     let prefix = if session.may_describe_cluster() { dead_letter_prefix(session).await } else { None };
     let default_prefix = prefix.as_deref().filter(|prefix| !prefix.is_empty()).unwrap_or("dlq.");
     let current = value(&own, DEAD_LETTER_TOPIC).map(str::trim).filter(|name| !name.is_empty());
@@ -233,15 +237,24 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
     })
 }
 
+/// The topic that the queue reads, or its own name if it is new.
+async fn default_topic(session: &Session, queue: &str) -> Result<String, Failure> {
+    let offsets = start_offsets(session, queue).await?;
+    let mut topics = offsets.keys().map(|partition| partition.topic.to_string());
+    let first = topics.next().unwrap_or_else(|| queue.to_owned());
+    if topics.any(|topic| topic != first) {
+        return Err(Failure::usage(format!("'{queue}' reads several topics")).hint("choose one with --topic"));
+    }
+    Ok(first)
+}
+
 /// The settings of a topic, if it exists. Refuses a compacted topic, whose other readers may rely on compaction.
 async fn existing_settings(session: &Session, name: &str) -> Result<Option<Vec<ConfigEntry>>, Failure> {
-    let found = find(session, name).await.map_err(|failure| Failure {
-        hint: failure
-            .hint
-            .or_else(|| Some("--topic and --dead-letters choose the names of the topics".to_owned())),
-        ..failure
-    })?;
-    if found.is_none() {
+    if !name.is_ascii() {
+        return Err(Failure::new(format!("'{name}' cannot be the name of a topic"))
+            .hint("choose names in ASCII with --topic and --dead-letters"));
+    }
+    if find(session, name).await?.is_none() {
         return Ok(None);
     }
 
@@ -374,6 +387,9 @@ async fn describe(session: &Session, resource: &ConfigResource) -> Result<Vec<Co
         session.admin().describe_configs(vec![resource.clone()], DescribeConfigsOptions::default()).await?;
     let entries = described.pop().map_or(Ok(Vec::new()), |(_, entries)| entries);
     entries.map_err(|error| {
-        Failure::with_context(format!("cannot read the settings of '{}'", resource.name), error)
+        Failure::with_context(
+            format!("cannot read the settings of '{}' (DescribeConfigs)", resource.name),
+            error,
+        )
     })
 }
