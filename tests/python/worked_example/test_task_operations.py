@@ -289,15 +289,26 @@ act("change", "retry", {ids[-1:]}); show("?status__exact=READY")
 
 
 @pytest.mark.long
-def test_a_retry_replaces_the_job_of_a_cancelled_task(shop: Project) -> None:
+@pytest.mark.parametrize("is_sent", [True, False])
+def test_a_retry_replaces_the_job_of_a_cancelled_task(shop: Project, is_sent: bool) -> None:
     shop.env["ADMIN_SITE"] = "yes"
     shop.run("migrate")
     shop.shell(f"""{ADMIN}
 ids = [fail.enqueue("fails").id]
-act("change", "cancel", ids); act("change", "retry", ids)
+act("change", "cancel", ids)
+admin = Client()
+admin.force_login(User.objects.create_superuser("admin"))
+admin.post(url, dict(action="delete_selected", _selected_action=ids, post="yes"))
 """)
-    assert unfinished(shop.brokers, "tasks.default") == 2
+    if not is_sent:
+        shop.brokers.stop()
+    shop.shell(f"{ADMIN}\nact('change', 'retry', {column(shop, 'id')})")
+    if not is_sent:
+        shop.brokers.start()
+    assert column(shop, "send_at IS NULL") == [str(int(is_sent))]
+
     shop.worker("--queue", "default", "--threads", "2")
+    shop.wait_for(3)
     shop.wait_until_finished()
     assert [event["attempt"] for event in shop.events()] == [1, 2, 3] and len(shop.dead_letters()) == 1
 

@@ -73,7 +73,7 @@ class Runner:
                     logger.info("task %s with id %r has succeeded, is cancelled or has a newer job, and does not run", result.task.module_path, result.id)
                     return
             with tracing.processing(result, record):
-                self._run(result, is_last_attempt=job.attempt >= job.attempts_max)
+                self._run(result, record, is_last_attempt=job.attempt >= job.attempts_max)
         finally:
             # A child that the task has forked must not close the connections of its parent.
             if os.getpid() == pid:
@@ -109,7 +109,7 @@ class Runner:
             worker_ids=[""] * (job.attempt - 1) + [self.worker_id],
         )
 
-    def _run(self, result: TaskResult[..., Any], *, is_last_attempt: bool) -> None:
+    def _run(self, result: TaskResult[..., Any], record: dict[str, Any], *, is_last_attempt: bool) -> None:
         task, pid = result.task, os.getpid()
         # An error of a receiver is logged. It must not repeat a task that has succeeded.
         signals.task_started.send_robust(type(self._backend), task_result=result)
@@ -123,7 +123,7 @@ class Runner:
             is_final = is_last_attempt or isinstance(error, Reject)
             result.errors.append(task_error(error))
             try:
-                self._store(result, TaskResultStatus.FAILED if is_final else TaskResultStatus.READY)
+                self._store(result, record, TaskResultStatus.FAILED if is_final else TaskResultStatus.READY)
             except Exception:
                 logger.exception("cannot store the failure of task %s with id %r", task.module_path, result.id)
             if is_final:
@@ -138,11 +138,11 @@ class Runner:
         except (TypeError, ValueError, RecursionError) as error:
             logger.warning("task %s has succeeded, but its return value is not JSON: %s", task.module_path, error)
         # If this fails, so does the attempt: an accepted job must have its result.
-        self._store(result, TaskResultStatus.SUCCESSFUL, value)
+        self._store(result, record, TaskResultStatus.SUCCESSFUL, value)
         self._finish(result, TaskResultStatus.SUCCESSFUL)
         logger.debug("task %s with id %r has succeeded", task.module_path, result.id)
 
-    def _store(self, result: TaskResult[..., Any], status: TaskResultStatus, value: object = None) -> None:
+    def _store(self, result: TaskResult[..., Any], record: dict[str, Any], status: TaskResultStatus, value: object = None) -> None:
         if not self._backend.settings.RESULTS:
             return
         from millrace.django.results import store
@@ -154,7 +154,9 @@ class Runner:
             errors, value_json = [task_error(error)], "null"
         # The task may have left a transaction open, or have run for longer than the server keeps a connection.
         _tidy_databases()
-        _reconnecting(lambda: store.end(store.with_id(result.id), status, errors, value_json))
+        # A job that a retry has replaced can still complete the task, but cannot fail it.
+        selected = store.with_id(result.id) if status == TaskResultStatus.SUCCESSFUL else store.of_record(record)
+        _reconnecting(lambda: store.end(selected, status, errors, value_json))
 
     def _finish(self, result: TaskResult[..., Any], status: TaskResultStatus) -> None:
         object.__setattr__(result, "status", status)

@@ -75,8 +75,10 @@ class StoredTaskAdmin(admin.ModelAdmin):  # type: ignore[type-arg]  # It is gene
         return False
 
     def has_delete_permission(self, request: HttpRequest, obj: StoredTask | None = None) -> bool:
-        # Deleting an unfinished task would lose it if it is unsent, and would not cancel it otherwise.
-        return (obj is None or obj.finished_at is not None) and super().has_delete_permission(request, obj)
+        # Deleting an unfinished task would lose it if it is unsent, and would not cancel it otherwise. The job of a cancelled task
+        # would run without its row.
+        is_needed = obj is not None and (obj.finished_at is None or obj.position.startswith(store.CANCELLED))
+        return not is_needed and super().has_delete_permission(request, obj)
 
     def has_control_permission(self, request: HttpRequest) -> bool:
         """The permission to change tasks allows the actions. No user can edit a row."""

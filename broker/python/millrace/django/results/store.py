@@ -156,6 +156,8 @@ def start(result: TaskResult[..., Any], job: Job) -> bool:
         if row is None:
             return True
         if _is_obsolete(job, row):
+            # The lock has marked the row as sent, but its newer job may be unsent.
+            transaction.set_rollback(True, using=selected.db)
             return False
         if job.attempts_max == 1 and row.started_at:
             raise Reject("the task has one attempt, which has started before; its outcome may be unknown")
