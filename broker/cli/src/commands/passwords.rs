@@ -88,6 +88,12 @@ pub(super) async fn create(
     if !replace && users(session).await?.iter().any(|user| user.name == name) {
         return Err(Failure::new(format!("user {name} already exists")).hint("--replace sets a new password"));
     }
+    // With a misspelled name, a leaked password would seem to be revoked.
+    if close_connections && users(session).await?.iter().all(|user| user.name != name) {
+        return Err(
+            Failure::new(format!("user {name} does not exist")).hint("`millrace users list` shows the users")
+        );
+    }
     let password = match &password_file {
         None => random_text().map_err(Failure::new)?,
         Some(path) => read_password(path, screen)?,

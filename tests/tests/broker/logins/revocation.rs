@@ -31,6 +31,10 @@ fn a_deletion_closes_connections_and_a_rotation_does_on_request() {
     let mut second = open_all(&admin(secured.sasl, "users create jörg --replace"));
     assert!(first.iter_mut().all(Connection::is_ready));
 
+    let misspelled = "users create jorg --replace --close-connections";
+    let error = run(secured.sasl, [SCRAM, "admin", "admin-secret"], misspelled, "").unwrap_err();
+    assert!(error.contains("user jorg does not exist"), "{error}");
+
     let mut third = open_all(&admin(secured.sasl, "users create jörg --replace --close-connections"));
     first.iter_mut().chain(&mut second).for_each(Connection::wait_until_closed);
     assert!(third.iter_mut().all(Connection::is_ready));
