@@ -31,7 +31,6 @@ class Node(Api):
         settings = {
             "object.storage.url": (directory / "backup").as_uri(),
             "http.api.listen": f"127.0.0.1:{self.ports[0]}",
-            "auto.create.topics.enable": "false",
         }
         self.broker = MillraceBroker(directory / "broker", settings)
 
@@ -99,6 +98,23 @@ def test_a_running_worker_gets_only_the_unfinished_jobs(node: Node) -> None:
         attempts = {value: job["deliveryCount"] for value, job in worker.result().items()}
     assert attempts == {"running": 1, "failed": 2, "unread": 1}
     assert node.consume() == ["unread"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("option", ["--group", "--queue"])
+def test_a_running_command_leaves_the_name_free_for_the_restore(node: Node, option: str) -> None:
+    node.write(["first"])
+    with ThreadPoolExecutor() as pool:
+        reader = pool.submit(node.command, f"consume jobs {option} readers --from-beginning --count 2")
+        until("the record is finished", lambda: [row["lag"] for row in json.loads(node.command("groups list -o json"))] == [0])
+        node.delete()
+        # The reader asks for the missing topic several times.
+        time.sleep(2)
+        try:
+            node.command("backup restore jobs")
+        finally:
+            node.write(["second"])
+    assert reader.result().split() == ["first", "second"]
 
 
 @pytest.mark.long

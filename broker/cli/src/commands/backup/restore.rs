@@ -138,7 +138,8 @@ async fn create(
         Some((_, Ok(created))) => Ok(created),
         Some((name, Err(error))) if error.code() == Some(ErrorCode::TOPIC_ALREADY_EXISTS) => {
             Err(Failure::new(format!("topic '{name}' exists, and a restore never replaces a topic"))
-                .hint("choose another name with --as"))
+                .hint("choose another name with --as; if a client has created the topic again and its new records are not needed, \
+                     stop that client, delete the topic, and restore the old one with --id to keep the positions of its groups"))
         }
         Some((_, Err(error))) => {
             Err(Failure::with_context(format!("cannot restore '{}'", args.topic), error))

@@ -23,6 +23,7 @@ use super::search::{FilterArgs, expand_patterns, ranges, warn_of_missing_offsets
 use super::session::Session;
 use super::value_name;
 use crate::io::{STOP_TIMEOUT, Signals};
+use crate::properties::Properties;
 use format::{Printer, Template};
 use handover::write_out;
 
@@ -140,7 +141,8 @@ pub(super) async fn run(
     if let Some(group) = &args.queue {
         return queue::run(session, group, &args, screen).await;
     }
-    let config = ConsumerConfig::from_properties(session.properties(&settings(&args)?))?;
+    let config =
+        ConsumerConfig::from_properties(without_topic_creation(session.properties(&settings(&args)?)))?;
     let mut consumer = Consumer::new(config).await?;
     set_positions(session, &args, &mut consumer, screen).await?;
     if args.from.is_none() && args.group.is_none() && screen.io().is_interactive {
@@ -159,6 +161,12 @@ pub(super) async fn run(
         Ok(()) => closed,
         Err(failure) => Err(failure.after_closing(closed)),
     }
+}
+
+/// A reader that created its deleted topic again would prevent `backup restore`.
+fn without_topic_creation(mut properties: Properties) -> Properties {
+    properties.entry("allow.auto.create.topics".to_owned()).or_insert_with(|| "false".to_owned());
+    properties
 }
 
 fn settings(args: &ConsumeArgs) -> Result<Vec<(&'static str, String)>, Failure> {

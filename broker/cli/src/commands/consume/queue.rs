@@ -72,7 +72,7 @@ pub(super) async fn run(
     if args.exec.is_some() || screen.io().is_pipe {
         properties.insert("share.acquire.mode".to_owned(), "record_limit".to_owned());
     }
-    let config = config(properties)?;
+    let config = config(super::without_topic_creation(properties))?;
     let topics = args.topics.iter().map(|selection| selection.topic.clone());
     let mut consumer = match args.exec {
         Some(_) => ShareConsumer::with_stored_locks(config, topics.collect())?,
