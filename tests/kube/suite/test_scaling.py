@@ -10,7 +10,14 @@ import pytest
 
 from harness.paths import CACHE, REPOSITORY
 from harness.waiting import until
-from support.applications import SLOW, deploy, deployment, kill_broker, millrace, produce
+from support.applications import (
+    SLOW,
+    deploy,
+    deployment,
+    kill_broker,
+    millrace,
+    produce,
+)
 from support.kafka import (
     CLUSTER,
     KafkaNamespace,
