@@ -18,7 +18,15 @@ import compare
 import processes
 import report
 import wire
-from scrape import CREATE_TOPICS, FIND_COORDINATOR, OFFSET_COMMIT, PRODUCE, array, name, scrape
+from scrape import (
+    CREATE_TOPICS,
+    FIND_COORDINATOR,
+    OFFSET_COMMIT,
+    PRODUCE,
+    array,
+    name,
+    scrape,
+)
 
 TOPICS, PARTITIONS = 100, 12
 # The interval of the verdicts. After five of them, a group has the memory for its whole chart, and slow groups are late.
