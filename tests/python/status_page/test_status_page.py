@@ -88,7 +88,7 @@ def test_it_says_whether_the_broker_works_and_who_is_behind(page):
 def test_a_group_shows_which_member_reads_what(page):
     page.get_by_role("link", name="billing").click()
     page.get_by_text("Caught up.").wait_for()
-    partitions = page.get_by_role("table", name="Partitions").get_by_role("row").all_inner_texts()[1:]
+    partitions = page.get_by_role("table", name="Partitions").locator("tbody tr").all_inner_texts()
     assert len(partitions) == 2
     for partition in partitions:
         assert re.search(r"orders-[01]\s.*\(127\.0\.0\.1\)", partition, re.DOTALL), partition
