@@ -20,6 +20,8 @@ const UNUSED_AFTER_MS: i64 = 24 * 3_600_000;
 const UNCOMMITTED_MAX_MS: u32 = 3_600_000;
 /// How far the stored time of the last crash may be off.
 const DEPARTURE_ERROR_MAX_MS: u64 = 30_000;
+/// By default, clients look for added partitions every five minutes.
+const ASSIGNMENT_MAX_MS: u32 = 360_000;
 const FNV_PRIME: u64 = 0x100_0000_01b3;
 
 /// What [`judge`] remembers of one group. Its size follows the last sample.
@@ -158,6 +160,16 @@ struct MeasuredTopic<'a> {
     has_offsets: bool,
     /// In the order of the tracks.
     steps: Vec<(&'a PartitionSample, Step)>,
+}
+
+impl MeasuredTopic<'_> {
+    /// Whether the members have not noticed an added partition.
+    fn is_unassigned(&self, partition: &PartitionSample, track: &Track) -> bool {
+        let is_unread = partition.committed.is_none() && partition.reads_from_start;
+        is_unread
+            && track.owners.current == 0
+            && self.history.tracks.first().is_some_and(|first| first.owners.current != 0)
+    }
 }
 
 impl<'a> Round<'a> {
@@ -324,6 +336,7 @@ impl<'a> Round<'a> {
                 (judged.code, judged.catch_up_ms, judged.still_ms) = rank;
                 (judged.partition, judged.offset, judged.is_held) =
                     (track.index, step.next, partition.is_held);
+                judged.is_unassigned = topic.is_unassigned(partition, &track);
                 judged.is_beyond_end = partition.is_beyond_end;
                 judged.client = self
                     .members
@@ -395,6 +408,9 @@ impl<'a> Round<'a> {
         }
         if partition.is_blocked || partition.is_held {
             return Verdict::Blocked;
+        }
+        if !is_crashing && track.still_ms <= ASSIGNMENT_MAX_MS && topic.is_unassigned(partition, track) {
+            return Verdict::Rebalancing;
         }
 
         // Members that crash on one partition can advance in the others.

@@ -181,6 +181,10 @@ impl Track {
             self.has_advanced = true;
             self.pauses.end(self.still_ms.saturating_add(elapsed_ms));
         }
+        if self.end == NONE && committed != NONE && self.verdict != Verdict::Crashing {
+            // Each member that has left before the first sample may have advanced the commit.
+            self.owners.departures = 0;
+        }
         if committed != self.committed || next >= end {
             (self.still_ms, self.owners.departures) = (0, 0);
         } else if self.is_waiting() && has_offsets {

@@ -183,6 +183,11 @@ impl GroupVerdict {
             Verdict::Stalled if self.is_queue => {
                 format!("Jobs of {partition} wait, and none was finished for {}", duration(worst.still_ms))
             }
+            Verdict::Rebalancing | Verdict::Stalled if worst.is_unassigned => {
+                format!(
+                    "No member is assigned to {partition}; by default, clients notice it within five minutes"
+                )
+            }
             Verdict::Blocked if self.is_queue => format!("Jobs of {partition} wait for an open transaction"),
             Verdict::Unknown if worst.is_beyond_end => {
                 format!("Not known: the committed offset {} is beyond the end of {partition}", worst.offset)
@@ -242,7 +247,8 @@ impl GroupVerdict {
     /// The command that prints the record at which a stalled or crashing group continues. It has no connection options.
     #[must_use]
     pub fn record_command(&self) -> Option<String> {
-        let TopicVerdict { name, partition, offset, .. } = self.worst().filter(|_| !self.is_queue)?;
+        let TopicVerdict { name, partition, offset, .. } =
+            self.worst().filter(|worst| !self.is_queue && !worst.is_unassigned)?;
         matches!(self.verdict(), Verdict::Stalled | Verdict::Crashing)
             .then(|| format!("millrace consume {name}:{partition} --from {offset} --count 1 --verbose"))
     }

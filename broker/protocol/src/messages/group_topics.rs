@@ -228,6 +228,8 @@ pub struct TopicVerdict {
     /// The offsets in partitions without a commit that are older than the group's first member there. They count as lag in
     /// records, but the group may never read them. Sorted by partition.
     pub before_marks: Vec<OffsetRange>,
+    /// Whether the worst partition was added, and the members read only the others.
+    pub is_unassigned: bool,
 }
 
 /// Some offsets of a partition. The end is exclusive.

@@ -673,3 +673,32 @@ fn a_group_never_commits_if_it_has_had_records_for_an_hour() {
         assert!(group.history.never_commits("orders"));
     });
 }
+
+#[test]
+fn members_that_have_committed_and_left_before_the_first_sample_are_no_crashes() {
+    situation(|group| {
+        (group.writes, group.logs[0].end) = (0, 10);
+        for offset in 1..=4 {
+            group.logs[0].committed = Some(offset);
+            group.stop_for(0);
+        }
+        group.is_stopped = true;
+        assert_eq!(group.run(2 * MINUTE).last(), Some(&NoMembers));
+    });
+}
+
+#[test]
+fn members_have_six_minutes_to_notice_an_added_partition() {
+    let member = MemberSample::new("a", "app", "/10.0.0.1", vec![("orders".to_owned(), vec![0])]);
+    let added = PartitionSample { reads_from_start: true, ..PartitionSample::new(1, None, Some(0..5)) };
+    let topic = TopicSample::new("orders", true, vec![PartitionSample::new(0, Some(7), Some(7..7)), added]);
+    let mut sample = Sample::new(0, vec![member], vec![topic]);
+    let mut history = History::default();
+    for second in (0..=420).step_by(15) {
+        sample.now_ms = second * 1000;
+        let verdict = judge(&mut history, &sample, None);
+        assert_eq!(verdict.verdict().is_problem(), second > 360);
+        assert_eq!(verdict.explain().starts_with("No member is assigned to orders-1"), second > 60);
+        assert_eq!(verdict.record_command(), None);
+    }
+}
