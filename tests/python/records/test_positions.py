@@ -73,6 +73,9 @@ def test_a_skip_moves_nothing_once_the_group_has_moved_on(cluster: Commands) -> 
         assert f"is at offset {offset + 1} of skipped-0, not at {offset}" in cluster.run(skip, status=1).stderr
         assert committed(cluster, "skipping") == offset + 1
 
+    assert "counts from 4" in cluster.run("groups reset skipping --topic skipped:0@3 --shift 1 --yes").stderr
+    assert committed(cluster, "skipping") == 5
+
     for selection in ["skipped@3", "skipped:0,1@3", "skipped:0@", "skipped:0@-1"]:
         assert "orders:3@1207" in cluster.run(f"groups reset skipping --topic {selection} --shift 1 --yes", status=2).stderr
 

@@ -108,7 +108,16 @@ pub(super) async fn run(session: &Session, args: ResetArgs, screen: &mut Screen<
     }
 
     let mut origins = committed.clone();
-    origins.extend(required.iter().cloned());
+    for (partition, offset) in &required {
+        let origin =
+            if args.shift > Some(0) { next_record(session, partition, *offset).await? } else { *offset };
+        if origin > *offset {
+            screen.warn(format!(
+                "{partition} has no committed record at offset {offset}, so the shift counts from {origin}"
+            ));
+        }
+        origins.insert(partition.clone(), origin);
+    }
     let mut targets = match args.shift {
         Some(by) => shifted(session, &partitions, &origins, by).await?,
         None => args.to.unwrap_or(Position::Latest).offsets(session, &partitions).await?,
@@ -197,6 +206,24 @@ async fn check_required(
         });
     }
     Ok(())
+}
+
+/// The offset of the first record from `offset` on, or the end. Compaction and transactions leave offsets without a record.
+async fn next_record(session: &Session, partition: &TopicPartition, offset: i64) -> Result<i64, Failure> {
+    let logs = session.offset_ranges(std::slice::from_ref(partition)).await?;
+    let mut candidates = offset..logs.get(partition).map_or(offset, |log| log.end);
+    let mut cache = LagCache::default();
+    while candidates.start < candidates.end {
+        let middle = candidates.start + (candidates.end - candidates.start) / 2;
+        let offsets = vec![(partition.clone(), offset..middle + 1)];
+        let lag = session.admin().lags(offsets, &mut cache).await.pop().transpose()?;
+        if lag.is_some_and(|lag| lag.records == 0) {
+            candidates.start = middle + 1;
+        } else {
+            candidates.end = middle;
+        }
+    }
+    Ok(candidates.start)
 }
 
 /// Warns about targets that differ from what was asked for, because they are limited to their logs. Refuses a Unix time in place
