@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from contextlib import suppress
 from copy import copy, deepcopy
 from datetime import datetime
 from typing import Any, ParamSpec, TypeVar
@@ -105,8 +104,10 @@ class MemoryBackend(BaseTaskBackend):
                 if result.attempts >= attempts or isinstance(error, Reject):
                     self._finish(result, TaskResultStatus.FAILED)
             else:
-                with suppress(TypeError, ValueError, RecursionError):
+                try:
                     _update(result, _return_value=json.loads(json.dumps(normalize_json(value))))
+                except (TypeError, ValueError, RecursionError) as error:
+                    _update(result, errors=[*result.errors, task_error(error)])
                 self._finish(result, TaskResultStatus.SUCCESSFUL)
 
     def _finish(self, result: TaskResult[..., Any], status: TaskResultStatus) -> None:

@@ -246,6 +246,7 @@ class _Consumer(threading.Thread):
         except RefusedError as error:
             # The topic was deleted, and the next round sets the queue up again.
             if error.status == HTTPStatus.NOT_FOUND and queue.create:
+                logger.warning("topic %s was deleted with its jobs, so the worker creates it again", queue.topic)
                 raise UnavailableError(str(error)) from error
             raise
         finally:
