@@ -218,6 +218,9 @@ def test_the_marks_of_a_first_backlog_outlast_their_coordinator(brokers: Brokers
     text = brokers.run("groups describe mixed").stdout
     assert "up to " in text and "can skip offsets 10 to 259 of mixed-3," in text, text
     assert re.findall(r'group_lag_seconds{.*group="mixed".*partition="4"} (.*)', "".join(brokers.get("/metrics"))) == ["0"]
+    for page in map(json.loads, brokers.get("/api/group?name=mixed")):
+        assert "offsets 10 to 259 of mixed-3," in page["summary"]["endangered"]
+        assert [(row["lag"], row["seconds"], row["is_upper_bound"]) for row in page["partitions"] if row["partition"] == 4] == [(10, 0, True)]
 
     brokers.brokers[brokers.group("mixed")["coordinator"]].kill()
     check_risk()

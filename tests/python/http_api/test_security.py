@@ -15,7 +15,16 @@ from harness.credentials import AUTHORIZER, Issuer, create_ca, issue, jaas, metr
 from harness.paths import MILLRACE
 from harness.ports import free_port
 
-from .support import DEAD_LETTERS, Api, Cluster, basic, records, reply_on, started, until
+from .support import (
+    DEAD_LETTERS,
+    Api,
+    Cluster,
+    basic,
+    records,
+    reply_on,
+    started,
+    until,
+)
 
 LARGE = {"records": [{"key": str(it), "value": "a" * 10_000} for it in range(90)]}
 READ = "/topics/t/partitions/0/records?offset=0"
