@@ -147,7 +147,10 @@ mod tests {
     #[test]
     fn a_comparison_of_another_language_is_understood() {
         for (is_match, fields) in [
-            (true, r#".id==7;@.id == 7;select(.name == "O'Neil");.items[].sku == 1;$.items[*].sku=1;.a__id=2"#),
+            (
+                true,
+                r#".id==7;@.id == 7;select(.name == "O'Neil");.items[].sku == 1;$.items[*].sku=1;.a__id=2"#,
+            ),
             (true, "id = '7';WHERE name = 'O''Neil';id<>5;id!==5;größe >= 1.5;ok == True;id < '10'"),
             (false, r#".id == "7";id <> 7;größe > 1.5;ok = FALSE;ok = 'true'"#),
         ] {
