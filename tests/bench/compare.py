@@ -3,7 +3,6 @@
 
 import argparse
 import contextlib
-import datetime
 import functools
 import os
 import platform
@@ -211,7 +210,7 @@ def machine():
 
 def note(runs):
     """How the figures were measured."""
-    return f"Measured on {datetime.date.today()}, {runs}: {machine()}."
+    return f"Measured on {machine()}: {runs}."
 
 
 def table(seen):

@@ -3,7 +3,6 @@
 
 import argparse
 import contextlib
-import datetime
 import itertools
 import time
 from pathlib import Path
@@ -91,7 +90,7 @@ def main() -> None:
             if [memory.in_sync_leaderships(cluster[0]) for cluster in clusters.values()] != leaderships:
                 raise SystemExit("leaders or in-sync replicas have changed in an idle cluster")
     files = f", files in {arguments.directory}" if arguments.directory else ""
-    print(f"Measured on {datetime.date.today()} over {arguments.seconds:.0f} s, no process pinned{files}: {compare.machine()}.\n\n{table(rows)}")
+    print(compare.note(f"{arguments.seconds:.0f} s, no process pinned{files}"), table(rows), sep="\n\n")
 
 
 if __name__ == "__main__":

@@ -3,7 +3,6 @@
 
 import argparse
 import contextlib
-import datetime
 import socket
 import struct
 import tempfile
@@ -215,7 +214,7 @@ def main() -> None:
             return max(broker.status_mib(field) for broker in brokers)
 
         empty, before, is_missed = largest("VmRSS"), 0, False
-        print(f"Measured on {datetime.date.today()}, one run: {compare.machine()}.\n")
+        print(compare.note("one run"), end="\n\n")
         print("| replicas of each broker | highest resident memory | settled | settled, for each replica |")
         print(f"|---|---|---|---|\n| 0 | {largest('VmHWM'):.0f} MiB | {empty:.0f} MiB | |", flush=True)
         for replicas in sorted(set(arguments.replicas)):

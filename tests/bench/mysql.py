@@ -6,7 +6,6 @@ default (innodb_flush_log_at_trx_commit=2).
 """
 
 import argparse
-import datetime
 import getpass
 import itertools
 import json
@@ -136,7 +135,7 @@ def main():
     arguments = parser.parse_args()
     os.sched_setaffinity(0, {int(LOAD_CPU)})
     version = subprocess.run(["mariadbd", "--version"], capture_output=True, text=True, check=True).stdout.split()[2]
-    print(f"Measured on {datetime.date.today()} with MariaDB {version.split('-')[0]}: {machine()}, load average {os.getloadavg()[0]:.1f}.\n")
+    print(f"Measured on {machine()}: MariaDB {version.split('-')[0]}, load average {os.getloadavg()[0]:.1f}.\n")
     print("| | lines written/s | server CPU, µs a line | lines read/s | server CPU, µs a line | missed by a reader |")
     print("|---" * 6 + "|")
     for is_synced, lines_at_once, store_type in itertools.product([True, False], [1, 500], [Table, Topic]):

@@ -8,6 +8,7 @@ $MILLRACE_BIN replaces target/release/millrace, and $MILLRACE_BARE_LOOP names a 
 
 import argparse
 import contextlib
+import datetime
 import json
 import os
 import resource
@@ -110,7 +111,9 @@ def main() -> None:
                 signal.signal(number, signal.default_int_handler)
         resource.setrlimit(resource.RLIMIT_NOFILE, [resource.getrlimit(resource.RLIMIT_NOFILE)[1]] * 2)
         os.sched_setaffinity(0, [int(compare.LOAD_CPU)])
-        setting = {"note": compare.note("alternating windows"), "kafka": compare.kafka_name()}
+        # Cases are measured separately, and the date ties each row of the manual to its machine.
+        note = f"Measured on {datetime.date.today()}, alternating windows: {compare.machine()}."
+        setting = {"note": note, "kafka": compare.kafka_name()}
         with contextlib.closing(run(names, arguments)) as results:
             for name, result in results:
                 (directory / f"{name}.json").write_text(json.dumps(setting | result, indent=1))

@@ -1,4 +1,4 @@
-"""Writes results of records.py to the manual. Each row has its date, and stays until its case is measured again."""
+"""Writes results of records.py to the manual. A row stays until its case is measured again, and shows its date if the dates differ."""
 
 import re
 import statistics
@@ -58,16 +58,20 @@ def update(results: Results) -> None:
     for cells_of, heading in TABLES.items():
         old = next((text for text in old_tables if text.startswith(f"| {heading[0]} |")), "")
         rows = {line.split("`")[1]: line[2:-2].split(" | ") for line in old.splitlines()[2:]}
+        if "| date |" not in old:
+            rows = {name: [*row, date(old_notes)] for name, row in rows.items()}
         kept_dates |= {row[-1] for name, row in rows.items() if name not in results}
         for name, result in results.items():
             if cells := cells_of(name, result):
                 rows[name] = [f"`{name}`" + ("" if is_steady(result) else " (not steady)"), *cells, date(result["note"])]
         rows = {name: rows[name] for name in ORDER if name in rows}
         if rows:
-            tables.append(table([[*heading, "date"], *rows.values()]))
+            tables.append([[*heading, "date"], *rows.values()])
         if cells_of is cpu:
             draw(rows)
     notes = {note for note in old_notes.splitlines() if date(note) in kept_dates}
     notes |= {f"- {result['note']} {result['kafka']}." for result in results.values()}
-    text = "\n\n".join([chart, *tables, "\n".join(sorted(notes))])
+    if len({date(note) for note in notes}) == 1:
+        tables = [[row[:-1] for row in lines] for lines in tables]
+    text = "\n\n".join([chart, *map(table, tables), "\n".join(sorted(notes))])
     subprocess.run([compare.ROOT / "tests/bin/generated-part", PAGE, "records"], input=text, text=True, check=True)

@@ -84,7 +84,7 @@ def main() -> None:
         broker.restart()
         request(api, "GET", "/topics/jobs/scheduled?limit=1")
         rows.append(["from a restart until the jobs are loaded", f"{time.monotonic() - broker.started:.1f} s"])
-    print(f"Measured on {datetime.date.today()}: {compare.machine()}.\n\n{table(rows)}")
+    print(compare.note("one run"), table(rows), sep="\n\n")
 
 
 if __name__ == "__main__":

@@ -8,7 +8,6 @@ The first worker of Millrace has as many child processes as Celery's default one
 
 import argparse
 import contextlib
-import datetime
 import os
 import struct
 import subprocess
@@ -100,7 +99,7 @@ def main() -> None:
         enqueued, run, cpu = zip(*figures, strict=True)
         factor = "" if name == MILLRACE else spread(ratios(ours, run))
         rows.append([name, spread(enqueued, 0), spread(run, 0), spread(cpu, 0), factor])
-    print(f"Measured on {datetime.date.today()}, {arguments.rounds} rounds: {compare.machine()}.\n\n{table(rows)}")
+    print(compare.note(f"{arguments.rounds} rounds"), table(rows), sep="\n\n")
 
 
 if __name__ == "__main__":
