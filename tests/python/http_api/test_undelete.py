@@ -79,8 +79,13 @@ def node(tmp_path: Path) -> Iterator[Node]:
         yield node
 
 
-@pytest.mark.ci
-def test_a_running_worker_gets_only_the_unfinished_jobs(node: Node) -> None:
+@pytest.mark.parametrize("creates_topics", [pytest.param(True, marks=pytest.mark.ci), False])
+def test_a_worker_gets_only_the_unfinished_jobs(node: Node, creates_topics: bool) -> None:
+    """By default, a request for jobs creates the topic again, so the worker must stop. Otherwise it waits during the restore."""
+    if not creates_topics:
+        node.broker.overrides["auto.create.topics.enable"] = "false"
+        node.broker.restart()
+
     node.write(["running", "failed", "paused", *range(150)])
     node.write(range(150, 300), 1)
     jobs = node.take(303)
@@ -91,11 +96,22 @@ def test_a_running_worker_gets_only_the_unfinished_jobs(node: Node) -> None:
     assert len(node.consume()) == 303
     node.write(["unread"], 1)
 
-    node.delete()
-    with ThreadPoolExecutor() as pool:
-        worker = pool.submit(node.take, 3)
-        assert json.loads(node.command("backup restore jobs -o json"))["warnings"] == []
-        attempts = {value: job["deliveryCount"] for value, job in worker.result().items()}
+    original = node.delete()
+    if creates_topics:
+        until("a request creates the topic", lambda: node.take(0) == {} and "jobs" in node.command("topics list").split())
+        with pytest.raises(AssertionError, match="stop that client, delete the topic"):
+            node.command("backup restore jobs")
+        node.delete()
+        restored = node.command(f"backup restore jobs --id={original} -o json")
+        jobs = node.take(3)
+    else:
+        with ThreadPoolExecutor() as pool:
+            worker = pool.submit(node.take, 3)
+            restored = node.command("backup restore jobs -o json")
+        jobs = worker.result()
+
+    assert json.loads(restored)["warnings"] == []
+    attempts = {value: job["deliveryCount"] for value, job in jobs.items()}
     assert attempts == {"running": 1, "failed": 2, "unread": 1}
     assert node.consume() == ["unread"]
 
