@@ -120,8 +120,9 @@ def test_a_worker_gets_only_the_unfinished_jobs(node: Node, creates_topics: bool
 @pytest.mark.parametrize("option", ["--group", "--queue"])
 def test_a_running_command_leaves_the_name_free_for_the_restore(node: Node, option: str) -> None:
     node.write(["first"])
+    node.command(f"groups reset readers --topic jobs --to earliest --yes {option.removeprefix('--group')}")
     with ThreadPoolExecutor() as pool:
-        reader = pool.submit(node.command, f"consume jobs {option} readers --from-beginning --count 2")
+        reader = pool.submit(node.command, f"consume jobs {option} readers --count 2")
         until("the record is finished", lambda: [row["lag"] for row in json.loads(node.command("groups list -o json"))] == [0])
         node.delete()
         # The reader asks for the missing topic several times.
