@@ -127,9 +127,8 @@ def main() -> None:
             for group in range(arguments.groups):
                 compare.wait_for(functools.partial(application.join, group), "loading the coordinator")
         cores = run_groups(applications, arguments.groups)
-        resident = [application.broker.resident_mib() for application in applications]
-        # The resident pages of the program's file depend on the page cache and on other features, and not on the groups.
-        memory = [processes.field(f"/proc/{application.broker.process.pid}/status", "RssAnon") / 1024 for application in applications]
+        memory = [application.broker.resident_mib() for application in applications]
+        anonymous = [processes.field(f"/proc/{application.broker.process.pid}/status", "RssAnon") / 1024 for application in applications]
 
         verdicts = Counter(re.findall(r'millrace_group_verdict{.*verdict="(.*)"}', scrape(applications[0].port).decode()))
         slow = len(range(0, arguments.groups, SLOW_EVERY))
@@ -140,8 +139,8 @@ def main() -> None:
     ratios = [ours / theirs for ours, theirs in pairs]
     rows = [
         [f"{arguments.groups:,} groups of {PARTITIONS} partitions", "Millrace", "baseline", "difference", "limit"],
-        ["resident memory, MiB", *(f"{mib:.1f}" for mib in [*resident, resident[0] - resident[1]]), ""],
-        ["the same without the program's file", *(f"{mib:.1f}" for mib in [*memory, added_mib, ADDED_MIB_MAX])],
+        ["resident memory, MiB", *(f"{mib:.1f}" for mib in [*memory, added_mib, ADDED_MIB_MAX])],
+        ["the same without the program's file", *(f"{mib:.1f}" for mib in [*anonymous, anonymous[0] - anonymous[1]]), ""],
         ["share of a core, with the commits", *(f"{share:.2%}" for share in [*cores, added_cores, ADDED_CORES_MAX])],
         ["CPU time of a produced record, µs", *map(report.spread, zip(*pairs, strict=True)), f"{report.spread(ratios)} times", f"{PRODUCE_NOISE} times"],
     ]
