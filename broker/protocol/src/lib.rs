@@ -7,6 +7,7 @@ pub mod groups;
 pub mod header;
 pub mod message;
 pub mod messages;
+pub mod mirror;
 pub mod records;
 mod streams_key;
 pub mod wire;

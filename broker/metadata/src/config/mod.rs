@@ -6,6 +6,7 @@ mod def;
 mod group_config;
 mod hold;
 mod lookup;
+mod mirror;
 #[cfg(test)]
 mod reference;
 mod resolve;
@@ -30,6 +31,7 @@ pub use lookup::{
     BrokerKey, KEY_BYTES_MAX, broker_def, broker_defs, check_key_length, classify_broker_key, is_disabled,
     listener_key, misspelled_broker_key, nearest_name, own_topic_defs, topic_def, topic_defs,
 };
+pub use mirror::{MIRROR_SOURCE, MIRROR_STATE, MirrorPhase, MirrorState, is_mirror_key};
 pub use resolve::{ConfigLayers, ConfigMap, ConfigSource, Resolved, SynonymValue, effective, resolve};
 pub use share_config::{
     DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, SHARE_GROUP_KEYS, ShareGroupConfig,
