@@ -677,8 +677,8 @@ async fn read_frame(
     let mut small = std::mem::replace(buffer, BytesMut::with_capacity(end + 1));
     buffer.extend_from_slice(&small.split());
     while buffer.len() < end {
-        let room = (end + 1 - buffer.len()) as u64;
-        if reader.take(room).read_buf(buffer).await? == 0 {
+        let bytes_max = (end + 1 - buffer.len()) as u64;
+        if reader.take(bytes_max).read_buf(buffer).await? == 0 {
             return Err(std::io::Error::other("the broker closed the connection within a response"));
         }
     }

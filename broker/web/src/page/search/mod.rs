@@ -262,10 +262,10 @@ impl Search {
         while !offsets.is_empty() {
             let batches =
                 reader.read((topic, index), offsets.start, READ_BYTES_MAX).await?.into_batches().await?;
-            let (filter, range, room) =
-                (Arc::clone(&self.filter), offsets.clone(), RECORDS_MAX - step.records.len());
+            let (filter, range) = (Arc::clone(&self.filter), offsets.clone());
+            let records_max = RECORDS_MAX - step.records.len();
             let schemas = step.schemas.clone().of_topic(topic);
-            let limits = Limits { records: room, decompressed_bytes_max, deadline };
+            let limits = Limits { records: records_max, decompressed_bytes_max, deadline };
             let work = move || {
                 let mut records = Vec::new();
                 let position = select(&filter, &schemas, index, &batches, range, &limits, &mut records);

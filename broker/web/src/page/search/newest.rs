@@ -102,7 +102,7 @@ impl Search {
         let turns = Turn::parse(&self.query.ranges).ok_or_else(|| {
             format!("ranges: expected 1 to {NAMES_MAX} of TOPIC:PARTITION:START:END, separated by commas")
         })?;
-        let room = MATCHES_MAX / turns.len();
+        let records_max = MATCHES_MAX / turns.len();
         let bytes_max = MATCH_BYTES_MAX / turns.len();
         let turn_time = STEP_TIME / turns.len().min(TURNS_MAX) as u32;
 
@@ -121,8 +121,11 @@ impl Search {
                 turn.offsets.start = log.start.clamp(turn.offsets.start, turn.offsets.end);
                 turn.log_end = log.end;
                 self.narrow(&reader, &mut turn).await;
-                let limits =
-                    Limits { records: room, decompressed_bytes_max, deadline: Instant::now() + turn_time };
+                let limits = Limits {
+                    records: records_max,
+                    decompressed_bytes_max,
+                    deadline: Instant::now() + turn_time,
+                };
                 self.take_turn(&mut reader, &schemas, &limits, &mut turn).await
             };
             let problem = search.await.err().map(reason);
