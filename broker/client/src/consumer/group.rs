@@ -212,6 +212,8 @@ impl Consumer {
         let is_cooperative = group.is_cooperative();
         group.state = MemberState::Stable;
         group.membership = Some((generation, member_id));
+        // A topic that was deleted during the join has no partition whose fetches would ask for its metadata.
+        self.metadata.is_needed |= counts.iter().flatten().any(|(_, count)| *count == 0);
         group.counts = counts;
         group.last_assignment = Some((partitions.clone(), generation));
         // Cooperative members consume during the rebalance. The next rebalance, which assigns the revoked partitions
