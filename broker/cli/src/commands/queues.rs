@@ -8,7 +8,7 @@ use millrace_client::{
     ListGroupsOptions, NewTopic, ResourceKind,
 };
 use millrace_metadata::config::{
-    BACKLOG_MAX_BYTES, DEAD_LETTER_COPY, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, RETENTION_QUEUE,
+    BACKLOG_MAX_BYTES, DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, QueueTopic, RETENTION_QUEUE,
 };
 use millrace_metadata::image::SHARE_VERSION;
 use millrace_protocol::groups::GroupKind;
@@ -25,8 +25,6 @@ use super::{Connected, completion, units};
 use crate::io::Io;
 
 const START: &str = "share.auto.offset.reset";
-/// The topics have no time limit, so an abandoned queue must not fill the disks. `PUT /queues/NAME` sets the same limit.
-const BACKLOG_BYTES: u64 = 1 << 30;
 
 /// The arguments of `millrace queues`.
 #[derive(Debug, Clone, Args)]
@@ -192,22 +190,15 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
 
     let of_jobs = existing_settings(session, topic).await?;
     let entries = of_jobs.as_deref().unwrap_or_default();
-    let for_jobs = match value(entries, RETENTION_QUEUE).filter(|other| !["", queue].contains(other)) {
-        None => vec![(RETENTION_QUEUE, queue)],
-        Some(_) if value(entries, "retention.ms") == Some("-1") => Vec::new(),
-        Some(other) => {
-            return Err(Failure::new(format!("'{topic}' keeps the unfinished jobs of '{other}', and can wait for only one queue"))
-                .hint(format!("choose another topic, or keep all records with `millrace config set topic {topic} retention.ms=-1`")));
-        }
-    };
+    if let Some(other) = other_queue(entries, queue)
+        && value(entries, "retention.ms") != Some("-1")
+    {
+        return Err(Failure::new(format!("'{topic}' keeps the unfinished jobs of '{other}', and can wait for only one queue"))
+            .hint(format!("choose another topic, or keep all records with `millrace config set topic {topic} retention.ms=-1`")));
+    }
 
     let of_dead_letters = existing_settings(session, &dead_letters).await?;
-    let mut for_dead_letters = vec![(DEAD_LETTER_ENABLE, "true"), ("retention.ms", "-1")];
-    if of_dead_letters.is_none() {
-        // A dead letter that is too large for its topic has no copy of the job.
-        for_dead_letters
-            .extend(value(entries, "max.message.bytes").map(|bytes| ("max.message.bytes", bytes)));
-    }
+    let for_dead_letters = QueueTopic::DeadLetters(value(entries, "max.message.bytes"));
 
     let mut for_group = vec![(DEAD_LETTER_TOPIC, dead_letters.as_str())];
     for (key, safe, risk) in [
@@ -224,8 +215,8 @@ async fn plan(session: &Session, args: &CreateArgs, screen: &mut Screen<'_>) -> 
 
     // The group comes last, so that running workers never lack their dead-letter topic.
     let changes = [
-        topic_change(args, topic, of_jobs.as_deref(), &for_jobs, screen),
-        topic_change(args, &dead_letters, of_dead_letters.as_deref(), &for_dead_letters, screen),
+        topic_change(args, topic, of_jobs.as_deref(), QueueTopic::Jobs(queue), screen),
+        topic_change(args, &dead_letters, of_dead_letters.as_deref(), for_dead_letters, screen),
         Change::alter(group, &own, &for_group),
     ];
     let starts_at_first_job = for_group.iter().any(|(key, _)| *key == START);
@@ -268,35 +259,38 @@ async fn existing_settings(session: &Session, name: &str) -> Result<Option<Vec<C
     Ok(Some(entries))
 }
 
+/// The queue for which the retention of a topic waits, unless that is `queue`.
+fn other_queue<'a>(settings: &'a [ConfigEntry], queue: &str) -> Option<&'a str> {
+    value(settings, RETENTION_QUEUE).filter(|other| !other.is_empty() && *other != queue)
+}
+
 fn topic_change(
     args: &CreateArgs,
     name: &str,
     existing: Option<&[ConfigEntry]>,
-    wanted: &[(&str, &str)],
+    kind: QueueTopic<'_>,
     screen: &mut Screen<'_>,
 ) -> Option<Change> {
-    let mut wanted = wanted.to_vec();
-    wanted.push(("retention.bytes", "-1"));
-    let owner = existing.and_then(|entries| value(entries, RETENTION_QUEUE));
-    if let Some(other) = owner.filter(|owner| !owner.is_empty() && *owner != args.queue.as_str()) {
-        screen.note(format!("'{name}' keeps its limit, which counts the unfinished jobs of '{other}'"));
-        return Change::alter(topic_resource(name), existing?, &wanted);
-    }
-
-    // An existing topic may be larger than the default limit, and would refuse its producers at once.
-    let limit = args.backlog.or(existing.is_none().then_some(BACKLOG_BYTES)).map(|bytes| bytes.to_string());
-    wanted.extend(limit.as_deref().map(|limit| (BACKLOG_MAX_BYTES, limit)));
-
+    let limit = args.backlog.map(|bytes| bytes.to_string());
     let Some(existing) = existing else {
-        wanted.push(("cleanup.policy", "delete"));
         return Some(Change::Create(NewTopic {
             name: name.to_owned(),
             num_partitions: args.partitions,
             replication_factor: args.replicas,
-            configs: missing(&[], &wanted),
+            configs: missing(&[], &kind.initial_settings(limit.as_deref())),
             ..NewTopic::default()
         }));
     };
+
+    let mut wanted = kind.retention();
+    if let Some(other) = other_queue(existing, &args.queue) {
+        screen.note(format!("'{name}' keeps its limit, which counts the unfinished jobs of '{other}'"));
+        wanted.retain(|(key, _)| *key != RETENTION_QUEUE);
+        return Change::alter(topic_resource(name), existing, &wanted);
+    }
+
+    // An existing topic may be larger than the default limit, and would refuse its producers at once.
+    wanted.extend(limit.as_deref().map(|limit| (BACKLOG_MAX_BYTES, limit)));
     if limit.is_none() && value(existing, BACKLOG_MAX_BYTES).is_none_or(|limit| limit == "-1") {
         screen.warn(format!("nothing limits the size of '{name}'; to set a limit, pass --backlog"));
     }

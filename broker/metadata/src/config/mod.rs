@@ -21,7 +21,7 @@ mod value;
 /// The number of in-sync replicas that a partition needs so that producers with `acks=all` can write to it.
 pub const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 
-pub use backlog::{BACKLOG_MAX_BYTES, BacklogConfig, RETENTION_QUEUE};
+pub use backlog::{BACKLOG_MAX_BYTES, BacklogConfig, QueueTopic, RETENTION_QUEUE};
 pub use def::{ConfigDef, ConfigType, Scope, Synonym, Unit, UpdateMode, Validator};
 pub use group_config::{
     EARLIEST_TOPICS, GROUP_KEYS, GroupConfig, GroupDefaults, GroupKey, PATIENCE, earliest_topics, patience,

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use millrace_metadata::acls::{Operation, Resource};
-use millrace_metadata::config::{
-    BACKLOG_MAX_BYTES, DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, RETENTION_QUEUE, accepts_dead_letters,
-};
+use millrace_metadata::config::{DEAD_LETTER_ENABLE, DEAD_LETTER_TOPIC, QueueTopic, accepts_dead_letters};
 use millrace_metadata::image::{QuotaKind, ResourceType};
 use millrace_partitions::Failure;
 use millrace_protocol::ErrorCode;
@@ -26,8 +24,6 @@ use crate::sender::{AVAILABLE_MAX, Sender};
 const SET: i8 = 0;
 /// Every worker learns its value with its jobs.
 const DELIVERY_LIMIT: &str = "share.delivery.count.limit";
-/// The topics of a queue keep their records without a time limit, so an abandoned queue must not fill the disks.
-const BACKLOG_LIMIT: (&str, &str) = (BACKLOG_MAX_BYTES, "1073741824");
 /// An application that enqueues a job waits for this, so a slower initialization continues after the response.
 const INITIALIZATION_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -93,7 +89,10 @@ impl Jobs {
             );
             Failure::new(failure.code, message)
         };
-        let mut topics = vec![(topic.as_str(), vec![(RETENTION_QUEUE, group), BACKLOG_LIMIT])];
+
+        let job_bytes_max =
+            service.metadata.load().configs.of(ResourceType::Topic, &topic).get("max.message.bytes").cloned();
+        let mut topics = vec![(topic.as_str(), QueueTopic::Jobs(group))];
         if let Some(name) =
             wanted.get(DEAD_LETTER_TOPIC).map(|name| name.trim()).filter(|name| !name.is_empty())
         {
@@ -102,22 +101,15 @@ impl Jobs {
                 sender.check_topic(Operation::WRITE, name)?;
             }
             self.check_dead_letter_topic(name, &topic).map_err(|failure| hide(name, failure))?;
-            topics.push((
-                name,
-                vec![
-                    (DEAD_LETTER_ENABLE, "true"),
-                    ("retention.ms", "-1"),
-                    ("retention.bytes", "-1"),
-                    BACKLOG_LIMIT,
-                ],
-            ));
+            topics.push((name, QueueTopic::DeadLetters(job_bytes_max.as_deref())));
         }
         topics.retain(|(name, _)| service.topic(name).is_err());
         for (name, _) in &topics {
             service.check_creation(sender, name).map_err(|failure| hide(name, failure))?;
         }
         self.alter(sender, group, &changes, true).await?;
-        for (name, settings) in topics {
+        for (name, kind) in topics {
+            let settings = kind.initial_settings(None);
             self.create_topic(sender, name, settings).await.map_err(|failure| hide(name, failure))?;
         }
         self.alter(sender, group, &changes, false).await?;
