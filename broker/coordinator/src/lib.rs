@@ -58,4 +58,4 @@ pub use self::positions::{Position, TopicPositions};
 pub use self::record::{GroupRecord, RecordDecodeError};
 pub use self::shard::{Input, Now, Settings, Shard};
 pub use self::share::members::{ShareCommand, ShareGroupRecord, ShareInput};
-pub use self::undelete::{KeptRecord, TopicChanges};
+pub use self::undelete::{DroppedPositions, KeptRecord, TopicChanges};

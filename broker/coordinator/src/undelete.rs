@@ -1,7 +1,7 @@
 //! Deletes the positions of groups in deleted topics, as Kafka does. A cluster with a backup first keeps a copy that no client sees,
 //! and brings it back when the topic is restored under its own name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +18,26 @@ use crate::share::members::ShareGroupRecord;
 
 /// The most positions in deleted topics that one shard keeps. The oldest go first.
 pub(crate) const KEPT_MAX: usize = 50_000;
+const EXAMPLES_MAX: usize = 20;
+
+/// Positions in deleted topics that have not expired, but are too many or too large to keep.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct DroppedPositions {
+    /// Their number.
+    pub count: usize,
+    /// The first groups, each with the id of the topic.
+    pub examples: BTreeSet<(String, Uuid)>,
+}
+
+impl DroppedPositions {
+    pub(crate) fn add(&mut self, group: &str, topic_id: Uuid) {
+        self.count += 1;
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.insert((group.to_owned(), topic_id));
+        }
+    }
+}
 
 /// A record with a position in a deleted topic.
 #[derive(Debug, Clone, PartialEq)]
@@ -66,6 +86,8 @@ pub struct TopicChanges {
     pub topics: Vec<GroupTopicRecord>,
     /// The copies that are restored or have expired.
     pub finished: Vec<KeptRecord>,
+    /// What an undelete will lack. The caller warns about it.
+    pub dropped: DroppedPositions,
 }
 
 /// The replayed [`KeptRecord`]s, and which work is due.
@@ -173,8 +195,17 @@ impl Shard {
 
         // A coordinator of Kafka would never delete the copies.
         let is_kept = keep_ms > 0 && !self.metadata.has_kafka_brokers;
-        let kept = if is_kept { self.copy_positions(&groups, now) } else { Vec::new() };
-        TopicChanges { kept, groups, ..TopicChanges::default() }
+        let copies = if is_kept { self.copy_positions(&groups, now) } else { Vec::new() };
+
+        let mut changes = TopicChanges { groups, ..TopicChanges::default() };
+        for copy in copies {
+            if copy.fits(self.settings.record_bytes_max) {
+                changes.kept.push(copy);
+            } else {
+                changes.dropped.add(&copy.0.group_id, copy.0.topic_id);
+            }
+        }
+        changes
     }
 
     fn copy_positions(&self, deletions: &[GroupRecord], now: Now) -> Vec<KeptRecord> {
@@ -213,8 +244,6 @@ impl Shard {
                 copies.push(KeptRecord::new(group, (stored.topic_id, Key::TOPIC), Some(kept)));
             }
         }
-
-        copies.retain(|copy| copy.fits(self.settings.record_bytes_max));
         copies
     }
 
@@ -232,8 +261,12 @@ impl Shard {
         let mut waiting_queues = Vec::new();
         for (rank, (group, key @ (deleted, partition), kept)) in all.into_iter().enumerate() {
             let Some(topic) = awaiting(&self.metadata.image, deleted, kept) else {
-                if rank < excess || kept.deleted_timestamp_ms <= expired_ms {
+                let has_expired = kept.deleted_timestamp_ms <= expired_ms;
+                if has_expired || rank < excess {
                     changes.finished.push(KeptRecord::new(group, key, None));
+                }
+                if !has_expired && rank < excess {
+                    changes.dropped.add(group, deleted);
                 }
                 continue;
             };

@@ -7,7 +7,7 @@ use millrace_protocol::messages::share_records::{ShareSnapshotValue, ShareUpdate
 
 use super::batches::{ACKNOWLEDGED, ARCHIVED, combine};
 use super::{Entry, Key, Operation, Refusal, Shard, StateRecord, check, initialize};
-use crate::undelete::KEPT_MAX;
+use crate::undelete::{DroppedPositions, KEPT_MAX};
 
 /// A read with this leader epoch also finds the state of a deleted topic, and a write creates a whole state in one record. Apache
 /// Kafka and earlier versions answer `INVALID_REQUEST`.
@@ -24,7 +24,7 @@ impl Shard {
         image: &ClusterImage,
         now_ms: i64,
         expired_ms: i64,
-    ) -> Vec<StateRecord> {
+    ) -> (Vec<StateRecord>, DroppedPositions) {
         let deleted_ms = |entry: &Entry| {
             (entry.state.state_epoch == DELETED_EPOCH).then_some(entry.state.create_timestamp)
         };
@@ -34,8 +34,12 @@ impl Shard {
         let excess = unknown.len().saturating_sub(KEPT_MAX);
 
         let mut records = Vec::new();
+        let mut dropped = DroppedPositions::default();
         for (rank, (key, entry)) in unknown.into_iter().enumerate() {
             let has_space = rank >= excess && self.fits(key, entry.state.state_batches.len());
+            if !has_space && deleted_ms(entry).is_none_or(|deleted_ms| deleted_ms > expired_ms) {
+                dropped.add(&key.group_id, key.topic_id);
+            }
             let state = match deleted_ms(entry) {
                 Some(deleted_ms) if has_space && deleted_ms > expired_ms => continue,
                 None if has_space => Some(ShareSnapshotValue {
@@ -47,7 +51,7 @@ impl Shard {
             };
             records.push(StateRecord::Snapshot(key.clone(), state));
         }
-        records
+        (records, dropped)
     }
 
     /// The first record of a key in an undeleted topic. A repeated request changes nothing, because workers may have begun.

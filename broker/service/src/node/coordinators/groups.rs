@@ -8,7 +8,7 @@ mod marks;
 mod share;
 mod starts;
 mod transactions;
-mod undelete;
+pub(super) mod undelete;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

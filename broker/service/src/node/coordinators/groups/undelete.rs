@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use millrace_coordinator::share::state::UNDELETE_EPOCH;
-use millrace_coordinator::{Now, Reply, ShareCommand, TopicChanges};
+use millrace_coordinator::{DroppedPositions, Now, Reply, ShareCommand, TopicChanges};
 use millrace_protocol::messages::initialize_share_group_state::{
     InitializeShareGroupStateRequest, InitializeStateData,
 };
@@ -24,10 +24,27 @@ use crate::coordinators::share_states::StateRequest as _;
 /// How long a request waits for the newest metadata. The heartbeats of its connection wait as long.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
+/// Logs which groups will not get their positions back.
+pub(crate) fn warn_of_dropped(dropped: &DroppedPositions) {
+    if dropped.count == 0 {
+        return;
+    }
+    let examples =
+        Vec::from_iter(dropped.examples.iter().map(|(group, id)| format!("group {group:?} in topic {id}")));
+    warn!(
+        positions = dropped.count,
+        examples = %examples.join(", "),
+        "positions in deleted topics are too many or too large to keep; if you restore these topics, set the offsets of \
+         their groups with `millrace groups reset` before consumers start"
+    );
+}
+
 impl GroupShard {
     pub(super) fn follow_topics(&mut self, now: Now) -> CoordinatorResult<Self> {
-        let TopicChanges { kept, groups, topics, finished, .. } =
+        let TopicChanges { kept, groups, topics, finished, dropped, .. } =
             self.groups.follow_topics(self.keep_positions_ms, now);
+        warn_of_dropped(&dropped);
+
         let mut records = Vec::from_iter(kept.into_iter().map(Record::Kept));
         records.extend(groups.into_iter().map(Record::Group));
         records.extend(topics.into_iter().map(Record::Topic));

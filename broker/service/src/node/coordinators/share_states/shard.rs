@@ -15,6 +15,7 @@ use millrace_runtime::blocking;
 use tracing::warn;
 
 use crate::config::LiveConfig;
+use crate::coordinators::groups::undelete::warn_of_dropped;
 use crate::coordinators::shard::{CoordinatorResult, CoordinatorShard, Producer, RuntimeSettings};
 use crate::metadata::MetadataView;
 
@@ -61,7 +62,9 @@ impl StateShard {
         }
         let clock = self.context.partitions.clock();
         let expired_ms = clock.confirmed_ms().map_or(i64::MIN, |now_ms| now_ms.saturating_sub(keep_ms));
-        self.states.keep_unknown_topics(image, clock.now_ms(), expired_ms)
+        let (records, dropped) = self.states.keep_unknown_topics(image, clock.now_ms(), expired_ms);
+        warn_of_dropped(&dropped);
+        records
     }
 
     fn schedule_check(&mut self, now: Now) {
