@@ -70,7 +70,20 @@ impl Service {
     /// # Errors
     /// The principal lacks DESCRIBE on the group, the group does not exist, or its coordinator does not answer.
     pub async fn describe_group(&self, principal: &Principal, id: &str) -> Result<Group, ErrorCode> {
-        let (access, deadline) = (&principal.access, Instant::now() + TIMEOUT);
+        self.describe_group_within(principal, id, TIMEOUT).await
+    }
+
+    /// As [`Service::describe_group`], but other brokers have only this time.
+    ///
+    /// # Errors
+    /// As [`Service::describe_group`].
+    pub async fn describe_group_within(
+        &self,
+        principal: &Principal,
+        id: &str,
+        timeout: Duration,
+    ) -> Result<Group, ErrorCode> {
+        let (access, deadline) = (&principal.access, Instant::now() + timeout);
         access.check(Operation::DESCRIBE, Resource::group(id))?;
         let image = self.metadata.load();
         let topic = image.topics.by_name(GROUP_METADATA_TOPIC).ok_or(ErrorCode::GROUP_ID_NOT_FOUND)?;

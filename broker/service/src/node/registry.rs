@@ -114,6 +114,11 @@ impl Schemas {
             // After a failure, a request for an unknown id tries again and reports the reason.
             drop(timeout(LOOKUP_WAIT_MAX, update).await);
         }
+        self.known_view()
+    }
+
+    /// What this broker has read so far.
+    pub(crate) fn known_view(&self) -> View {
         self.view.lock().clone()
     }
 

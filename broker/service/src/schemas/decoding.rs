@@ -46,6 +46,16 @@ impl Service {
             }
         }
     }
+
+    /// The schemas that this broker has read so far, for a caller that knows why the registry is not available.
+    pub fn known_schemas(&self, principal: &Principal, outage: &str) -> ReadableSchemas {
+        ReadableSchemas {
+            registry: self.schemas.known_view().registry,
+            access: principal.access.clone(),
+            topic: String::new(),
+            failure: Some(outage.to_owned()),
+        }
+    }
 }
 
 impl ReadableSchemas {

@@ -14,9 +14,9 @@ use millrace_service::lag::Lookup;
 use millrace_service::{Principal, Service};
 use serde_json::{Value, json};
 
-use super::may_describe_topic;
 use super::status::is_offline;
 use super::view::{NOT_COMMITTED, View};
+use super::{WAIT_MAX, may_describe_topic};
 
 /// Maximum number of partitions and of members in a response.
 const ROWS_MAX: usize = 1000;
@@ -102,6 +102,8 @@ pub(super) async fn find_group(
         && let Some(described) = &group.described
     {
         Group { description: described.clone(), commits: group.commits.clone() }
+    } else if view.reports.keys().any(|id| view.is_unreachable(*id)) {
+        service.describe_group_within(principal, name, WAIT_MAX).await?
     } else {
         service.describe_group(principal, name).await?
     };

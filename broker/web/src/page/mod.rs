@@ -2,6 +2,7 @@
 //! while a browser is open, this broker asks the others, once for all browsers. Each response has only what its user may see.
 
 mod brokers;
+mod cache;
 mod commands;
 mod dead_letters;
 mod details;
@@ -38,32 +39,23 @@ use millrace_protocol::ErrorCode;
 use millrace_runtime::blocking;
 use millrace_runtime::clock::now_ms;
 use millrace_service::authorization::Access;
-use millrace_service::lag::{self, RecordTimes};
 use millrace_service::{Principal, ReadBudget, Service};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior};
 
+use self::cache::Cache;
 pub use self::commands::{creating_topic, program};
 use self::groups::GroupOrder;
-use self::queues::DeadLetterIndex;
 use self::sample::{History, Sample};
 use self::search::{Action, Search, SearchQuery};
-use self::status::{Status, TopicOrder};
-use self::view::View;
-use self::writes::ClusterRates;
+use self::status::TopicOrder;
 use super::login::{self, is_local};
 use super::{Client, HttpState};
 
-/// How long a status is used for all browsers. It is used longer if it takes long to compute, so that open pages use
-/// at most a twentieth of a core.
-const STATUS_AGE_MAX: Duration = Duration::from_secs(1);
-const STATUS_COST_FACTOR: u32 = 20;
-/// Slow answers of other brokers extend the use of a status up to this age.
-const SLOW_STATUS_AGE_MAX: Duration = Duration::from_secs(5);
-/// The last status is dropped if no browser has asked for this long.
-const UNUSED_AFTER: Duration = Duration::from_secs(300);
+/// How long a request waits for other brokers if it can do without their answers.
+const WAIT_MAX: Duration = Duration::from_millis(400);
 /// Maximum number of topics, and of groups, in a response.
 const ROWS_MAX: usize = 1000;
 
@@ -74,7 +66,7 @@ const SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 
 #[derive(Default)]
 pub(crate) struct Page {
     history: Mutex<History>,
-    cache: Arc<tokio::sync::Mutex<Cache>>,
+    cache: Cache,
     /// Locked while records are read, so that only one request does it at a time.
     records: tokio::sync::Mutex<Option<CachedRecords>>,
     /// Locked during a step of a search, and during the pause after it.
@@ -84,20 +76,6 @@ pub(crate) struct Page {
     schedule_memory: ReadBudget,
     /// Locked while schemas are read.
     schemas: Arc<tokio::sync::Mutex<()>>,
-}
-
-#[derive(Default)]
-struct Cache {
-    record_times: RecordTimes,
-    rates: ClusterRates,
-    histories: verdicts::Histories,
-    dead_letters: DeadLetterIndex,
-    status: Option<CachedStatus>,
-}
-
-struct CachedStatus {
-    status: Arc<Status>,
-    expires: Instant,
 }
 
 struct CachedRecords {
@@ -191,11 +169,7 @@ pub(super) async fn take_samples(state: HttpState) {
         let Some(service) = state.service.get().cloned() else { continue };
         let sample = blocking::run(move || Sample::take(&service)).await;
         state.page.history.lock().push(sample);
-        if let Ok(mut cache) = state.page.cache.try_lock()
-            && cache.status.as_ref().is_some_and(|cached| cached.expires.elapsed() > UNUSED_AFTER)
-        {
-            *cache = Cache::default();
-        }
+        state.page.cache.clear_if_unused();
         if let Ok(mut records) = state.page.records.try_lock() {
             *records = None;
         }
@@ -258,90 +232,8 @@ async fn get_status(
         }
         Err(refusal) => return refusal.into_response(),
     };
-    let status = read_status(&state, Arc::clone(&service)).await;
+    let status = cache::recent_status(&state, &service).await;
     Json(blocking::in_place(|| status.to_json(&service, &query, &access))).into_response()
-}
-
-async fn read_status(state: &HttpState, service: Arc<Service>) -> Arc<Status> {
-    let mut cache = Arc::clone(&state.page.cache).lock_owned().await;
-    if let Some(cached) = cache.status.as_ref().filter(|cached| cached.expires > Instant::now()) {
-        return Arc::clone(&cached.status);
-    }
-    let page = Arc::clone(&state.page);
-    // In a task of its own, so that the work is not lost if this browser leaves while others wait.
-    let refresh = tokio::spawn(async move {
-        let previous = cache.status.take().map(|cached| cached.status);
-        let (image, broker) = (service.image(), Principal::broker());
-        let (mut reports, queues, fetching, queue_problems, schedules) = tokio::join!(
-            service.reports(&image),
-            lag::queues::read(&service),
-            service.fetching(),
-            service.all_queue_problems(&image),
-            service.scheduled_topics(&broker)
-        );
-        let slowest = reports.values().map(|report| report.duration).max().unwrap_or_default();
-        let (verdicts, problems) = tokio::join!(
-            service.all_verdicts(&image, &reports),
-            service.all_replica_problems(&image, &reports)
-        );
-        let group_topics = service.group_topics(&image, &mut reports).await;
-        let mut view = blocking::in_place(|| View::new(&service, image, reports, queues));
-        view.add_group_topics(group_topics);
-        view.problems = problems;
-        view.verdicts =
-            verdicts.into_iter().map(|verdict| (Arc::from(verdict.group_id.as_str()), verdict)).collect();
-        view.troubled_queues = queue_problems.iter().map(|problem| problem.topic.clone()).collect();
-        let schedules = schedules.ok();
-        view.troubled_schedules = schedules
-            .iter()
-            .flatten()
-            .filter(|topic| topic.problem.is_some() && !topic.is_deleted)
-            .map(|topic| topic.name.clone())
-            .collect();
-        view.fetching = fetching.unwrap_or_default();
-        let previous_view = previous.as_ref().map(|status| &status.view);
-        view.search_remote(&service, previous_view).await;
-        dead_letters::find(&service, &mut view, previous_view).await;
-        let (transactions, jobs) = tokio::join!(
-            transactions::find(&service, &view, previous_view),
-            queues::read(&service, &view, &mut cache.dead_letters, schedules.as_deref(), &queue_problems)
-        );
-        (view.transactions, view.jobs) = (transactions, jobs);
-        let history = page.history.lock().clone();
-        blocking::run(move || {
-            let started = Instant::now();
-            let Cache { record_times, rates, histories, status: cached, .. } = &mut *cache;
-            let local = (Sample::take(&service), history);
-            let previous_view = previous.as_ref().map(|status| &status.view);
-            let measured =
-                if view.is_cluster() { rates.update(&view, previous_view, &local.0) } else { None };
-            let mut lookup = record_times.start_scrape(&view.image);
-            let verdicts = std::mem::take(&mut view.verdicts);
-            view.verdicts = histories.complete(&service, &view, &mut lookup, verdicts);
-            let status = Arc::new(Status::read(
-                &service,
-                view,
-                &local,
-                measured.as_ref(),
-                previous.as_deref(),
-                &mut lookup,
-            ));
-            let searches = lookup.finish();
-            record_times.finish_scrape(searches);
-            let age_max = STATUS_AGE_MAX
-                .max(started.elapsed() * STATUS_COST_FACTOR)
-                .max(SLOW_STATUS_AGE_MAX.min(slowest * STATUS_COST_FACTOR));
-            *cached = Some(CachedStatus { status: Arc::clone(&status), expires: Instant::now() + age_max });
-            status
-        })
-        .await
-    });
-    match refresh.await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(status) => status,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down.
-        Err(Err(_)) => std::future::pending().await,
-    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -358,7 +250,7 @@ async fn get_topic(
         return refusal.into_response();
     }
     let Some(service) = state.service.get().cloned() else { return starting() };
-    let status = read_status(&state, Arc::clone(&service)).await;
+    let status = cache::recent_status(&state, &service).await;
     let groups = status.groups_of(&query.name, &access);
     let summary = status.topic(&query.name);
     let all_settings = details::settings(&service, &query.name, &access);
@@ -386,7 +278,7 @@ async fn get_group(
         return refusal.into_response();
     }
     let Some(service) = state.service.get().cloned() else { return starting() };
-    let status = read_status(&state, Arc::clone(&service)).await;
+    let status = cache::recent_status(&state, &service).await;
     let summary = status.group(&query.name, &access);
     let jobs = summary.as_ref().and_then(|summary| summary.jobs.as_ref());
     let failures =
@@ -403,9 +295,9 @@ async fn get_group(
     let principal = Principal::without_quotas(access);
     let group = async {
         let group = details::find_group(&service, &principal, &status.view, &query.name).await?;
-        let cache = Arc::clone(&state.page.cache).lock_owned().await;
+        let record_times = Arc::clone(&state.page.cache.record_times).lock_owned().await;
         let details = blocking::run(move || {
-            let mut lookup = cache.record_times.start_scrape(&status.view.image);
+            let mut lookup = record_times.start_scrape(&status.view.image);
             details::group(&service, &status.view, &mut lookup, group, &principal)
         });
         Ok::<_, ErrorCode>(details.await)
@@ -457,7 +349,7 @@ async fn get_records(
         return Json(&cached.records).into_response();
     }
     // After the wait, so that a leader that has stopped answering delays one request only.
-    let status = read_status(&state, Arc::clone(&service)).await;
+    let status = cache::current_status(&state, &service).await;
     match records::last_records(&service, &Principal::without_quotas(access), &status.view, &query).await {
         Ok(records) => {
             Json(&cached.insert(CachedRecords { query, records, read_at: Instant::now() }).records)
@@ -492,7 +384,7 @@ async fn get_search(
         return refusal.into_response();
     }
 
-    let status = read_status(&state, Arc::clone(&service)).await;
+    let status = cache::recent_status(&state, &service).await;
     let (lock, pause_max) = match search.is_browsing(action) {
         true => (&state.page.browsing, search::BROWSING_PAUSE_MAX),
         false => (&state.page.search, Duration::MAX),

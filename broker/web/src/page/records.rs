@@ -13,8 +13,8 @@ use millrace_schemas::Decoded;
 use millrace_service::{Principal, Reader, RecordDecoder, Service, Visibility};
 use serde_json::{Value, json};
 
-use super::RecordsQuery;
 use super::view::View;
+use super::{RecordsQuery, schemas};
 
 /// Maximum number of records in a response.
 pub(super) const RECORDS_MAX: usize = 50;
@@ -104,7 +104,7 @@ pub(super) async fn last_records(
         }
     }
     let read = sources.len();
-    let schemas = service.readable_schemas(principal).await.of_topic(topic);
+    let schemas = schemas::readable(service, principal, view).await.of_topic(topic);
     let records = service.compute(move || decode(&sources, &mut schemas.decoder_for_people())).await?;
     Ok(json!({
         "partitions_read": read + empty,

@@ -8,13 +8,15 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use millrace_metadata::acls::{Operation, Resource};
-use millrace_schemas::topic_of;
+use millrace_schemas::{TOPIC, topic_of};
 use millrace_service::authorization::Access;
-use millrace_service::{Principal, ReadableSchemas};
+use millrace_service::{Principal, ReadableSchemas, Service};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{shows_records, starting};
+use super::problems::active_controller;
+use super::view::View;
+use super::{cache, shows_records, starting};
 use crate::{Client, HttpState, login};
 
 /// Maximum number of subjects in a response.
@@ -54,8 +56,9 @@ pub(super) async fn get_schemas(
         let reason = "Browsers on other machines see schemas only with http.records.enable=true.";
         return (StatusCode::FORBIDDEN, reason).into_response();
     }
-    let (image, schemas) =
-        (service.image(), service.readable_schemas(&Principal::without_quotas(access)).await);
+    let status = cache::recent_status(&state, &service).await;
+    let schemas = readable(&service, &Principal::without_quotas(access), &status.view).await;
+    let image = service.image();
     let turn = Arc::clone(&state.page.schemas).lock_owned().await;
     let read = move || -> Result<Value, String> {
         let _turn = turn;
@@ -71,6 +74,22 @@ pub(super) async fn get_schemas(
     match service.compute(read).await {
         Ok(reply) => Json(reply).into_response(),
         Err(reason) => (StatusCode::NOT_FOUND, reason).into_response(),
+    }
+}
+
+/// The schemas for a user. Does not wait for the registry if the view shows that it cannot answer.
+pub(super) async fn readable(service: &Service, principal: &Principal, view: &View) -> ReadableSchemas {
+    let is_down = |id: &i32| view.is_unreachable(*id) || !view.image.is_active(*id);
+    match view.partition(TOPIC, 0) {
+        Some(partition) if view.is_unreachable(partition.leader) => {
+            service.known_schemas(principal, "its leader does not answer")
+        }
+        Some(partition)
+            if partition.replicas.iter().any(is_down) && active_controller(service, view).is_none() =>
+        {
+            service.known_schemas(principal, "one of its replicas is down, and no controller is active")
+        }
+        _ => service.readable_schemas(principal).await,
     }
 }
 

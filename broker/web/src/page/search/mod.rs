@@ -20,9 +20,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::may_describe_topic;
 use super::records::{DECOMPRESSED_BYTES_MAX, FETCH_TIMEOUT, READ_BYTES_MAX, RECORDS_MAX, record_json};
 use super::view::View;
+use super::{may_describe_topic, schemas};
 
 /// A step ends with the first batch after this time.
 const STEP_TIME: Duration = Duration::from_millis(100);
@@ -164,7 +164,7 @@ impl Search {
 
     /// Does the next step.
     async fn step(&self, service: &Service, principal: &Principal, view: &View) -> Value {
-        let schemas = service.readable_schemas(principal).await;
+        let schemas = schemas::readable(service, principal, view).await;
         let (image, deadline) = (service.image(), Instant::now() + STEP_TIME);
         let (partitions, denied) = blocking::in_place(|| self.partitions(&image, principal));
         let position = self.cursor.as_ref().map(|cursor| (cursor.topic.as_str(), cursor.index));

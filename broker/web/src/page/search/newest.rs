@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::{Cursor, Limits, NAMES_MAX, STEP_TIME, Search, log_of, matches, reason};
 use crate::page::records::{FETCH_TIMEOUT, READ_BYTES_MAX, marker_json, record_json, whole_json};
+use crate::page::schemas;
 use crate::page::view::View;
 
 /// The most partitions of one search.
@@ -106,7 +107,7 @@ impl Search {
         let bytes_max = MATCH_BYTES_MAX / turns.len();
         let turn_time = STEP_TIME / turns.len().min(TURNS_MAX) as u32;
 
-        let schemas = service.readable_schemas(principal).await;
+        let schemas = schemas::readable(service, principal, view).await;
         let image = service.image();
         let mut reader = service.reader(principal, &image, FETCH_TIMEOUT);
         let deadline = Instant::now() + STEP_TIME;
