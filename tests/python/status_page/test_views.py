@@ -154,6 +154,20 @@ def test_a_download_can_be_produced_again(page: Page, shop: Commands) -> None:
     assert shop.records("copied") == shop.records("unusual")
 
 
+def test_a_row_says_what_it_lacks_of_a_large_record(page: Page, shop: Commands) -> None:
+    headers = [{"key": "retry", "value": str(number)} for number in range(300)]
+    value = json.dumps({"text": "x" * 9000, "status": "paid"})
+    produce(shop, "large", [{"key": "k" * 10_240, "value": value}, {"key": "small", "value": "{}", "headers": headers}])
+    page.goto("/#topic=large&column=status")
+    wait_for_texts(page, "td.chosen", ["–", "see record"])
+
+    for button in page.locator(".unfold").all():
+        button.click()
+    page.get_by_text("key: first 8 KiB of 10.0 KiB").wait_for()
+    page.get_by_text("first 20 of 300 headers").get_by_role("link", name="Show all").click()
+    wait_for_texts(page, ".whole dd", ["small", *map(str, range(300))])
+
+
 def test_a_range_of_time_has_the_records_that_are_out_of_order(page: Page, shop: Commands) -> None:
     shop.run("topics create times --partitions 2 --config retention.ms=-1")
     produce(shop, "times", ({"key": str(second), "partition": second % 2, "timestamp_ms": second * 1000} for second in [*range(5), *range(6, 500), 5]))

@@ -1,7 +1,7 @@
 // Records as the rows of a table, and in full.
 
 import { button, h, link, pill, viewLink } from "./elements.js";
-import { bytes, time } from "./format.js";
+import { bytes, count, time } from "./format.js";
 import { coloured, fieldsOf, indented, startsAsJson, unescaped } from "./json.js";
 
 /** The characters of a value that its folded line has. */
@@ -27,11 +27,13 @@ const PREVIEW_MAX = 200;
  * @property {number} timestamp_ms
  * @property {string | null} key
  * @property {string | null} key_hex
+ * @property {number | null} key_bytes
  * @property {string | null} value
  * @property {string | null} value_hex
  * @property {number | null} value_bytes
  * @property {[string, string | null][]} headers
  * @property {(string | null)[]} headers_hex
+ * @property {number} header_count
  * @property {boolean} decoded
  * @property {string | null} not_decoded
  * @property {number | null} producer_id
@@ -83,14 +85,28 @@ function cause({ message, reason, details }) {
 const labels = ({ marker, aborted, unstable }) => [marker && pill("", `${marker} marker`), aborted && pill("error", "aborted"), unstable && pill("warning", "waits for an open transaction")];
 
 /**
+ * How much a row has of a key or value, or `false` if it has all.
+ * @type {(size: number | null, hex: string | null) => string | false}
+ */
+function firstPart(size, hex) {
+  const kibibytes = hex ? 1 : 8;
+  return (size ?? 0) > kibibytes * 1024 && `first ${kibibytes} KiB of ${bytes(size)}`;
+}
+
+/**
  * The key, the headers and the value of a record, and what else is known about it.
  * @param {TopicRecord} record
  */
 function recordBody(record) {
   const { dead_letter: letter, whole } = record;
-  const isCut = !whole && (record.value_bytes ?? 0) > (record.value_hex ? 1024 : 8192);
+  const cutValue = !whole && firstPart(record.value_bytes, record.value_hex);
+  const cutKey = !whole && firstPart(record.key_bytes, record.key_hex);
+  const lacksHeaders = !whole && record.header_count > record.headers.length;
+  const isCut = cutValue || cutKey || lacksHeaders;
   const notes = [
-    record.value_bytes !== null && `${isCut ? `first ${record.value_hex ? 1 : 8} KiB of ` : ""}${bytes(record.value_bytes)}`,
+    cutValue || (record.value_bytes !== null && bytes(record.value_bytes)),
+    cutKey && `key: ${cutKey}`,
+    lacksHeaders && `first ${record.headers.length} of ${count(record.header_count)} headers`,
     record.decoded && "decoded with its schema",
     record.not_decoded && `not decoded: ${record.not_decoded}`,
     record.producer_id !== null && `${record.marker ? `${record.marker} marker` : "transaction"} of producer ${record.producer_id}`,
@@ -156,13 +172,15 @@ export function recordTable(records, { paths, hasTopics, open, toggle, touch }) 
   const hasKeys = records.some((record) => record.key !== null);
   const names = ["Time", ...(hasTopics ? ["Topic"] : []), "Partition", "Offset", ...(hasKeys ? ["Key"] : []), ...paths, "Value"];
   const rows = records.map((record) => {
+    // A field may be in the part of a large value that the row lacks.
+    const missing = () => (!record.value_hex && firstPart(record.value_bytes, null) ? recordLink(record, "see record") : "–");
     const cells = [
       h("th", { scope: "row" }, button(time(record.timestamp_ms) ?? "no timestamp", () => toggle(record), { class: "unfold", "aria-expanded": `${open.has(record)}` })),
       hasTopics && h("td", { class: "field" }, link("topic", record.topic)),
       h("td", { "data-label": "Partition" }, record.partition),
       h("td", { "data-label": "Offset" }, recordLink(record, `${record.offset}`)),
       hasKeys && h("td", { class: "field key", "data-label": "Key" }, !record.marker && preview(record.key, record.key_hex)),
-      paths.map((path) => h("td", { class: "field chosen", "data-label": path }, fields(record).get(path)?.slice(0, PREVIEW_MAX) ?? "–")),
+      paths.map((path) => h("td", { class: "field chosen", "data-label": path }, fields(record).get(path)?.slice(0, PREVIEW_MAX) ?? missing())),
       h("td", { class: "value", onclick: () => getSelection()?.toString() || toggle(record) }, labels(record), !record.marker && preview(record.value, record.value_hex)),
     ];
     const details = open.has(record) && h("tr", { class: "details" }, h("td", { colspan: names.length }, recordDetails(record)));

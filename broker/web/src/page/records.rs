@@ -259,6 +259,8 @@ pub(super) fn record_json(
         "decoded": matches!(decoded.value, Some(Ok(_))),
         "not_decoded": decoded.value.as_ref().and_then(|json| json.as_ref().err()),
         "headers": Vec::from_iter(headers.clone().map(|(key, value)| [text(Some(key)), text(value)])),
+        "header_count": record.headers().count(),
+        "key_bytes": key.map(<[u8]>::len),
         "headers_hex": Vec::from_iter(headers.map(|(_, value)| hex(value))),
         "dead_letter": DeadLetter::parse(record.headers()),
         "producer_id": batch.attributes.is_transactional().then_some(batch.producer_id),

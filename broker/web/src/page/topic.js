@@ -125,7 +125,7 @@ function numbers({ summary, partitions, all_settings: settings }, status) {
   return h(
     "dl",
     { class: "numbers" },
-    tile("Records", count(summary.records), bytes(summary.bytes)),
+    tile("Records, at most", count(summary.records), bytes(summary.bytes)),
     tile("Written", written(summary, status).records, written(summary, status).bytes),
     tile("Partitions", count(summary.partitions), trouble(summary) ?? `${plural(partitions[0]?.replicas.length ?? 0, "replica")}, in sync`),
     settings && kept,

@@ -36,7 +36,7 @@ export const topicColumns = (status) => [
   { name: "Written", sort: "rate", style: "number", cell: (topic) => written(topic, status).bytes },
   { name: "Records written", sort: "records_in", style: "number wide", cell: (topic) => written(topic, status).records },
   { name: status ? measuredHere("Read", status) : "Read", sort: "read", style: "number wide", cell: (topic) => `${bytes(topic.bytes_out)}/s` },
-  { name: "Records", sort: "records", style: "number wide", cell: (topic) => count(topic.records) },
+  { name: "Records, at most", sort: "records", style: "number wide", cell: (topic) => count(topic.records) },
   { name: "Size", sort: "size", style: "number", cell: (topic) => bytes(topic.bytes) },
   { name: "Partitions", sort: "partitions", style: "number", cell: (topic) => count(topic.partitions) },
 ];
