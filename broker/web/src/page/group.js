@@ -1,6 +1,6 @@
 // One consumer group: its verdict, its last hour, and which member reads what.
 
-import { get } from "./api.js";
+import { get, Refusal } from "./api.js";
 import { chart } from "./chart.js";
 import { command, commandLine, commandMenu } from "./commands.js";
 import { answer, h, heading, tile, viewLink } from "./elements.js";
@@ -61,11 +61,18 @@ const numbers = ({ lag, seconds, read, written, ...rest }) =>
 
 /** @type {import("./types.js").AsyncView} */
 export async function groupView(address) {
+  const name = address.get("group") ?? "";
   /** @type {Group} */
-  const group = await get("api/group", { name: address.get("group") ?? "" });
+  let group;
+  try {
+    group = await get("api/group", { name });
+  } catch (error) {
+    if (!(error instanceof Refusal && error.status === 503)) throw error;
+    return [heading(viewLink("Groups", { groups: "" }), name), h("p", { class: "problem warning" }, error.message, " ", viewLink("Show the brokers", { brokers: "" }))];
+  }
   if (group.type === "share") return queueView(address, group);
 
-  const { name, summary, chart: points } = group;
+  const { summary, chart: points } = group;
   const commands = commandMenu({
     "Show the lag": command(group, "groups describe", [name]),
     "Read the last hour again": command(group, "groups reset", [name], { to: "1h" }),
