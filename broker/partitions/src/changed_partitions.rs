@@ -1,13 +1,12 @@
 //! The partitions that a follower's next Fetch has to read. Partitions add themselves when something has changed, so that a
 //! Fetch costs nothing for idle ones.
 
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::fetch_session::TopicKey;
 
@@ -17,8 +16,6 @@ pub(crate) struct ChangedPartitions {
     changed: Mutex<Vec<Arc<SessionEntry>>>,
     /// Notified if the follower must not wait.
     urgent: Notify,
-    /// The timer of the previous wait. Moving it to a later time takes no lock of the runtime, unlike replacing it.
-    timer: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
 /// A partition in the fetch session of a follower.
@@ -45,17 +42,9 @@ impl ChangedPartitions {
         changed
     }
 
-    /// Waits for a change that the follower must know at once, such as new records. Returns false at `deadline`.
-    pub(crate) async fn changed_before(&self, deadline: Instant) -> bool {
-        let mut timer = self.timer.lock().take().unwrap_or_else(|| Box::pin(sleep_until(deadline)));
-        timer.as_mut().reset(deadline);
-        let is_changed = tokio::select! {
-            biased;
-            () = self.urgent.notified() => true,
-            () = &mut timer => false,
-        };
-        *self.timer.lock() = Some(timer);
-        is_changed
+    /// Waits for a change that the follower must know at once, such as new records.
+    pub(crate) async fn changed(&self) {
+        self.urgent.notified().await;
     }
 }
 

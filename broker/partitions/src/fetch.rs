@@ -2,7 +2,7 @@
 //! (`ReplicaManager.fetchMessages`, `DelayedFetch`). Records are decoded only for clients older than Kafka 0.11.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use millrace_log::FileRange;
 use millrace_protocol::ErrorCode;
@@ -12,7 +12,6 @@ use millrace_protocol::messages::fetch::{
 use millrace_protocol::records::legacy::{self, ConversionBudget};
 use millrace_protocol::wire::RecordSet;
 use millrace_replication::leader::ReplicaFetch;
-use tokio::time::Instant;
 
 use crate::{
     ChangedPartitions, Failure, FetchContext, FetchIsolation, FetchRegistration, FetchSessions, FetchWaiter,
@@ -500,10 +499,7 @@ impl Fetch {
             data.preferred_read_replica = replica;
             return None;
         }
-        // Most reads for a follower only record its progress, or find a new high watermark.
-        let has_all =
-            self.follower.is_some() && request.fetch_offset == partition.upper_bound(FetchIsolation::LogEnd);
-        if has_all || self.is_held(partition) {
+        if self.is_held(partition) {
             return None;
         }
         let remaining_bytes = self.bytes_max.saturating_sub(bytes_before);
@@ -699,7 +695,8 @@ impl DelayedFetch {
                 }
             },
             Waiting::Follower { changes, bytes_min } => loop {
-                let is_late = !changes.changed_before(started + wait_max).await;
+                let remaining = wait_max.saturating_sub(started.elapsed());
+                let is_late = tokio::time::timeout(remaining, changes.changed()).await.is_err();
                 let waited = started.elapsed();
                 let found = fetch.read();
                 let has_more = found.bytes > 0 || found.partitions.iter().any(|(_, it)| it.is_left_out);
