@@ -153,25 +153,8 @@ impl FrameReader {
                 None => self.reserved = Some(more),
             }
         }
-        // Growing copies the buffer, so it waits until the buffer is full or can get its final size.
-        let is_due = self.buffer.len() == self.buffer.capacity() || capacity == LENGTH_BYTES + length;
-        if is_due && capacity > self.buffer.capacity() {
-            self.grow(capacity);
-        }
+        self.buffer.reserve(capacity.saturating_sub(self.buffer.len()));
         Ok(())
-    }
-
-    fn grow(&mut self, capacity: usize) {
-        if self.buffer.len() >= RESERVE_BYTES_MAX {
-            // This doubles the allocation, so that a very large frame is not copied once for each MiB.
-            self.buffer.reserve(capacity - self.buffer.len());
-            return;
-        }
-        // `reserve` would also copy the unused part of the allocation, and earlier frames. The extra room saves a read: it
-        // takes the start of the next frame, or shows that the socket is empty.
-        let mut larger = BytesMut::with_capacity(capacity + READ_BYTES);
-        larger.extend_from_slice(&self.buffer);
-        self.buffer = larger;
     }
 
     async fn wait_for_budget(&mut self, bytes: usize) -> Option<BudgetPart> {
@@ -199,39 +182,5 @@ impl FrameReader {
         let received = self.buffer.len();
         let read = tokio::time::timeout_at(self.deadline(), stream.read(&mut self.buffer)).await;
         Ok(read.map_err(|_| FrameError::TooSlow { length: length.unwrap_or(0), received })?? > 0)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Receives a frame in pieces of 16 KiB. Returns the sizes that its buffer had.
-    async fn capacities_for(length: usize) -> Vec<usize> {
-        let sent = [&(length as u32).to_be_bytes()[..], &vec![7; length]].concat();
-        let mut reader = FrameReader::new(ByteBudget::new(length), length);
-        let (first, mut rest) = sent.split_at(READ_BYTES);
-        reader.buffer = first.into();
-        let mut capacities = Vec::new();
-        while !rest.is_empty() {
-            reader.reserve(Some(length)).await.unwrap();
-            let (received, capacity) = (reader.buffer.len(), reader.buffer.capacity());
-            assert!(received < capacity && capacity <= 10 * received, "{capacity} for {received} bytes");
-            capacities.push(capacity);
-            let bytes = rest.len().min(READ_BYTES).min(capacity - received);
-            reader.buffer.extend_from_slice(&rest[..bytes]);
-            rest.advance(bytes);
-        }
-        assert!(reader.take_buffered().unwrap().unwrap().bytes == sent[LENGTH_BYTES..]);
-        capacities.dedup();
-        capacities
-    }
-
-    #[tokio::test]
-    async fn the_buffer_of_a_frame_grows_in_few_steps() {
-        for (length, steps_max) in [(100_000, 1), (1_000_000, 2), (16_000_000, 6)] {
-            let capacities = capacities_for(length).await;
-            assert!(capacities.len() <= steps_max, "{capacities:?}");
-        }
     }
 }
