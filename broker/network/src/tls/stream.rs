@@ -9,12 +9,6 @@ use tokio::net::TcpStream;
 
 use crate::stream::{READ_BYTES, read_socket};
 
-/// Limits of one read from the socket.
-const RECEIVE_BYTES_MIN: usize = 64 * 1024;
-const RECEIVE_BYTES_MAX: usize = 256 * 1024;
-/// The largest TLS record, with its header.
-const RECORD_BYTES_MAX: usize = 18 * 1024 + 5;
-
 /// An encrypted socket.
 pub struct TlsStream {
     pub(crate) socket: TcpStream,
@@ -24,7 +18,7 @@ pub struct TlsStream {
 }
 
 impl TlsStream {
-    /// The most that is encrypted at a time, and so the most that waits for a slow reader. With the overhead of its records,
+    /// The most that is read or encrypted at a time, and so the most that waits for a slow reader. With the overhead of its records,
     /// a piece fits into one of the kernel's packets of 64 KiB. A larger piece would need a second packet for a few bytes.
     pub(crate) const PIECE_BYTES: usize = 63 * 1024;
 
@@ -44,12 +38,8 @@ impl TlsStream {
             if let Some(bytes) = decrypted? {
                 return Ok(bytes);
             }
-            // A larger read fits into `buffer`, even with the record that rustls has begun. So no more than the smallest read
-            // waits outside the memory budget.
-            let room = (buffer.capacity() - buffer.len()).saturating_sub(RECORD_BYTES_MAX);
-            let bytes = room.clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES_MAX);
             // It also yields, so a client that never stops sending empty records cannot keep the thread.
-            if read_socket(&mut self.socket, &mut self.received, bytes).await? == 0 {
+            if read_socket(&mut self.socket, &mut self.received, Self::PIECE_BYTES).await? == 0 {
                 return Ok(0);
             }
         }
