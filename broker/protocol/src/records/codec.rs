@@ -107,7 +107,7 @@ pub fn compress(codec: Compression, level: Option<i32>, input: &[u8]) -> Result<
 }
 
 fn gzip(level: Option<i32>, input: &[u8]) -> io::Result<Vec<u8>> {
-    let level = level.and_then(|level| u32::try_from(level).ok());
+    let level = level.and_then(|level| u32::try_from(level.min(9)).ok());
     let level = level.map_or_else(flate2::Compression::default, flate2::Compression::new);
     let mut encoder = flate2::write::GzEncoder::new(Vec::with_capacity(input.len() / 2 + 64), level);
     encoder.write_all(input)?;

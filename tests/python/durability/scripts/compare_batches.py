@@ -11,6 +11,7 @@ import socket
 import struct
 import sys
 import time
+import zlib
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -41,6 +42,7 @@ AS_IN_KAFKA = [
     *["large records", "no key", "no timestamp", "old timestamp", "future timestamp", "low maximum", "high maximum", "append time"],
     *["missing record", "extra record", "cut record", "byte after the records", "padded varint", "overlong varint", "version 0"],
     *["negative header count", "null header key", "no data", "other codec", "linked blocks", "large window"],
+    "match before the start",
 ]
 # Kafka stores some of these, although not all consumers can read them.
 UNREADABLE = ["short length", "long length", "negative value length", "cut data", "byte after the data", "two streams", "content checksum"]
@@ -49,6 +51,7 @@ RANDOM = ["bit in the records", "bit in the data"] * 4
 ONLY_WITH = {
     "linked blocks": ["lz4"],
     "content checksum": ["lz4"],
+    "match before the start": ["gzip"],
     "version 0": ["snappy"],
     "large window": ["zstd"],
     "two streams": ["gzip", "snappy", "lz4"],
@@ -85,6 +88,8 @@ def records(fault: str, timestamp_delta: int, offset_deltas: list[int]) -> list[
     """One record with each of the offsets."""
     key = field(None if fault == "no key" else content() or b"")
     value = {"negative value length": varint(-2), "large records": field(generator.randbytes(99) * 1500)}.get(fault, field(content()))
+    if fault == "match before the start":
+        value = field(bytes(100))
     pairs = [field(generator.choice(["", "trace", "größe"]).encode()) + field(content()) for _ in range(generator.randrange(3))]
     wrong_headers = {"negative header count": varint(-1), "null header key": varint(1) + field(None) + field(b"v")}
     headers = wrong_headers.get(fault, varint(len(pairs)) + b"".join(pairs))
@@ -126,6 +131,11 @@ def compress(codec: str, fault: str, data: bytes) -> bytes:
     """Uses the options of the codec at random."""
     if fault == "version 0":
         return b"\x82SNAPPY\0" + bytes(8) + snappy_encode(data)[16:]
+    if fault == "match before the start":
+        # A decoder whose window starts with zeros would find the right records and checksum.
+        stream = zlib.compressobj(wbits=-15, zdict=bytes(300))
+        whole = gzip.compress(data, mtime=0)
+        return whole[:10] + stream.compress(data) + stream.flush() + whole[-8:]
     if codec == "snappy":
         return snappy.compress(data) if coin() else snappy_encode(data, xerial_blocksize=generator.choice([7, 100, 32768]))
     if codec in ["lz4", "zstd"]:

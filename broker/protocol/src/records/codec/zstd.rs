@@ -9,6 +9,10 @@ use crate::records::RecordsError;
 
 /// `ZSTD_error_dstSize_tooSmall`.
 const DESTINATION_TOO_SMALL: usize = 70;
+/// Java's producer writes no content size. Its records are decompressed a second time if they expand more than this.
+const GUESSED_EXPANSION: usize = 16;
+/// The output starts with at most this capacity, or with 8 times the input.
+const SMALL_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static DECODER: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
@@ -29,15 +33,20 @@ pub(super) fn decompress(input: &[u8], limit_bytes: usize) -> Result<Vec<u8>, Re
     // The size in the frame header may be missing or wrong, and more frames may follow.
     let claimed = match zstd_safe::get_frame_content_size(input) {
         Ok(Some(size)) => usize::try_from(size).unwrap_or(usize::MAX),
-        Ok(None) => input.len().saturating_mul(4).max(4096),
+        Ok(None) => input.len().saturating_mul(GUESSED_EXPANSION).max(4096),
         Err(_) => return Err(decompression_error(Compression::Zstd, "bad frame header")),
     };
-    // Allocate at most 1 MiB or 8 times the input at first, and more if it is needed.
-    let mut capacity = claimed.min(input.len().saturating_mul(8).max(1 << 20)).min(limit_bytes);
+    let mut capacity = claimed.min(input.len().saturating_mul(8).max(SMALL_BYTES_MAX)).min(limit_bytes);
     loop {
         let mut output = Vec::with_capacity(capacity);
         match DECODER.with_borrow_mut(|decoder| decoder.decompress(&mut output, input)) {
-            Ok(_) => return Ok(output),
+            Ok(bytes) => {
+                // Readers keep many small batches at a time, and count only their lengths.
+                if bytes <= SMALL_BYTES_MAX {
+                    output.shrink_to_fit();
+                }
+                return Ok(output);
+            }
             Err(code) if code.wrapping_neg() == DESTINATION_TOO_SMALL => {
                 if capacity >= limit_bytes {
                     return Err(RecordsError::TooLarge { limit_bytes });
